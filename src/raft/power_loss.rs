@@ -10,7 +10,8 @@
 //! term and the election's rule stands: of the nodes that vote, the one with the newest log leads. A log that lost its tail is
 //! like that of a replica that never received it. What can be lost is an entry that was acknowledged on no other node of the new quorum. A node
 //! that is whole never loses an election to one that is not, as long as both are asked; so nodes that did not accept stay
-//! out (they wait, and then join anew) rather than come back with entries that the new leader never saw.
+//! out (they wait, and then join anew) rather than come back with entries that the new leader never saw. A whole node that was away meanwhile may have applied
+//! such entries: it stops when it is back (`transport/inbound.rs`).
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

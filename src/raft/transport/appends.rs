@@ -25,7 +25,7 @@ const APPENDS_WAITING_MAX: usize = 256;
 struct Waiting {
     /// Ids, and the leaderships they are of.
     requests: VecDeque<(u64, Vote)>,
-    /// The leadership whose request was accepted last: what it sends from then on follows entries that are here.
+    /// The leadership whose request was accepted last: what it sends from then on follows entries that are here, unless one was refused in between.
     accepted: Option<Vote>,
     ended: bool,
 }

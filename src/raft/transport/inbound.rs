@@ -193,13 +193,13 @@ impl<'a> Inbound<'a> {
     }
 
     /// § Raft never replaces what is committed, and openraft relies on it: a replica would take others in place of what it has applied for known, acknowledge
-    /// them, and pass them over. They come all the same when the operator has accepted a loss on more nodes than make a quorum (`raft/power_loss.rs`).
+    /// them, and pass them over. They come all the same when the operator has accepted a loss, and a quorum went on without this node (`raft/power_loss.rs`).
     fn is_of_other_history(&self, to: &Registered, vote: &Vote, mut named: impl Iterator<Item = LogId>) -> bool {
         let Some(applied) = to.port.applied(vote) else { return false };
-        let is_other = named.any(|entry| entry.index <= applied.index && entry.leader_id > applied.leader_id);
+        let is_other = named.any(|entry| !fit_one_log(entry, applied));
         if is_other {
             let reason = format!(
-                "group {}: the others have gone on without entries that are applied here, since their loss was accepted on more nodes than make a quorum. This copy \
+                "group {}: the others have gone on without entries that are applied here, since their loss was accepted while this node was away. This copy \
                  cannot be used: {JOIN_ANEW}",
                 to.group
             );
@@ -278,5 +278,23 @@ impl<'a> Inbound<'a> {
         let taken = self.calls.fetch_add(1, Ordering::AcqRel);
         let call = Call(Arc::clone(&self.calls));
         (taken < CALLS_MAX).then_some(call)
+    }
+}
+
+/// Leaderships never go back along a log, and an index has one entry.
+fn fit_one_log(one: LogId, other: LogId) -> bool {
+    one.leader_id == other.leader_id || one.leader_id.cmp(&other.leader_id) == one.index.cmp(&other.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_of_an_older_or_newer_leader_in_the_place_of_an_applied_one_is_of_another_log() {
+        let id = |term, index| LogId::new(crate::raft::types::LeaderId { term, node_id: 1 }, index);
+        for (term, fits) in [(1, [true, false, false]), (2, [true; 3]), (3, [false, false, true])] {
+            assert_eq!([6, 7, 8].map(|index| fit_one_log(id(term, index), id(2, 7))), fits, "term {term}");
+        }
     }
 }
