@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::log::RealDisk;
 use super::snapshot;
-use super::snapshot_io::SnapshotWriter;
+use super::snapshot_io::{SnapshotWriter, put_block, put_end, verify};
 use crate::clock::Timestamp;
 use crate::keyspace::{HashSecret, Keyspace};
 use crate::slot::KeySlot;
@@ -20,18 +20,27 @@ thread_local! {
 }
 
 /// A snapshot file that is the input, and one whose blocks, with checksums that hold, are: loaded or refused; what was loaded, a
-/// snapshot of it holds as well.
+/// snapshot of it holds as well. What is left behind the blocks stands for the entries that a snapshot is sent with.
 pub fn snapshot(input: &[u8], directory: &Path) {
     let path = directory.join("snapshot");
     std::fs::write(&path, input).expect("writes");
-    LOADED.with(|[loaded, _]| load(&path, loaded));
-    let (mut header, mut pieces) = (snapshot::empty_head(), blocks(input).0);
+    if verify(&RealDisk, &path).is_ok() {
+        LOADED.with(|[loaded, _]| load(&path, loaded));
+    }
+    let (mut header, (mut pieces, entries)) = (snapshot::empty_head(), blocks(input));
     // An empty one is none: what comes next would be taken for it.
     if let Some([0xff, first @ ..]) = pieces.first().copied().filter(|first| first.len() > 1) {
         header = first.to_vec();
         pieces.remove(0);
     }
     write(&path, std::iter::once(&header[..]).chain(pieces));
+    if !entries.is_empty() {
+        let mut file = BytesMut::from(&std::fs::read(&path).expect("reads")[..]);
+        put_block(&mut file, |block| block.extend_from_slice(entries));
+        put_end(&mut file, 1);
+        std::fs::write(&path, file).expect("writes");
+    }
+    verify(&RealDisk, &path).expect("its checksums hold");
     LOADED.with(|[loaded, again]| {
         if load(&path, loaded) {
             copy(&path, loaded, again, header)
@@ -63,7 +72,7 @@ fn write<'a>(path: &Path, blocks: impl Iterator<Item = &'a [u8]>) {
 
 fn load(path: &Path, keyspace: &Keyspace) -> bool {
     keyspace.clear_for_import();
-    snapshot::load(&RealDisk, path, keyspace).is_ok()
+    snapshot::load(&RealDisk, path, keyspace).and_then(|loaded| loaded.read_entries(|_| Ok(()))).is_ok()
 }
 
 /// The input's blocks: each a length of two bytes, then that many; and what is left behind them.

@@ -27,7 +27,7 @@ use crate::raft::snapshot_files::{GroupSnapshot, PublishError, SnapshotFiles};
 use crate::raft::snapshot_io::{SnapshotReader, SnapshotWriter, verify};
 use crate::raft::snapshot_turns::SnapshotTurns;
 use crate::raft::space::{is_full, wait_for_more};
-use crate::raft::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::raft::{GroupLog, SnapshotFile};
 use crate::slot::{KeySlot, Slot};
 
@@ -189,18 +189,24 @@ pub(super) struct Loaded {
 
 impl Loaded {
     /// Gives the state all that is not in buckets, and applies the entries that came with the snapshot.
-    fn restore(mut self, state: &GroupState) -> io::Result<()> {
-        self.head.restore(state);
-        let mut block = Vec::new();
+    fn restore(self, state: &GroupState) -> io::Result<()> {
+        self.head.clone().restore(state);
+        self.read_entries(|entry| {
+            state.note_restored(entry.log_id.index);
+            apply_entry(state, entry).map(drop)
+        })
+    }
+
+    pub(super) fn read_entries(mut self, mut take: impl FnMut(&Entry) -> io::Result<()>) -> io::Result<()> {
+        let (mut block, mut last) = (Vec::new(), self.head.last_log_id.map(|last| last.index));
         while self.reader.next_part()? {
             while self.reader.next(&mut block)? {
                 for entry in entries_of(&block) {
                     let entry = entry.map_err(|_| self.reader.damaged("an entry does not decode"))?;
-                    if state.applied_id().map_or(0, |applied| applied.index + 1) != entry.log_id.index {
+                    if last.replace(entry.log_id.index) != entry.log_id.index.checked_sub(1) {
                         return Err(self.reader.damaged("its entries do not follow each other"));
                     }
-                    state.note_restored(entry.log_id.index);
-                    apply_entry(state, &entry)?;
+                    take(&entry)?;
                 }
             }
         }

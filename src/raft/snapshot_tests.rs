@@ -13,7 +13,7 @@ use crate::raft::batch::{self, BatchHeader, BatchKind, Origin};
 use crate::raft::chunk::Chunk;
 use crate::raft::log::{Fault, Fsync, LogOptions, MemoryDisk, NodeLog, RealDisk, SimulatedLog};
 use crate::raft::machine::GroupMachine;
-use crate::raft::types::{Batch, Entry, LeaderId};
+use crate::raft::types::{Batch, LeaderId};
 use crate::random::simulated::Chance;
 
 struct Replica {
@@ -87,18 +87,26 @@ async fn flush_group(machine: &mut GroupMachine, index: u64) {
     apply_entry(&machine.state, &entry).expect("applies");
 }
 
-/// Sends the snapshot of `from`, which has applied `last` entries behind its end.
-async fn send(from: &mut GroupMachine, to: &mut GroupMachine, last: u64) {
+/// The snapshot of `from` with the entries behind it, as the transport leaves it in `directory`.
+async fn transfer(disk: &dyn Disk, from: &mut GroupMachine, directory: &Path) -> GroupSnapshot {
     let GroupSnapshot { meta, snapshot } = from.get_current_snapshot().await.expect("reads").expect("there is one");
-    let mut bytes = BytesMut::from(&std::fs::read(&snapshot.path).expect("reads")[..]);
+    let mut bytes = BytesMut::zeroed(snapshot.len as usize);
+    assert_eq!(disk.open(&snapshot.path).expect("opens").read_at(&mut bytes, 0).expect("reads"), bytes.len());
     let mut entries = snapshot.behind.expect("entries are applied behind it");
     while let Some(more) = entries.read().await.expect("reads") {
         bytes.extend_from_slice(&more);
     }
-    let (directory, len) = (to.snapshots.directory().to_owned(), bytes.len() as u64);
     let path = directory.join("received.tmp");
-    std::fs::write(&path, bytes).expect("writes");
-    to.install_snapshot(&meta, SnapshotFile { path, len, behind: None }).await.expect("installs");
+    let file = disk.create(&path).expect("creates");
+    file.write_at(&bytes, 0).and_then(|()| file.sync()).expect("writes");
+    GroupSnapshot { meta, snapshot: SnapshotFile { path, len: bytes.len() as u64, behind: None } }
+}
+
+/// Sends the snapshot of `from`, which has applied `last` entries behind its end.
+async fn send(from: &mut GroupMachine, to: &mut GroupMachine, last: u64) {
+    let directory = to.snapshots.directory().to_owned();
+    let GroupSnapshot { meta, snapshot } = transfer(&RealDisk, from, &directory).await;
+    to.install_snapshot(&meta, snapshot).await.expect("installs");
     to.log.purge(log_id(last)).await.expect("purges");
     let (restarted, turns) = (empty_state(), SnapshotTurns::new(u64::MAX));
     SnapshotStore::open(Arc::new(RealDisk), directory, turns, &restarted, &to.log).expect("opens again");
@@ -364,7 +372,7 @@ async fn a_disk_that_fails_at_any_operation_of_a_build_leaves_a_whole_snapshot()
     }
 }
 
-/// § The same of one that is installed.
+/// § The same of one that is installed, and has come with an entry that empties the group.
 #[tokio::test]
 async fn a_disk_that_fails_at_any_operation_of_an_install_leaves_a_whole_snapshot() {
     for fault in FAULTS {
@@ -372,16 +380,20 @@ async fn a_disk_that_fails_at_any_operation_of_an_install_leaves_a_whole_snapsho
             let disk = MemoryDisk::default();
             let source = Replica::on(Arc::new(disk.clone()), "new", 50);
             let replica = Replica::on(Arc::new(disk.clone()), "old", 5);
-            let (GroupSnapshot { meta, snapshot }, _) = (source.snapshot().await, replica.snapshot().await);
+            tokio::join!(source.snapshot(), replica.snapshot());
+            let keys_before = replica.state.keyspace.counters().keys;
+            let mut sender = GroupMachine { state: source.state, log: source.log, snapshots: source.store };
+            sender.log.purge(log_id(50)).await.expect("purges");
+            flush_group(&mut sender, 51).await;
+            let GroupSnapshot { meta, snapshot } = transfer(&disk, &mut sender, replica.store.directory()).await;
             let fatal = disk.operations() + operation;
             disk.fail_at(fatal, fault);
             let installed = replica.store.install(&replica.state, &replica.log, &meta, snapshot).await;
-            let least = if installed.is_ok() { 50 } else { 5 };
             for seed in 0..8 {
                 let (found, keys) = restart(&replica, &disk, seed);
                 let context = format!("{fault:?} at operation {operation}, seed {seed}: {found:?}");
-                assert!(found >= Some(log_id(least)) && found <= Some(log_id(50)), "{context}");
-                assert_eq!(keys, source.state.keyspace.counters().keys, "{context}");
+                let is_as_before = installed.is_err() && (found, keys) == (Some(log_id(5)), keys_before);
+                assert!(is_as_before || (found, keys) == (Some(log_id(51)), 0), "{context}, {keys} keys");
             }
             if disk.operations() < fatal {
                 assert!(operation > 3, "an install reads, renames, and syncs the directory");
