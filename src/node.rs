@@ -4,6 +4,7 @@
 //! leadership over, send the clients after it, accept no more, finish what is in flight, flush, and exit within the time limit.
 
 mod assembly;
+mod bind_file;
 mod meeting;
 mod open_files;
 mod pages;
@@ -46,10 +47,13 @@ const LEAVE_MAX: Duration = Duration::from_secs(3);
 const LOG_MEMORY_BYTES: u64 = 8 << 20;
 
 /// Runs a node until it is told to stop, or must.
-pub fn run(loaded: LoadedConfig) -> Result<(), NodeError> {
+pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
     let logs = admin::init_logging(loaded.config.log_level, loaded.config.log_format);
     abort_on_panic();
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    if !loaded.names_bind {
+        bind_file::recall(&mut loaded.config)?;
+    }
     let rendered = crate::metrics::install();
     let workers = Workers::start(loaded.config.thread_count())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -86,7 +90,7 @@ async fn serve(
     rendered: Rendered,
     workers: &Workers,
 ) -> Result<End, NodeError> {
-    let LoadedConfig { mut config, file: config_file, warnings: _ } = loaded;
+    let LoadedConfig { mut config, file: config_file, names_bind, warnings: _ } = loaded;
     let started = Instant::now();
     let clients_max = open_files::make_room_for_clients(&mut config)?;
     let parameters = Arc::new(ConfigTable::new(&config).with_clients_max(clients_max));
@@ -100,6 +104,7 @@ async fn serve(
     serve_pages(&config, node.clone(), rendered.clone(), health_seen, stopped.clone(), &mut pages).await?;
 
     let opened = open_data(&config)?;
+    names_bind.then(|| bind_file::keep(&config)).transpose()?;
     let formation = formation_config(&config, opened.1.record.info());
     let listen: Vec<SocketAddr> = config.bind.iter().map(|host| (*host, config.port).into()).collect();
     let formed = async {
@@ -123,7 +128,7 @@ async fn serve(
         (formed.topology, workers.handles().to_vec(), Arc::new(Tcp), Arc::new(RealDisk));
     let (known, log_used) = (parameters.clone(), log.clone());
     let ground = Ground { file, parameters: known, topology, log: log_used, failed, started, runtimes, wire, disk };
-    let (coordinator, replication, transport, tasks) = start_replication(&config, ground).await?;
+    let (coordinator, replication, transport, mut background) = start_replication(&config, ground).await?;
     let coordinating = tokio::spawn(coordinator.run(stopped.clone()));
     let shared = Arc::new(Shared::new(replication.clone(), config.clone(), config_file, parameters.clone()));
     let listener = Listener::bind(shared.clone(), workers.handles().to_vec())?;
@@ -131,7 +136,6 @@ async fn serve(
     let serving = tokio::spawn(listener.run(clients_stopped, DRAIN_MAX));
     // It is set once, here.
     let _ = node.set(Arc::downgrade(&shared));
-    let mut background = tasks;
     background.spawn(rebalance::drive(replication.clone()));
     background.spawn(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
     background.spawn(raft::watch_membership(replication.clone()));

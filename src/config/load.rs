@@ -28,6 +28,8 @@ pub type ConfigFile<'a> = dyn Fn(&Path) -> io::Result<String> + 'a;
 pub struct LoadedConfig {
     pub config: Config,
     pub file: Option<PathBuf>,
+    /// Whether `config.bind` was given, by any source.
+    pub names_bind: bool,
     /// What was given and means nothing, to be logged.
     pub warnings: Vec<String>,
 }
@@ -69,9 +71,14 @@ pub fn load(
         None => Vec::new(),
     };
     layered.extend(environment_flags(environment)?);
+    // Several of --bind add up, so those of weaker sources must go.
+    let is_bind = |flag: &String| flag == "--bind" || flag.starts_with("--bind=");
+    let names_bind = layered.iter().chain(flags).any(is_bind);
+    let strongest = layered.extract_if(.., |flag| is_bind(flag)).last();
+    layered.extend(strongest.filter(|_| !flags.iter().any(is_bind)));
     let config = ServerFlags::try_parse_from(words(&layered, flags))?.config;
     config.check().map_err(ConfigError::Combination)?;
-    Ok(LoadedConfig { config, file, warnings: Vec::new() })
+    Ok(LoadedConfig { config, file, names_bind, warnings: Vec::new() })
 }
 
 /// Names of the settings that file and environment may give.

@@ -197,3 +197,11 @@ fn the_values_in_the_documented_file_are_the_defaults() {
         assert!(load_from(&rest.join("\n"), &[], &[]).is_ok());
     }
 }
+
+#[test]
+fn several_of_bind_add_up_and_replace_those_of_weaker_sources() {
+    let (file, environment) = ("bind = '127.0.0.2'", [("KVORUM_BIND", "127.0.0.3")]);
+    let bound = |flags| format!("{:?}", load_from(file, &environment, flags).unwrap().config.bind);
+    assert_eq!(bound(&[]), "[127.0.0.3]");
+    assert_eq!(bound(&["--bind", "127.0.0.4", "--bind=::1"]), "[127.0.0.4, ::1]");
+}

@@ -31,9 +31,9 @@ pub struct Config {
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// Addresses to listen on, separated by commas; * is every IPv4 address.
+    /// Addresses to listen on, separated by commas; * is every IPv4 address. A restart without it listens where the node did before.
     #[arg(long, value_name = "ADDR,...", default_value = "127.0.0.1", value_delimiter = ',',
-          action = clap::ArgAction::Set, value_parser = parse_bind, help_heading = "Network")]
+          value_parser = parse_bind, help_heading = "Network")]
     pub bind: Vec<IpAddr>,
     /// Serve only clients on this machine while no password is set.
     #[arg(

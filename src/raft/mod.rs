@@ -54,6 +54,7 @@ pub use addresses::{announce_address, find_peers};
 pub use batch::FEATURE_LEVEL;
 pub use blocking::blocking;
 pub use chunk::{CHUNK_BYTES_MAX, Chunk, ChunkJob, ChunkOutcome};
+pub use directory::replace_file;
 pub use formation::{FormationConfig, FormationError, Formed, Newcomer, form};
 #[cfg(test)]
 pub use group::Witnessed;

@@ -84,6 +84,9 @@ fn a_node_restarted_at_another_ip_or_under_a_name_is_found_again_and_clients_are
         // The address is written down: a restart needs no flag for it, and the others find the node without being told.
         let node = &mut cluster.nodes[index];
         assert_eq!(node.stop(), Some(0), "{}", node.log());
+        if node.flags.iter().any(|flag| flag == "--bind") {
+            node.remove_flag("--bind");
+        }
         node.start();
         wait_found_at(&cluster, &ids, &places);
     }

@@ -112,4 +112,11 @@ fn who_waited_for_a_password_to_go_is_kept_out_by_protected_mode() {
     }
     assert_eq!(operator.call(&["CONFIG", "SET", "protected-mode", "no"]).expect("answers").text(), "OK");
     assert_eq!(stranger.call(&["PING"]).expect("answers").text(), "PONG");
+    // Its address is kept and its password is not: it would serve nobody.
+    node.kill();
+    node.remove_flag("--bind");
+    node.remove_flag("--requirepass");
+    node.start();
+    assert_eq!(node.wait(Duration::from_secs(20)), Some(1));
+    assert!(node.log().contains("start it with --requirepass"), "{}", node.log());
 }
