@@ -89,7 +89,10 @@ pub async fn announce_address(replication: Arc<Replication>) {
 /// Exchanges addresses with other nodes while there are peers without a connection. `listed` are client addresses that the operator has named.
 /// Runs until aborted.
 pub async fn find_peers(replication: Arc<Replication>, listed: BTreeSet<Address>) {
-    warn_of_other_clusters(&replication, &listed).await;
+    tokio::join!(warn_of_other_clusters(&replication, &listed), search(&replication, &listed));
+}
+
+async fn search(replication: &Replication, listed: &BTreeSet<Address>) {
     let (mut missing, mut pause) = (BTreeSet::new(), SEARCH_PAUSE_MIN);
     loop {
         tokio::time::sleep(pause).await;
@@ -101,7 +104,7 @@ pub async fn find_peers(replication: Arc<Replication>, listed: BTreeSet<Address>
             continue;
         }
         let (own, password) = (replication.presence(), replication.password());
-        let places: Vec<Address> = replication.places_to_ask(&missing, &listed).into_iter().collect();
+        let places: Vec<Address> = replication.places_to_ask(&missing, listed).into_iter().collect();
         for some in places.chunks(CALLS_AT_ONCE) {
             let found = join_all(some.iter().map(|address| call(&own, password.as_ref(), address))).await;
             found.iter().flatten().for_each(|presence| replication.hear_presence(presence));
@@ -110,17 +113,24 @@ pub async fn find_peers(replication: Arc<Replication>, listed: BTreeSet<Address>
 }
 
 /// A node that was started without its directory and without a list is a cluster of its own. The list alone does not bring it back.
+/// Asks until each that is no member has answered: it may start later.
 async fn warn_of_other_clusters(replication: &Replication, listed: &BTreeSet<Address>) {
-    let (own, password) = (replication.presence(), replication.password());
-    let topology = replication.newest_topology();
-    for address in listed.iter().filter(|address| topology.node_at(address).is_none()) {
-        let found = call(&own, password.as_ref(), address).await;
-        if found.is_some_and(|found| found.cluster != own.cluster) {
-            tracing::error!(
-                "{address}, which this node was started with, is in another cluster than this node. What clients write here does not \
-                 reach it. If this node belongs there, stop it, move its data directory away and start it with the same flags"
-            );
+    let (mut unheard, mut pause) = (Vec::from_iter(listed), SEARCH_PAUSE_MIN);
+    while !unheard.is_empty() {
+        let (own, password) = (replication.presence(), replication.password());
+        let topology = replication.newest_topology();
+        for address in std::mem::take(&mut unheard).into_iter().filter(|address| topology.node_at(address).is_none()) {
+            match call(&own, password.as_ref(), address).await {
+                Some(found) if found.cluster != own.cluster => tracing::error!(
+                    "{address}, which this node was started with, is in another cluster than this node. What clients write here does not \
+                     reach it. If this node belongs there, stop it, move its data directory away and start it with the same flags"
+                ),
+                Some(_) => (),
+                None => unheard.push(address),
+            }
         }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(SEARCH_PAUSE_MAX);
     }
 }
 

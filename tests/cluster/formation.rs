@@ -62,7 +62,11 @@ fn a_node_that_was_started_alone_by_mistake_says_that_its_list_is_of_another_clu
     cluster.nodes[stray].stop();
     let list = format!("{member},{}", cluster.nodes[stray].address());
     cluster.nodes[stray].flags.extend(["--initial-cluster".to_owned(), list]);
+    // Also of one that starts later.
+    cluster.nodes[0].stop();
     cluster.nodes[stray].start();
+    eventually(Duration::from_secs(20), || cluster.nodes[stray].log(), || cluster.nodes[stray].is_ready());
+    cluster.nodes[0].start();
     let node = &cluster.nodes[stray];
     let said = format!("{member}, which this node was started with, is in another cluster");
     eventually(Duration::from_secs(10), || format!("it says so\n{}", node.log()), || node.log().contains(&said));
