@@ -341,6 +341,7 @@ impl Segments {
         }
         self.dirty_since.get_or_insert_with(Boottime::now);
         self.metrics.write_bytes.increment(batch.len() as u64);
+        self.metrics.bytes.increment(batch.len() as f64);
         self.metrics.batch_records.record(records as f64);
         Ok(())
     }
