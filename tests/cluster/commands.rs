@@ -617,7 +617,7 @@ fn wait_tells_of_the_groups_written_to_and_ends_with_its_client() {
         || "a failover".to_owned(),
         || cluster.nodes[(leader + 1) % 3].ask(&["CLUSTER", "FAILOVER"]) == Reply::Simple("OK".to_owned()),
     );
-    assert_eq!(moved.call(&["WAIT", "1", "100"]).expect("answers"), Reply::Integer(0), "another node knows");
+    assert_eq!(moved.call(&["WAIT", "3", "0"]).expect("answers"), Reply::Integer(1), "a majority has it");
 }
 
 #[test]

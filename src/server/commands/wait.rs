@@ -2,7 +2,7 @@
 //!
 //! An acknowledged write is on a majority already; WAIT tells of the rest. It runs when everything before it on its connection
 //! is answered, so what a ReadIndex covers in the groups that the connection has written to covers its writes. Of a group that is led
-//! elsewhere by now nothing is known, so the answer is 0. A connection that has written nothing asks for all groups led here.
+//! elsewhere by now only that majority is known. A connection that has written nothing asks for all groups led here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// What one group's replicas must hold to count.
 struct Target {
     group: Arc<Group>,
-    index: u64,
+    /// `None` if this node has ceased to lead.
+    index: Option<u64>,
 }
 
 pub async fn wait(args: &Args<'_>, context: &mut CommandContext<'_>) {
@@ -57,22 +58,20 @@ pub fn timeout_argument(word: &[u8]) -> Result<Duration, WireError> {
 async fn wait_for(wanted: i64, timeout: Duration, shared: &Shared, session: &Session) -> Result<i64, WireError> {
     let blocked = session.client.block();
     let deadline = if timeout.is_zero() { None } else { Instant::now().checked_add(timeout) };
-    let mut groups = shared.replication.led_groups();
-    if !session.written.is_empty() {
-        groups.retain(|group| session.written.iter().any(|(written, _)| *written == group.id()));
-        // What was written to a group that was dissolved since went to others with its slots.
-        let topology = shared.replication.topology();
-        if groups.len() < session.written.iter().filter(|(written, _)| topology.group(*written).is_some()).count() {
-            return Ok(0);
-        }
-    }
-    let Some(targets) = join_all(groups.into_iter().map(target)).await.into_iter().collect::<Option<Vec<Target>>>()
-    else {
-        return Ok(0);
-    };
+    let Some(groups) = groups_of(session, shared) else { return Ok(0) };
+    let targets = join_all(groups.into_iter().map(target)).await;
     loop {
-        let counts = targets.iter().map(|target| count_here(target, shared));
-        let Some(count) = counts.min().flatten() else { return Ok(0) };
+        let (mut count, mut wanted) = (i64::MAX, wanted);
+        for Target { group, index } in &targets {
+            let status = shared.replication.membership(group);
+            if let Some(index) = index.filter(|_| group.leads()) {
+                count = count.min(count_holding(&status, group.replica(), index));
+            } else {
+                // No waiting brings word of more.
+                let vouched = count_vouched(&status);
+                (count, wanted) = (count.min(vouched), wanted.min(vouched));
+            }
+        }
         let over =
             deadline.is_some_and(|deadline| Instant::now() >= deadline) || session.client.signal() >= Signal::Drain;
         match blocked.unblocked() {
@@ -86,17 +85,29 @@ async fn wait_for(wanted: i64, timeout: Duration, shared: &Shared, session: &Ses
     }
 }
 
-/// § The applied index alone is not enough: a chunk is answered before its entry counts as applied. After a ReadIndex it
-/// covers everything acknowledged before. `None` if this node has ceased to lead.
-async fn target(group: Arc<Group>) -> Option<Target> {
-    group.read_index().await.ok()?;
-    Some(Target { index: group.applied_index(), group })
+/// At least one. `None` if there is none to tell of, or one has no replica here any more.
+fn groups_of(session: &Session, shared: &Shared) -> Option<Vec<Arc<Group>>> {
+    let groups = if session.written.is_empty() {
+        shared.replication.led_groups()
+    } else {
+        // What was written to a group that was dissolved since went to others with its slots.
+        let topology = shared.replication.topology();
+        let written = session.written.iter().map(|(group, _)| *group).filter(|group| topology.group(*group).is_some());
+        written.map(|group| shared.replication.group(group)).collect::<Option<_>>()?
+    };
+    (!groups.is_empty()).then_some(groups)
 }
 
-/// `None` on a replica that no longer leads: it does not know how far the others are. The smallest of all counts.
-fn count_here(target: &Target, shared: &Shared) -> Option<i64> {
-    let leads = target.group.leads();
-    leads.then(|| count_holding(&shared.replication.membership(&target.group), target.group.replica(), target.index))
+/// § The applied index alone is not enough: a chunk is answered before its entry counts as applied. After a ReadIndex it
+/// covers everything acknowledged before.
+async fn target(group: Arc<Group>) -> Target {
+    let leads = group.leads() && group.read_index().await.is_ok();
+    Target { index: leads.then(|| group.applied_index()), group }
+}
+
+/// A majority less one. Rounded down where the voters are an even number, as those of a joint membership are together.
+fn count_vouched(status: &MembershipStatus) -> i64 {
+    i64::try_from(status.voters.len().saturating_sub(1) / 2).expect("few replicas")
 }
 
 /// Members other than `own` whose log reaches `index`.
