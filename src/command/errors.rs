@@ -57,6 +57,8 @@ pub enum WireError {
     CommandTooLarge,
     #[error("ERR reply exceeds maximum allowed size (1073741824 bytes, with the replies answered together with it)")]
     ReplyTooLarge,
+    #[error("ERR reply exceeds what client-output-buffer-limit and other clients leave: use SCAN with a smaller COUNT")]
+    TooManyKeys,
     #[error("ERR reply exceeds maximum allowed size (134217728 bytes of values below 4 KB)")]
     TooManySmallValues,
     #[error("ERR DB index is out of range")]

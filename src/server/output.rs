@@ -15,6 +15,7 @@ use tokio::net::tcp::WriteHalf;
 
 use crate::protocol::{Protocol, Reply};
 use crate::server::places::Rest;
+use crate::server::shared::Shared;
 
 /// Reply bytes that wait on this node, all connections together, before each is held to [`SMALL_BYTES`].
 const NODE_BYTES_MAX: usize = 1 << 30;
@@ -207,6 +208,12 @@ impl Drop for Output<'_> {
     fn drop(&mut self) {
         self.node_bytes.fetch_sub(self.counted, Ordering::Relaxed);
     }
+}
+
+/// How large a reply may be that is made whole before any of it is sent. § Else each client that reads nothing could keep a gigabyte, whatever the limits.
+pub fn whole_reply_bytes_max(shared: &Shared) -> usize {
+    let left = NODE_BYTES_MAX.saturating_sub(shared.output_bytes.load(Ordering::Relaxed));
+    left.min(shared.parameters.tunables().client_output_limit).max(SMALL_BYTES)
 }
 
 /// Ends when the client has closed its side. Requests that were not read yet keep a socket readable, so it is looked at now and then.

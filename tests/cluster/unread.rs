@@ -38,3 +38,16 @@ fn clients_that_read_nothing_hold_up_nobody_else() {
     assert!(longest < WAIT_MAX, "{longest:?}");
     drop(unread);
 }
+
+#[test]
+fn keys_and_scan_keep_to_the_output_limit() {
+    let cluster = Cluster::start(1, &["--client-output-limit", "2mb"]);
+    let node = &cluster.nodes[0];
+    for letter in ["a", "b", "c"] {
+        assert_eq!(node.ask(&["SET", &letter.repeat(1 << 20), "v"]).text(), "OK");
+    }
+    for words in [&["KEYS", "*"][..], &["SCAN", "0", "COUNT", "100000"]] {
+        assert!(matches!(node.ask(words), Reply::Error(text) if text.contains("reply")), "{words:?}");
+    }
+    assert_eq!(node.ask(&["KEYS", "a*"]).items().len(), 1);
+}

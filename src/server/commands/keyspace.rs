@@ -18,13 +18,14 @@ use crate::random;
 use crate::server::commands::CommandContext;
 use crate::server::commands::led::{ReadAllError, read_all, read_led, settled_groups};
 use crate::server::commands::scan::{SLICE_KEYS, append_keys, read_slice};
+use crate::server::output::whole_reply_bytes_max;
 use crate::server::session::Flow;
 use crate::server::shared::Shared;
 
 /// Not a picture of one instant: keys written meanwhile may or may not be there, all others are.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let protocol = context.reply.protocol();
-    let found = read_whole(context.shared, |groups| find_keys(&args[1], groups, protocol)).await;
+    let found = read_whole(context.shared, |groups| find_keys(&args[1], groups, protocol, context.shared)).await;
     match found {
         Ok((count, mut found)) => {
             context.reply.array(count);
@@ -70,6 +71,7 @@ async fn find_keys(
     pattern: &[u8],
     groups: Vec<Arc<Group>>,
     protocol: Protocol,
+    shared: &Shared,
 ) -> Result<(usize, Reply), ReadAllError> {
     let mut found = Reply::new(protocol);
     let mut count = 0;
@@ -77,7 +79,7 @@ async fn find_keys(
     loop {
         let slice = read_slice(&groups, cursor, SLICE_KEYS, Some(pattern)).await?;
         count += slice.keys.len();
-        append_keys(slice.keys, &mut found)?;
+        append_keys(slice.keys, &mut found, whole_reply_bytes_max(shared))?;
         cursor = slice.next;
         if cursor == 0 {
             return Ok((count, found));

@@ -16,10 +16,11 @@ use bytes::Bytes;
 
 use crate::command::{GLOB_STEPS_MAX, WireError, glob_matches, integer_argument};
 use crate::keyspace::ScanCursor;
-use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
+use crate::protocol::{Args, Reply};
 use crate::raft::Group;
 use crate::server::commands::CommandContext;
 use crate::server::commands::led::{ReadAllError, read_all, read_led};
+use crate::server::output::whole_reply_bytes_max;
 use crate::slot::KeySlot;
 
 /// Keys looked at without letting other tasks run.
@@ -67,7 +68,7 @@ pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
             context.reply.array(2);
             context.reply.bulk(next.to_string().as_bytes());
             context.reply.array(keys.len());
-            match append_keys(keys, context.reply) {
+            match append_keys(keys, context.reply, mark + whole_reply_bytes_max(context.shared)) {
                 Ok(()) => context.reply.fill_in(),
                 Err(error) => {
                     context.reply.truncate(mark);
@@ -123,11 +124,11 @@ async fn collect_from(options: &ScanOptions<'_>, groups: &[Arc<Group>]) -> Resul
 }
 
 /// Appends the keys, large ones by reference count, unless the reply becomes too large.
-pub fn append_keys(keys: Vec<Bytes>, reply: &mut Reply) -> Result<(), WireError> {
+pub fn append_keys(keys: Vec<Bytes>, reply: &mut Reply, bytes_max: usize) -> Result<(), WireError> {
     for key in keys {
         reply.bulk_pieces(key.len(), [key]);
-        if reply.total_len() > REPLY_BYTES_MAX {
-            return Err(WireError::ReplyTooLarge);
+        if reply.total_len() > bytes_max {
+            return Err(WireError::TooManyKeys);
         }
     }
     Ok(())

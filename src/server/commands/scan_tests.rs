@@ -66,9 +66,9 @@ fn a_slice_of_several_groups_ends_where_the_first_of_them_ends() {
 #[test]
 fn keys_that_make_too_large_a_reply_are_refused() {
     let long = Bytes::from(vec![b'k'; 16 << 20]);
-    let append = |count| append_keys(vec![long.clone(); count], &mut Reply::new(Protocol::Resp2));
+    let append = |count| append_keys(vec![long.clone(); count], &mut Reply::new(Protocol::Resp2), 1 << 30);
     assert_eq!(append(63), Ok(()));
-    assert_eq!(append(64), Err(WireError::ReplyTooLarge), "a gigabyte, and the lengths");
+    assert_eq!(append(64), Err(WireError::TooManyKeys), "a gigabyte, and the lengths");
 }
 
 #[test]
