@@ -35,6 +35,7 @@ const STALE: &str = ": stale: ";
 /// Of replicas.
 const OTHER_ENTRY: &str = " where (LogId";
 const OTHER_STATE: &str = " holds (";
+const BUCKET_AHEAD: &str = ", with a bucket ahead of it at ";
 /// Of a node that cannot start.
 const AHEAD_OF_LOG: &str = " has data of entries up to ";
 const AMONG_ANOTHERS: &str = " are among another's";
@@ -71,7 +72,7 @@ const fn row(bug: Bug, scenario: Scenario, first: u64, found: &'static [&'static
 
 const BUGS: &[Row] = &[
     row(Bug::AcknowledgeBeforeQuorum, LONE_LEADER, 1, &[LOST, NOT_THERE_LATER, AMONG_ANOTHERS, OTHER_ENTRY]),
-    row(Bug::AcknowledgeBeforeSync, DRAWN, 15, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS]),
+    row(Bug::AcknowledgeBeforeSync, DRAWN, 16, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS]),
     row(Bug::EverySecondIsForgotten, EVERY_SECOND, 8, &[" is gone, acknowledged at "]),
     row(Bug::LeaseWithoutMargin, SLOW_CLOCK, 1, &[TWO_LEASES]),
     row(Bug::LeaseWithoutEnd, DRAWN, 7, &[TWO_LEASES]),
@@ -80,16 +81,16 @@ const BUGS: &[Row] = &[
     row(Bug::LeaseKeptAcrossTransfer, DEAF_TRANSFERS, 1, &[TWO_LEASES]),
     row(Bug::RestartForgetsVote, DRAWN, 2, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS, VOTE_BEHIND_LOG]),
     row(Bug::NoWaitAfterRestart, LOST_LEASE, 1, &[TWO_LEASES]),
-    row(Bug::LostLeadershipIsRefused, DRAWN, 5, &[HAPPENED, TWICE]),
+    row(Bug::LostLeadershipIsRefused, DRAWN, 10, &[HAPPENED, TWICE]),
     row(Bug::TruncatedIsRefused, FIGURE_EIGHT, 3, &[HAPPENED, TWICE]),
     Row {
         beside: Some(Bug::LeadershipGoesOn),
-        ..row(Bug::PendingKeyWithoutNonce, LASTING_LEADERS, 7, &[TWICE, HAPPENED])
+        ..row(Bug::PendingKeyWithoutNonce, LASTING_LEADERS, 9, &[TWICE, HAPPENED])
     },
     row(Bug::FormerLeadershipOpens, SOLE_VOTERS, 6, &[LOST, EXPIRED, BACK, OLDER]),
     row(Bug::PositionWithoutOpNumber, DRAWN, 1, &[OVERTOOK, LOST]),
     row(Bug::SnapshotAheadOfLog, LOSS_OF_ALL, 6, &[OTHER_STATE, AHEAD_OF_LOG]),
-    row(Bug::SnapshotSentAlone, LOST_SENDER, 10, &[OTHER_STATE, LOST]),
+    row(Bug::SnapshotSentAlone, LOST_SENDER, 1, &[BUCKET_AHEAD]),
     row(Bug::ExpiryByLocalClock, DRAWN, 1, &[EXPIRED, BACK, TIME_BACK]),
     row(Bug::EachReplicaChooses, DRAWN, 1, &[OTHER_STATE]),
     row(Bug::ReadOvertakesWrite, DRAWN, 1, &[OVERTOOK]),

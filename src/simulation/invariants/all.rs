@@ -48,7 +48,7 @@ impl Invariants {
             let applied = group.take_witnessed();
             self.one_leader.look(seen.node, group, &applied)?;
             if self.installs.look(seen.node, group, &applied) {
-                self.equal_replicas.note_loaded(seen.node, group);
+                self.equal_replicas.note_loaded(seen.node, group)?;
             }
             self.prefixes.look(seen.node, group, &applied)?;
             self.time.look(seen.node, group, &applied)?;

@@ -1,6 +1,6 @@
 //! Replicas that have applied the same entries hold the same data, slots and time, through whatever restarts and installs they came there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::cluster::{GroupId, ReplicaId};
@@ -11,32 +11,31 @@ use crate::slot::KeySlot;
 /// Replicas that have their state from a snapshot, each to be compared with another one as soon as one is at the same entry.
 #[derive(Default)]
 pub struct EqualReplicas {
-    /// The entry from which on their state is that of one: some buckets of a snapshot are ahead of it.
-    loaded: BTreeMap<(usize, GroupId, ReplicaId), u64>,
+    loaded: BTreeSet<(usize, GroupId, ReplicaId)>,
     pub compared: u64,
 }
 
 impl EqualReplicas {
-    pub fn note_loaded(&mut self, node: usize, group: &Group) {
+    /// § No bucket is ahead of what is applied: after an accepted loss it would pass over other entries that come under those indexes.
+    pub fn note_loaded(&mut self, node: usize, group: &Group) -> Result<(), String> {
         let position = |key_slot| group.keyspace().export(key_slot).position().index;
-        let whole_from = KeySlot::all().map(position).max().unwrap_or(0);
-        self.loaded.insert((node, group.id(), group.replica()), whole_from);
+        let (id, applied) = (group.id(), group.applied_index());
+        if let Some(ahead) = KeySlot::all().map(position).find(|index| *index > applied) {
+            return Err(format!("group {id}: node {node} is at entry {applied}, with a bucket ahead of it at {ahead}"));
+        }
+        self.loaded.insert((node, id, group.replica()));
+        Ok(())
     }
 
     pub fn look(&mut self, all: &[Seen]) -> Result<(), String> {
-        let whole = |seen: &Seen, group: &Group| {
-            let from = self.loaded.get(&(seen.node, group.id(), group.replica()));
-            from.is_none_or(|from| *from <= group.applied_index())
-        };
         let mut compared = Vec::new();
-        for key @ (node, id, replica) in self.loaded.keys() {
+        for key @ (node, id, replica) in &self.loaded {
             let replicas =
                 || all.iter().filter_map(|seen| Some((seen, seen.groups.iter().find(|group| group.id() == *id)?)));
-            let own = replicas()
-                .find(|(seen, group)| seen.node == *node && group.replica() == *replica && whole(seen, group));
+            let own = replicas().find(|(seen, group)| seen.node == *node && group.replica() == *replica);
             let Some((_, own)) = own else { continue };
             let level = |(seen, group): &(&Seen, &Arc<Group>)| {
-                seen.node != *node && group.applied_index() == own.applied_index() && whole(seen, group)
+                seen.node != *node && group.applied_index() == own.applied_index()
             };
             if let Some((other, group)) = replicas().find(level) {
                 compare_group(*id, &[(other.node, &**group), (*node, &**own)])?;
@@ -44,7 +43,7 @@ impl EqualReplicas {
             }
         }
         self.compared += compared.len() as u64;
-        self.loaded.retain(|key, _| !compared.contains(key));
+        self.loaded.retain(|key| !compared.contains(key));
         Ok(())
     }
 }
