@@ -10,6 +10,7 @@ use super::clients::CLIENTS;
 use super::history::{Answer, Call, Op, Outcome};
 use super::linearizable::Failure;
 use super::moves::Moves;
+use super::nodes::FOUNDERS;
 use super::schedule::Fault;
 use crate::host::{STOLEN_PERCENT_MAX, VIOLATION};
 
@@ -97,6 +98,8 @@ pub struct Report {
     /// Times that a fourth node came, and left.
     pub joined: usize,
     pub left: usize,
+    /// It closes connections whatever the fault: as it leaves, and as it has joined, those that were told LOADING until then.
+    crossed_at_fourth: usize,
     pub violations: Vec<String>,
     /// Keys that have lost an acknowledged write, by their writes alone.
     pub keys_with_loss: usize,
@@ -141,7 +144,10 @@ impl Report {
                         _ if !fault.is_planned() => (),
                         // The client's own time-out. That a node has closed a connection counts all the same.
                         ErrorKind::WouldBlock | ErrorKind::TimedOut if is_starved => (),
-                        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => row.crossed += 1,
+                        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+                            println!("          met the end of its connection: {call}");
+                            if call.node < FOUNDERS { row.crossed += 1 } else { self.crossed_at_fourth += 1 }
+                        }
                         _ => row.unanswered.push(call.to_string()),
                     }
                 }
@@ -192,6 +198,10 @@ impl Report {
             if row.crossed > excused {
                 texts.push(format!("{fault:?}: {} requests met the end of their connections", row.crossed));
             }
+        }
+        if self.crossed_at_fourth > CROSSED_MAX + (self.joined + self.left) / CROSSED_PART {
+            texts
+                .push(format!("the fourth node: {} requests met the end of their connections", self.crossed_at_fourth));
         }
         texts
     }
@@ -318,6 +328,8 @@ fn a_run_counts_only_if_enough_was_tried_and_little_is_unknown() {
     assert_eq!(planned(CROSSED_MAX, ErrorKind::ConnectionReset), Vec::<String>::new());
     let met = ["RestartLeader: 3 requests met the end of their connections"];
     assert_eq!(planned(CROSSED_MAX + 1, ErrorKind::ConnectionReset), met);
+    let calm = |node, unknown| round(&[node], Fault::Nothing, unknown, ErrorKind::ConnectionReset).unanswered().len();
+    assert_eq!([calm(0, 1), calm(FOUNDERS, CROSSED_MAX), calm(FOUNDERS, CROSSED_MAX + 1)], [1, 0, 1]);
     // The node had read it, or has it still.
     for error in [ErrorKind::UnexpectedEof, ErrorKind::TimedOut] {
         assert!(planned(1, error)[0].starts_with("RestartLeader: no answer to "));
