@@ -24,9 +24,7 @@ thread_local! {
 pub fn snapshot(input: &[u8], directory: &Path) {
     let path = directory.join("snapshot");
     std::fs::write(&path, input).expect("writes");
-    if verify(&RealDisk, &path).is_ok() {
-        LOADED.with(|[loaded, _]| load(&path, loaded));
-    }
+    LOADED.with(|[loaded, _]| load(&path, loaded));
     let (mut header, (mut pieces, entries)) = (snapshot::empty_head(), blocks(input));
     // An empty one is none: what comes next would be taken for it.
     if let Some([0xff, first @ ..]) = pieces.first().copied().filter(|first| first.len() > 1) {
