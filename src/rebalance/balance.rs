@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{DiskSpace, GroupId, MetaOp, NodeId, Topology};
 use crate::raft::{Replication, SlotLoad};
-use crate::rebalance::slots::SlotWeights;
+use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN};
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// Between two looks at what slots cost.
@@ -38,6 +38,11 @@ pub struct Balance {
     counted: Vec<(u64, u64)>,
     /// Requests per second.
     rates: Vec<f64>,
+    /// Of all slots together, also while they move.
+    rate: f64,
+    /// Slots have moved since the last look.
+    moved: bool,
+    tolerance: f64,
     bytes: Vec<u64>,
     /// Slots have been where they should be until then.
     even_at: Instant,
@@ -83,6 +88,9 @@ impl Balance {
             looked: None,
             counted: vec![(0, 0); SLOT_COUNT],
             rates: vec![0.0; SLOT_COUNT],
+            rate: 0.0,
+            moved: false,
+            tolerance: UNEVEN,
             bytes: vec![0; SLOT_COUNT],
             even_at: now,
             evening: false,
@@ -100,7 +108,8 @@ impl Balance {
     /// By a new leader of the meta group: slots that the one before it was evening out are not left half way for as long as others would wait.
     pub fn taken_over(topology: &Topology) -> Self {
         let evening = topology.moves().any(|(_, moved)| moved.is_open() && !moved.by_hand);
-        Self { evening, placed_by_hand: Some(topology.placed_by_hand().clone()), ..Self::new() }
+        let tolerance = if evening { EVEN } else { UNEVEN };
+        Self { evening, tolerance, placed_by_hand: Some(topology.placed_by_hand().clone()), ..Self::new() }
     }
 
     /// Whether the members have been the same for a while. To be asked again and again.
@@ -113,7 +122,7 @@ impl Balance {
     }
 
     fn rest_after(&self, took: Duration) -> Duration {
-        if self.rates.iter().sum::<f64>() < BUSY_RATE_MIN { Duration::ZERO } else { took.min(REST_MAX) }
+        if self.rate < BUSY_RATE_MIN { Duration::ZERO } else { took.min(REST_MAX) }
     }
 
     /// Whether what moved last has only just arrived; `moving`: replicas are on their way. To be asked again and again.
@@ -204,7 +213,7 @@ impl Balance {
     fn wait_for_operator(&mut self, topology: &Topology) {
         if self.placed_by_hand.as_ref() != Some(topology.placed_by_hand()) {
             self.placed_by_hand = Some(topology.placed_by_hand().clone());
-            (self.even_at, self.evening) = (Instant::now(), false);
+            (self.even_at, self.evening, self.tolerance) = (Instant::now(), false, UNEVEN);
         }
     }
 
@@ -219,7 +228,13 @@ impl Balance {
     }
 
     /// `passed`: seconds since the last look, if there was one.
+    ///
+    /// What a slot is asked for while others move does not count. Clients with as many connections to each node ask a new group for its first few slots as often
+    /// as the others for all of theirs: it would seem to have its share long before it has.
     fn take_in(&mut self, loads: &BTreeMap<Slot, SlotLoad>, passed: Option<f64>) {
+        let weight = 1.0 - (-passed.unwrap_or(0.0) / MEMORY_SECONDS).exp();
+        let slot_weight = if std::mem::take(&mut self.moved) { 0.0 } else { weight };
+        self.rate -= self.rate * weight;
         for slot in Slot::all() {
             let load = loads.get(&slot).copied().unwrap_or_default();
             let at = slot.index();
@@ -228,19 +243,26 @@ impl Balance {
             let (counter, counted) = std::mem::replace(&mut self.counted[at], (load.counter, load.requests));
             if let Some(passed) = passed.filter(|passed| *passed > 0.0 && load.counter == counter) {
                 let rate = load.requests.saturating_sub(counted) as f64 / passed;
-                self.rates[at] += (rate - self.rates[at]) * (1.0 - (-passed / MEMORY_SECONDS).exp());
+                self.rates[at] += (rate - self.rates[at]) * slot_weight;
+                self.rate += rate * weight;
             }
         }
     }
 
     /// Slots are where they should be.
     pub fn note_even(&mut self) {
-        (self.even_at, self.evening, self.failures) = (Instant::now(), false, 0);
+        (self.even_at, self.evening, self.failures, self.tolerance) = (Instant::now(), false, 0, UNEVEN);
     }
 
     /// Slots begin to move.
     pub fn note_moves(&mut self, to: GroupId, slots: BTreeSet<Slot>) {
         (self.evening, self.last) = (true, Some((to, slots, Instant::now())));
+        (self.moved, self.tolerance) = (true, EVEN);
+    }
+
+    /// For `next_slots`.
+    pub fn tolerance(&self) -> f64 {
+        self.tolerance
     }
 
     /// Slots have been uneven for long enough.
@@ -291,6 +313,10 @@ mod tests {
         assert!((17.0..19.0).contains(&balance.rates[0]), "{}", balance.rates[0]);
         (0..10).for_each(|_| balance.take_in(&loads(1, 500_500), Some(0.1)));
         assert!(balance.rates[0] > 17.0, "a second is no time: {}", balance.rates[0]);
+        let (of_slot, of_all) = (balance.rates[0], balance.rate);
+        balance.note_moves(GroupId(1), BTreeSet::new());
+        balance.take_in(&loads(1, 900_000), Some(5.0));
+        assert!(balance.rates[0] == of_slot && balance.rate > of_all, "slots have moved meanwhile");
     }
 
     #[tokio::test(start_paused = true)]
@@ -388,7 +414,7 @@ mod tests {
         balance.note_moves(GroupId(1), [slot].into());
         tokio::time::advance(Duration::from_secs(1)).await;
         assert!(balance.is_due(&topology), "nobody asks for anything");
-        balance.rates.fill(1.0);
+        balance.rate = 1000.0;
         for (took_ms, rest_ms) in [(300, 300), (20_000, 1000)] {
             balance.note_moves(GroupId(1), [slot].into());
             tokio::time::advance(Duration::from_millis(took_ms)).await;

@@ -13,7 +13,7 @@ use crate::clock::Timestamp;
 use crate::cluster::{
     DiskSpace, Draining, GroupId, GroupInfo, MetaOp, MoveEnd, NodeId, ReplicaId, Topology, apply_meta,
 };
-use crate::rebalance::slots::{SlotWeights, Unable, next_slots};
+use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN, Unable, next_slots};
 
 /// More steps than any plan that is read needs; a request must not take long.
 const PLAN_STEPS_MAX: usize = 1000;
@@ -96,7 +96,7 @@ pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> 
     let mut state = Some(now.topology.clone());
     let _ = apply_meta(&mut state, &MetaOp::EvenSlots, Timestamp(0));
     settle(&mut state);
-    let mut steps = Vec::new();
+    let (mut steps, mut tolerance) = (Vec::new(), UNEVEN);
     let unable = Unable { silent: BTreeSet::new(), short: now.short.clone() };
     while let Some(topology) = state.clone().filter(|_| steps.len() < PLAN_STEPS_MAX) {
         let at_rest = Situation {
@@ -111,7 +111,10 @@ pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> 
             weights: now.weights.clone(),
             quiet: true,
         };
-        let Some(op) = next_step(&at_rest).or_else(|| next_slots(&topology, slots, &unable)) else { break };
+        let Some(op) = next_step(&at_rest).or_else(|| next_slots(&topology, slots, &unable, tolerance)) else { break };
+        if matches!(op, MetaOp::StartMoves { .. }) {
+            tolerance = EVEN;
+        }
         state.iter_mut().for_each(Topology::forget_events);
         if apply_meta(&mut state, &op, Timestamp(0)).is_err() {
             break;

@@ -39,9 +39,13 @@ fn at_rest(topology: &Topology) -> Situation<'_> {
 
 /// Carries the plan out; what must hold of every step, and its number of steps.
 fn carry_out(topology: &mut Topology) -> usize {
+    let mut tolerance = UNEVEN;
     for steps in 0..2000 {
-        let slots = || next_slots(topology, &SlotWeights::equal(), &Unable::default());
+        let slots = || next_slots(topology, &SlotWeights::equal(), &Unable::default(), tolerance);
         let Some(op) = next_placement(&at_rest(topology)).or_else(slots) else { return steps };
+        if matches!(op, MetaOp::StartMoves { .. }) {
+            tolerance = EVEN;
+        }
         let before = topology.clone();
         apply(topology, op.clone());
         topology.validate().expect("consistent");
@@ -380,7 +384,7 @@ fn the_group_that_is_to_be_dissolved_is_the_same_until_it_is() {
     drain(&mut topology, 2, None);
     assert_eq!(topology.leaving_groups(), [GroupId(4)].into());
     finish(&mut topology);
-    while let Some(op) = next_slots(&topology, &SlotWeights::equal(), &Unable::default()) {
+    while let Some(op) = next_slots(&topology, &SlotWeights::equal(), &Unable::default(), UNEVEN) {
         apply(&mut topology, op);
         let ids: Vec<_> = topology.moves().map(|(id, _)| id).collect();
         for op in ids.iter().map(|id| MetaOp::CommitMove { id: *id }) {
@@ -515,7 +519,7 @@ fn a_plan_that_is_shown_lets_go_of_what_an_operator_has_placed_as_carrying_it_ou
     let slots = topology.slots_of(GroupId(1)).collect();
     apply(&mut topology, MetaOp::StartMoves { first, to, slots, why: String::new(), by_hand: true });
     finish(&mut topology);
-    assert_eq!(next_slots(&topology, &SlotWeights::equal(), &Unable::default()), None);
+    assert_eq!(next_slots(&topology, &SlotWeights::equal(), &Unable::default(), UNEVEN), None);
     let shown = whole_plan(&at_rest(&topology), &SlotWeights::equal());
     assert!(!shown.is_empty());
     apply(&mut topology, MetaOp::EvenSlots);

@@ -99,7 +99,7 @@ async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &
         None if !topology.leaving_groups().is_empty() => SlotWeights::equal(),
         None => return,
     };
-    match next_slots(&topology, &weights, unable) {
+    match next_slots(&topology, &weights, unable, balance.tolerance()) {
         Some(op) if balance.may_move(&topology) => {
             // One that was not taken is planned anew: it has not failed.
             if propose(replication, &op).await

@@ -10,8 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cluster::{DiskSpace, GroupId, MetaOp, Move, Topology};
 use crate::slot::{SLOT_COUNT, Slot};
 
-/// Slots move when a group's weight is further from its share than this part of it.
-const UNEVEN: f64 = 0.1;
+/// Slots move when a group's weight is further from its share than this part of it, ...
+pub const UNEVEN: f64 = 0.1;
+/// ... and go on to until none is further than this: left at the edge, the least drift would have them move again.
+pub const EVEN: f64 = 0.03;
+/// Of sums of weights: two groups that differ by one slot must not hand it to and fro.
+const ROUNDING: f64 = 1e-9;
 /// Slots of one op: between two of them everything is looked at again, and a pause takes effect.
 const BATCH: usize = 32;
 /// A cluster that holds less is evened out by the number of slots.
@@ -83,8 +87,8 @@ pub fn waits_for_moves(topology: &Topology, unable: &Unable) -> bool {
     topology.moves().any(|(_, moved)| !is_passed(moved))
 }
 
-/// What is to happen to slots next: `None` if all is as it should be, or has to wait.
-pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable) -> Option<MetaOp> {
+/// What is to happen to slots next: `None` if all is as it should be, or has to wait. `tolerance`: [`UNEVEN`], or [`EVEN`] once slots have begun to move.
+pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable, tolerance: f64) -> Option<MetaOp> {
     if waits_for_moves(topology, unable) {
         return None;
     }
@@ -101,7 +105,8 @@ pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable) -
         // What an operator is emptying is not filled while his moves wait.
         let by_hand = topology.moves().filter(|(_, moved)| moved.is_open() && moved.by_hand);
         plan.leave_out(unable, by_hand.map(|(_, moved)| moved.from).collect());
-        plan.even_out()?
+        plan.leave_out_overloaded();
+        plan.even_out(tolerance)?
     } else {
         return None;
     };
@@ -116,6 +121,8 @@ struct Plan<'a> {
     loads: BTreeMap<GroupId, f64>,
     /// Those that get none, and give what is more than their share.
     closed: BTreeSet<GroupId>,
+    /// What those of `loads` are to carry together, and each.
+    shared: f64,
     share: f64,
     topology: &'a Topology,
 }
@@ -135,7 +142,7 @@ impl<'a> Plan<'a> {
         let staying = slots.iter().filter(|(group, _)| fills(group) || no_other && stays(group));
         let loads: BTreeMap<GroupId, f64> = staying.map(|(group, slots)| (*group, load(slots))).collect();
         let share = 1.0 / loads.len() as f64;
-        Self { weights, slots, loads, closed: BTreeSet::new(), share, topology }
+        Self { weights, slots, loads, closed: BTreeSet::new(), shared: 1.0, share, topology }
     }
 
     /// Groups that can give nothing keep what they have; so do those that are `closed`, or short of disk space, if it is less than their share. The others
@@ -144,8 +151,24 @@ impl<'a> Plan<'a> {
         closed.extend(unable.short.keys());
         let (giving, keeping): (BTreeMap<_, _>, BTreeMap<_, _>) =
             std::mem::take(&mut self.loads).into_iter().partition(|(group, _)| unable.gives(*group));
-        let (mut rest, mut count) = (1.0 - keeping.values().sum::<f64>(), giving.len() as f64);
-        let of_closed = giving.iter().filter(|(group, _)| closed.contains(*group));
+        (self.loads, self.closed, self.shared) = (giving, closed, 1.0 - keeping.values().sum::<f64>());
+        self.share_out();
+    }
+
+    /// A group that has more than its share and nothing to give, as with one large or busy key, keeps it. The others would never come to a share of which
+    /// that is a part, and none of them would have more than it to give to a new one.
+    fn leave_out_overloaded(&mut self) {
+        while let Some(to) = self.lightest() {
+            let is_stuck = |group: GroupId| self.loads[&group] > self.share && self.offer(group, to).is_none();
+            let Some(group) = self.loads.keys().copied().find(|group| *group != to && is_stuck(*group)) else { return };
+            self.shared -= self.loads.remove(&group).expect("it was found there");
+            self.share_out();
+        }
+    }
+
+    fn share_out(&mut self) {
+        let (mut rest, mut count) = (self.shared, self.loads.len() as f64);
+        let of_closed = self.loads.iter().filter(|(group, _)| self.closed.contains(*group));
         let mut kept: Vec<f64> = of_closed.map(|(_, load)| *load).collect();
         // Each that keeps less than a share makes the others' larger.
         kept.sort_by(f64::total_cmp);
@@ -154,7 +177,7 @@ impl<'a> Plan<'a> {
                 (rest, count) = (rest - load, count - 1.0);
             }
         }
-        (self.loads, self.closed, self.share) = (giving, closed, rest / count);
+        self.share = rest / count;
     }
 
     fn lightest(&self) -> Option<GroupId> {
@@ -183,12 +206,12 @@ impl<'a> Plan<'a> {
         Some((to, taken))
     }
 
-    fn even_out(&mut self) -> Option<(String, GroupId, BTreeSet<Slot>)> {
+    fn even_out(&mut self, tolerance: f64) -> Option<(String, GroupId, BTreeSet<Slot>)> {
         let of_share = |load: f64| (load / self.share * 100.0).round().abs();
         let to = self.lightest()?;
         let lightest = self.loads[&to];
         let heaviest = self.loads.values().copied().fold(0.0, f64::max);
-        if heaviest <= self.share * (1.0 + UNEVEN) && lightest >= self.share * (1.0 - UNEVEN) {
+        if heaviest <= self.share * (1.0 + tolerance) && lightest >= self.share * (1.0 - tolerance) {
             return None;
         }
         let why = format!(
@@ -209,11 +232,14 @@ impl<'a> Plan<'a> {
     fn best_for(&self, to: GroupId) -> Option<(GroupId, Slot)> {
         let mut givers: Vec<(GroupId, f64)> = self.loads.iter().map(|(group, load)| (*group, *load)).collect();
         givers.sort_by(|one, other| other.1.total_cmp(&one.1));
-        // Ranges stay whole as far as they can: slots go from their ends.
-        givers.into_iter().filter(|(group, load)| *group != to && *load > self.share).find_map(|(group, load)| {
-            let helps = |slot: &Slot| !self.topology.is_held(*slot) && self.loads[&to] + self.weights.of(*slot) < load;
-            self.still_slots(group).rev().find(helps).map(|slot| (group, slot))
-        })
+        givers.retain(|(group, load)| *group != to && *load > self.share);
+        givers.into_iter().find_map(|(group, _)| Some((group, self.offer(group, to)?)))
+    }
+
+    /// A slot whose move makes the heavier of the two lighter. Ranges stay whole as far as they can: slots go from their ends.
+    fn offer(&self, from: GroupId, to: GroupId) -> Option<Slot> {
+        let room = self.loads[&from] - self.loads[&to] - ROUNDING;
+        self.still_slots(from).rev().find(|slot| !self.topology.is_held(*slot) && self.weights.of(*slot) < room)
     }
 
     fn shift(&mut self, slot: Slot, from: GroupId, to: GroupId) {

@@ -37,12 +37,13 @@ fn carry_out(topology: &mut Topology, weights: &SlotWeights) -> usize {
 /// Moves by hand go on.
 fn carry_out_around(unable: &Unable, topology: &mut Topology, weights: &SlotWeights) -> usize {
     for ops in 0..500 {
-        let Some(op) = next_slots(topology, weights, unable) else { return ops };
+        let tolerance = if ops == 0 { UNEVEN } else { EVEN };
+        let Some(op) = next_slots(topology, weights, unable, tolerance) else { return ops };
         apply(topology, &op);
-        assert_eq!(next_slots(topology, weights, unable), None, "one op at a time");
+        assert_eq!(next_slots(topology, weights, unable, UNEVEN), None, "one op at a time");
         finish_those(topology, |moved| !moved.by_hand);
     }
-    panic!("no end: {:?}", next_slots(topology, weights, unable));
+    panic!("no end: {:?}", next_slots(topology, weights, unable, UNEVEN));
 }
 
 fn load(topology: &Topology, weights: &SlotWeights, group: GroupId) -> f64 {
@@ -53,7 +54,7 @@ fn load(topology: &Topology, weights: &SlotWeights, group: GroupId) -> f64 {
 fn what_is_even_stays() {
     for (nodes, groups) in [(1, 1), (3, 3), (5, 7), (3, 64)] {
         let topology = fixture_topology(nodes, groups, 3);
-        assert_eq!(next_slots(&topology, &SlotWeights::equal(), &Unable::default()), None, "{groups} groups");
+        assert_eq!(next_slots(&topology, &SlotWeights::equal(), &Unable::default(), UNEVEN), None, "{groups} groups");
     }
 }
 
@@ -65,10 +66,24 @@ fn new_groups_get_their_share_from_all_others_in_few_ranges() {
     carry_out(&mut topology, &weights);
     for group in topology.groups().keys() {
         let count = topology.slots_of(*group).count();
-        assert!((190..=220).contains(&count), "group {group} has {count} slots");
+        assert!((199..=211).contains(&count), "group {group} has {count} slots");
     }
     let edges = topology.slots().windows(2).filter(|pair| pair[0] != pair[1]).count();
     assert!(edges <= 64, "{edges} edges between ranges; {new:?}");
+}
+
+#[test]
+fn beside_a_slot_that_is_more_than_a_share_the_others_are_evened_out() {
+    let mut topology = fixture_topology(3, 3, 3);
+    let mut bytes = vec![0; SLOT_COUNT];
+    bytes[907] = 20 << 20;
+    let weights = SlotWeights::new(&bytes, &[0.0; SLOT_COUNT]);
+    carry_out(&mut topology, &weights);
+    add_group(&mut topology);
+    carry_out(&mut topology, &weights);
+    let mut counts: Vec<usize> = topology.groups().keys().map(|group| topology.slots_of(*group).count()).collect();
+    counts.sort_unstable();
+    assert!(counts[0] == 1 && counts[1] >= 330 && counts[3] <= 352, "{counts:?}");
 }
 
 /// What an operator does with `move-slots`.
@@ -114,7 +129,7 @@ fn a_group_that_goes_gives_up_what_was_placed_there_and_one_that_was_emptied_tak
     let weights = SlotWeights::equal();
     let own: BTreeSet<Slot> = topology.slots_of(GroupId(1)).collect();
     move_by_hand(&mut topology, &own, GroupId(2));
-    assert_eq!(next_slots(&topology, &weights, &Unable::default()), None);
+    assert_eq!(next_slots(&topology, &weights, &Unable::default(), UNEVEN), None);
     let leaving: BTreeSet<GroupId> = [GroupId(2)].into();
     let mut plan = Plan::new(&topology, &weights, &leaving);
     let (to, slots) = plan.empty(GroupId(2)).expect("there is a group left");
@@ -198,7 +213,7 @@ fn no_slot_moves_from_or_to_a_group_of_which_no_leader_is_known() {
         Unable { silent, ..Unable::default() }
     };
     apply(&mut topology, &MetaOp::Drain { node: node(4), successor: None, gone: false });
-    let target = |unable: &Unable| match next_slots(&topology, &equal, unable) {
+    let target = |unable: &Unable| match next_slots(&topology, &equal, unable, UNEVEN) {
         Some(MetaOp::StartMoves { to, .. }) => Some(to),
         _ => None,
     };
@@ -207,8 +222,8 @@ fn no_slot_moves_from_or_to_a_group_of_which_no_leader_is_known() {
     assert_eq!([target(&silent(&[1, 2, 3])), target(&silent(&[4]))], [None, None]);
     let mut uneven = fixture_topology(3, 3, 3);
     add_group(&mut uneven);
-    assert!(next_slots(&uneven, &equal, &silent(&[])).is_some());
-    assert_eq!(next_slots(&uneven, &equal, &silent(&[2])), None, "its share cannot be told");
+    assert!(next_slots(&uneven, &equal, &silent(&[]), UNEVEN).is_some());
+    assert_eq!(next_slots(&uneven, &equal, &silent(&[2]), UNEVEN), None, "its share cannot be told");
 }
 
 #[test]
@@ -286,10 +301,11 @@ fn an_operators_move_that_waits_for_disk_space_holds_up_no_other_and_what_he_emp
 fn a_group_that_goes_is_emptied_into_groups_with_disk_space_also_when_it_is_low_on_it_itself() {
     let mut topology = fixture_topology(4, 0, 3);
     apply(&mut topology, &MetaOp::Drain { node: node(4), successor: None, gone: false });
-    let target = |groups: &[(u32, DiskSpace)]| match next_slots(&topology, &SlotWeights::equal(), &short(groups)) {
-        Some(MetaOp::StartMoves { to, .. }) => Some(to),
-        _ => None,
-    };
+    let target =
+        |groups: &[(u32, DiskSpace)]| match next_slots(&topology, &SlotWeights::equal(), &short(groups), UNEVEN) {
+            Some(MetaOp::StartMoves { to, .. }) => Some(to),
+            _ => None,
+        };
     let (low, ended) = (DiskSpace::Low, DiskSpace::Ended);
     assert_eq!(target(&[(4, low), (1, low), (2, ended)]), Some(GroupId(3)));
     assert_eq!([target(&[(4, ended)]), target(&[(1, low), (2, low), (3, low)])], [None, None]);
