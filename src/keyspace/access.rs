@@ -73,6 +73,11 @@ impl AccessMark {
         (self.bits() & 0xFF).saturating_sub(self.idle_seconds(seconds) / DECAY_SECONDS)
     }
 
+    /// In the second of `since`, or later.
+    pub fn is_since(&self, since: Timestamp) -> bool {
+        self.idle_seconds(seconds(since)) == 0
+    }
+
     /// Wraps after 194 days. A mark ahead of the clock (clocks of two nodes) counts as not idle.
     pub fn idle_seconds(&self, seconds: u32) -> u32 {
         let idle = seconds.wrapping_sub(self.bits() >> 8) & SECONDS_MASK;

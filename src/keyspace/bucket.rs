@@ -318,7 +318,10 @@ impl Bucket {
     pub(super) fn write_restored(&mut self, key: &[u8], mark: AccessMark, patch: Patch<'_>, traits: Traits) {
         let hash = self.hash(key);
         match self.find(hash, key) {
-            Ok(place) => self.change(place, |record| Some(record.write_part(patch, traits))),
+            Ok(place) => self.change(place, |record| {
+                record.mark = mark;
+                Some(record.write_part(patch, traits))
+            }),
             Err(place) => self.insert_record(place, Record::new(hash, mark, key, patch.into_value(), traits)),
         }
     }

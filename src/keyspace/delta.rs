@@ -4,7 +4,7 @@
 //! change:  flags u8 (1 expires, 2 edited, 4 removed, 8 part) | key length u32 | mark u32 | offset u32 | length u32 | [expire_at i64] | key | bytes
 //! ```
 //! Integers are little-endian. A value longer than [`PIECE_BYTES`] comes as its first piece, then as parts that are written into it. `stage.rs` reads
-//! this back.
+//! this back. An empty part carries nothing but the key's access mark.
 //!
 //! The older export holds what was sent, so sub-tables that nobody has written since are still the same memory and are passed over
 //! without a look, and so are the pieces of a large value that was edited. A bucket of millions of keys costs what was changed in it.
@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::clock::Timestamp;
 use crate::keyspace::export::{BucketExport, FLAG_EDITED, FLAG_EXPIRES};
 use crate::keyspace::record::Record;
 use crate::keyspace::rope::{PIECE_BYTES, SharedValue};
@@ -47,6 +48,7 @@ pub struct Delta {
     found: VecDeque<Change>,
     /// Where the value of the first of `found` goes on.
     offset: usize,
+    used_since: Option<Timestamp>,
 }
 
 /// Where a record is in an export.
@@ -59,6 +61,7 @@ struct Cursor {
 #[derive(Debug, Clone, Copy)]
 enum Change {
     Put { newer: Cursor, older: Option<Cursor> },
+    Used { newer: Cursor },
     Removed { older: Cursor },
 }
 
@@ -67,7 +70,12 @@ impl Delta {
     pub fn new(older: Option<BucketExport>, newer: BucketExport) -> Self {
         let older = older.filter(|older| !older.tables().is_empty());
         let (older_at, newer_at) = (Cursor::default(), Cursor::default());
-        Self { older, newer, older_at, newer_at, found: VecDeque::new(), offset: 0 }
+        Self { older, newer, older_at, newer_at, found: VecDeque::new(), offset: 0, used_since: None }
+    }
+
+    /// Also the access marks of keys that were read since then, if that is given. Reads leave no other trace, so this looks at every record.
+    pub fn with_marks(self, used_since: Option<Timestamp>) -> Self {
+        Self { used_since, ..self }
     }
 
     /// What the next delta begins from, once this one has been sent to its end.
@@ -114,7 +122,7 @@ impl Delta {
 
     fn key_of(&self, change: Change) -> &[u8] {
         match change {
-            Change::Put { newer, .. } => self.newer_record(newer).key(),
+            Change::Put { newer, .. } | Change::Used { newer } => self.newer_record(newer).key(),
             Change::Removed { older } => self.older_record(older).key(),
         }
     }
@@ -125,7 +133,7 @@ impl Delta {
                 let record = self.newer_record(newer);
                 (record.value_len() - self.offset).min(part_bytes(record))
             }
-            Change::Removed { .. } => 0,
+            Change::Used { .. } | Change::Removed { .. } => 0,
         }
     }
 
@@ -149,7 +157,12 @@ impl Delta {
     }
 
     fn at_same_table(&self, older: &Arc<SubTable>, newer: &Arc<SubTable>) -> bool {
-        self.older_at.record == 0 && self.newer_at.record == 0 && Arc::ptr_eq(older, newer)
+        let is_unread = || self.used_since.is_none() || !newer.records().iter().any(|record| self.is_used(record));
+        self.older_at.record == 0 && self.newer_at.record == 0 && Arc::ptr_eq(older, newer) && is_unread()
+    }
+
+    fn is_used(&self, record: &Record) -> bool {
+        self.used_since.is_some_and(|since| record.mark.is_since(since))
     }
 
     /// Compares the records of the smallest hash on either side. Those of one hash are in one sub-table.
@@ -164,6 +177,8 @@ impl Delta {
             let older = older_run.clone().find(|older| self.older_record(*older).key() == record.key());
             if older.is_none_or(|older| !is_same(self.older_record(older), record)) {
                 self.found.push_back(Change::Put { newer, older });
+            } else if self.is_used(record) {
+                self.found.push_back(Change::Used { newer });
             }
         }
         for older in older_run.clone() {
@@ -181,6 +196,10 @@ impl Delta {
         let (newer, older) = match change {
             Change::Removed { older } => {
                 head(self.older_record(older), FLAG_REMOVED, 0, 0, page);
+                return true;
+            }
+            Change::Used { newer } => {
+                head(self.newer_record(newer), FLAG_PART, 0, 0, page);
                 return true;
             }
             Change::Put { newer, older } => (newer, older),

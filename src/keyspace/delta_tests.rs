@@ -2,7 +2,7 @@
 
 use crate::clock::Timestamp;
 use crate::keyspace::{
-    BucketExport, Delta, Encoded, HashSecret, Keyspace, PIECE_BYTES, Patch, Position, SlotState, Value,
+    BucketExport, Delta, Encoded, HashSecret, Keyspace, Lookup, PIECE_BYTES, Patch, Position, SlotState, Time, Value,
 };
 use crate::random::simulated::Chance;
 use crate::slot::{KeySlot, Slot};
@@ -15,6 +15,7 @@ struct Pair {
     key_slot: KeySlot,
     index: u64,
     sent: Option<BucketExport>,
+    used_since: Option<Timestamp>,
     /// More than is asked for, where a change is.
     page_bytes_most: usize,
 }
@@ -27,7 +28,7 @@ impl Pair {
         let slot = key_slot.slot();
         let (source, target) = (Keyspace::new(HashSecret([1; 4])), Keyspace::new(HashSecret([2; 4])));
         source.set_state(slot, SlotState::Owned);
-        Self { source, target, slot, key_slot, index: 0, sent: None, page_bytes_most: PAGE_BYTES }
+        Self { source, target, slot, key_slot, index: 0, sent: None, used_since: None, page_bytes_most: PAGE_BYTES }
     }
 
     fn write(&mut self, change: impl FnOnce(&mut crate::keyspace::Bucket)) {
@@ -38,7 +39,7 @@ impl Pair {
 
     /// One pass; bytes sent.
     fn pass(&mut self) -> usize {
-        let mut delta = Delta::new(self.sent.take(), self.source.export(self.key_slot));
+        let mut delta = Delta::new(self.sent.take(), self.source.export(self.key_slot)).with_marks(self.used_since);
         let mut sent = 0;
         loop {
             let mut page = Vec::new();
@@ -191,4 +192,28 @@ fn keys_that_fit_no_page_have_pages_of_their_own_and_take_as_much_of_their_value
     pair.write(|bucket| assert!(bucket.remove(&long(1), Timestamp(0))));
     pair.pass();
     pair.check();
+}
+
+#[test]
+fn keys_that_are_read_after_they_were_sent_have_their_marks_sent_and_not_their_values() {
+    let mut pair = Pair::new();
+    let lengths = [0, 10, 1000, 10_000, 3 * PIECE_BYTES, 10];
+    for (number, length) in (0..).zip(lengths) {
+        pair.write(|bucket| bucket.insert(&key(number), Value::Slice(&vec![7; length]), Some(Timestamp(900_000))));
+    }
+    pair.pass();
+    let (now, key_slot) = (Timestamp(100_000), pair.key_slot);
+    let read = |keyspace: &Keyspace, number: u64| {
+        keyspace.read(key_slot, |bucket| {
+            let Lookup::Hit(entry) = bucket.peek(&key(number), Time::new(now, now)) else { panic!("it is there") };
+            let idle = entry.idle_seconds(now);
+            entry.touch(now);
+            idle
+        })
+    };
+    assert!((0..5).all(|number| read(&pair.source, number) == 100));
+    pair.used_since = Some(Timestamp(50_000));
+    assert!(pair.pass() < 200);
+    pair.check();
+    assert_eq!((0..6).map(|number| read(&pair.target, number)).collect::<Vec<_>>(), [0, 0, 0, 0, 0, 100]);
 }

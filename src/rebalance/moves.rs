@@ -203,6 +203,7 @@ impl Driver {
                 tokio::time::sleep(RETRY_DELAY).await;
                 sending.check()?;
             }
+            sending.send_marks().await?;
             // Given back where the meta group is too slow: other slots are not to wait for this one.
             let permit = self.freezing.acquire().await.expect("it is never closed");
             sending.until_little_is_left().await?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::clock::Timestamp;
 use crate::cluster::{GroupId, MoveId, MoveState};
 use crate::keyspace::{BucketExport, Delta, Encoded};
 use crate::raft::{
@@ -19,6 +20,8 @@ const CALL_PAUSE: Duration = Duration::from_millis(10);
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// Within the time that a slot may be frozen, so that an answer that is lost costs only a part of it.
 const FROZEN_CALLS: u32 = 4;
+/// Access marks count seconds: of a slot that was sent faster than this they are not sent again.
+const MARKS_AGE_MS_MAX: i64 = 250;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SendingError {
@@ -58,6 +61,8 @@ pub struct Sending<'a> {
     sent: Vec<(KeySlot, Option<BucketExport>)>,
     /// Keys that were told of as sent.
     told: u64,
+    /// The target has the access marks as they were then, or later.
+    marked: Timestamp,
     pace: Pace,
     /// Of all that the group sends.
     bytes_per_second: u64,
@@ -85,6 +90,7 @@ impl<'a> Sending<'a> {
             page: Vec::new(),
             sent: slot.key_slots().map(|key_slot| (key_slot, None)).collect(),
             told: 0,
+            marked: group.time().clock,
             pace: Pace::Limited,
             bytes_per_second,
         }
@@ -100,10 +106,20 @@ impl<'a> Sending<'a> {
     /// moves all the same.
     pub async fn until_little_is_left(&mut self) -> Result<(), SendingError> {
         for pass in 1.. {
-            let bytes = self.pass().await?;
+            let bytes = self.pass(None).await?;
             if bytes <= pass * PAGE_BYTES_MAX {
                 break;
             }
+        }
+        Ok(())
+    }
+
+    /// The access marks of keys that were read since they were sent. Not of a frozen slot: its clients would wait for a look at every key.
+    pub async fn send_marks(&mut self) -> Result<(), SendingError> {
+        let now = self.group.time().clock;
+        if now.as_ms().saturating_sub(self.marked.as_ms()) > MARKS_AGE_MS_MAX {
+            self.pass(Some(self.marked)).await?;
+            self.marked = now;
         }
         Ok(())
     }
@@ -115,7 +131,7 @@ impl<'a> Sending<'a> {
     }
 
     async fn adopt(&mut self) -> Result<(), SendingError> {
-        self.pass().await?;
+        self.pass(None).await?;
         let Self { id, attempt, pages: number, .. } = *self;
         let page = std::mem::take(&mut self.page);
         let checksum = checksum_of(self.checksum, &page);
@@ -147,18 +163,18 @@ impl<'a> Sending<'a> {
     }
 
     /// Sends what has changed since the last pass; of a frozen slot, the last page is left in `page`. Bytes found.
-    async fn pass(&mut self) -> Result<usize, SendingError> {
+    async fn pass(&mut self, used_since: Option<Timestamp>) -> Result<usize, SendingError> {
         let mut bytes = 0;
         for bucket in 0..self.sent.len() {
             let (key_slot, older) = (self.sent[bucket].0, self.sent[bucket].1.take());
             let newer = self.group.keyspace().export(key_slot);
-            if older.as_ref().is_some_and(|older| older.position() == newer.position()) {
+            if used_since.is_none() && older.as_ref().is_some_and(|older| older.position() == newer.position()) {
                 self.sent[bucket].1 = older;
                 continue;
             }
             let keys = newer.tables().iter().map(|table| table.len() as u64).sum();
             let fresh = if older.is_none() { keys } else { 0 };
-            let mut delta = Delta::new(older, newer);
+            let mut delta = Delta::new(older, newer).with_marks(used_since);
             loop {
                 let before = self.page.len();
                 let encoded = delta.encode_into(&mut self.page, PAGE_BYTES_MAX);

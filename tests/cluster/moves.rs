@@ -212,3 +212,24 @@ fn clients_that_asked_for_it_are_told_of_slots_that_move() {
     let ports = cluster.ports().iter().filter(|port| told.contains(&format!("127.0.0.1:{port}\r\n"))).count();
     assert_eq!(ports, 2, "where it was and where it is: {told}");
 }
+
+#[test]
+fn a_key_that_is_read_while_its_slot_is_sent_arrives_with_that_time() {
+    let cluster = Cluster::start(3, &["--move-rate-max", "1mb"]);
+    let mut client = cluster.client();
+    let keys: Vec<String> = (0..50).map(|number| format!("{{t}}{number}")).collect();
+    for key in &keys {
+        assert_eq!(client.call(&["SET", key, &"x".repeat(120_000)]).unwrap().text(), "OK");
+    }
+    let (slot, from) = place(&cluster, 0, "t").expect("the node answers");
+    let to = if from == "1" { "2" } else { "1" };
+    start_move(&cluster, &slot, to);
+    // Half of them are there by then.
+    std::thread::sleep(Duration::from_secs(3));
+    keys[1..].iter().for_each(|key| drop(client.call(&["STRLEN", key]).unwrap()));
+    wait_moved(&cluster, &["t"], to);
+    let mut idle = |key: &String| client.call(&["OBJECT", "IDLETIME", key]).unwrap().text().parse::<u64>().unwrap();
+    let read: Vec<u64> = keys[1..].iter().map(&mut idle).collect();
+    let unread = idle(&keys[0]);
+    assert!(read.iter().all(|read| read + 2 <= unread), "{read:?} beside {unread}");
+}
