@@ -19,7 +19,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 use crate::admin::{self, Health, NodeError};
-use crate::cluster::{Address, Topology, WantedSettings};
+use crate::cluster::{NodeId, Topology, WantedSettings};
 use crate::config::{Appendfsync, Config, ConfigTable, LoadedConfig};
 use crate::metrics::Rendered;
 use crate::raft::power_loss::{self, LOG_DIRECTORY, Resolution};
@@ -63,7 +63,7 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
     runtime.shutdown_background();
     match result? {
         End::Stop => Ok(()),
-        End::StartAgain => Err(meeting::start_again().into()),
+        End::StartAgain(owed) => Err(meeting::start_again(owed).into()),
     }
 }
 
@@ -71,7 +71,7 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
 enum End {
     Stop,
     /// It is a member of another cluster now, or has to take up its own again.
-    StartAgain,
+    StartAgain(Option<meeting::Owed>),
 }
 
 /// § A panic ends the process: one while applying or logging leaves a replica that may have diverged, and a node that lost one of its
@@ -144,6 +144,7 @@ async fn serve(
     background.spawn(watch_health(replication.clone(), health, shared.stop_requested.subscribe()));
     background.spawn(raft::watch_space(replication.space().clone(), config.data_dir.clone(), config.disk_free_min.0));
     background.spawn(keep_metrics(rendered.clone(), shared.clone()));
+    background.spawn(meeting::answer(shared.clone()));
     background.spawn(notify_clients(shared.clone()));
     background.spawn(follow_log_level(parameters.clone(), logs));
     tracing::info!(port = config.port, address = %replication.address(), "serving clients");
@@ -151,13 +152,13 @@ async fn serve(
     let outcome = tokio::select! {
         reason = &mut signal => reason.map(|reason| tracing::info!(reason, "stopping")).map(|()| None).map_err(Into::into),
         outcome = must_stop(&shared, &mut failures, &log) => outcome.map(|()| None),
-        address = asked_to_meet(&shared) => Ok(Some(address)),
+        meeting = meeting::asked(&shared) => Ok(Some(meeting)),
     };
     let running = RunningNode { shared, coordinating, serving, background, stop, stop_clients, transport, log };
     let alone = running.stop(outcome.is_ok(), &config).await;
-    let Some(address) = outcome? else { return Ok(End::Stop) };
+    let Some(meeting) = outcome? else { return Ok(End::Stop) };
     tokio::select! {
-        () = meeting::meet(&config, &formation, &address, alone) => Ok(End::StartAgain),
+        owed = meeting::meet(&config, &formation, meeting, alone) => Ok(End::StartAgain(owed)),
         _ = &mut signal => Ok(End::Stop),
     }
 }
@@ -180,12 +181,6 @@ fn check_ports(config: &Config) -> Result<(), NodeError> {
     Ok(())
 }
 
-async fn asked_to_meet(shared: &Shared) -> Address {
-    let mut meeting = shared.meeting.subscribe();
-    let asked = meeting.wait_for(Option::is_some).await.map(|address| address.clone());
-    asked.ok().flatten().expect("the sender is in `shared`, and what was waited for is there")
-}
-
 /// What has to be stopped in order.
 struct RunningNode {
     shared: Arc<Shared>,
@@ -199,8 +194,8 @@ struct RunningNode {
 }
 
 impl RunningNode {
-    /// Whether it was the only node of its cluster, and empty, in the end.
-    async fn stop(mut self, healthy: bool, config: &Config) -> Result<(), String> {
+    /// Its id, if it was the only node of its cluster, and empty, in the end.
+    async fn stop(mut self, healthy: bool, config: &Config) -> Result<NodeId, String> {
         self.shared.stop_requested.send_replace(true);
         let deadline = Instant::now() + config.shutdown_time_max();
         let replication = self.shared.replication.clone();
@@ -212,7 +207,7 @@ impl RunningNode {
             self.stop_clients.send_replace(true);
             let _ = (&mut self.serving).await;
             // Nobody writes any more.
-            let alone = replication.check_alone();
+            let alone = replication.check_alone().map(|()| replication.node());
             self.background.shutdown().await;
             self.stop.send_replace(true);
             let _ = (&mut self.coordinating).await;
@@ -371,7 +366,6 @@ async fn follow_log_level(parameters: Arc<ConfigTable>, logs: admin::LogControl)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::NodeId;
     use crate::raft::{Membership, NodeRecord};
 
     #[test]

@@ -2,25 +2,58 @@
 //!
 //! § It stops first, so that nobody writes to what it gives up, and looks again whether it is empty. What it had is set aside, not deleted.
 //! If the other cluster does not take it, it starts again as it was.
+//!
+//! Tools go on as soon as they have their answer, on the same connection too. So the connection stays open, as standard input, and is answered when the node serves again.
 
+use std::io::Write;
+use std::net::TcpStream;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
 use super::{NodeError, host_towards, open_log};
-use crate::cluster::Address;
+use crate::cluster::NodeId;
 use crate::config::Config;
 use crate::raft::{self, FormationConfig, NodeRecord, power_loss};
+use crate::server::{self, Meeting, Shared};
 
-/// `alone` says why not, if the node is not.
-pub async fn meet(config: &Config, formation: &FormationConfig, address: &Address, alone: Result<(), String>) {
+/// In the environment of a node that has started itself again: the reply that is owed to its standard input.
+const OWED_REPLY: &str = "_KVORUM_OWED_REPLY";
+/// For the new cluster's leaders to be known here.
+const FORMED_WAIT_MAX: Duration = Duration::from_secs(5);
+const FORMED_POLL: Duration = Duration::from_millis(10);
+
+/// A reply, and who waits for it.
+pub struct Owed {
+    asker: TcpStream,
+    reply: String,
+}
+
+/// Returns when this node is to join another cluster. Cancel-safe.
+pub async fn asked(shared: &Shared) -> Meeting {
+    // The sender is in `shared`.
+    drop(shared.meeting.subscribe().wait_for(Option::is_some).await);
+    shared.meeting.send_replace(None).expect("nobody else takes it")
+}
+
+/// `alone` is the node's id, or says why it is not alone.
+pub async fn meet(
+    config: &Config,
+    formation: &FormationConfig,
+    meeting: Meeting,
+    alone: Result<NodeId, String>,
+) -> Option<Owed> {
+    let Meeting { address, asker } = meeting;
     let mut formation = formation.clone();
     formation.info.host = host_towards(config, &address.host, address.port).unwrap_or(formation.info.host);
     let joined = match alone {
-        Ok(()) => raft::join_other(&formation, config.replicas, address).await,
+        Ok(node) => raft::join_other(&formation, node, config.replicas, &address).await,
         Err(reason) => Err(reason),
     };
     let aside = joined.and_then(|record| begin_anew(config, &record).map_err(|error| error.to_string()));
-    match aside {
+    match &aside {
         Ok(aside) => tracing::info!(
             %address, aside = %aside.display(),
             "this node has joined another cluster and starts again; what it was is set aside and may be deleted"
@@ -29,6 +62,8 @@ pub async fn meet(config: &Config, formation: &FormationConfig, address: &Addres
             %address, reason, "this node could not join the other cluster and starts again as it was"
         ),
     }
+    let refusal = |reason: String| format!("-ERR {}", reason.replace(['\r', '\n', '\0'], " "));
+    Some(Owed { asker: asker?, reply: aside.map_or_else(refusal, |_| "+OK".to_owned()) })
 }
 
 /// Where what the node had is now.
@@ -41,11 +76,36 @@ fn begin_anew(config: &Config, record: &NodeRecord) -> Result<PathBuf, NodeError
 }
 
 /// As the same process, with the same flags. Returns only if that fails.
-pub fn start_again() -> String {
+pub fn start_again(owed: Option<Owed>) -> String {
     let program = match std::env::current_exe() {
         Ok(program) => program,
         Err(error) => return format!("start this node again: its program is not to be found: {error}"),
     };
-    let error = std::process::Command::new(program).args(std::env::args_os().skip(1)).exec();
+    let mut command = std::process::Command::new(program);
+    match owed {
+        Some(Owed { asker, reply }) => command.env(OWED_REPLY, reply).stdin(OwnedFd::from(asker)),
+        None => command.env_remove(OWED_REPLY),
+    };
+    let error = command.args(std::env::args_os().skip(1)).exec();
     format!("start this node again: it could not do so itself: {error}")
+}
+
+/// Tells the client for whom this node has started again, if there is one, and serves it on.
+pub async fn answer(shared: Arc<Shared>) {
+    let Some(Owed { mut asker, reply }) = take_owed() else { return };
+    let began = tokio::time::Instant::now();
+    while !shared.replication.is_formed() && began.elapsed() < FORMED_WAIT_MAX {
+        tokio::time::sleep(FORMED_POLL).await;
+    }
+    if asker.write_all(format!("{reply}\r\n").as_bytes()).is_ok() {
+        server::serve_again(asker, shared).await;
+    }
+}
+
+fn take_owed() -> Option<Owed> {
+    let reply = std::env::var(OWED_REPLY).ok()?;
+    let asker = std::io::stdin().as_fd().try_clone_to_owned().ok()?.into();
+    // Or the connection would stay open after it is closed.
+    rustix::stdio::dup2_stdin(std::fs::File::open("/dev/null").ok()?).ok()?;
+    Some(Owed { asker, reply })
 }

@@ -201,18 +201,47 @@ async fn ask_at(address: &Address, password: Option<&Secret>, words: &[&[u8]]) -
 
 /// Makes this node, which has given up the cluster that it was alone in, a member of the one at `address`. `replicas` as far as they were asked for:
 /// the next start compares them.
+///
+/// It keeps its id, as in Redis, where tools count on that. § Not one that the cluster knows: a copy of this directory has joined before, and its votes and
+/// entries are not here.
 pub async fn join_other(
     config: &FormationConfig,
+    own: NodeId,
     replicas: Option<u32>,
     address: &Address,
 ) -> Result<NodeRecord, String> {
+    if is_unknown_at(address, config.password.as_ref(), own).await {
+        let topology = join_as(own, config, replicas, address).await?;
+        // Two copies may ask at once.
+        if topology.node(own) == Some(&config.info) {
+            return Ok(record_of(own, topology));
+        }
+    }
     let node = NodeId::random();
+    Ok(record_of(node, join_as(node, config, replicas, address).await?))
+}
+
+/// Whether a member there says that its cluster has never had this node.
+async fn is_unknown_at(address: &Address, password: Option<&Secret>, node: NodeId) -> bool {
+    let probe = ask_at(address, password, &[b"CLUSTER", b"KVORUM", b"PROBE"]).await.unwrap_or_default();
+    let Ok(Probe::Member { cluster }) = postcard::from_bytes(&probe) else { return false };
+    let (cluster, node) = (cluster.to_string(), node.to_string());
+    let words: [&[u8]; 5] = [b"CLUSTER", b"KVORUM", b"STANDING", cluster.as_bytes(), node.as_bytes()];
+    ask_at(address, password, &words).await.is_ok_and(|standing| standing == b"unknown")
+}
+
+async fn join_as(
+    node: NodeId,
+    config: &FormationConfig,
+    replicas: Option<u32>,
+    address: &Address,
+) -> Result<Topology, String> {
     let settings = WantedSettings { replicas, ..config.intent.settings };
     let op = MetaOp::Join { node, info: config.info.clone(), settings };
     let mut last = String::new();
     for _ in 0..JOIN_ATTEMPTS {
         match formation::join(&op, Newcomer::Stranger, &BTreeSet::new(), config.password.as_ref(), address).await {
-            Ok(topology) => return Ok(record_of(node, topology)),
+            Ok(topology) => return Ok(topology),
             Err(JoinFailure::Refused(reason)) => return Err(reason),
             Err(JoinFailure::Later(reason)) => last = reason,
         }

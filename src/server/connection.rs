@@ -15,11 +15,11 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::ReadHalf;
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use crate::protocol::{ProtocolError, ReadLimits, RequestReader, Requests};
+use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
 use crate::server::clients::{Client, Signal};
 use crate::server::output::Output;
 use crate::server::session::{Flow, ReplyMode, Session};
-use crate::server::shared::Shared;
+use crate::server::shared::{Meeting, Shared};
 use crate::server::stretch::Stretch;
 use crate::server::turn::Turn;
 
@@ -48,12 +48,12 @@ const LAST_LOOKS: usize = 20;
 const FAREWELL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Serves one client until either side ends it.
-pub async fn serve(stream: std::net::TcpStream, client: Arc<Client>, shared: Arc<Shared>) {
+pub async fn serve(stream: std::net::TcpStream, client: Arc<Client>, shared: Arc<Shared>, password_needed: bool) {
     let registered = Registered { client: client.clone(), shared: shared.clone() };
     let Ok(mut stream) = TcpStream::from_std(stream) else { return };
     let (read_half, write_half) = stream.split();
     let output = Output::new(write_half, &shared.output_bytes, &registered.client.memory.output_bytes);
-    let session = Session::new(client, shared.has_password());
+    let session = Session::new(client, password_needed);
     let mut connection = Connection {
         shared: &shared,
         session,
@@ -65,9 +65,16 @@ pub async fn serve(stream: std::net::TcpStream, client: Arc<Client>, shared: Arc
         reader: RequestReader::new(ReadLimits::default()),
         requests: Requests::default(),
         stretch: Stretch::default(),
+        is_kept: false,
     };
     // A broken connection is the client's affair; nobody is left to tell.
     let _ = connection.run().await;
+    let (meets, is_kept) = (connection.session.meets.take(), connection.is_kept);
+    drop(connection);
+    if let Some(address) = meets {
+        let asker = stream.into_std().ok().filter(|_| is_kept);
+        shared.meeting.send_replace(Some(Meeting { address, asker }));
+    }
 }
 
 /// Keeps a client in the registry for as long as its task lives, however that ends.
@@ -96,6 +103,8 @@ struct Connection<'a> {
     reader: RequestReader,
     requests: Requests,
     stretch: Stretch,
+    /// Its CLUSTER MEET is answered when the node has started again.
+    is_kept: bool,
 }
 
 /// What woke an idle connection.
@@ -207,6 +216,12 @@ impl Connection<'_> {
                 return Ok(Flow::Close);
             }
             self.consume(consumed);
+            if self.session.meets.is_some() {
+                // Nothing but the socket lasts, as the next program's standard input, if that is free.
+                let is_plain = self.buffer.is_empty() && self.session.protocol == Protocol::Resp2;
+                self.is_kept = is_plain && !self.shared.config.exit_with_parent && self.output.withhold(b"+OK\r\n");
+                return Ok(Flow::Close);
+            }
             self.send()?;
             if last {
                 break;

@@ -167,7 +167,7 @@ impl AcceptedBy {
         let runtime = &self.runtimes[next % self.runtimes.len()];
         match self.admit(&stream, addr, shared) {
             Admission::Client(client) => {
-                tasks.spawn_on(connection::serve(stream, client, shared.clone()), runtime);
+                tasks.spawn_on(connection::serve(stream, client, shared.clone(), shared.has_password()), runtime);
             }
             Admission::PerhapsNode(place) => {
                 tasks.spawn_on(node_questions::serve(stream, shared.clone(), stop.clone(), place), runtime);
@@ -191,6 +191,15 @@ impl AcceptedBy {
             };
         }
         admit_client(stream, addr, shared)
+    }
+}
+
+/// Serves a client that was let in before the node started again.
+pub async fn serve_again(stream: std::net::TcpStream, shared: Arc<Shared>) {
+    if let Ok(addr) = stream.peer_addr()
+        && let Admission::Client(client) = admit_client(&stream, addr, &shared)
+    {
+        connection::serve(stream, client, shared, false).await;
     }
 }
 

@@ -31,9 +31,9 @@ mod turn;
 
 pub use clients::{Client, ClientFilter, ClientNames, Clients, Signal};
 pub use commands::REDIS_VERSION;
-pub use listener::Listener;
+pub use listener::{Listener, serve_again};
 pub use notifications::notify_clients;
-pub use shared::Shared;
+pub use shared::{Meeting, Shared};
 #[cfg(test)]
 pub use simulated::SimulatedConnection;
 pub use stats::Stats;

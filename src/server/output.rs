@@ -64,6 +64,15 @@ impl<'a> Output<'a> {
         (&mut self.reply, &self.stream)
     }
 
+    /// Takes the turn's replies back if they are these, and all that is unsent.
+    pub fn withhold(&mut self, replies: &[u8]) -> bool {
+        let is_all = self.waiting.is_empty() && self.reply.buffer()[..] == *replies;
+        if is_all {
+            self.reply.truncate(0);
+        }
+        is_all
+    }
+
     /// Sends what the socket takes without waiting; keeps the rest.
     pub fn send(&mut self) -> io::Result<()> {
         if self.waiting.is_empty() {

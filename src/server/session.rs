@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use tokio::sync::broadcast;
 
-use crate::cluster::GroupId;
+use crate::cluster::{Address, GroupId};
 use crate::protocol::Protocol;
 use crate::server::clients::{Client, ClientNames};
 use crate::server::shared::Shared;
@@ -45,6 +45,8 @@ pub struct Session {
     pub refused: Option<Instant>,
     /// CLIENT MAINT_NOTIFICATIONS ON.
     pub notifications: Option<broadcast::Receiver<Bytes>>,
+    /// CLUSTER MEET: this node joins the cluster there when the turn is over.
+    pub meets: Option<Address>,
 }
 
 impl Session {
@@ -58,6 +60,7 @@ impl Session {
             written: Vec::new(),
             refused: None,
             notifications: None,
+            meets: None,
         }
     }
 

@@ -55,12 +55,20 @@ pub struct Shared {
     /// Set by SHUTDOWN; the node's main task watches it.
     pub stop_requested: watch::Sender<bool>,
     /// Set by CLUSTER MEET: this node, alone and empty, is to join the cluster there.
-    pub meeting: watch::Sender<Option<Address>>,
+    pub meeting: watch::Sender<Option<Meeting>>,
     pub started: (Boottime, Timestamp),
     /// Memory in use before the first client came.
     pub startup_bytes: u64,
     /// 40 random hex digits, new at every start: INFO's run_id.
     pub run_id: String,
+}
+
+/// This node is to join another cluster: see `node/meeting.rs`.
+#[derive(Debug)]
+pub struct Meeting {
+    pub address: Address,
+    /// The connection of a client that has yet to be told what came of it.
+    pub asker: Option<std::net::TcpStream>,
 }
 
 impl Shared {

@@ -80,12 +80,12 @@ def node_checks(check, cluster, ports, directory, port):
                              stdout=log, stderr=subprocess.STDOUT)
     cluster.nodes[port] = added
     until(lambda: cluster.is_ready(port))
+    node = ask(port, "CLUSTER", "MYID")
     code, out = tool("add-node", f"127.0.0.1:{port}", address)
-    known = until(lambda: all(len(slots(each)) == 4 for each in [*ports, port]))
+    known = ask(port, "CLUSTER", "MYID") == node and until(lambda: all(len(slots(each)) == 4 for each in [*ports, port]))
     check("redis-cli --cluster add-node", code == 0 and known, out)
     code, out = tool("fix", address)
     check("redis-cli --cluster fix finds nothing to mend", code == 0 and "Fixing" not in out, out)
-    node = ask(port, "CLUSTER", "MYID")
     # A node that has slots is not deleted by redis-cli, and this one is given none within the moment that it takes.
     ask(ports[0], "CLUSTER", "KVORUM", "RESUME")
     code, out = tool("del-node", address, node)

@@ -291,6 +291,32 @@ fn a_node_that_is_alone_and_empty_is_taken_in_and_one_that_holds_a_key_is_not() 
     );
 }
 
+#[test]
+fn a_node_answers_its_meet_as_a_member_with_the_same_id_which_a_copy_of_it_does_not_get() {
+    let mut cluster = Cluster::start(1, &AT_EASE);
+    let [fresh, copy] = [(); 2].map(|()| cluster.add(&AT_EASE));
+    let refused = cluster.add(&[&["--replicas", "2"], &AT_EASE[..]].concat());
+    let start = |node: &mut Node| {
+        node.start();
+        eventually(LIMIT, || node.log(), || node.is_ready());
+    };
+    start(&mut cluster.nodes[fresh]);
+    let id = cluster.nodes[fresh].ask(&["CLUSTER", "MYID"]).text();
+    cluster.nodes[fresh].stop();
+    let copied = Command::new("cp").arg("-a").args([fresh, copy].map(|at| &cluster.nodes[at].directory)).status();
+    assert!(copied.expect("cp runs").success());
+    let port = cluster.nodes[0].port.to_string();
+    for (at, reply, members) in [(fresh, "OK", 2), (copy, "OK", 3), (refused, "ERR settings differ", 1)] {
+        start(&mut cluster.nodes[at]);
+        let mut connection = cluster.nodes[at].connect();
+        let mut say = |words: &[&str]| connection.call(words).expect("the connection lasts").text();
+        let met = say(&["CLUSTER", "MEET", "127.0.0.1", &port]);
+        assert!(met.starts_with(reply), "{met}");
+        assert_eq!(say(&["CLUSTER", "NODES"]).lines().count(), members);
+        assert_eq!(say(&["CLUSTER", "MYID"]) == id, at == fresh);
+    }
+}
+
 /// Whoever decides about members asks the leaders, which prove without a lease that they lead.
 #[test]
 fn without_leases_a_node_joins_gets_its_share_and_leaves_too() {

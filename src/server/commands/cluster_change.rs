@@ -11,7 +11,7 @@ use crate::command::{ClusterChange, WireError, integer_argument};
 use crate::protocol::Args;
 use crate::raft::Replication;
 use crate::rebalance;
-use crate::server::Shared;
+use crate::server::Meeting;
 use crate::server::commands::CommandContext;
 use crate::server::commands::cluster::registered;
 
@@ -61,7 +61,7 @@ async fn meet(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), W
     let replication = context.shared.replication.clone();
     let met = match replication.check_meeting(&parsed).await {
         Ok(()) => {
-            begin_meeting(context.shared, &parsed);
+            context.session.meets = Some(parsed);
             Ok(())
         }
         // This node stays what it is. The other may be the one that is alone and empty.
@@ -69,10 +69,6 @@ async fn meet(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), W
     };
     answer(met, context);
     Ok(())
-}
-
-fn begin_meeting(shared: &Shared, address: &Address) {
-    shared.meeting.send_replace(Some(address.clone()));
 }
 
 fn answer(outcome: Result<(), String>, context: &mut CommandContext<'_>) {
@@ -179,7 +175,7 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
         (b"MEET", [address]) => match Address::parse(address) {
             Some(address) => {
                 let alone = replication.check_meeting(&address).await;
-                alone.map(|()| begin_meeting(context.shared, &address))
+                alone.map(|()| drop(context.shared.meeting.send_replace(Some(Meeting { address, asker: None }))))
             }
             None => Err(format!("'{address}' is not HOST:PORT")),
         },
