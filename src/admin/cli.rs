@@ -180,7 +180,7 @@ struct RebalanceFlags {
 pub struct MoveSlotsFlags {
     #[command(flatten)]
     node: NodeFlags,
-    /// Slots (0 to 1023, as in `kvorum cluster status`), such as 0-99,200.
+    /// Slots (0 to 1023, as in `kvorum cluster status`), such as 0-99,200. `CLUSTER HASHSLOT key` tells the slot of a key: they are not in the order of key slots.
     #[arg(long, value_name = "RANGES")]
     slots: String,
     /// Number of the group that is to own them.

@@ -47,11 +47,17 @@ impl Members {
 
     /// From whoever answers first.
     fn status(&mut self) -> Result<ClusterStatus, String> {
+        self.status_without(None)
+    }
+
+    /// The same, but not from the node of this id: one that has left goes by what it knew last.
+    fn status_without(&mut self, leaving: Option<&str>) -> Result<ClusterStatus, String> {
         let mut last = String::new();
         for address in self.addresses.clone() {
             let answer = ask_at(&address, self.password.as_deref(), &["STATUS"]).map_err(|error| error.to_string());
             let status = answer.and_then(|text| parse::<ClusterStatus>(&address, &text));
             match status {
+                Ok(status) if leaving == Some(&status.asked) => last = "only the leaving node answers".to_owned(),
                 Ok(status) => {
                     let known = status.nodes.iter().filter_map(|node| node.address.parse().ok());
                     self.addresses.truncate(1);
@@ -229,7 +235,7 @@ fn watch_leaving(mut members: Members, before: &ClusterStatus, node: &str) -> Re
     say(&format!("{address} leaves by itself from here on; this command only watches, and may be stopped."));
     let (mut progress, mut stays) = (Progress::default(), Stays::default());
     loop {
-        match members.status() {
+        match members.status_without(Some(&id)) {
             Ok(status) if status.nodes.iter().all(|node| node.id != id) => {
                 return Ok(format!(
                     "{address} has left the cluster; its process ends by itself, now or when it comes back.\n"
@@ -238,8 +244,6 @@ fn watch_leaving(mut members: Members, before: &ClusterStatus, node: &str) -> Re
             Ok(status) if stays.heard(leaves(&status, &id), status.epoch) => {
                 return Err(format!("{address} is to stay after all: somebody has taken it back"));
             }
-            // One that has left goes by what it knew last.
-            Ok(status) if status.asked == id => progress.silent("only the leaving node answers")?,
             Ok(status) => progress.tell(&leaving_text(&status, &id, &address)),
             Err(error) => progress.silent(&error)?,
         }

@@ -154,7 +154,10 @@ fn group_row(group: &GroupStatus, names: &BTreeMap<&str, &str>) -> Vec<String> {
         let is_leader = group.leader.as_ref() == Some(&replica.node);
         if is_leader { name(&replica.node) } else { format!("{}{learner} ({lag})", name(&replica.node)) }
     });
-    let ranges = group.slot_ranges.iter().map(|(first, last)| format!("{first}-{last}"));
+    let ranges = group
+        .slot_ranges
+        .iter()
+        .map(|(first, last)| if first == last { first.to_string() } else { format!("{first}-{last}") });
     let ranges: Vec<_> = ranges.collect();
     let slots = match (group.slot_count, ranges.as_slice()) {
         (0, _) => "-".to_string(),

@@ -196,7 +196,7 @@ fn events_tell_what_happened_and_why_and_leave_out_what_nobody_needs_to_know() {
     assert_eq!(
         told,
         [
-            "127.0.0.1:7004 joined, node 4 of the cluster ()",
+            "127.0.0.1:7004 joined, which makes 4 nodes ()",
             "a replica of group 1 moves from 127.0.0.1:7002 to 127.0.0.1:7004 (a test)",
             "127.0.0.1:7003 is away: it has had no connection for 3 s ()",
             "127.0.0.1:7003 has been away for 300 s: its replicas are rebuilt elsewhere, if there is an elsewhere ()",

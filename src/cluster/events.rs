@@ -21,44 +21,83 @@ const GROUPS_LISTED: usize = 16;
 pub struct Event {
     /// The wall clock of the meta leader that proposed it.
     pub at: Timestamp,
-    /// Of the topology with this change.
+    /// Of the topology with this change, or with the last of those that it sums up.
     pub epoch: Epoch,
     pub what: String,
     /// Empty if `what` says it all.
     pub why: String,
 }
 
-const MOVES_BEGIN: &str = " slot(s) are to move from ";
+const MOVES_BEGIN: &str = " slot(s) are to move from group ";
 const MOVES_GIVEN_UP: &str = " slot(s) stay in ";
 const MOVES_END: &str = " slots, and no more are on the way to it";
 
+/// Batches that follow each other within this time are of one job.
+const JOB_PAUSE_MS_MAX: i64 = 10_000;
+
 /// Appends, and drops the oldest beyond the limit.
 ///
-/// The scheduler moves slots a batch at a time, redis-cli and a cancelled job one after the other: what goes on between the same groups is told once,
-/// with the sum, as long as nothing else happens.
-pub(super) fn note(events: &mut VecDeque<Event>, mut event: Event) {
-    let of_moves = events.iter().rev().take_while(|event| is_of_moves(&event.what)).count();
-    let mut recent = events.split_off(events.len() - of_moves);
-    if let Some((mut count, rest)) = counted(&event.what) {
-        recent.retain(|other| {
-            let (others, theirs) = counted(&other.what).unwrap_or((0, ""));
-            let goes_on = theirs == rest && kind(&other.why) == kind(&event.why);
-            count += if goes_on { others } else { 0 };
-            !goes_on
-        });
-        event.what = format!("{count}{rest}");
-    } else if let Some(group) = filled(&event.what) {
-        recent.retain(|other| filled(&other.what) != Some(group));
+/// The scheduler moves slots a batch at a time, redis-cli and a cancelled job one after the other: what goes on to one group for one reason is told once, with the
+/// sum, and with the time and reason of its beginning; and its end once.
+pub(super) fn note(events: &mut VecDeque<Event>, event: Event) {
+    match beginning_of(events, &event) {
+        Some(at) => {
+            (events[at].what, events[at].epoch) = (summed(&events[at].what, &event.what), event.epoch);
+            let to = ends(&event.what).map(|(_, to)| to);
+            if let Some(end) = (at..events.len()).rfind(|end| to.is_some() && filled(&events[*end].what) == to) {
+                events.remove(end);
+            }
+        }
+        None => events.push_back(event),
     }
-    events.append(&mut recent);
-    events.push_back(event);
     while events.len() > EVENT_COUNT_MAX {
         events.pop_front();
     }
 }
 
-fn is_of_moves(what: &str) -> bool {
-    counted(what).is_some() || filled(what).is_some()
+/// Where the job was told of that this event goes on with.
+fn beginning_of(events: &VecDeque<Event>, event: &Event) -> Option<usize> {
+    let (_, rest) = counted(&event.what)?;
+    let Some((_, to)) = ends(rest) else {
+        let mut given_up = (0..events.len()).rev().take_while(|at| events[*at].what.contains(MOVES_GIVEN_UP));
+        return given_up.find(|at| events[*at].what.ends_with(rest) && events[*at].why == event.why);
+    };
+    let last = events.iter().rfind(|other| counted(&other.what).is_some() || filled(&other.what).is_some())?;
+    if event.at.as_ms().saturating_sub(last.at.as_ms()) > JOB_PAUSE_MS_MAX {
+        return None;
+    }
+    // Replicas and leaderships move beside slots. Whatever else happens begins another part of the story.
+    let is_beside =
+        |what: &str| what.starts_with("a replica ") || what.starts_with("group") && !what.ends_with("dissolved");
+    let goes_on =
+        |other: &Event| is_beside(&other.what) || ends(&other.what).is_some() && kind(&other.why) == kind(&event.why);
+    let mut part = (0..events.len()).rev().take_while(|at| goes_on(&events[*at]));
+    let at = part.find(|at| ends(&events[*at].what).is_some_and(|(_, theirs)| theirs == to))?;
+    // Not across a time in which nothing was under way.
+    let rested = |next: usize| {
+        let paused = events[next].at.as_ms().saturating_sub(events[next - 1].at.as_ms()) > JOB_PAUSE_MS_MAX;
+        paused && filled(&events[next - 1].what).is_some()
+    };
+    (!(at + 1..events.len()).any(rested)).then_some(at)
+}
+
+/// Two events of one job as one.
+fn summed(first: &str, next: &str) -> String {
+    let [(count, rest), (more, _)] = [first, next].map(|what| counted(what).unwrap_or_default());
+    let count = count.saturating_add(more);
+    let (Some((sources, to)), Some((others, _))) = (ends(first), ends(next)) else { return format!("{count}{rest}") };
+    let sources = sources.split(", ").chain(others.split(", ")).filter_map(|group| group.parse().ok());
+    begun(count, &sources.map(GroupId).collect(), to)
+}
+
+fn begun(count: usize, sources: &BTreeSet<GroupId>, to: impl std::fmt::Display) -> String {
+    let sources: Vec<String> = sources.iter().map(GroupId::to_string).collect();
+    format!("{count}{MOVES_BEGIN}{} to group {to}", sources.join(", "))
+}
+
+/// From which groups slots begin to move, and to which.
+fn ends(what: &str) -> Option<(&str, &str)> {
+    what.split_once(MOVES_BEGIN)?.1.split_once(" to group ")
 }
 
 /// How many slots begin to move or stay, and where.
@@ -74,7 +113,7 @@ fn kind(why: &str) -> &str {
 
 /// The group that has got all that was on the way to it.
 fn filled(what: &str) -> Option<&str> {
-    Some(what.strip_suffix(MOVES_END)?.rsplit_once(' ')?.0)
+    what.strip_suffix(MOVES_END)?.split(' ').nth(1)
 }
 
 /// No longer than a reason may be, and on one line.
@@ -150,7 +189,7 @@ impl Topology {
                     self.name_of(node)
                 )
             }
-            _ => format!("{} joined, node {} of the cluster", self.name_of(node), before.nodes().len() + 1),
+            _ => format!("{} joined, which makes {} nodes", self.name_of(node), before.nodes().len() + 1),
         }
     }
 
@@ -196,8 +235,7 @@ impl Topology {
     fn started(&self, before: &Self, to: GroupId) -> String {
         let fresh: Vec<(MoveId, &Move)> = self.moves().filter(|(id, _)| *id >= before.next_move()).collect();
         let sources: BTreeSet<GroupId> = fresh.iter().map(|(_, moved)| moved.from).collect();
-        let sources: Vec<String> = sources.iter().map(GroupId::to_string).collect();
-        format!("{}{MOVES_BEGIN}group {} to group {to}", fresh.len(), sources.join(", "))
+        begun(fresh.len(), &sources, to)
     }
 
     /// `None` for a move that begins anew, of which nobody needs to know.
@@ -206,8 +244,10 @@ impl Topology {
         let Move { from, to, .. } = moved;
         let why = if again {
             "no try came to its end"
+        } else if moved.by_hand {
+            "it was cancelled (or refused, which the log of the old group's leader would say)"
         } else {
-            "it was cancelled, refused for good, or held up by a group that is short of disk space"
+            "an operator's word came first, or the new group is short of disk space or refuses it"
         };
         Some((format!("1{MOVES_GIVEN_UP}group {from}: moving to group {to} is given up"), why))
     }
@@ -228,7 +268,9 @@ impl Topology {
                 counted_ms / 1000
             )),
             (Some(_), false) if counted_ms == 0 => Some(format!("{name} is back")),
-            (None, false) => Some(format!("{name} is away: it has had no connection for {} s", counted_ms / 1000)),
+            (None, false) => {
+                Some(format!("{name} is away: it has had no connection for {} s", (counted_ms / 1000).max(1)))
+            }
             (Some(_), false) => None,
         }
     }
@@ -249,28 +291,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moves_that_go_on_between_the_same_groups_are_told_once_until_something_else_happens() {
+    fn batches_of_one_job_are_told_once_with_the_time_and_reason_of_the_first() {
         let mut events = VecDeque::new();
-        let mut tell = |what: &str| {
-            note(&mut events, Event { at: Timestamp(0), epoch: Epoch(0), what: what.to_owned(), why: String::new() });
-            events.iter().map(|event| event.what.clone()).collect::<Vec<_>>()
+        let mut tell = |second: i64, what: String| {
+            let why = if what.contains(MOVES_BEGIN) { format!("it has {second} %") } else { String::new() };
+            note(&mut events, Event { at: Timestamp(second * 1000), epoch: Epoch(0), what, why });
         };
-        for (count, to) in [(32, 1), (20, 2), (9, 1)] {
-            tell(&format!("{count} slot(s) are to move from group 3 to group {to}"));
-            tell(&format!("group {to} has {count} slots, and no more are on the way to it"));
+        for (second, count, from, to) in [(0, 32, 3, 1), (2, 20, 3, 2), (4, 9, 4, 1), (60, 1, 3, 1), (62, 2, 3, 2)] {
+            tell(second, begun(count, &[GroupId(from)].into(), to));
+            if second == 2 {
+                tell(second, "group 3 has left a:1".to_owned());
+            }
+            tell(second + 1, format!("group {to} has {count}{MOVES_END}"));
         }
-        let joined = [
-            "20 slot(s) are to move from group 3 to group 2",
-            "group 2 has 20 slots, and no more are on the way to it",
-            "41 slot(s) are to move from group 3 to group 1",
-            "group 1 has 9 slots, and no more are on the way to it",
+        (0..2).for_each(|_| tell(64, "1 slot(s) stay in group 3: moving to group 1 is given up".to_owned()));
+        tell(65, begun(5, &[GroupId(3)].into(), 1));
+        let line = |event: &Event| format!("{} {} {}", event.at.0 / 1000, event.what.replace(MOVES_END, ""), event.why);
+        let story = [
+            "0 41 slot(s) are to move from group 3, 4 to group 1 it has 0 %",
+            "2 20 slot(s) are to move from group 3 to group 2 it has 2 %",
+            "2 group 3 has left a:1 ",
+            "3 group 2 has 20 ",
+            "5 group 1 has 9 ",
+            "60 1 slot(s) are to move from group 3 to group 1 it has 60 %",
+            "61 group 1 has 1 ",
+            "62 2 slot(s) are to move from group 3 to group 2 it has 62 %",
+            "63 group 2 has 2 ",
+            "64 2 slot(s) stay in group 3: moving to group 1 is given up ",
+            "65 5 slot(s) are to move from group 3 to group 1 it has 65 %",
         ];
-        let (group_3, again) = ("group 3 is dissolved", "1 slot(s) are to move from group 3 to group 1");
-        assert_eq!(tell(group_3), [&joined[..], &[group_3]].concat());
-        assert_eq!(tell(again), [&joined[..], &[group_3, again]].concat());
-        tell("1 slot(s) stay in group 3: moving to group 1 is given up");
-        let told = tell("1 slot(s) stay in group 3: moving to group 1 is given up");
-        assert_eq!(told.last().map(String::as_str), Some("2 slot(s) stay in group 3: moving to group 1 is given up"));
+        assert_eq!(events.iter().map(line).collect::<Vec<_>>(), story);
     }
 
     #[test]

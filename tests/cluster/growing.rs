@@ -116,11 +116,11 @@ fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
     wait_spread(all[0], &all, &[3; 5]);
     wait_even(all[0], 5);
 
-    // Whoever it is: the last one added, then a founding node.
+    // Whoever it is: the last one added, then a founding node, which is asked itself.
     for index in [4, 0] {
         let leaving = address(&cluster.nodes[index]);
-        let told = operate(&cluster.nodes[1], &["remove-node", &leaving]).unwrap_or_else(|error| panic!("{error}"));
-        assert!(told.contains("has left the cluster"), "{told}");
+        let told = operate(&cluster.nodes[0], &["remove-node", &leaving]).unwrap_or_else(|error| panic!("{error}"));
+        assert!(told.contains("replica(s) left") && told.contains("has left the cluster"), "{told}");
         assert_eq!(cluster.nodes[index].wait(LIMIT), Some(0), "{}", cluster.nodes[index].log());
         let log = cluster.nodes[index].log();
         assert!(log.contains("this node was removed from its cluster and stops"), "{log}");
@@ -145,7 +145,7 @@ fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
     let story = operate(left[0], &["events"]).expect("answers");
     for part in [
         "the cluster was founded",
-        &format!("{new} joined, node 4 of the cluster"),
+        &format!("{new} joined, which makes 4 nodes"),
         &format!("{old} is to be replaced by {new}, because an operator asked for it"),
         &format!("{old} left the cluster"),
     ] {
