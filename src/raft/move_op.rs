@@ -2,6 +2,7 @@
 //!
 //! An op of a move names its slot by the slot's first key slot. Its body is two byte strings: the postcard [`MoveOp`], and the page.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub struct Moved {
     trouble: Mutex<Option<String>>,
     /// When the next page may go.
     next: Mutex<Option<Instant>>,
+    /// How long each slot was frozen when it last left.
+    frozen: Mutex<BTreeMap<Slot, Duration>>,
 }
 
 impl Moved {
@@ -111,6 +114,15 @@ impl Group {
     pub fn note_moved(&self, keys: u64, bytes: u64) {
         self.state().moved.keys.fetch_add(keys, Ordering::Relaxed);
         self.state().moved.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub fn note_frozen(&self, slot: Slot, lasted: Duration) {
+        self.state().moved.frozen.lock().insert(slot, lasted);
+    }
+
+    /// From freeze to commit, when this replica last sent the slot to another group.
+    pub fn frozen_for(&self, slot: Slot) -> Option<Duration> {
+        self.state().moved.frozen.lock().get(&slot).copied()
     }
 
     /// When a page may be sent to another group; see `Moved::turn`.

@@ -181,8 +181,9 @@ impl Driver {
         if self.group.held(slot) != Some(Held::Frozen { id }) {
             return Err(StepError::Unexpected { slot, id, held: self.group.held(slot) });
         }
+        let frozen = Instant::now();
         match sending.finish(self.frozen_max).await {
-            Ok(()) => self.commit(id, slot, to).await,
+            Ok(()) => self.commit(id, slot, to, frozen).await,
             Err(error) => {
                 tracing::warn!(%slot, to = %to, %error, "a move did not come to its end");
                 self.group.note_move_trouble(Some(&error));
@@ -224,7 +225,7 @@ impl Driver {
 
     /// The target has adopted the slot. § Nothing but the meta group's word is missing, so it is asked until that is known: a move given up now would
     /// keep the slot frozen no shorter, and be sent once more.
-    async fn commit(&self, id: MoveId, slot: Slot, to: GroupId) -> Result<(), StepError> {
+    async fn commit(&self, id: MoveId, slot: Slot, to: GroupId, frozen: Instant) -> Result<(), StepError> {
         while let Err(error) = self.propose(&MetaOp::CommitMove { id }).await {
             if self.see_over(id).await {
                 return Ok(());
@@ -234,6 +235,8 @@ impl Driver {
             }
             tracing::info!(%slot, %error, "a slot that its new group has is still frozen");
         }
+        let frozen = frozen.elapsed();
+        self.group.note_frozen(slot, frozen);
         // § The meta group has it: nothing can change the outcome any more. The target need not wait until its own node hears of it.
         let settle = MoveOp::Settle { id, outcome: Outcome::Committed };
         let told = self.replication.call_move(to, slot, &settle, &[], STEP_WAIT_MAX);
@@ -241,7 +244,7 @@ impl Driver {
         if let Err(error) = told {
             tracing::info!(%slot, %error, "the new group hears of the slot by the topology");
         }
-        tracing::info!(%slot, from = %self.group.id(), %to, "moved a slot");
+        tracing::info!(%slot, from = %self.group.id(), %to, ?frozen, "moved a slot");
         self.group.note_move_trouble(None);
         Ok(logged?)
     }

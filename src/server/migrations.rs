@@ -1,14 +1,15 @@
 //! Moves of slots that clients asked this node for by CLUSTER MIGRATESLOTS or CLUSTER MIGRATION IMPORT, each request a job that they can ask about.
 //!
-//! A job is looked at when somebody asks: what became of it is read off the topology. As in Valkey and Redis, jobs are kept in memory only, on
-//! the node that was asked, and the oldest that are over go first. The moves themselves are the meta group's, and go on without their job.
+//! A job is looked at when somebody asks: what became of it is read off the topology. As in Valkey and Redis, jobs are kept in memory only,
+//! and the oldest that are over go first. The moves themselves are the meta group's, and go on without their job: a node at either end that finds some under
+//! way, as after a restart, makes a job of them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use parking_lot::Mutex;
 
 use crate::clock::Timestamp;
-use crate::cluster::{GroupId, Move, MoveId, NodeId, Topology};
+use crate::cluster::{GroupId, Hints, Move, MoveId, NodeId, Topology};
 use crate::slot::{KeySlot, Slot};
 
 /// As many as Valkey keeps unless told otherwise. Those that are over go first.
@@ -36,6 +37,8 @@ pub struct Migration {
     pub updated: Timestamp,
     /// Slots that are not there.
     pub left: usize,
+    /// The most that one of its slots was seen to have needed.
+    pub retries: u32,
     pub state: MigrationState,
 }
 
@@ -53,6 +56,35 @@ pub enum MigrationState {
 pub struct Migrations(Mutex<VecDeque<Migration>>);
 
 impl Migration {
+    /// Of no slots yet.
+    pub fn new(source: NodeId, target: NodeId, now: Timestamp) -> Self {
+        Self {
+            id: NodeId::random().to_string(),
+            ranges: Vec::new(),
+            slots: BTreeMap::new(),
+            moves: BTreeSet::new(),
+            source,
+            target,
+            created: now,
+            updated: now,
+            left: 0,
+            retries: 0,
+            state: MigrationState::Active,
+        }
+    }
+
+    /// In the order of key slots.
+    fn add(&mut self, moved: &Move) {
+        let (first, last) = moved.slot.key_slot_bounds();
+        match self.ranges.last_mut() {
+            Some((_, end)) if end.index() + 1 == first.index() => *end = last,
+            Some(_) | None => self.ranges.push((first, last)),
+        }
+        self.slots.entry(moved.to).or_default().insert(moved.slot);
+        self.moves.insert(moved.origin);
+        self.left += 1;
+    }
+
     pub fn slot_count(&self) -> usize {
         self.slots.values().map(BTreeSet::len).sum()
     }
@@ -71,6 +103,8 @@ impl Migration {
         if self.state != MigrationState::Active {
             return;
         }
+        let own = topology.moves().filter(|(_, moved)| self.has_begun(moved));
+        self.retries = own.map(|(_, moved)| moved.tries).fold(self.retries, u32::max);
         let all = self.slots.iter().flat_map(|(to, slots)| slots.iter().map(|slot| (*to, *slot)));
         let left: Vec<(GroupId, Slot)> = all.filter(|(to, slot)| topology.group_of(*slot) != *to).collect();
         let is_open = left.iter().all(|(to, slot)| topology.destination_of(*slot) == *to);
@@ -90,11 +124,29 @@ impl Migrations {
     pub fn note(&self, migration: Migration, topology: &Topology, now: Timestamp) {
         let mut jobs = self.0.lock();
         jobs.iter_mut().for_each(|job| job.look(topology, now));
+        // Whoever looked while its moves were being started has adopted them.
+        jobs.retain(|job| job.moves.is_empty() || !job.moves.is_subset(&migration.moves));
         jobs.push_back(migration);
         if jobs.len() > JOB_COUNT_MAX {
             let over = jobs.iter().position(|job| job.state != MigrationState::Active);
             jobs.remove(over.unwrap_or(0));
         }
+    }
+
+    /// Makes jobs of operators' moves from or to `own` that have none here, one for each pair of nodes.
+    pub fn adopt(&self, topology: &Topology, hints: &Hints, own: NodeId, now: Timestamp) {
+        let mut open: Vec<&Move> = topology.moves().map(|(_, moved)| moved).collect();
+        open.retain(|moved| moved.by_hand && moved.is_open() && !self.0.lock().iter().any(|job| job.has_begun(moved)));
+        open.sort_by_key(|moved| moved.slot.key_slot_bounds());
+        let mut found = BTreeMap::new();
+        for moved in open {
+            if let [Some(source), Some(target)] = [moved.from, moved.to].map(|group| Some(hints.leader(group)?.node))
+                && [source, target].contains(&own)
+            {
+                found.entry((source, target)).or_insert_with(|| Migration::new(source, target, now)).add(moved);
+            }
+        }
+        found.into_values().for_each(|job| self.note(job, topology, now));
     }
 
     /// All of them, as they are now.
@@ -137,6 +189,7 @@ mod tests {
             created: NOW,
             updated: NOW,
             left: 2,
+            retries: 0,
             state: MigrationState::Active,
         }
     }

@@ -306,6 +306,13 @@ fn migrations_under_way_are_shown_and_cancelled() {
         wait_last(source, &["GETSLOTMIGRATIONS"], "cancelled");
     }
     assert_eq!(source.ask(&["CLUSTER", "CANCELSLOTMIGRATIONS"]).text(), "ERR No migrations ongoing.");
+    // The other end was not asked, and knows no more than one that was restarted.
+    assert_eq!(source.ask(&words).text(), "OK");
+    let target = slots.node(slots.target);
+    let job = wait_last(target, &["MIGRATION", "STATUS", "ALL"], "in_progress");
+    assert_eq!(field(&job, "slots"), format!("{first}-{last}"));
+    assert_eq!(target.ask(&["CLUSTER", "MIGRATION", "CANCEL", "ALL"]).text(), "1");
+    wait_last(source, &["GETSLOTMIGRATIONS"], "failed");
     assert_eq!(source.ask(&["STRLEN", "{t}large"]).text(), large.len().to_string());
     assert_eq!(slots.keys(slots.source, &slots.key_slot), ((KEYS + 1).to_string(), 10));
 }

@@ -77,7 +77,7 @@ async fn migration(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<
         (b"status", Some(_)) => {
             let jobs: Vec<Migration> = look(shared).into_iter().filter(is_asked).collect();
             reply.array(jobs.len());
-            jobs.iter().for_each(|job| as_redis(job, shared.replication.node(), reply));
+            jobs.iter().for_each(|job| as_redis(job, &shared.replication, reply));
         }
         (b"cancel", Some(_)) => match cancel(is_asked, shared).await {
             Ok(count) => reply.integer(i64::try_from(count).unwrap_or(i64::MAX)),
@@ -147,19 +147,7 @@ fn job(wanted: Wanted, source: NodeId, topology: &Topology, shared: &Shared) -> 
     let Wanted { ranges, target } = wanted;
     let slots = topology.receivers(slots_in(&ranges), target, &shared.replication.hints());
     let slots = slots.ok_or(WireError::LeadsNothing(target))?;
-    let now = Timestamp::wall_now();
-    let job = Migration {
-        id: NodeId::random().to_string(),
-        ranges,
-        left: 0,
-        slots,
-        moves: BTreeSet::new(),
-        source,
-        target,
-        created: now,
-        updated: now,
-        state: MigrationState::Active,
-    };
+    let job = Migration { ranges, slots, ..Migration::new(source, target, Timestamp::wall_now()) };
     Ok(Migration { left: job.slot_count(), ..job })
 }
 
@@ -239,7 +227,10 @@ async fn give_up(jobs: &[Migration], replication: &Replication) {
 }
 
 fn look(shared: &Shared) -> Vec<Migration> {
-    shared.migrations.look(&shared.replication.newest_topology(), Timestamp::wall_now())
+    let (replication, now) = (&shared.replication, Timestamp::wall_now());
+    let topology = replication.newest_topology();
+    shared.migrations.adopt(&topology, &replication.hints(), replication.node(), now);
+    shared.migrations.look(&topology, now)
 }
 
 /// How many jobs were under way.
@@ -296,7 +287,18 @@ fn as_valkey(job: &Migration, own: NodeId, reply: &mut Reply) {
     reply.integer(0);
 }
 
-fn as_redis(job: &Migration, own: NodeId, reply: &mut Reply) {
+/// The longest that one of its slots was frozen here. As in Redis, only the source of a job that is done tells it.
+fn write_pause_ms(job: &Migration, replication: &Replication) -> i64 {
+    if job.state != MigrationState::Done || job.source != replication.node() {
+        return 0;
+    }
+    let (groups, slots) = (replication.groups(), job.slots.values().flatten());
+    let longest = slots.flat_map(|slot| groups.iter().filter_map(|group| group.frozen_for(*slot))).max();
+    longest.map_or(0, |longest| longest.as_micros().div_ceil(1000) as i64)
+}
+
+fn as_redis(job: &Migration, replication: &Replication, reply: &mut Reply) {
+    let own = replication.node();
     let state = match job.state {
         MigrationState::Active => "in_progress",
         MigrationState::Done => "completed",
@@ -319,9 +321,13 @@ fn as_redis(job: &Migration, own: NodeId, reply: &mut Reply) {
         reply.bulk(text.as_bytes());
     }
     let created = job.created.as_ms();
-    for (name, number) in
-        [("retries", 0), ("create_time", created), ("start_time", created), ("end_time", end), ("write_pause_ms", 0)]
-    {
+    for (name, number) in [
+        ("retries", job.retries.into()),
+        ("create_time", created),
+        ("start_time", created),
+        ("end_time", end),
+        ("write_pause_ms", write_pause_ms(job, replication)),
+    ] {
         reply.bulk(name.as_bytes());
         reply.integer(number);
     }
