@@ -18,9 +18,12 @@ const TABLES_PER_LOCK: usize = 4;
 
 impl Keyspace {
     /// Adds up to `budget` keys due at `clock` to `out`, from `resume` on and once around; `resume` is left where to go
-    /// on. When nothing is due this is one relaxed load per bucket.
+    /// on. When nothing is due this is one relaxed load per bucket, and none if no key expires.
     pub fn collect_due(&self, clock: Timestamp, budget: usize, resume: &mut KeySlot, out: &mut Vec<(KeySlot, Bytes)>) {
         self.set_access_clock(clock);
+        if self.counters().keys_with_ttl == 0 {
+            return;
+        }
         let end = out.len() + budget;
         let start = resume.index();
         for step in 0..KEY_SLOT_COUNT {
