@@ -98,6 +98,8 @@ pub enum WaitReason {
     OwnPlanDead,
     /// This node is to join a cluster, and none of these addresses answers as a member of one.
     NoMember(Vec<Address>),
+    /// The node at this address was given another list or other settings than most, and is the one to stop.
+    OtherIntent(Address),
 }
 
 /// Why a plan from a peer is not stored.
@@ -191,8 +193,13 @@ impl FormingNode {
     }
 
     fn mismatch(&self, answers: &[(&Address, &Probe)]) -> Option<Action> {
+        let agrees = |answer: &Probe| matches!(answer, Probe::Empty { intent, .. } | Probe::Planned { intent, .. } if *intent == self.intent);
+        let agreeing = 1 + answers.iter().filter(|(_, answer)| agrees(answer)).count();
         answers.iter().find_map(|(address, answer)| match answer {
             Probe::Empty { intent, .. } | Probe::Planned { intent, .. } if *intent != self.intent => {
+                if 2 * agreeing > self.intent.addresses.len() {
+                    return Some(Action::Wait(WaitReason::OtherIntent((*address).clone())));
+                }
                 let (address, theirs, ours) = ((*address).clone(), intent.clone(), self.intent.clone());
                 Some(Action::RefuseListMismatch { address, theirs, ours })
             }
@@ -340,6 +347,7 @@ impl fmt::Display for WaitReason {
                 let list: Vec<String> = addresses.iter().map(Address::to_string).collect();
                 write!(f, "no member of a cluster answers at {}", list.join(", "))
             }
+            Self::OtherIntent(address) => write!(f, "{address} has another list or other settings than most"),
             Self::FounderToPlan(address) => write!(f, "{address} is to write the founding plan"),
             Self::FounderToInitialize => f.write_str("the founder is to initialize the cluster"),
             Self::DeadPlan(address) => {

@@ -133,6 +133,9 @@ fn another_list_or_other_settings_are_refused_with_both_shown() {
     let Action::RefuseListMismatch { address: at, theirs, ours } = refusal else { panic!("{refusal:?}") };
     assert_eq!(at, address(2));
     assert_eq!(ours.difference(&theirs, &at), format!("groups 1 here, 5 at {at}"));
+    let probes = BTreeMap::from([(address(2), peer.answer()), (address(3), empty(3))]);
+    let of_two = forming(1, NODES, None).step(&probes, seed(1));
+    assert_eq!(of_two, Action::Wait(WaitReason::OtherIntent(at)), "a majority that agrees does not stop");
 }
 
 #[test]

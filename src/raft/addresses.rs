@@ -25,6 +25,7 @@ const MISSING_AFTER: Duration = Duration::from_millis(500);
 const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// While the same peers stay away. One that starts tells of itself at once.
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(5);
+const LISTED_WAIT_MAX: Duration = Duration::from_secs(600);
 const CALL_WAIT_MAX: Duration = Duration::from_secs(1);
 const CALLS_AT_ONCE: usize = 64;
 /// Longest host name of the DNS, and then some.
@@ -113,10 +114,11 @@ async fn search(replication: &Replication, listed: &BTreeSet<Address>) {
 }
 
 /// A node that was started without its directory and without a list is a cluster of its own. The list alone does not bring it back.
-/// Asks until each that is no member has answered: it may start later.
+/// Asks until each that is no member has answered: it may start later. Not for ever: it may have been removed.
 async fn warn_of_other_clusters(replication: &Replication, listed: &BTreeSet<Address>) {
     let (mut unheard, mut pause) = (Vec::from_iter(listed), SEARCH_PAUSE_MIN);
-    while !unheard.is_empty() {
+    let began = tokio::time::Instant::now();
+    while !unheard.is_empty() && began.elapsed() < LISTED_WAIT_MAX {
         let (own, password) = (replication.presence(), replication.password());
         let topology = replication.newest_topology();
         for address in std::mem::take(&mut unheard).into_iter().filter(|address| topology.node_at(address).is_none()) {

@@ -452,6 +452,7 @@ impl Reporter {
                 self.note(&format!("waiting for {}", shown(missing)));
             }
             WaitReason::NoMember(_) => self.note(&format!("cannot join yet: {reason}; name others with --join")),
+            WaitReason::OtherIntent(_) => self.note(&format!("{reason}: waiting for it to be started with the same")),
             WaitReason::FounderToPlan(founder) => self.note(&format!("waiting for {founder} to found the cluster")),
             WaitReason::FounderToInitialize => self.note("waiting for the founding node to start the cluster"),
             WaitReason::DeadPlan(address) => self.note(&format!(

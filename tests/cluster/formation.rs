@@ -116,13 +116,23 @@ fn a_node_lost_for_good_just_as_it_founds_the_cluster_leaves_no_slot_without_a_l
 fn nodes_started_with_different_settings_are_refused_with_both_values() {
     let mut cluster = Cluster::prepare(3, &["--groups", "3"]);
     cluster.nodes[2].replace_flag("--groups", "5");
-    cluster.nodes.iter_mut().for_each(Node::start);
-    // Whichever sees it first, all are told.
-    for node in &mut cluster.nodes {
+    let check_refused = |node: &mut Node| {
         assert_ne!(node.wait(Duration::from_secs(20)), Some(0));
         let log = node.log();
-        assert!(log.contains('5') && log.contains('3') && log.contains("settings"), "{log}");
+        assert!(log.contains("groups 5 here, 3 at") || log.contains("groups 3 here, 5 at"), "{log}");
+    };
+    // One against one: whichever sees it first, both are told.
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    cluster.nodes[1..].iter_mut().for_each(check_refused);
+    // Two that agree wait for the third to be put right.
+    for node in &mut cluster.nodes {
+        node.start();
+        eventually(Duration::from_secs(20), || node.log(), || node.connect().call(&["PING"]).is_ok());
     }
+    check_refused(&mut cluster.nodes[2]);
+    cluster.nodes[2].replace_flag("--groups", "3");
+    cluster.nodes[2].start();
+    cluster.wait_ready();
 }
 
 #[test]
