@@ -4,11 +4,13 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
+use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 
 use crate::planted::{self, Bug};
 use crate::raft::apply::apply_entry;
 use crate::raft::group::{Applied, GroupState};
+use crate::raft::halts;
 use crate::raft::snapshot::{GroupSnapshotBuilder, SnapshotStore};
 use crate::raft::snapshot_file::EntriesBehind;
 use crate::raft::snapshot_files::GroupSnapshot;
@@ -60,6 +62,11 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             if applied >= APPLIED_AT_ONCE {
                 tokio::task::yield_now().await;
                 applied = 0;
+            }
+            if matches!(&entry.payload, EntryPayload::Membership(membership) if membership.get_joint_config().len() > 1)
+                && self.state.lease.get().is_some()
+            {
+                halts::before("joint", self.state.id.0).await;
             }
             applied += apply_entry(&self.state, &entry)?;
             if let Some(responder) = responder {

@@ -13,6 +13,7 @@ mod formation;
 pub mod fuzzing;
 mod group;
 mod group_op;
+pub mod halts;
 mod leadership;
 mod lease;
 mod log;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, MetaRole, NodeId, ReplicaId, Topology};
-use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication};
+use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
 use crate::rebalance::plan::{Desired, Step, next_step};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -154,6 +154,13 @@ async fn take(replication: &Replication, group: GroupId, step: Step) -> bool {
     if matches!(step, Step::Done | Step::Wait) {
         return step == Step::Done;
     }
+    let halt = match (&step, group) {
+        (Step::AddLearner(..), GroupId::META) => "meta-learner",
+        (Step::AddLearner(..), _) => "learner",
+        (_, GroupId::META) => "meta-members",
+        (_, _) => "voters",
+    };
+    halts::before(halt, group.0).await;
     match tokio::time::timeout(STEP_WAIT_MAX, change(replication, group, &step)).await {
         Ok(Ok(())) => tracing::info!(%group, ?step, "membership changed"),
         // A lost leadership or a change under way: the next round looks again.

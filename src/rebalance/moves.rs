@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{DiskSpace, GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
 use crate::planted::{self, Bug};
-use crate::raft::{Attempt, CallMoveError, Group, Held, MoveOp, NoLeader, Outcome, Replication, STEP_WAIT_MAX};
+use crate::raft::{Attempt, CallMoveError, Group, Held, MoveOp, NoLeader, Outcome, Replication, STEP_WAIT_MAX, halts};
 use crate::rebalance::sending::{Sending, SendingError};
 use crate::rebalance::turns::{Turns, View, Work};
 use crate::slot::Slot;
@@ -137,6 +137,7 @@ impl Driver {
             MoveState::Committed => Outcome::Committed,
             MoveState::Aborted { .. } => Outcome::Aborted,
         };
+        halts::before("settle", self.group.id().0).await;
         self.group.log_move(slot, &MoveOp::Settle { id, outcome }, &[]).await?;
         if self.group.ended(slot) < id {
             return Err(StepError::Unexpected { slot, id, held: self.group.held(slot) });
@@ -146,6 +147,7 @@ impl Driver {
 
     /// The outcome is logged here.
     async fn finish(&self, id: MoveId, end: MoveEnd) -> Result<(), StepError> {
+        halts::before("finish", self.group.id().0).await;
         self.propose(&MetaOp::FinishMove { id, end }).await?;
         self.see(|topology| topology.slot_move(id).is_none_or(|kept| kept.is_done(end))).await;
         Ok(())
@@ -177,11 +179,13 @@ impl Driver {
             }
             Err(error) => return Err(error.into()),
         };
+        halts::before("freeze", self.group.id().0).await;
         self.group.log_move(slot, &MoveOp::Freeze { id }, &[]).await?;
         if self.group.held(slot) != Some(Held::Frozen { id }) {
             return Err(StepError::Unexpected { slot, id, held: self.group.held(slot) });
         }
         let frozen = Instant::now();
+        halts::before("adopt", self.group.id().0).await;
         match sending.finish(self.frozen_max).await {
             Ok(()) => self.commit(id, slot, to, frozen).await,
             Err(error) => {
@@ -196,6 +200,7 @@ impl Driver {
     ///
     /// § No slot is frozen unless the meta group has just answered: without it none that is frozen is ever served again, by either group.
     async fn send_most(&self, sending: &mut Sending<'_>, id: MoveId) -> Result<SemaphorePermit<'_>, SendingError> {
+        halts::before("begin", self.group.id().0).await;
         sending.begin().await?;
         loop {
             sending.until_little_is_left().await?;
@@ -226,6 +231,7 @@ impl Driver {
     /// The target has adopted the slot. § Nothing but the meta group's word is missing, so it is asked until that is known: a move given up now would
     /// keep the slot frozen no shorter, and be sent once more.
     async fn commit(&self, id: MoveId, slot: Slot, to: GroupId, frozen: Instant) -> Result<(), StepError> {
+        halts::before("commit", self.group.id().0).await;
         while let Err(error) = self.propose(&MetaOp::CommitMove { id }).await {
             if self.see_over(id).await {
                 return Ok(());
@@ -237,6 +243,7 @@ impl Driver {
         }
         let frozen = frozen.elapsed();
         self.group.note_frozen(slot, frozen);
+        halts::before("tell", self.group.id().0).await;
         // § The meta group has it: nothing can change the outcome any more. The target need not wait until its own node hears of it.
         let settle = MoveOp::Settle { id, outcome: Outcome::Committed };
         let told = self.replication.call_move(to, slot, &settle, &[], STEP_WAIT_MAX);

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{DiskSpace, GroupId, GroupInfo, MetaOp, NodeId, Topology};
 use crate::planted::{self, Bug};
-use crate::raft::{LedGroup, ProposeError, Replication};
+use crate::raft::{LedGroup, ProposeError, Replication, halts};
 use crate::rebalance::absence::Watch;
 use crate::rebalance::balance::Balance;
 use crate::rebalance::leaders::Leaders;
@@ -179,6 +179,15 @@ fn removals(replication: &Replication, topology: &Topology) -> Vec<MetaOp> {
 
 /// Whether it was taken.
 async fn propose(replication: &Replication, op: &MetaOp) -> bool {
+    match op {
+        MetaOp::Place { group, .. } => halts::before("place", group.0).await,
+        MetaOp::Departed { group, .. } => halts::before("departed", group.0).await,
+        MetaOp::StartMoves { to, .. } => halts::before("slots", to.0).await,
+        MetaOp::Dissolve { group, .. } => halts::before("dissolve", group.0).await,
+        MetaOp::MakeGroup { .. } => halts::before("group", GroupId::META.0).await,
+        MetaOp::Forget { .. } => halts::before("forget", GroupId::META.0).await,
+        _ => (),
+    }
     let before = replication.newest_topology().epoch();
     match replication.propose(op).await {
         Ok(_) => {

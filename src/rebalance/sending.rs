@@ -8,7 +8,7 @@ use crate::clock::Timestamp;
 use crate::cluster::{GroupId, MoveId, MoveState};
 use crate::keyspace::{BucketExport, Delta, Encoded};
 use crate::raft::{
-    Attempt, CallMoveError, Group, Held, MoveAnswer, MoveOp, PART_BYTES, Replication, STEP_WAIT_MAX, checksum_of,
+    Attempt, CallMoveError, Group, Held, MoveAnswer, MoveOp, PART_BYTES, Replication, STEP_WAIT_MAX, checksum_of, halts,
 };
 use crate::slot::{KeySlot, Slot};
 
@@ -201,6 +201,7 @@ impl<'a> Sending<'a> {
             self.wait_for_turn().await?;
         }
         let page = std::mem::take(&mut self.page);
+        halts::before("stage", self.group.id().0).await;
         let step = MoveOp::Stage { id: self.id, attempt: self.attempt, number: self.pages };
         (self.pages, self.checksum) = (self.pages + 1, checksum_of(self.checksum, &page));
         let answer = self.call(&step, &page).await?;

@@ -9,6 +9,7 @@ use crate::clock::Timestamp;
 use crate::cluster::{GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
 use crate::raft::{Attempt, MoveOp, Outcome};
 use crate::simulation::world::World;
+use crate::slot::Slot;
 
 /// Decided moves of the run, as they were last seen.
 #[derive(Default)]
@@ -47,6 +48,18 @@ impl World {
             Step::Proposed(op) => self.propose_again(op),
         }
         self.count("late step of an old move");
+    }
+
+    /// The freeze and the outcome of each decided move of the slot come twice more.
+    pub fn repeat_steps_of(&mut self, slot: Slot) {
+        for (id, (moved, outcome)) in self.old_moves.0.clone().into_iter().filter(|(_, (moved, _))| moved.slot == slot)
+        {
+            self.log_again(moved.from, &moved, MoveOp::Freeze { id });
+            for group in [moved.from, moved.to] {
+                self.log_again(group, &moved, MoveOp::Settle { id, outcome });
+            }
+            self.count("late step of an old move");
+        }
     }
 
     fn draw_step(&mut self, id: MoveId, moved: &Move, outcome: Outcome) -> Step {

@@ -1,19 +1,22 @@
 //! Scripts of nodes that come and go: who carries the change out, or the node itself, is lost at each of its moments.
 
-use std::collections::BTreeSet;
-
 use crate::cluster::{GroupId, NodeId, Topology};
 use crate::raft::MembershipStatus;
 use crate::simulation::invariants::Seen;
+use crate::simulation::move_scripts::crash;
 use crate::simulation::scenario::Scenario;
-use crate::simulation::world::{Later, World};
+use crate::simulation::world::World;
 
 /// A fourth node joins and is removed again, over and over. At each moment of that the meta leader, the leader of the group that changes and
 /// the node are lost, each alone and together.
 pub const MEMBER_CRASHES: Scenario =
     Scenario { name: "member-crashes", disturb: member_crashes, spares: 1, groups: Some(2), ..Scenario::drawn() };
 
-const MOMENT_WAIT_MS_MAX: u64 = 20_000;
+/// The same where the node brings a group of its own, as that is made and about to be dissolved. Hundreds of slots move, so the seed draws who is lost.
+pub const GROUP_CRASHES: Scenario =
+    Scenario { name: "group-crashes", disturb: group_crashes, spares: 1, ..Scenario::drawn() };
+
+const MOMENT_WAIT_MS_MAX: u64 = 60_000;
 const CHANGE_MS_MAX: u64 = 60_000;
 /// Between two looks at whether it is over, which take longer than a step.
 const LOOK_MS: u64 = 10;
@@ -34,6 +37,8 @@ enum Moment {
     Changed,
     /// Nothing is on its way any more; who leaves is not forgotten yet.
     Moved,
+    /// A group has no slots yet, or none any more.
+    Empty,
 }
 
 const MOMENTS: [Moment; 6] =
@@ -65,6 +70,17 @@ fn member_crashes(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
+fn group_crashes(world: &mut World) -> Result<(), String> {
+    world.network.repeat_requests();
+    for joins in [true, false] {
+        world.pass(200)?;
+        let (victims, name) = VICTIMS[world.chance.below(VICTIMS.len() as u64) as usize];
+        change(world, joins, Moment::Empty, victims)?;
+        world.count(name);
+    }
+    Ok(())
+}
+
 fn change(world: &mut World, joins: bool, moment: Moment, victims: u8) -> Result<(), String> {
     if joins {
         world.join(NEWCOMER);
@@ -80,15 +96,7 @@ fn change(world: &mut World, joins: bool, moment: Moment, victims: u8) -> Result
     let group = at(world).ok_or("the moment does not come")?;
     let parts = [(META, world.meta_leader()), (LEADER, world.leader(group)), (NODE, Some(NEWCOMER))];
     let chosen = parts.into_iter().filter(|(part, _)| victims & part != 0);
-    let nodes: BTreeSet<usize> = chosen.filter_map(|(_, node)| node).collect();
-    for node in nodes {
-        if world.chance.below(2) == 0 {
-            world.kill(node)
-        } else {
-            world.lose_power(node)
-        }
-        world.later(50, 500, Later::Start(node));
-    }
+    crash(chosen.filter_map(|(_, node)| node).collect(), world);
     match world.pass_until(CHANGE_MS_MAX, |world| is_over(world, joins))? {
         true => Ok(()),
         false => Err("the change is not over".to_owned()),
@@ -110,6 +118,7 @@ fn group_at(world: &World, id: NodeId, joins: bool, moment: Moment) -> Option<Gr
     }
     match moment {
         Moment::Known => topology.groups().keys().next().copied(),
+        Moment::Empty => topology.groups().keys().copied().find(|group| !topology.slots().contains(group)),
         Moment::Placed => moving(&topology).next(),
         Moment::Learner => moving(&topology).find(|group| {
             status(&seen, *group).is_some_and(|status| !status.joint && status.members.len() > status.voters.len())

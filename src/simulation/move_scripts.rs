@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::GroupId;
+use crate::cluster::{GroupId, MoveState};
 use crate::raft::Held;
+use crate::simulation::invariants::Seen;
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scripts::{FIRST, LEADER_WAIT_MS_MAX, PARK_MS_MAX, others};
 use crate::simulation::world::{Later, World};
@@ -29,64 +30,96 @@ const FROZEN_MAX: usize = 4;
 /// What a move has come to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Moment {
+    Started,
     Staged,
     Frozen,
     Adopted,
     Committed,
+    Aborted,
+    /// One of the two groups has logged the outcome.
+    Settled,
 }
 
 /// Who leads what, as bits: whose nodes are killed at once.
 const SOURCE: u8 = 1;
 const TARGET: u8 = 2;
 const META: u8 = 4;
-const VICTIMS: [(u8, &str); 5] = [
+const VICTIMS: [(u8, &str); 7] = [
     (SOURCE, "source leader lost in a move"),
     (TARGET, "target leader lost in a move"),
     (META, "meta leader lost in a move"),
     (SOURCE | TARGET, "both leaders lost in a move"),
+    (SOURCE | META, "source and meta leader lost in a move"),
+    (TARGET | META, "target and meta leader lost in a move"),
     (SOURCE | TARGET | META, "all three leaders lost in a move"),
 ];
-/// Moves that were over before they could be disturbed.
-const MISSED_MAX: usize = 4;
+/// A move may be over before it could be disturbed.
+const TRIES_MAX: usize = 20;
 
 fn move_crashes(world: &mut World) -> Result<(), String> {
+    use Moment::{Aborted, Adopted, Committed, Frozen, Settled, Staged, Started};
     world.network.repeat_requests();
-    let moments = [Moment::Staged, Moment::Frozen, Moment::Adopted, Moment::Committed];
-    let mut missed = 0;
+    let moments = [Started, Staged, Frozen, Adopted, Committed, Aborted, Settled];
     for (moment, (victims, name)) in moments.into_iter().flat_map(|moment| VICTIMS.map(|victims| (moment, victims))) {
-        world.pass(200)?;
-        let (slot, from, to) = await_move(world)?;
-        world.pass_until(MOVE_WAIT_MS_MAX, |world| world.moves() > 0)?;
-        if world.pass_until(MOVE_WAIT_MS_MAX, |world| is_at(world, slot, moment) || world.moves() == 0)?
-            && world.moves() > 0
-        {
-            let parts = [(SOURCE, from), (TARGET, to), (META, GroupId::META)];
-            let chosen = parts.into_iter().filter(|(part, _)| victims & part != 0);
-            let nodes: BTreeSet<usize> = chosen.filter_map(|(_, group)| world.leader(group)).collect();
-            for node in nodes {
-                if world.chance.below(2) == 0 {
-                    world.kill(node)
-                } else {
-                    world.lose_power(node)
-                }
-                world.later(50, 500, Later::Start(node));
+        let (slot, from, to) = await_moment(world, moment)?;
+        let parts = [(SOURCE, from), (TARGET, to), (META, GroupId::META)];
+        let chosen = parts.into_iter().filter(|(part, _)| victims & part != 0);
+        crash(chosen.filter_map(|(_, group)| world.leader(group)).collect(), world);
+        world.count(name);
+        await_end(world, slot, moment)?;
+        if moment == Committed {
+            world.pass_until(LEADER_WAIT_MS_MAX, |world| world.is_at_rest() && world.meta_leader().is_some())?;
+            world.begin_move(world.meta_leader().ok_or("the meta group is not led")?, slot, from);
+            if !world.pass_until(MOVE_WAIT_MS_MAX, |world| world.owner(slot) == Some(from))? {
+                return Err(format!("slot {slot} does not come back"));
             }
-            world.count(name);
-        } else {
-            missed += 1;
+            await_end(world, slot, moment)?;
         }
-        let over = |world: &World| world.moves() == 0 && world.frozen() == 0 && world.is_served(slot);
-        if !world.pass_until(MOVE_WAIT_MS_MAX, over)? {
-            return Err(format!("the move of slot {slot} that was disturbed at {moment:?} is not over"));
-        }
+        // Among them a freeze after the abort, and a discard after the slot came back.
+        world.repeat_steps_of(slot);
         for _ in 0..3 {
             world.repeat_step();
             world.pass(30)?;
         }
+        await_end(world, slot, moment)?;
     }
-    match missed {
-        0..=MISSED_MAX => Ok(()),
-        _ => Err(format!("{missed} moves were over before they could be disturbed")),
+    Ok(())
+}
+
+/// Each is killed or loses its power, and is started again soon.
+pub fn crash(nodes: BTreeSet<usize>, world: &mut World) {
+    for node in nodes {
+        if world.chance.below(2) == 0 {
+            world.kill(node)
+        } else {
+            world.lose_power(node)
+        }
+        world.later(50, 500, Later::Start(node));
+    }
+}
+
+fn await_moment(world: &mut World, moment: Moment) -> Result<(Slot, GroupId, GroupId), String> {
+    for _ in 0..TRIES_MAX {
+        world.pass(200)?;
+        let (slot, from, to) = await_move(world)?;
+        world.pass_until(PARK_MS_MAX, |world| world.moves() > 0)?;
+        if moment == Moment::Aborted {
+            world.pass_until(PARK_MS_MAX, |world| is_at(world, slot, Moment::Staged))?;
+            world.cancel_moves();
+        }
+        world.pass_until(MOVE_WAIT_MS_MAX, |world| is_at(world, slot, moment) || world.moves() == 0)?;
+        if is_at(world, slot, moment) {
+            return Ok((slot, from, to));
+        }
+    }
+    Err(format!("no move was met at {moment:?}"))
+}
+
+fn await_end(world: &mut World, slot: Slot, moment: Moment) -> Result<(), String> {
+    let over = |world: &World| world.moves() == 0 && world.frozen() == 0 && world.is_served(slot);
+    match world.pass_until(MOVE_WAIT_MS_MAX, over)? {
+        true => Ok(()),
+        false => Err(format!("the move of slot {slot} that was disturbed at {moment:?} is not over")),
     }
 }
 
@@ -119,7 +152,16 @@ fn is_at(world: &World, slot: Slot, moment: Moment) -> bool {
         Held::Frozen { .. } => moment == Moment::Frozen,
         Held::Adopted { .. } => moment == Moment::Adopted,
     };
-    world.held(slot).iter().any(is_held) || (moment == Moment::Committed && world.is_committed(slot))
+    let is_known = |seen: &Seen| {
+        let topology = seen.replication.newest_topology();
+        topology.moves().filter(|(_, moved)| moved.slot == slot).any(|(id, moved)| match moved.state {
+            _ if moment == Moment::Settled => seen.groups.iter().any(|group| group.ended(slot) == id),
+            MoveState::Started => moment == Moment::Started,
+            MoveState::Committed => moment == Moment::Committed,
+            MoveState::Aborted { .. } => moment == Moment::Aborted,
+        })
+    };
+    world.held(slot).iter().any(is_held) || world.seen().iter().any(is_known)
 }
 
 fn move_cut(world: &mut World) -> Result<(), String> {

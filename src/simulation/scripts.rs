@@ -7,14 +7,14 @@ use crate::raft::Fsync;
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
 use crate::simulation::load_scripts::HOT_SLOTS;
-use crate::simulation::member_scripts::MEMBER_CRASHES;
+use crate::simulation::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
 use crate::simulation::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 25] = [
+pub const SCRIPTS: [Scenario; 26] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -36,6 +36,7 @@ pub const SCRIPTS: [Scenario; 25] = [
     LOST_FOUNDER,
     GROWTH,
     MEMBER_CRASHES,
+    GROUP_CRASHES,
     MOVE_CRASHES,
     META_OUTAGE,
     MOVE_CUT,

@@ -57,7 +57,7 @@ fn replicas(member: &Node, nodes: &[&Node]) -> Option<Vec<usize>> {
     })?
 }
 
-fn wait_spread(member: &Node, nodes: &[&Node], expected: &[usize]) {
+pub fn wait_spread(member: &Node, nodes: &[&Node], expected: &[usize]) {
     let found = || {
         let mut counts = replicas(member, nodes)?;
         counts.sort_unstable();
@@ -74,7 +74,7 @@ fn wait_spread(member: &Node, nodes: &[&Node], expected: &[usize]) {
 }
 
 /// Each of as many groups as there are nodes has its share of the slots, within a tenth, and none is on its way.
-fn wait_even(member: &Node, groups: usize) {
+pub fn wait_even(member: &Node, groups: usize) {
     let status = || member.ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
     let is_even = || {
         let status: serde_json::Value = serde_json::from_str(&status()).ok()?;

@@ -3,6 +3,7 @@
 mod addresses;
 mod clocks;
 mod commands;
+mod crashes;
 pub mod disks;
 mod failing_start;
 mod failing_sync;

@@ -61,7 +61,7 @@ fn finish(cluster: &Cluster, stop: &AtomicBool, clients: Vec<std::thread::JoinHa
 }
 
 /// Every key is in one group's keyspace, and in no other's.
-fn check_each_once(cluster: &Cluster, count: usize) {
+pub fn check_each_once(cluster: &Cluster, count: usize) {
     let sizes = || cluster.nodes.iter().map(|node| node.ask(&["DBSIZE"]).text().parse::<usize>().unwrap_or(0));
     let all = sizes().sum::<usize>();
     assert_eq!(all, count, "{VIOLATION}{:?}", sizes().collect::<Vec<_>>());

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::cluster::{GroupId, MetaRole, MoveId, MoveState, ReplicaId};
+use crate::cluster::{GroupId, MetaRole, MoveId, ReplicaId};
 use crate::raft::{Group, Held, Route};
 use crate::simulation::invariants::Seen;
 use crate::simulation::world::{SETTLING_MS, World};
@@ -78,14 +78,6 @@ impl World {
     pub fn is_forgotten(&self, id: MoveId) -> bool {
         let newest = self.seen().into_iter().map(|seen| seen.replication.newest_topology());
         newest.max_by_key(|topology| topology.epoch()).is_some_and(|topology| topology.slot_move(id).is_none())
-    }
-
-    pub fn is_committed(&self, slot: Slot) -> bool {
-        let committed = |seen: &Seen| {
-            let topology = seen.replication.newest_topology();
-            topology.moves().any(|(_, moved)| moved.slot == slot && moved.state == MoveState::Committed)
-        };
-        self.seen().iter().any(committed)
     }
 
     /// What all replicas have of a slot.

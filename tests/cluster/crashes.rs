@@ -1,0 +1,270 @@
+//! Real nodes are killed before each step of a move, a join and a removal, at which they are made to wait (`src/raft/halts.rs`); and steps of older moves come late.
+//!
+//! Who is killed takes turns: of the three that take part each one, each two and all. `KVORUM_CRASH_ROUNDS=7` gives every step all seven.
+#![cfg(debug_assertions)]
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::failures::{Written, check_nothing_lost, write_at_ease};
+use super::growing::{wait_even, wait_spread};
+use super::harness::{Cluster, Node, Reply, eventually};
+use super::moves::{check_each_once, place, start_move};
+use crate::host::VIOLATION;
+
+const LIMIT: Duration = Duration::from_secs(120);
+const META: &str = "0";
+/// Written once, and compared in the end. Their hash tags are keys that clients write all the time.
+const KEPT_KEYS: usize = 160;
+
+/// A cluster under load.
+struct Trial {
+    cluster: Cluster,
+    stop: Arc<AtomicBool>,
+    clients: Vec<JoinHandle<Written>>,
+}
+
+/// A slot that is to move.
+struct Journey {
+    key: String,
+    slot: String,
+    from: String,
+    to: String,
+}
+
+fn rounds() -> usize {
+    std::env::var("KVORUM_CRASH_ROUNDS").map_or(1, |text| text.parse().expect("a number"))
+}
+
+fn kept_keys() -> impl Iterator<Item = String> {
+    (0..KEPT_KEYS).map(|number| format!("{{c{}:{}}}kept", number / 20, number % 20))
+}
+
+impl Trial {
+    fn start(nodes: usize) -> Self {
+        let mut trial = Self { cluster: Cluster::prepare(nodes, &[]), stop: Arc::default(), clients: Vec::new() };
+        (0..nodes).for_each(|node| trial.start_node(node));
+        trial.cluster.wait_ready();
+        let mut client = trial.cluster.client();
+        for key in kept_keys() {
+            let set = || client.call(&["SET", &key, &key]).is_ok_and(|reply| reply.text() == "OK");
+            eventually(LIMIT, || format!("{key} is written"), set);
+        }
+        trial.clients = write_at_ease(&trial.stop, &trial.cluster.ports(), Duration::from_millis(40));
+        trial
+    }
+
+    fn start_node(&mut self, node: usize) {
+        let halts = self.cluster.directory().display().to_string();
+        self.cluster.nodes[node].set_environment("_KVORUM_HALTS", &halts);
+        self.cluster.nodes[node].start();
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.cluster.directory().join(name)
+    }
+
+    fn halt(&self, step: &str) {
+        let _ = std::fs::remove_file(self.file(&format!("{step}.reached")));
+        std::fs::write(self.file(step), "").expect("writes");
+    }
+
+    fn release(&self, step: &str) {
+        std::fs::remove_file(self.file(step)).expect("it was halted");
+    }
+
+    /// The group that waits before the step.
+    fn reached(&self, step: &str) -> Option<String> {
+        std::fs::read_to_string(self.file(&format!("{step}.reached"))).ok().filter(|group| !group.is_empty())
+    }
+
+    fn status(&self, node: usize) -> Value {
+        serde_json::from_str(&self.cluster.nodes[node].ask(&["CLUSTER", "KVORUM", "STATUS"]).text()).unwrap_or_default()
+    }
+
+    fn wait<T>(&self, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+        let logs = || self.cluster.nodes.iter().map(Node::log).collect::<Vec<_>>().join("\n----\n");
+        let mut found = None;
+        eventually(
+            LIMIT,
+            || format!("{what}\n{}\n{}", self.status(0), logs()),
+            || {
+                found = find();
+                found.is_some()
+            },
+        );
+        found.expect("it was waited for")
+    }
+
+    fn order(&self, words: &[&str]) {
+        let words = [&["CLUSTER", "KVORUM"], words].concat();
+        self.wait(&words.join(" "), || (self.cluster.nodes[0].ask(&words).text() == "OK").then_some(()));
+    }
+
+    fn leader(&self, group: &str) -> usize {
+        self.wait(&format!("group {group} is led"), || {
+            let status = self.status(0);
+            let group = status["groups"].as_array()?.iter().find(|known| known["id"].as_u64() == group.parse().ok())?;
+            let leader = status["nodes"].as_array()?.iter().find(|node| node["id"] == group["leader"])?;
+            self.cluster.nodes.iter().position(|node| leader["address"] == node.address().to_string().as_str())
+        })
+    }
+
+    /// Kills those of `parts` whose turn it is, lets the others take the steps, and starts them again.
+    fn crash(&mut self, parts: [usize; 3], turn: usize, steps: &[String]) {
+        let chosen = (0..3).filter(|part| (turn % 7 + 1) & 1 << part != 0);
+        let victims: BTreeSet<usize> = chosen.map(|part| parts[part]).collect();
+        println!("before {steps:?}: of nodes {parts:?} {victims:?} are killed");
+        victims.iter().for_each(|node| self.cluster.nodes[*node].kill());
+        steps.iter().for_each(|step| self.release(step));
+        victims.iter().for_each(|node| self.cluster.nodes[*node].start());
+    }
+
+    /// Between groups that two nodes lead, while a third leads the meta group.
+    fn journey(&self) -> Journey {
+        self.wait("three nodes lead", || {
+            let meta = self.leader(META);
+            let groups = (1..=self.cluster.nodes.len()).map(|group| group.to_string());
+            let mut others = groups.filter(|group| self.leader(group) != meta);
+            let from = others.next()?;
+            let to = others.find(|group| self.leader(group) != self.leader(&from))?;
+            let mut placed = kept_keys().filter_map(|key| Some((place(&self.cluster, 0, &key)?, key)));
+            let ((slot, owner), key) = placed.find(|((_, owner), _)| [&from, &to].contains(&owner))?;
+            let to = if owner == to { from } else { to };
+            Some(Journey { key, slot, from: owner, to })
+        })
+    }
+
+    /// No move is left, all name `owner`, one node serves the key as it was, and the others send there.
+    fn wait_over(&self, key: &str, owner: &str) {
+        self.wait(&format!("{VIOLATION}group {owner} alone serves {key}"), || {
+            let knows = |node: usize| {
+                place(&self.cluster, node, key).is_some_and(|(_, group)| group == owner)
+                    && self.status(node)["moves"].as_array().is_some_and(Vec::is_empty)
+            };
+            (0..self.cluster.nodes.len()).all(knows).then_some(())?;
+            let replies = self.cluster.nodes.iter().map(|node| node.ask(&["GET", key]).text());
+            replies.filter(|reply| !reply.starts_with("MOVED")).eq([key]).then_some(())
+        });
+    }
+
+    /// In whatever order they come. `node` joins or leaves.
+    fn crash_at_each(&mut self, steps: &[&str], node: usize, round: usize) {
+        let mut left: Vec<(usize, &str)> = steps.iter().copied().enumerate().collect();
+        while !left.is_empty() {
+            let reached = || (0..left.len()).find_map(|at| Some((at, self.reached(left[at].1)?)));
+            let (at, group) = self.wait(&format!("one of {left:?} is reached"), reached);
+            let (turn, step) = left.remove(at);
+            let group = if group == META { "1" } else { &group };
+            self.crash([self.leader(group), node, self.leader(META)], round + turn, &[step.to_owned()]);
+        }
+    }
+
+    fn finish(self) {
+        self.stop.store(true, Ordering::Relaxed);
+        let written: Vec<Written> = self.clients.into_iter().map(|client| client.join().expect("no panic")).collect();
+        self.cluster.wait_ready();
+        check_nothing_lost(&self.cluster, &written);
+        let mut client = self.cluster.client();
+        let mut get = |key: &str| client.call(&["GET", key]).expect("answers");
+        kept_keys().for_each(|key| assert_eq!(get(&key).text(), key, "{VIOLATION}a key that nobody touched"));
+        let keys = written.iter().flat_map(|written| written.keys.keys()).filter(|key| get(key) != Reply::Null);
+        check_each_once(&self.cluster, KEPT_KEYS + keys.count());
+    }
+}
+
+#[test]
+fn a_move_is_finished_or_undone_whoever_is_killed_at_whichever_step() {
+    let mut trial = Trial::start(5);
+    // The steps that wait, and the one at which the move is cancelled before.
+    let moments: [(&[&str], Option<&str>); 11] = [
+        (&["begin"], None),
+        (&["stage"], None),
+        (&["freeze"], None),
+        (&["adopt"], None),
+        (&["commit"], None),
+        (&["tell", "settle"], None),
+        (&["tell", "settle-FROM", "finish-TO"], None),
+        (&["tell", "settle-TO", "finish-FROM"], None),
+        (&["finish"], None),
+        (&["commit", "settle"], Some("commit")),
+        (&["commit", "finish"], Some("commit")),
+    ];
+    for (turn, (steps, cancelled)) in (0..rounds()).flat_map(|round| (round..).zip(moments)) {
+        let Journey { key, slot, from, to } = trial.journey();
+        let steps: Vec<String> = steps.iter().map(|step| step.replace("FROM", &from).replace("TO", &to)).collect();
+        steps.iter().for_each(|step| trial.halt(step));
+        start_move(&trial.cluster, &slot, &to);
+        for step in &steps {
+            trial.wait(step, || trial.reached(step));
+            if cancelled == Some(step) {
+                trial.order(&["MOVE", &slot]);
+            }
+        }
+        trial.crash([&from, &to, META].map(|group| trial.leader(group)), turn, &steps);
+        trial.wait_over(&key, if cancelled.is_some() { &from } else { &to });
+    }
+    trial.finish();
+}
+
+#[test]
+fn a_freeze_after_the_abort_and_a_discard_after_the_slot_came_back_do_nothing() {
+    let trial = Trial::start(3);
+    let Journey { key, slot, from, to } = trial.journey();
+    let logged = |text: &str| trial.cluster.nodes.iter().any(|node| node.log().contains(text)).then_some(());
+
+    trial.halt("freeze");
+    start_move(&trial.cluster, &slot, &to);
+    trial.wait("the freeze", || trial.reached("freeze"));
+    trial.order(&["MOVE", &slot]);
+    trial.wait_over(&key, &from);
+    trial.release("freeze");
+    trial.wait("the late freeze is logged", || logged("is Some(Owned) here, which does not fit move"));
+    trial.wait_over(&key, &from);
+
+    // Both groups hear of the outcome by the topology, and once more from the source when the slot is back.
+    let tell = format!("tell-{from}");
+    trial.halt(&tell);
+    for group in [&to, &from] {
+        start_move(&trial.cluster, &slot, group);
+        trial.wait_over(&key, group);
+    }
+    trial.release(&tell);
+    trial.wait("the late discard is logged", || logged(&format!("moved a slot slot={slot} from={from}")));
+    trial.wait_over(&key, &from);
+    trial.finish();
+}
+
+#[test]
+fn a_node_joins_and_leaves_whoever_is_killed_at_whichever_step() {
+    let of_replica = ["place", "learner", "voters", "joint", "departed", "slots"];
+    let mut trial = Trial::start(3);
+    let members: Vec<String> = trial.cluster.nodes.iter().map(|node| node.address().to_string()).collect();
+    let wait_settled = |cluster: &Cluster| {
+        let nodes: Vec<&Node> = cluster.nodes.iter().collect();
+        wait_even(nodes[0], nodes.len());
+        wait_spread(nodes[0], &nodes, &vec![3; nodes.len()]);
+    };
+    for round in 0..rounds() {
+        let steps = [&["meta-learner", "group"], &of_replica[..]].concat();
+        steps.iter().for_each(|step| trial.halt(step));
+        let node = trial.cluster.add(&["--join", &members.join(",")]);
+        trial.start_node(node);
+        trial.crash_at_each(&steps, node, round);
+        wait_settled(&trial.cluster);
+
+        let steps = [&of_replica[..], &["dissolve", "forget", "meta-members"]].concat();
+        steps.iter().for_each(|step| trial.halt(step));
+        trial.order(&["REMOVE", &trial.cluster.nodes[node].address().to_string()]);
+        trial.crash_at_each(&steps, node, round);
+        trial.cluster.nodes.remove(node).wait(LIMIT);
+        wait_settled(&trial.cluster);
+    }
+    trial.finish();
+}
