@@ -207,7 +207,12 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
         let network = self.clone();
-        let answers = pace::paced(input, Arc::clone(&self.acks), self.target)
+        let requests = match self.group {
+            // Clients of a frozen slot wait for its followers to hear of a commit.
+            GroupId::META => input.left_stream(),
+            _ => pace::paced(input, Arc::clone(&self.acks), self.target).right_stream(),
+        };
+        let answers = requests
             .then(move |request| network.clone().enqueue_append(request))
             .buffered(APPENDS_IN_FLIGHT_MAX)
             .boxed();
