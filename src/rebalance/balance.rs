@@ -17,7 +17,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A node that has just joined may be there to replace one that is about to leave.
 const QUIET_AFTER: Duration = Duration::from_secs(5);
-/// After a batch of slots or a replica has moved, clients have the machine to themselves for as long as that took, or this long if that is shorter: what
+/// After a batch of slots or a replica has moved, clients have the machine to themselves for twice as long as that took, or this long if that is shorter: what
 /// the move of much data takes is limited by the bytes that are sent.
 const REST_MAX: Duration = Duration::from_secs(1);
 /// Requests per second of all clients together: where there are fewer, moves disturb nobody and do not rest.
@@ -122,7 +122,7 @@ impl Balance {
     }
 
     fn rest_after(&self, took: Duration) -> Duration {
-        if self.rate < BUSY_RATE_MIN { Duration::ZERO } else { took.min(REST_MAX) }
+        if self.rate < BUSY_RATE_MIN { Duration::ZERO } else { (took * 2).min(REST_MAX) }
     }
 
     /// Whether what moved last has only just arrived; `moving`: replicas are on their way. To be asked again and again.
@@ -258,6 +258,11 @@ impl Balance {
     pub fn note_moves(&mut self, to: GroupId, slots: BTreeSet<Slot>) {
         (self.evening, self.last) = (true, Some((to, slots, Instant::now())));
         (self.moved, self.tolerance) = (true, EVEN);
+    }
+
+    /// A batch of slots is on its way, or was until a moment ago.
+    pub fn has_batch(&self) -> bool {
+        self.last.is_some()
     }
 
     /// For `next_slots`.
@@ -408,14 +413,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_a_move_clients_have_as_much_time_as_it_took_but_no_more_than_a_second() {
+    async fn after_a_move_clients_have_twice_as_much_time_as_it_took_but_no_more_than_a_second() {
         let (mut balance, topology) = (Balance::new(), fixture_topology(3, 3, 3));
         let slot = topology.slots_of(GroupId(1)).next().expect("it has some");
         balance.note_moves(GroupId(1), [slot].into());
         tokio::time::advance(Duration::from_secs(1)).await;
         assert!(balance.is_due(&topology), "nobody asks for anything");
         balance.rate = 1000.0;
-        for (took_ms, rest_ms) in [(300, 300), (20_000, 1000)] {
+        for (took_ms, rest_ms) in [(300, 600), (20_000, 1000)] {
             balance.note_moves(GroupId(1), [slot].into());
             tokio::time::advance(Duration::from_millis(took_ms)).await;
             assert!(!balance.is_due(&topology));

@@ -84,7 +84,7 @@ async fn step(replication: &Replication, balance: &mut Balance) -> bool {
         let unable = Unable { silent, short: balance.short() };
         place_slots(replication, balance, &unable).await;
     }
-    !placed
+    !placed || balance.has_batch()
 }
 
 /// Begins moves of slots if it is time for it.

@@ -17,7 +17,7 @@ pub const EVEN: f64 = 0.03;
 /// Of sums of weights: two groups that differ by one slot must not hand it to and fro.
 const ROUNDING: f64 = 1e-9;
 /// Slots of one op: between two of them everything is looked at again, and a pause takes effect.
-const BATCH: usize = 32;
+const BATCH: usize = 16;
 /// A cluster that holds less is evened out by the number of slots.
 const BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// Requests per second; the same.
