@@ -1,14 +1,17 @@
 """What clients notice while a cluster grows, shrinks and has a node replaced: 3 nodes to 5, to 4, to 3, and one for another, under full load.
 
-The load is bench/load's, as fast as it goes; beside it checking clients count up keys of their own, one request at a time, and compare every value in the end.
-Keys that nobody touches in between are compared as well, and each is to be answered by one node. For each step: how long it took until groups, replicas and slots were where they should be, within a fifth, and the slots of a group against its share; throughput in
+The load is redis-benchmark's SETs, or bench/load's SETs and GETs, as fast as it goes; beside it checking clients count up keys of their own, one request at a time, and compare every value in the end.
+Keys that nobody touches in between are compared as well, and each is to be answered by one node. For each step: how long it took until groups, replicas and slots were where they should be, within a tenth, and the slots of a group against its share; throughput in
 windows of two seconds against before, longest wait of a checking client. In the end the cluster is asked what is still to be moved: a group's share is of slots,
 bytes and requests, and what is off by more than a tenth is evened out after a minute. The slots of each group then, against its share, are the last line's.
 """
 import argparse
+import collections
+import contextlib
 import hashlib
 import json
 import os
+import re
 import shutil
 import socket
 import statistics
@@ -21,12 +24,16 @@ from systems import cli, fill, run_load, start_kvorum, start_process, wait_for
 
 WINDOW_S = 2
 REST_S = 5
+LOOK_S = 0.5
 EVEN_S_MAX = 400
 CHECKERS = 4
 CHECKER_KEYS = 500
 KEPT_KEYS = 200_000
 KEPT_PIPELINE = 1000
 SLOTS = 1024
+PORTS = 6
+# Of redis-benchmark. That of Redis 7.0 uses few hash tags, so its load is on a few hot slots.
+KEYS_PER_TAG = 10
 
 
 class Cluster:
@@ -56,6 +63,8 @@ class Cluster:
         return json.loads(self.operate("status", "--json"))
 
     def is_even(self, nodes):
+        # Each look starts a process, on the cores that are measured.
+        time.sleep(LOOK_S)
         status = self.status()
         groups = [group for group in status["groups"] if group["id"] != 0]
         replicas = {}
@@ -63,7 +72,7 @@ class Cluster:
             replicas[replica["node"]] = replicas.get(replica["node"], 0) + 1
         self.shares = [group["slot_count"] * nodes / SLOTS for group in groups]
         done = len(status["nodes"]) == len(groups) == nodes and not status["moves"]
-        return (done and max(self.shares) <= 1.2 and min(self.shares) >= 0.8
+        return (done and max(self.shares) <= 1.1 and min(self.shares) >= 0.9
                 and max(replicas.values()) - min(replicas.values()) <= 1)
 
 
@@ -159,13 +168,44 @@ class Load(threading.Thread):
     def __init__(self, options, system):
         super().__init__()
         self.options, self.system, self.step, self.windows, self.stopped = options, system, "before", [], False
+        self.endings = collections.Counter()
 
     def run(self):
-        flags = {"seconds": WINDOW_S, "clients": 50, "pipeline": 16, "sets": 1, "gets": 1, "keys": self.options.keys, "value_bytes": 64}
+        window = self.of_redis_benchmark if self.options.tool == "redis-benchmark" else self.of_load
         while not self.stopped:
-            step = self.step
-            done = run_load(self.system, flags)
-            self.windows.append((step, json.loads(done.stdout)))
+            step, began = self.step, time.gmtime()
+            self.windows.append((step, done := window()))
+            if self.options.verbose:
+                print(f"{time.strftime('%T', began)} {step:20} {done['requests'] / done['seconds']:8.0f} requests/s", flush=True)
+
+    def of_load(self):
+        flags = {"seconds": WINDOW_S, "clients": 50, "pipeline": self.options.pipeline, "sets": 1, "gets": 1, "keys": self.options.keys, "value_bytes": 64}
+        return json.loads(run_load(self.system, flags).stdout)
+
+    def of_redis_benchmark(self):
+        """It takes MOVED for a request done, so the nodes count. It ends when a primary comes that it did not know, or one goes: then it is started again."""
+        command = ["stdbuf", "-oL", "redis-benchmark", "--cluster", "-p", str(self.system.port), "-t", "set", "-d", "64", "-r", str(KEYS_PER_TAG),
+                   "-P", str(self.options.pipeline), "-n", "100000000", "--csv"]
+        began, before, failed = time.monotonic(), self.sets_done(), 0
+        while (left := began + WINDOW_S - time.monotonic()) > 0:
+            try:
+                output = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=left).stdout
+                self.endings[re.sub(r"[0-9a-f]{40}", "...", output.decode().strip().rsplit("\n", 1)[-1])] += 1
+            except subprocess.TimeoutExpired as timeout:
+                output = timeout.stdout or b""
+            failed += sum(b"Error from server" in line and b"MOVED" not in line for line in output.split(b"\n")[:-1])
+        requests = sum(count - before.get(port, 0) for port, count in self.sets_done().items())
+        return {"requests": requests, "seconds": time.monotonic() - began, "failed": failed, "missing": 0}
+
+    def sets_done(self):
+        """By each node that runs."""
+        done = {}
+        for port in range(self.options.port, self.options.port + PORTS):
+            with contextlib.suppress(OSError):
+                [[info]] = ask_each_node([port], [(b"INFO", b"commandstats")])
+                if calls := re.search(rb"cmdstat_set:calls=(\d+)", info):
+                    done[port] = int(calls[1])
+        return done
 
 
 def run_step(cluster, load, checkers, name, change, nodes):
@@ -189,11 +229,12 @@ def tell(load, steps):
     for step, window in load.windows:
         rate.setdefault(step, []).append(window["requests"] / window["seconds"])
     before = statistics.median(rate["before"])
-    print(f"{'':14} {'seconds':>8} {'requests/s: median':>19} {'lowest':>9} {'of before':>10} {'longest wait':>13} {'slots of share':>15}")
+    print(f"{'':14} {'seconds':>8} {'requests/s: median':>19} {'lowest':>9} {'of before':>10} {'longest wait':>13} {'slots of share':>15} {'afterwards':>11}")
     print(f"{'before':14} {'':8} {before:19.0f} {min(rate['before']):9.0f}")
     for name, seconds, longest_s, shares in steps:
         during = rate.get(name) or [float("nan")]
-        print(f"{name:14} {seconds:8.1f} {statistics.median(during):19.0f} {min(during):9.0f} {min(during) / before:9.2f}x {longest_s * 1000:10.0f} ms {min(shares):8.2f}..{max(shares):.2f}")
+        print(f"{name:14} {seconds:8.1f} {statistics.median(during):19.0f} {min(during):9.0f} {min(during) / before:9.2f}x {longest_s * 1000:10.0f} ms {min(shares):8.2f}..{max(shares):.2f} "
+              f"{statistics.median(rate['after ' + name]) / before:11.2f}x")
 
 
 def run(options, directory):
@@ -228,7 +269,11 @@ def run(options, directory):
         written = sum(len(checker.values) for checker in checkers)
         left = [options.port + number for number in (1, 3, 5)]
         wrong_kept = count_wrong_kept(left)
-        keys, expected = sum(int(cli(port, "dbsize")) for port in left), options.keys + KEPT_KEYS + written
+        # Which of its keys redis-benchmark has set is not known; each is to be there once.
+        drawn = {key for port in left for key in cli(port, "keys", "key:{*").split()}
+        keys, expected = sum(int(cli(port, "dbsize")) for port in left), options.keys + KEPT_KEYS + written + len(drawn)
+        for why, count in load.endings.items():
+            print(f"redis-benchmark was started again {count} times after: {why}")
         print(f"load: {failed} errors, {missing} keys not found; checking clients: {len(errors)} errors {errors[:3]}, {len(wrong)} of {written} values wrong; "
               f"untouched keys: {wrong_kept} of {KEPT_KEYS} wrong, missing or with two owners; keys after: {keys} of {expected}")
         print(cluster.operate("status"))
@@ -257,6 +302,9 @@ def main():
     parser.add_argument("--kvorum", default="target/release/kvorum", help="the binary (target/release/kvorum)")
     parser.add_argument("--port", type=int, default=16000, help="first of six ports (16000)")
     parser.add_argument("--keys", type=int, default=1_000_000, help="keys to begin with (1000000)")
+    parser.add_argument("--tool", choices=["redis-benchmark", "load"], default="redis-benchmark", help="what makes the load (redis-benchmark)")
+    parser.add_argument("--pipeline", type=int, default=16, help="requests under way for each of 50 clients (16)")
+    parser.add_argument("--verbose", action="store_true", help="print each window")
     options = parser.parse_args()
     options.kvorum = os.path.abspath(options.kvorum)
     directory = tempfile.mkdtemp(prefix="kvorum-membership-")

@@ -1,11 +1,12 @@
 """How fast slots move, and what their clients notice: three Kvorum nodes beside a Redis Cluster of 3 primaries and 6 replicas.
 
 Rate: a third of the keys, those of one node, moves to the others, by `kvorum cluster move-slots` and by `redis-cli --cluster rebalance`. Pause: the
-longest wait of a client that sets a key of the slot that moves, one request at a time, with 100 MB of other keys in the slot, and with one value of 300 MB;
-each several times.
+waits of a client that sets a key of the slot that moves, one request at a time, with 100 MB of other keys in the slot, and with one value of 300 MB;
+each several times. Of each move one SET is parked, told MOVED and done by the new owner; the others share the disk with the copying.
 """
 import argparse
 import json
+import math
 import os
 import shutil
 import socket
@@ -18,6 +19,9 @@ import time
 from systems import cli, fill, start_kvorum, start_redis_cluster, wait_for
 
 TAG = "{pause}"
+# Name, keys, bytes of each value.
+SLOT_CONTENTS = [("100 MB of 10 KB", 10_000, 10_000), ("100 MB of 200 B", 500_000, 200), ("one of 300 MB", 1, 300_000_000)]
+FILL_PIPELINE = 500
 
 
 def status(binary, port):
@@ -70,8 +74,10 @@ class Setter(threading.Thread):
     """Sets one key again and again, following MOVED; keeps how long each took."""
 
     def __init__(self, port):
-        super().__init__()
+        super().__init__(daemon=True)
         self.port, self.sockets, self.waits, self.stopped = port, {}, [], False
+        # Those that met a freeze: until the new owner has answered.
+        self.parked = []
 
     def request(self, port, bytes_):
         if port not in self.sockets:
@@ -86,50 +92,54 @@ class Setter(threading.Thread):
         number = 0
         while not self.stopped:
             number += 1
-            began = time.monotonic()
+            began, asked = time.monotonic(), self.port
             while (reply := self.request(self.port, b"SET %s:small %d\r\n" % (TAG.encode(), number))) != b"+OK\r\n":
                 assert reply.startswith(b"-MOVED "), reply
                 self.port = int(reply.rsplit(b":", 1)[1])
-            self.waits.append((time.monotonic() - began) * 1000)
+            self.waits.append(waited := (time.monotonic() - began) * 1000)
+            if self.port != asked:
+                self.parked.append(waited)
             time.sleep(0.0005)
 
 
-def set_value(port, key, value):
-    """Large, so not by redis-cli."""
-    while True:
-        with socket.create_connection(("127.0.0.1", port)) as client:
-            client.sendall(b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n" % (len(key), key.encode(), len(value)) + value + b"\r\n")
-            reply = client.recv(4096)
-        if reply == b"+OK\r\n":
-            return
-        port = int(reply.rsplit(b":", 1)[1])
+def fill_slot(port, count, size):
+    """On the node that serves it."""
+    value = os.urandom(size)
+    with socket.create_connection(("127.0.0.1", port)) as client, client.makefile("rb") as replies:
+        for first in range(0, count, FILL_PIPELINE):
+            keys = [f"{TAG}:{number}".encode() for number in range(first, min(count, first + FILL_PIPELINE))]
+            client.sendall(b"".join(b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(key), key, size, value) for key in keys))
+            assert all(replies.readline() == b"+OK\r\n" for _ in keys)
+
+
+def spread(waits):
+    waits = sorted(waits)
+    return f"median {statistics.median(waits):.1f}, p99 {waits[math.ceil(len(waits) * 0.99) - 1]:.1f}, worst {waits[-1]:.1f} of {len(waits)}"
 
 
 def pauses(options, directory):
-    system = start_kvorum(options.kvorum, directory, options.port, ["--groups", "3", "--move-rate-max", options.rates.split(",")[-1]])
-    try:
-        slot = cli(options.port, "cluster", "hashslot", TAG).split()[1]
-        cases = [("100 MB of 10 KB", [(f"{TAG}:{number}", 10_000) for number in range(10_000)]), ("one of 300 MB", [(f"{TAG}:large", 300_000_000)])]
-        for name, values in cases:
-            for key, size in values:
-                set_value(options.port, key, os.urandom(1024) * (size // 1024))
-            setter = Setter(options.port)
-            setter.start()
-            time.sleep(2)
-            calm, longest = len(setter.waits), []
-            for round_ in range(options.rounds):
-                to = round_ % 2 + 2
-                before = len(setter.waits)
-                seconds = move(options.kvorum, options.port, slot, to)
-                longest.append(max(setter.waits[before:]))
-            setter.stopped = True
-            setter.join()
-            print(f"{name:24} longest SET of each move, ms: median {statistics.median(longest):.1f}, worst {max(longest):.1f} of {len(longest)}; "
-                  f"without a move {max(setter.waits[:calm]):.1f}; the last move took {seconds:.1f} s", flush=True)
-            for key, _ in values:
-                cli(system.port, "-c", "del", key) if len(values) == 1 else None
-    finally:
-        system.stop()
+    for name, count, size in SLOT_CONTENTS:
+        os.makedirs(place := os.path.join(directory, str(count)))
+        system = start_kvorum(options.kvorum, place, options.port, ["--groups", "3", "--move-rate-max", options.rates.split(",")[0]])
+        try:
+            pause(options, name, count, size)
+        finally:
+            system.stop()
+
+
+def pause(options, name, count, size):
+    slot = cli(options.port, "cluster", "hashslot", TAG).split()[1]
+    move(options.kvorum, options.port, slot, 1)
+    setter = Setter(options.port)
+    setter.start()
+    wait_for(lambda: setter.waits, "the first SET")
+    fill_slot(setter.port, count, size)
+    time.sleep(2)
+    setter.waits, setter.parked = [], []
+    seconds = [move(options.kvorum, options.port, slot, round_ % 2 + 2) for round_ in range(options.rounds)]
+    setter.stopped = True
+    setter.join()
+    print(f"{name:18} a move takes {statistics.median(seconds):.1f} s; ms, parked SETs: {spread(setter.parked)}; all SETs: {spread(setter.waits)}", flush=True)
 
 
 PARTS = {"pause": pauses, "rate": rate_of_kvorum, "redis": rate_of_redis}
@@ -141,7 +151,7 @@ def main():
     parser.add_argument("--only", choices=PARTS)
     parser.add_argument("--keys", type=int, default=2_000_000)
     parser.add_argument("--size", type=int, default=64)
-    parser.add_argument("--rates", default="64mb,1024gb", help="values of --move-rate-max")
+    parser.add_argument("--rates", default="64mb,1024gb", help="values of --move-rate-max; pauses are of the first")
     parser.add_argument("--rounds", type=int, default=10, help="moves whose pause is looked at")
     parser.add_argument("--port", type=int, default=17000)
     options = parser.parse_args()
