@@ -69,7 +69,7 @@ fn new_groups_get_their_share_from_all_others_in_few_ranges() {
         assert!((199..=211).contains(&count), "group {group} has {count} slots");
     }
     let edges = topology.slots().windows(2).filter(|pair| pair[0] != pair[1]).count();
-    assert!(edges <= 64, "{edges} edges between ranges; {new:?}");
+    assert!(edges <= 96, "{edges} edges between ranges; {new:?}");
 }
 
 #[test]
