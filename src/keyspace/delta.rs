@@ -88,13 +88,11 @@ impl Delta {
         let mut looks = 0;
         loop {
             let Some(change) = self.found.front().copied() else {
-                if looks == LOOKS_MAX {
+                if looks >= LOOKS_MAX {
                     return Encoded::Paused;
                 }
-                looks += 1;
-                if !self.find() {
-                    return Encoded::All;
-                }
+                let Some(looked) = self.find() else { return Encoded::All };
+                looks += looked;
                 continue;
             };
             let length = self.key_of(change).len();
@@ -137,21 +135,20 @@ impl Delta {
         }
     }
 
-    /// Goes on to the next hash; false at the end.
-    fn find(&mut self) -> bool {
-        loop {
-            let older = settle(&mut self.older_at, self.older.as_ref().map_or(&[], BucketExport::tables));
-            let newer = settle(&mut self.newer_at, self.newer.tables());
-            match (older, newer) {
-                (Some(older), Some(newer)) if self.at_same_table(&older, &newer) => {
-                    self.older_at = Cursor { table: self.older_at.table + 1, record: 0 };
-                    self.newer_at = Cursor { table: self.newer_at.table + 1, record: 0 };
-                }
-                (None, None) => return false,
-                (_, _) => {
-                    self.find_in_runs();
-                    return true;
-                }
+    /// Goes on to the next hash, or past a sub-table that is as it was: how many looks that took. `None` at the end.
+    fn find(&mut self) -> Option<usize> {
+        let older = settle(&mut self.older_at, self.older.as_ref().map_or(&[], BucketExport::tables));
+        let newer = settle(&mut self.newer_at, self.newer.tables());
+        match (older, newer) {
+            (Some(older), Some(newer)) if self.at_same_table(&older, &newer) => {
+                self.older_at = Cursor { table: self.older_at.table + 1, record: 0 };
+                self.newer_at = Cursor { table: self.newer_at.table + 1, record: 0 };
+                Some(if self.used_since.is_some() { newer.len() } else { 0 })
+            }
+            (None, None) => None,
+            (_, _) => {
+                self.find_in_runs();
+                Some(1)
             }
         }
     }

@@ -217,3 +217,14 @@ fn keys_that_are_read_after_they_were_sent_have_their_marks_sent_and_not_their_v
     pair.check();
     assert_eq!((0..6).map(|number| read(&pair.target, number)).collect::<Vec<_>>(), [0, 0, 0, 0, 0, 100]);
 }
+
+#[test]
+fn a_look_at_the_marks_of_many_unread_keys_lets_others_have_a_turn() {
+    let mut pair = Pair::new();
+    for number in 0..10_000 {
+        pair.write(|bucket| bucket.insert(&key(number), Value::Slice(b"v"), None));
+    }
+    let export = || pair.source.export(pair.key_slot);
+    let first = |since| Delta::new(Some(export()), export()).with_marks(since).encode_into(&mut Vec::new(), 1000);
+    assert_eq!([first(None), first(Some(Timestamp(50_000)))], [Encoded::All, Encoded::Paused]);
+}
