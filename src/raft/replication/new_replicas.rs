@@ -55,17 +55,14 @@ impl Replication {
     pub async fn prepare_for_replica(&self, group: &Group, awaited: &mut Option<AwaitedSnapshot>) -> bool {
         // As openraft knows it, a moment after our log does: before that it would purge nothing.
         let covered = group.raft().data_metrics().borrow_watched().snapshot.map(|last| last.index);
-        let is_awaited = match awaited {
-            Some(snapshot) => snapshot.is_awaited(covered),
-            None => {
-                let sizes = Sizes {
-                    log_bytes: group.log.bytes_since_snapshot(),
-                    log_bytes_max: self.log_bytes_max,
-                    data_bytes: group.keyspace().counters().bytes,
-                };
-                sizes.are_worth_a_snapshot()
-            }
+        let sizes = Sizes {
+            log_bytes: group.log.bytes_since_snapshot(),
+            log_bytes_max: self.log_bytes_max,
+            data_bytes: group.keyspace().counters().bytes,
         };
+        // One that had begun before it was asked for will do, if it leaves little.
+        let is_needed = sizes.are_worth_a_snapshot() || awaited.is_some() && covered < group.log.snapshot_index();
+        let is_awaited = is_needed && awaited.is_none_or(|snapshot| snapshot.is_awaited(covered));
         // What space is left is for what clients wait for.
         if !is_awaited || self.space.is_short() {
             // Put off while a follower is being sent this entry, but for a new replica it counts at once. Without any snapshot, nothing is purged.
