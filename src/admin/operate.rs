@@ -20,6 +20,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 const STALL: Duration = Duration::from_secs(30);
 /// No member answers for so long: nothing can be watched any more.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// Longer than the scheduler rests between two batches of slots: once begun, it goes on to a closer evenness than a new plan asks for.
+const SETTLED_AFTER: Duration = Duration::from_secs(2);
 const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Asks one member, and if that is gone another that it has told of.
@@ -137,11 +139,17 @@ pub fn rebalance(members: &Members, dry_run: bool) -> Result<String, String> {
     }
     text.push_str("The cluster does this by itself; this command only watches, and may be stopped.");
     say(&text);
-    let mut progress = Progress::default();
+    let (mut progress, mut epoch, mut changed) = (Progress::default(), plan.epoch, Instant::now());
     loop {
         std::thread::sleep(LOOK_INTERVAL);
         match self::plan(members) {
-            Ok(plan) if plan.steps.is_empty() && !plan.is_under_way() => return Ok("Done.\n".to_owned()),
+            Ok(plan) if plan.steps.is_empty() && !plan.is_under_way() => {
+                if plan.epoch != epoch {
+                    (epoch, changed) = (plan.epoch, Instant::now());
+                } else if changed.elapsed() >= SETTLED_AFTER {
+                    return Ok("Done.\n".to_owned());
+                }
+            }
             Ok(plan) => progress.tell(&format!("{} step(s) left{}", plan.steps.len(), under_way(&plan))),
             Err(error) => progress.silent(&error)?,
         }
@@ -356,7 +364,15 @@ mod tests {
     fn a_plan_is_a_numbered_list_with_reasons() {
         let step = PlannedStep { what: "a replica moves".to_owned(), why: "it is dark".to_owned() };
         let steps = vec![step.clone(), step];
-        let plan = Plan { paused: false, held_slots: 0, held_empty: vec![], moving_slots: 0, moving_groups: 0, steps };
+        let plan = Plan {
+            epoch: 0,
+            paused: false,
+            held_slots: 0,
+            held_empty: vec![],
+            moving_slots: 0,
+            moving_groups: 0,
+            steps,
+        };
         assert_eq!(plan_text(&plan).lines().last(), Some("   2. a replica moves, because it is dark"));
         let late = Plan { moving_slots: 7, ..plan.clone() };
         assert_eq!(plan_text(&late).lines().last(), Some("2 step(s) to come; 7 slot(s) are on their way."));

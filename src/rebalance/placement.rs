@@ -44,6 +44,9 @@ pub struct Situation<'a> {
 /// What `CLUSTER KVORUM PLAN` answers, as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
+    /// Of the topology that it begins with.
+    #[serde(default)]
+    pub epoch: u64,
     pub paused: bool,
     /// Slots that stay where an operator has placed them until he has them evened out, as the steps do.
     #[serde(default)]

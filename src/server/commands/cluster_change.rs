@@ -200,6 +200,7 @@ async fn plan(replication: &Arc<Replication>) -> Result<Vec<u8>, String> {
     let planned = tokio::task::spawn_blocking(move || {
         let situation = rebalance::situation(&replication, &topology, &led);
         rebalance::Plan {
+            epoch: topology.epoch().0,
             paused: topology.is_paused(),
             held_slots: topology.held_count(),
             held_empty: topology.groups_held_empty().map(|group| group.0).collect(),
