@@ -63,7 +63,7 @@ enum Command {
 enum ClusterCommand {
     /// Nodes, groups, leaders, slot ranges, lag and epoch, as one node sees them.
     Status(StatusFlags),
-    /// What was decided about the cluster, when and why: the last 256 decisions, oldest first.
+    /// What was decided about the cluster, when and why, oldest first.
     Events(StatusFlags),
     /// Take in a node that runs alone and is empty; one that is to be started can do this itself, with --join.
     ///

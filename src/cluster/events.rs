@@ -1,4 +1,5 @@
-//! What was decided about the cluster, when, and why: a bounded list in the topology, so that every node can tell the story.
+//! What was decided about the cluster, when, and why: the newest in the topology, older ones beside it in the meta group's state (`raft/meta.rs`),
+//! so that every node can tell the story.
 //!
 //! An event is written as an entry of the meta group is applied, from what the entry says and what it did. Its time is the entry's, so all
 //! nodes hold the same list.
@@ -10,8 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::{Epoch, GroupId, MetaOp, MetaOutcome, Move, MoveId, MoveState, NodeId, NodeInfo, ReplicaId, Topology};
 use crate::clock::Timestamp;
 
-/// The newest are kept.
-pub const EVENT_COUNT_MAX: usize = 256;
+/// In the topology, which is copied and written down at each change.
+const RECENT_COUNT_MAX: usize = 256;
+/// Beside it: some 10 MB, of a thousand nodes that come and go. A node that flaps for years must not fill the memory of all.
+const ARCHIVED_COUNT_MAX: usize = 50_000;
 /// Bytes of a reason; what is longer is cut.
 pub const REASON_BYTES_MAX: usize = 400;
 /// Of an event about many.
@@ -35,7 +38,7 @@ const MOVES_END: &str = " slots, and no more are on the way to it";
 /// Batches that follow each other within this time are of one job.
 const JOB_PAUSE_MS_MAX: i64 = 10_000;
 
-/// Appends, and drops the oldest beyond the limit.
+/// Appends.
 ///
 /// The scheduler moves slots a batch at a time, redis-cli and a cancelled job one after the other: what goes on to one group for one reason is told once, with the
 /// sum, and with the time and reason of its beginning; and its end once.
@@ -49,9 +52,6 @@ pub(super) fn note(events: &mut VecDeque<Event>, event: Event) {
             }
         }
         None => events.push_back(event),
-    }
-    while events.len() > EVENT_COUNT_MAX {
-        events.pop_front();
     }
 }
 
@@ -275,6 +275,12 @@ impl Topology {
         }
     }
 
+    /// Moves all but the newest events to the end of `archive`. After each entry, so that all nodes part them alike.
+    pub fn archive_events(&mut self, archive: &mut VecDeque<Event>) {
+        archive.extend(self.events.drain(..self.events.len().saturating_sub(RECENT_COUNT_MAX)));
+        archive.drain(..archive.len().saturating_sub(ARCHIVED_COUNT_MAX));
+    }
+
     /// For a plan, of which every step is told.
     pub fn forget_events(&mut self) {
         self.events.clear();
@@ -324,13 +330,16 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_events_are_kept_and_reasons_are_short_lines() {
-        let mut events = VecDeque::new();
-        for epoch in 0..300 {
-            let why = bounded(&"a\nü".repeat(200));
-            assert!(why.len() <= REASON_BYTES_MAX && !why.contains('\n'));
-            note(&mut events, Event { at: Timestamp(0), epoch: Epoch(epoch), what: String::new(), why });
+    fn older_events_are_archived_within_a_bound_and_reasons_are_short_lines() {
+        let why = bounded(&"a\nü".repeat(200));
+        assert!(why.len() <= REASON_BYTES_MAX && !why.contains('\n'));
+        let (mut topology, mut archive) = (crate::cluster::fixture_topology(3, 3, 3), VecDeque::new());
+        let count = (RECENT_COUNT_MAX + ARCHIVED_COUNT_MAX + 44) as u64;
+        for epoch in (0..count).map(Epoch) {
+            note(&mut topology.events, Event { at: Timestamp(0), epoch, what: String::new(), why: String::new() });
+            topology.archive_events(&mut archive);
         }
-        assert_eq!((events.len(), events[0].epoch), (EVENT_COUNT_MAX, Epoch(44)));
+        assert_eq!(topology.events.len(), RECENT_COUNT_MAX);
+        assert!(archive.iter().chain(&topology.events).map(|event| event.epoch.0).eq(44..count));
     }
 }

@@ -41,6 +41,20 @@ struct MetaContent {
     membership: StoredMembership,
     /// `None` until the founding plan has been applied.
     topology: Option<Topology>,
+    /// Events before those of the topology. In a snapshot they follow the rest, where builds that kept none neither write nor read.
+    #[serde(skip)]
+    archive: VecDeque<Event>,
+}
+
+impl MetaContent {
+    fn encode(&self) -> postcard::Result<Vec<u8>> {
+        postcard::to_stdvec(&(self, &self.archive))
+    }
+
+    fn decode(bytes: &[u8]) -> postcard::Result<Self> {
+        let (content, rest) = postcard::take_from_bytes(bytes)?;
+        Ok(if rest.is_empty() { content } else { Self { archive: postcard::from_bytes(rest)?, ..content } })
+    }
 }
 
 type Answer = Result<MetaOutcome, MetaError>;
@@ -110,7 +124,8 @@ impl MetaState {
         let content = self.content.lock();
         let applied = content.topology.as_ref();
         let newest = applied.filter(|applied| known.as_ref().is_none_or(|known| known.epoch() <= applied.epoch()));
-        newest.or(known.as_deref()).map(|topology| topology.events().clone()).unwrap_or_default()
+        let recent = newest.or(known.as_deref()).into_iter().flat_map(Topology::events);
+        content.archive.iter().chain(recent).cloned().collect()
     }
 
     fn publish(&self, topology: Option<&Topology>) {
@@ -205,19 +220,21 @@ impl MetaMachine {
             EntryPayload::Membership(membership) => {
                 content.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             }
-            EntryPayload::Normal(batch) => self.apply_batch(&mut content.topology, batch)?,
+            EntryPayload::Normal(batch) => self.apply_batch(&mut content, batch)?,
         }
         content.log_id = Some(entry.log_id);
         Ok(())
     }
 
-    fn apply_batch(&self, topology: &mut Option<Topology>, batch: &Batch) -> io::Result<()> {
+    fn apply_batch(&self, content: &mut MetaContent, batch: &Batch) -> io::Result<()> {
         let (header, body) = batch::decode(batch).map_err(io::Error::other)?;
         if header.kind != BatchKind::Meta {
             return Err(io::Error::other("ops of a data group in the meta group's log"));
         }
         let op: MetaOp = postcard::from_bytes(&body).map_err(io::Error::other)?;
+        let MetaContent { topology, archive, .. } = content;
         let answer = apply_meta(topology, &op, header.stamp);
+        topology.iter_mut().for_each(|topology| topology.archive_events(archive));
         self.state.publish(topology.as_ref());
         if header.origin == self.state.origin
             && let Some(waiting) = self.state.waiting.lock().remove(&header.seq)
@@ -235,7 +252,7 @@ fn read(disk: &dyn Disk, path: &Path) -> io::Result<MetaContent> {
     if !reader.next(&mut block)? || reader.next(&mut rest)? {
         return Err(reader.damaged("a meta snapshot has exactly one block"));
     }
-    postcard::from_bytes(&block).map_err(|_| reader.damaged("its content does not decode"))
+    MetaContent::decode(&block).map_err(|_| reader.damaged("its content does not decode"))
 }
 
 /// Holds a copy of the content as of its creation.
@@ -258,7 +275,7 @@ impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, SnapshotFile>> {
         let meta = SnapshotMeta { last_log_id: self.content.log_id, last_membership: self.content.membership.clone() };
         let path = self.files.temporary();
-        let bytes: Arc<[u8]> = postcard::to_stdvec(&self.content).map_err(io::Error::other)?.into();
+        let bytes: Arc<[u8]> = self.content.encode().map_err(io::Error::other)?.into();
         let written = || {
             let (files, path, bytes) = (self.files.clone(), path.clone(), bytes.clone());
             blocking(move || write(files.disk(), &path, &bytes))
@@ -341,6 +358,16 @@ impl RaftStateMachine<TypeConfig> for MetaMachine {
 mod tests {
     use super::*;
     use crate::cluster::fixture_topology;
+
+    #[test]
+    fn snapshots_hold_the_archived_events_and_those_without_any_are_read() {
+        let topology = fixture_topology(3, 3, 3);
+        let event = Event { at: Timestamp(1), epoch: topology.epoch(), what: "it began".into(), why: String::new() };
+        let content = MetaContent { topology: Some(topology), archive: [event].into(), ..MetaContent::default() };
+        assert_eq!(MetaContent::decode(&content.encode().unwrap()).unwrap().archive, content.archive);
+        let older = MetaContent::decode(&postcard::to_stdvec(&content).unwrap()).unwrap();
+        assert_eq!((older.topology, older.archive.len()), (content.topology, 0));
+    }
 
     #[test]
     fn a_young_clusters_events_say_that_it_was_founded() {

@@ -444,10 +444,27 @@ fn rebalance_shows_what_it_would_do_and_why_and_then_does_it() {
     assert!(done.ends_with("Done.\n"), "{done}");
     let even = slot_counts(member).expect("the command waits until all have moved");
     let share = even.iter().sum::<u64>() as f64 / groups as f64;
-    assert!(even.iter().all(|count| (0.9..=1.1).contains(&(*count as f64 / share))), "{even:?}");
+    assert!(even.iter().all(|count| (0.97..=1.03).contains(&(*count as f64 / share))), "{even:?}");
     assert!(told(&["rebalance", "--dry-run"]).contains("Nothing is to be moved"));
     let events = told(&["events"]);
     assert!(events.contains("slots are to be evened out, because an operator asked for it"), "{events}");
+}
+
+#[test]
+fn hundreds_of_decisions_are_all_told_also_by_a_node_that_joined_later() {
+    let mut cluster = Cluster::start(1, &AT_EASE);
+    cluster.wait_ready();
+    for order in ["RESUME", "PAUSE"].repeat(200) {
+        assert_eq!(cluster.nodes[0].ask(&["CLUSTER", "KVORUM", order]).text(), "OK");
+    }
+    let join = address(&cluster.nodes[0]);
+    let joined = cluster.add(&[&["--join", &join], &AT_EASE[..]].concat());
+    cluster.nodes[joined].start();
+    for node in &cluster.nodes {
+        let events = || operate(node, &["events"]).unwrap_or_default();
+        let is_whole = |told: String| told.contains("was founded") && told.matches("is paused").count() == 200;
+        eventually(LIMIT, events, || is_whole(events()));
+    }
 }
 
 #[test]
