@@ -14,7 +14,7 @@
 //! every replica. A damaged body panics in `op::apply`, after `decode` has checked the frame: the log's checksums let no
 //! damage through, so a body that does not parse means that this replica would diverge, and it must stop instead.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
@@ -212,7 +212,8 @@ pub fn decode(batch: &mut Bytes) -> Result<Option<Op>, DecodeError> {
     if batch.len() < need {
         return Err(DecodeError::Short { have: batch.len(), need });
     }
-    let body = batch.split_to(need).slice(HEADER_BYTES..);
+    batch.advance(HEADER_BYTES);
+    let body = batch.split_to(need - HEADER_BYTES);
     Ok(Some(Op { code: OpCode(code), key_slot, body }))
 }
 
@@ -385,7 +386,7 @@ mod tests {
         let keys = [&b"a"[..], b"", b"b"].map(|key| (KeySlot::of_key(key), key));
         assert_eq!(first_keys(&batch)[..], keys);
         assert_eq!(first_keys(&batch.repeat(WARMED_AT_ONCE)).len(), 3, "what follows damage is not read");
-        assert_eq!(first_keys(&batch[..batch.len() - 8].repeat(2)).len(), 5, "of eight ops");
+        assert_eq!(first_keys(&batch[..batch.len() - 8].repeat(4)).len(), 10, "of sixteen ops");
     }
 
     #[test]

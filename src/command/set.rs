@@ -119,6 +119,12 @@ pub fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply
     let flags = op.u8()?;
 
     let stamp = apply.stamp;
+    // Most do not ask what was there.
+    if flags == 0 && new_expire_at.is_none_or(|at| at > stamp) && !planted::is(Bug::EachReplicaChooses) {
+        apply.bucket.replace(key, value, new_expire_at, stamp);
+        reply.ok();
+        return Ok(());
+    }
     let old = if flags & GET != 0 { apply.read(key, reply) } else { apply.bucket.live(key, stamp) };
     let exists = old.is_some();
     let old_expire_at = old.as_ref().and_then(|entry| entry.expire_at());

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use crate::clock::Timestamp;
 use crate::keyspace::access::{self, AccessMark};
 use crate::keyspace::entry::{Entry, Lookup};
-use crate::keyspace::prefetch::prefetch;
+use crate::keyspace::prefetch::{prefetch, prefetch_shared};
 use crate::keyspace::record::{Discarded, Record, Traits};
 use crate::keyspace::rope::Patch;
 use crate::keyspace::table::{HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
@@ -90,6 +90,9 @@ struct Place {
     table: usize,
     record: usize,
 }
+
+/// Where a key is, or where it belongs.
+type Found = Result<Place, Place>;
 
 impl Bucket {
     pub(super) fn new(context: Arc<Context>) -> Self {
@@ -179,8 +182,19 @@ impl Bucket {
     /// Creates or replaces the key, its value and its expiry.
     pub fn insert(&mut self, key: &[u8], value: Value<'_>, expire_at: Option<Timestamp>) {
         let hash = self.hash(key);
+        self.put(self.find(hash, key), hash, key, value, expire_at);
+    }
+
+    /// `live`, then `insert`, with one search.
+    pub fn replace(&mut self, key: &[u8], value: Value<'_>, expire_at: Option<Timestamp>, stamp: Timestamp) {
+        let hash = self.hash(key);
+        let found = self.find_live_by(hash, key, stamp);
+        self.put(found, hash, key, value, expire_at);
+    }
+
+    fn put(&mut self, found: Found, hash: u32, key: &[u8], value: Value<'_>, expire_at: Option<Timestamp>) {
         let traits = Traits { expire_at, edited: false };
-        match self.find(hash, key) {
+        match found {
             Ok(place) => self.change(place, |record| record.set_value(value, traits)),
             Err(place) => {
                 let mark = AccessMark::new(self.context.seconds.load(Relaxed));
@@ -254,7 +268,7 @@ impl Bucket {
         let table = self.table_of(hash);
         let Some(reference) = self.tables.get(table) else { return };
         match step {
-            WarmStep::Table => prefetch(&*reference.table, 1),
+            WarmStep::Table => prefetch_shared(&reference.table),
             WarmStep::Records => prefetch(reference.table.near(self.range(table), hash), 2),
             WarmStep::Body => {
                 let at = reference.table.lower_bound(self.range(table), hash);
@@ -265,7 +279,7 @@ impl Bucket {
         }
     }
 
-    fn find(&self, hash: u32, key: &[u8]) -> Result<Place, Place> {
+    fn find(&self, hash: u32, key: &[u8]) -> Found {
         let table = self.table_of(hash);
         let Some(reference) = self.tables.get(table) else { return Err(Place { table, record: 0 }) };
         match reference.table.find(self.range(table), hash, key) {
@@ -275,17 +289,25 @@ impl Bucket {
     }
 
     fn find_live(&mut self, key: &[u8], stamp: Timestamp) -> Option<Place> {
+        self.find_live_by(self.hash(key), key, stamp).ok()
+    }
+
+    fn find_live_by(&mut self, hash: u32, key: &[u8], stamp: Timestamp) -> Found {
         let seconds = access::seconds(stamp);
-        self.context.seconds.fetch_max(seconds, Relaxed);
-        let place = self.find(self.hash(key), key).ok()?;
+        // Once a second: a locked instruction waits for all memory that is on its way.
+        if seconds > self.context.seconds.load(Relaxed) {
+            self.context.seconds.fetch_max(seconds, Relaxed);
+        }
+        let place = self.find(hash, key)?;
         let record = self.record(place);
         if record.expire_at().is_some_and(|at| at <= stamp) {
             self.remove_at(place);
             self.tally.expired += 1;
-            return None;
+            // Sub-tables may have been merged.
+            return self.find(hash, key);
         }
         record.mark.touch_by_second(seconds);
-        Some(place)
+        Ok(place)
     }
 
     fn record(&self, place: Place) -> &Record {

@@ -1,8 +1,10 @@
 //! Asking the CPU to fetch memory that is needed soon. Hot path.
 //!
 //! Applying a small op is mostly waiting for memory: bucket, sub-table, records and body are at four addresses, each known when the one before
-//! has come. An entry's ops are independent of each other, so the waits of eight can overlap (`Keyspace::warm`): 3.7 instead of 4.2 us
+//! has come. An entry's ops are independent of each other, so the waits of several can overlap (`Keyspace::warm`): 3.7 instead of 4.2 us
 //! of CPU per SET at P=64 over three replicas, 5.15 instead of 5.5 at P=16.
+
+use std::sync::Arc;
 
 const LINE_BYTES: usize = 64;
 
@@ -12,6 +14,15 @@ pub fn prefetch<T: ?Sized>(target: &T, lines: usize) {
     let start = std::ptr::from_ref(target).cast::<i8>();
     let lines = size_of_val(target).div_ceil(LINE_BYTES).min(lines);
     (0..lines).for_each(|line| prefetch_line(start.wrapping_add(line * LINE_BYTES)));
+    // It need not begin where a line does.
+    prefetch_line(start.wrapping_add(size_of_val(target).min(lines * LINE_BYTES).saturating_sub(1)));
+}
+
+/// Fetches a small value and the counts before it, which `Arc::make_mut` looks at.
+#[inline]
+pub fn prefetch_shared<T>(target: &Arc<T>) {
+    prefetch_line(Arc::as_ptr(target).cast::<i8>().wrapping_sub(2 * size_of::<usize>()));
+    prefetch(&**target, 1);
 }
 
 #[cfg(target_arch = "x86_64")]

@@ -18,7 +18,7 @@ use crate::keyspace::terms::{Applied, HashSecret, Position, SlotState};
 use crate::slot::{KeySlot, SLOT_COUNT, Slot};
 
 /// Keys whose memory is fetched together: about as many fetches as a core has under way.
-pub const WARMED_AT_ONCE: usize = 8;
+pub const WARMED_AT_ONCE: usize = 16;
 const CELL_LINES: usize = 4;
 
 #[derive(Debug)]
@@ -88,7 +88,7 @@ impl Keyspace {
         read(&self.cells[key_slot.index()].bucket.read())
     }
 
-    /// Fetches what applying to these keys will need. Their waits for memory overlap: a fetch holds up nothing, the lock of the next bucket would.
+    /// Fetches what applying to these keys will need. Their waits for memory overlap: a fetch holds up nothing, a lock would, so all are taken first.
     pub fn warm(&self, keys: &[(KeySlot, &[u8])]) {
         let mut hashes = [0; WARMED_AT_ONCE];
         let keys = &keys[..keys.len().min(WARMED_AT_ONCE)];
@@ -96,9 +96,14 @@ impl Keyspace {
             prefetch(&self.cells[key_slot.index()], CELL_LINES);
             *hash = self.context.hash(key);
         }
+        // § Tried only: who holds one bucket's lock must not wait for another's, nor for the same again behind a writer.
+        let buckets: [_; WARMED_AT_ONCE] =
+            std::array::from_fn(|at| self.cells[keys.get(at)?.0.index()].bucket.try_read());
         for step in [WarmStep::Table, WarmStep::Records, WarmStep::Body] {
-            for (hash, (key_slot, _)) in hashes.iter().zip(keys) {
-                self.read(*key_slot, |bucket| bucket.warm(*hash, step));
+            for (hash, bucket) in hashes.iter().zip(&buckets) {
+                if let Some(bucket) = bucket {
+                    bucket.warm(*hash, step);
+                }
             }
         }
     }

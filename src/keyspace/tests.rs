@@ -107,8 +107,9 @@ fn step(random: &mut Random, bucket: &mut Bucket, model: &mut Model, stamp: i64,
         0..=3 => {
             let value = random_value(random);
             let expire_at = (random.below(3) == 0).then(|| stamp + 1 + random.below(3000) as i64);
-            match random.below(2) {
+            match random.below(3) {
                 0 => bucket.insert(&key, Value::Slice(&value), expire_at.map(Timestamp)),
+                1 => bucket.replace(&key, Value::Slice(&value), expire_at.map(Timestamp), now),
                 _ => bucket.insert(&key, Value::Shared(Bytes::from(value.clone()).into()), expire_at.map(Timestamp)),
             }
             model.insert(key, (value, expire_at));
