@@ -13,7 +13,7 @@ import statistics
 import tempfile
 
 import plot
-from systems import FSYNC_ALWAYS, fill, load, redis_benchmark, start_kvorum, start_redis, start_redis_cluster
+from systems import FSYNC_ALWAYS, fill, load, redis_benchmark, start_bare, start_kvorum, start_redis, start_redis_cluster
 
 MIXES = {"set": {"sets": 1, "gets": 0}, "get": {"sets": 0, "gets": 1}, "mixed": {"sets": 1, "gets": 10}}
 CLUSTER_LOADS = "set:1,set:16,set:64,get:1,get:16,get:64,mixed:16"
@@ -30,6 +30,10 @@ def start(options, directory, systems):
         systems.append(start_redis_cluster("redis 3x(1+2)", directory, port + 100, 2))
         systems.append(start_redis_cluster("redis 3x1", directory, port + 200, 0))
         systems.append(start_redis_cluster("redis 3x1 fsync", directory, port + 300, 0, FSYNC_ALWAYS))
+    for system in systems:
+        fill(system, options.keys, value_bytes=options.size)
+    if options.bare:
+        systems.append(start_bare(directory, port + 400))
 
 
 def base(options, command):
@@ -48,8 +52,6 @@ def figures(system, command, pipeline, options):
 
 def measure(options, systems):
     """Every system is idle, but not stopped, while another is loaded: a paused one would lose its elections."""
-    for system in systems:
-        fill(system, options.keys, value_bytes=options.size)
     results = {}
     print(f"{options.rounds} interleaved rounds of {options.seconds} s, {options.clients} clients, {options.size}-byte values, "
           f"{options.keys} keys, {os.cpu_count()} cores; medians")
@@ -75,6 +77,7 @@ def main():
     parser.add_argument("--kvorum", required=True)
     parser.add_argument("--kvorum-flags", default="")
     parser.add_argument("--single", action="store_true", help="one node beside one Redis")
+    parser.add_argument("--bare", action="store_true", help="SET P=1 alone, also on bare.c: two synced copies and nothing else; needs cc")
     parser.add_argument("--tool", choices=["kvorum-load", "redis-benchmark"], default="kvorum-load",
                         help="what makes the load; redis-benchmark has no mixed one, and takes twice the CPU [kvorum-load]")
     parser.add_argument("--loads", help=f"command:pipeline,... [{CLUSTER_LOADS}; with --single {SINGLE_LOADS}]")
@@ -87,7 +90,7 @@ def main():
     parser.add_argument("--json", help="write the figures there")
     parser.add_argument("--plot", help="draw the figures there, as SVG")
     options = parser.parse_args()
-    options.loads = options.loads or (SINGLE_LOADS if options.single else CLUSTER_LOADS)
+    options.loads = "set:1" if options.bare else options.loads or (SINGLE_LOADS if options.single else CLUSTER_LOADS)
     if options.tool == "redis-benchmark":
         options.loads = ",".join(word for word in options.loads.split(",") if not word.startswith("mixed"))
     directory = tempfile.mkdtemp(prefix="kvorum-compare-")

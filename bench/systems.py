@@ -122,6 +122,15 @@ def start_kvorum(binary, directory, base_port, extra, nodes=3):
     return System("kvorum", base_port, processes)
 
 
+def start_bare(directory, base_port):
+    """The three processes of bare.c."""
+    binary = os.path.join(directory, "bare")
+    subprocess.run(["cc", "-O2", "-o", binary, os.path.join(HERE, "bare.c")], check=True)
+    processes = [start_process([binary, directory, str(base_port), str(node)], subprocess.DEVNULL) for node in range(3)]
+    wait_for(lambda: all("myself" in cli(base_port + node, "CLUSTER", "NODES") for node in range(3)), "bare.c answering")
+    return System("bare", base_port, processes)
+
+
 def load_binary(built=[]):
     """Built when it is first asked for."""
     if not built:
