@@ -1,6 +1,6 @@
 """What clients notice while a cluster grows, shrinks and has a node replaced: 3 nodes to 5, to 4, to 3, and one for another, under full load.
 
-The load is redis-benchmark's SETs, or bench/load's SETs and GETs, as fast as it goes; beside it checking clients count up keys of their own, one request at a time, and compare every value in the end.
+The load is redis-benchmark's SETs, or bench/load's SETs and GETs, as fast as it goes; beside it checking clients count up keys of their own, one request at a time, and compare every value as they overwrite it, and in the end.
 Keys that nobody touches in between are compared as well, and each is to be answered by one node. For each step: how long it took until groups, replicas and slots were where they should be, within a tenth, and the slots of a group against its share; throughput in
 windows of two seconds against before, longest wait of a checking client. In the end the cluster is asked what is still to be moved: a group's share is of slots,
 bytes and requests, and what is off by more than a tenth is evened out after a minute. The slots of each group then, against its share, are the last line's.
@@ -24,6 +24,9 @@ from systems import cli, fill, run_load, start_kvorum, start_process, wait_for
 
 WINDOW_S = 2
 REST_S = 5
+# Long enough for each group to have written a snapshot, and for a shared host to have been both fast and slow.
+BEFORE_S = 40
+THROUGHPUT_PART_MIN = 0.5
 LOOK_S = 0.5
 EVEN_S_MAX = 400
 CHECKERS = 4
@@ -32,7 +35,7 @@ KEPT_KEYS = 200_000
 KEPT_PIPELINE = 1000
 SLOTS = 1024
 PORTS = 6
-# Of redis-benchmark. That of Redis 7.0 uses few hash tags, so its load is on a few hot slots.
+# Of redis-benchmark. That of Redis 7.0 uses few hash tags, so its load is on a few hot slots; that of Redis 8 uses one of each key slot.
 KEYS_PER_TAG = 10
 
 
@@ -77,12 +80,12 @@ class Cluster:
 
 
 class Checker(threading.Thread):
-    """Counts up its own keys by SET, follows MOVED, and remembers what was acknowledged."""
+    """Counts up its own keys by SET, follows MOVED, and finds in each what was acknowledged before."""
 
     def __init__(self, number, port):
         super().__init__()
         self.number, self.port, self.first, self.sockets = number, port, port, {}
-        self.values, self.errors, self.longest_s, self.stopped = {}, [], 0, False
+        self.values, self.errors, self.closed, self.longest_s, self.stopped = {}, [], 0, 0, False
 
     def connection(self, port):
         if port not in self.sockets:
@@ -100,7 +103,8 @@ class Checker(threading.Thread):
             except OSError:
                 line = b""
             if not line:
-                # A node that has left; the others know. SETs of one value may be sent twice.
+                # A node that has left; the others know. A SET that it had done would find its own value, which is an error.
+                self.closed += 1
                 self.sockets.pop(self.port, None)
                 self.port = self.first
             elif line.startswith(b"-MOVED"):
@@ -117,9 +121,9 @@ class Checker(threading.Thread):
             value += 1
             key, text = b"check:%d:%d" % (self.number, value % CHECKER_KEYS), b"%d" % value
             began = time.monotonic()
-            reply = self.request(b"SET", key, text)
+            reply = self.request(b"SET", key, text, b"GET")
             self.longest_s = max(self.longest_s, time.monotonic() - began)
-            if reply == b"+OK":
+            if reply == self.values.get(key, b"$-1"):
                 self.values[key] = text
             else:
                 self.errors.append(reply)
@@ -225,16 +229,20 @@ def run_step(cluster, load, checkers, name, change, nodes):
 
 
 def tell(load, steps):
+    """Whether no window fell too low."""
     rate = {}
     for step, window in load.windows:
         rate.setdefault(step, []).append(window["requests"] / window["seconds"])
     before = statistics.median(rate["before"])
     print(f"{'':14} {'seconds':>8} {'requests/s: median':>19} {'lowest':>9} {'of before':>10} {'longest wait':>13} {'slots of share':>15} {'afterwards':>11}")
-    print(f"{'before':14} {'':8} {before:19.0f} {min(rate['before']):9.0f}")
+    print(f"{'before':14} {'':8} {before:19.0f} {min(rate['before']):9.0f} {min(rate['before']) / before:9.2f}x")
     for name, seconds, longest_s, shares in steps:
         during = rate.get(name) or [float("nan")]
-        print(f"{name:14} {seconds:8.1f} {statistics.median(during):19.0f} {min(during):9.0f} {min(during) / before:9.2f}x {longest_s * 1000:10.0f} ms {min(shares):8.2f}..{max(shares):.2f} "
+        # Leaders and the last slots move a moment later.
+        lowest = min(rate["after " + name] + during)
+        print(f"{name:14} {seconds:8.1f} {statistics.median(during):19.0f} {lowest:9.0f} {lowest / before:9.2f}x {longest_s * 1000:10.0f} ms {min(shares):8.2f}..{max(shares):.2f} "
               f"{statistics.median(rate['after ' + name]) / before:11.2f}x")
+    return min(map(min, rate.values())) >= before * THROUGHPUT_PART_MIN
 
 
 def run(options, directory):
@@ -246,7 +254,7 @@ def run(options, directory):
         write_kept([options.port + number for number in (0, 1, 2)])
         for thread in [load, *checkers]:
             thread.start()
-        time.sleep(4 * WINDOW_S)
+        time.sleep(BEFORE_S)
         changes = [
             ("3 to 5 nodes", lambda: [cluster.join(3), cluster.join(4)], 5),
             ("5 to 4 nodes", lambda: cluster.operate("remove-node", cluster.address(4)), 4),
@@ -260,7 +268,7 @@ def run(options, directory):
         evened = (f"rebalance --dry-run: nothing is to be moved {time.monotonic() - began:.0f} s after the last step; "
                   f"slots of share {' '.join(f'{share:.2f}' for share in cluster.shares)}")
         stop([load, *checkers])
-        tell(load, steps)
+        kept_up = tell(load, steps)
         print(evened)
         failed = sum(window["failed"] for _, window in load.windows)
         missing = sum(window["missing"] for _, window in load.windows)
@@ -274,11 +282,11 @@ def run(options, directory):
         keys, expected = sum(int(cli(port, "dbsize")) for port in left), options.keys + KEPT_KEYS + written + len(drawn)
         for why, count in load.endings.items():
             print(f"redis-benchmark was started again {count} times after: {why}")
-        print(f"load: {failed} errors, {missing} keys not found; checking clients: {len(errors)} errors {errors[:3]}, {len(wrong)} of {written} values wrong; "
+        print(f"load: {failed} errors, {missing} keys not found; checking clients: {len(errors)} errors {errors[:3]}, {sum(checker.closed for checker in checkers)} connections lost, {len(wrong)} of {written} values wrong; "
               f"untouched keys: {wrong_kept} of {KEPT_KEYS} wrong, missing or with two owners; keys after: {keys} of {expected}")
         print(cluster.operate("status"))
         print(cluster.operate("events"))
-        return not (failed or missing or errors or wrong or wrong_kept) and keys == expected
+        return kept_up and not (failed or missing or errors or wrong or wrong_kept) and keys == expected
     finally:
         stop([load, *checkers])
         cluster.system.stop()
