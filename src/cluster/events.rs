@@ -31,6 +31,8 @@ pub struct Event {
     pub why: String,
 }
 
+/// Begins the reason of moves that are a job of their own; the slots follow.
+pub const SLOTS_NAMED: &str = "an operator named slot(s) ";
 const MOVES_BEGIN: &str = " slot(s) are to move from group ";
 const MOVES_GIVEN_UP: &str = " slot(s) stay in ";
 const MOVES_END: &str = " slots, and no more are on the way to it";
@@ -63,14 +65,15 @@ fn beginning_of(events: &VecDeque<Event>, event: &Event) -> Option<usize> {
         return given_up.find(|at| events[*at].what.ends_with(rest) && events[*at].why == event.why);
     };
     let last = events.iter().rfind(|other| counted(&other.what).is_some() || filled(&other.what).is_some())?;
-    if event.at.as_ms().saturating_sub(last.at.as_ms()) > JOB_PAUSE_MS_MAX {
+    if event.at.as_ms().saturating_sub(last.at.as_ms()) > JOB_PAUSE_MS_MAX || event.why.starts_with(SLOTS_NAMED) {
         return None;
     }
     // Replicas and leaderships move beside slots. Whatever else happens begins another part of the story.
     let is_beside =
         |what: &str| what.starts_with("a replica ") || what.starts_with("group") && !what.ends_with("dissolved");
+    let leave_others = |what: &str| ends(what).is_some_and(|(sources, _)| sources.split(", ").all(|from| from != to));
     let goes_on =
-        |other: &Event| is_beside(&other.what) || ends(&other.what).is_some() && kind(&other.why) == kind(&event.why);
+        |other: &Event| is_beside(&other.what) || leave_others(&other.what) && kind(&other.why) == kind(&event.why);
     let mut part = (0..events.len()).rev().take_while(|at| goes_on(&events[*at]));
     let at = part.find(|at| ends(&events[*at].what).is_some_and(|(_, theirs)| theirs == to))?;
     // Not across a time in which nothing was under way.
@@ -286,9 +289,11 @@ impl Topology {
         self.events.clear();
     }
 
-    /// How an operator knows the node: its address, or its id if it is gone.
+    /// How an operator knows the node: its address, or its id if it is gone or nowhere.
     pub fn name_of(&self, node: NodeId) -> String {
-        self.node(node).map_or_else(|| format!("node {node}"), |info| info.address().to_string())
+        self.node(node)
+            .filter(|info| info.is_known())
+            .map_or_else(|| format!("node {node}"), |info| info.address().to_string())
     }
 }
 
@@ -327,6 +332,18 @@ mod tests {
             "65 5 slot(s) are to move from group 3 to group 1 it has 65 %",
         ];
         assert_eq!(events.iter().map(line).collect::<Vec<_>>(), story);
+    }
+
+    #[test]
+    fn moves_there_and_back_and_those_that_an_operator_named_are_told_each() {
+        for (why, ways) in [("asked", [(1, 2), (2, 1), (1, 2)]), (SLOTS_NAMED, [(1, 2); 3])] {
+            let mut events = VecDeque::new();
+            for (from, to) in ways {
+                let what = begun(1, &[GroupId(from)].into(), to);
+                note(&mut events, Event { at: Timestamp(0), epoch: Epoch(0), what, why: why.to_owned() });
+            }
+            assert_eq!(events.len(), 3, "{events:?}");
+        }
     }
 
     #[test]

@@ -28,7 +28,7 @@ mod topology;
 mod view;
 
 pub use changes::{Absence, Draining};
-pub use events::Event;
+pub use events::{Event, SLOTS_NAMED};
 #[cfg(test)]
 pub(crate) use fixture::{info as fixture_info, node as fixture_node, topology as fixture_topology};
 pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason};

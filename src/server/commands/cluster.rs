@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use crate::clock::Timestamp;
-use crate::cluster::{ClusterView, GroupId, NodeId, NodeInfo, PeerTraffic, Topology};
+use crate::cluster::{ClusterView, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology};
 use crate::command::{ClusterCommand, WireError, integer_argument};
 use crate::keyspace::Keyspace;
 use crate::protocol::{Args, Reply};
@@ -110,7 +110,8 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
         (b"MOVE", Some(slots)) => {
             let outcome = match (std::str::from_utf8(slots).ok().and_then(Slots::parse), args.get(4).map(parse_group)) {
                 (Some(Slots(slots)), Some(Some(to))) => {
-                    replication.start_moves(to, slots, cluster_slots::BY_OPERATOR).await.map(|_| ())
+                    let why = format!("{SLOTS_NAMED}{}", WireError::echo(&args[3]));
+                    replication.start_moves(to, slots, &why).await.map(|_| ())
                 }
                 (Some(Slots(slots)), None) => replication.cancel_moves(|moved| slots.contains(&moved.slot)).await,
                 _ => Err("slots are given as in 0-99,200, then the group's number".to_owned()),
