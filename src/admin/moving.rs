@@ -171,12 +171,11 @@ impl Journey {
         (line, self.seen && own().next().is_none())
     }
 
-    /// How much of it is done: of the bytes, and without any, of the slots. What is written meanwhile is sent as well.
+    /// How much of it is done: of the bytes; of the slots without any, and once more is sent than they held, as what is written meanwhile is sent as well.
     fn part(&self, slots_done: usize) -> f64 {
-        const NEARLY: f64 = 0.99;
         match self.bytes {
-            Some(bytes) if bytes > 0 && slots_done < self.slots.len() => {
-                (self.sent.bytes as f64 / bytes as f64).min(NEARLY)
+            Some(bytes) if self.sent.bytes < bytes && slots_done < self.slots.len() => {
+                self.sent.bytes as f64 / bytes as f64
             }
             Some(_) | None => slots_done as f64 / self.slots.len().max(1) as f64,
         }
@@ -233,7 +232,7 @@ mod tests {
         assert!(line.starts_with("0 of 2 slots moved, 7 keys, 10.0 of about 40.0 MB, 1.0 MB/s, 30 s left"), "{line}");
         // A slot that has much written to it.
         status.groups[1].moved_bytes = Some(50_000_000);
-        assert!(told(&mut journey, &status).contains("0 s left"));
+        assert!(told(&mut journey, &status).contains("? left"));
         journey.bytes = None;
         status.moves[0].state = MoveProgress::Done;
         let line = told(&mut journey, &status);

@@ -108,7 +108,7 @@ pub struct Config {
     #[arg(long, default_value_t = 300, value_name = "SECONDS", value_parser = value_parser!(u32).range(1..=31_536_000),
           help_heading = "Cluster")]
     pub node_down_after: u32,
-    /// Bytes per second that a group sends to another one at most, while a slot moves.
+    /// Bytes per second that a group sends to another one at most, while a slot moves; what clients change meanwhile follows faster.
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Cluster")]
     pub move_rate_max: ByteSize,
     /// Nodes that hold a copy of each key; fewer while the cluster has fewer nodes. The same on every node [default: 3, or the

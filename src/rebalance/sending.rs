@@ -14,6 +14,10 @@ use crate::slot::{KeySlot, Slot};
 
 /// A page is one message, unless a key is too long for that.
 const PAGE_BYTES_MAX: usize = PART_BYTES;
+/// From the lowest limit of the rate, ten doublings lead to a gigabyte per second.
+const PASSES_MAX: usize = 12;
+/// No sleep is shorter.
+const TIMER_STEP: Duration = Duration::from_millis(1);
 /// Between two tries of a step; while no client waits, longer each time.
 const CALL_PAUSE: Duration = Duration::from_millis(10);
 /// A target that changes its leader has all that was staged; so long is one waited for, or the slot would be sent from its beginning each time.
@@ -66,6 +70,8 @@ pub struct Sending<'a> {
     pace: Pace,
     /// Of all that the group sends.
     bytes_per_second: u64,
+    /// So many times faster go the changes to what was sent.
+    haste: u32,
 }
 
 impl<'a> Sending<'a> {
@@ -93,6 +99,7 @@ impl<'a> Sending<'a> {
             marked: group.time().clock,
             pace: Pace::Limited,
             bytes_per_second,
+            haste: 1,
         }
     }
 
@@ -102,14 +109,15 @@ impl<'a> Sending<'a> {
         self.check_staged(&answer)
     }
 
-    /// Passes over the slot until one has little to send. The more there have been, the more is little: a slot that is written faster than it can be sent
-    /// moves all the same.
+    /// Passes over the slot until one has little to send. Each that has much is followed by one that may be twice as fast, so a slot that is written faster than
+    /// the limit allows takes at most twice as long as another. One that is written faster than it can be sent at all is frozen with more left.
     pub async fn until_little_is_left(&mut self) -> Result<(), SendingError> {
-        for pass in 1.. {
+        for pass in 1..=PASSES_MAX {
             let bytes = self.pass(None).await?;
             if bytes <= pass * PAGE_BYTES_MAX {
                 break;
             }
+            self.haste = self.haste.saturating_mul(2);
         }
         Ok(())
     }
@@ -212,7 +220,12 @@ impl<'a> Sending<'a> {
 
     async fn wait_for_turn(&mut self) -> Result<(), SendingError> {
         let takes = Duration::from_secs_f64(self.page.len() as f64 / self.bytes_per_second as f64);
-        tokio::time::sleep_until(self.group.sending_turn(takes)).await;
+        match self.haste {
+            1 => tokio::time::sleep_until(self.group.sending_turn(takes)).await,
+            // Behind the pages of other slots it would not gain on its clients.
+            haste if takes / haste >= TIMER_STEP => tokio::time::sleep(takes / haste).await,
+            _ => (),
+        }
         self.check()
     }
 

@@ -233,3 +233,28 @@ fn a_key_that_is_read_while_its_slot_is_sent_arrives_with_that_time() {
     let unread = idle(&keys[0]);
     assert!(read.iter().all(|read| read + 2 <= unread), "{read:?} beside {unread}");
 }
+
+#[test]
+fn a_slot_that_is_written_faster_than_moves_may_send_arrives() {
+    let cluster = Cluster::start(3, &["--move-rate-max", "1mb"]);
+    let (mut client, value) = (cluster.client(), "x".repeat(100_000));
+    let mut write_all = || {
+        for number in 0..60 {
+            client.call(&["SET", &format!("{{hot}}{number}"), &value]).expect("answers");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    };
+    write_all();
+    let (slot, from) = place(&cluster, 0, "hot").expect("the node answers");
+    let to = if from == "1" { "2" } else { "1" };
+    start_move(&cluster, &slot, to);
+    let has_arrived = || {
+        write_all();
+        place(&cluster, 0, "hot").is_some_and(|(_, group)| group == to)
+    };
+    eventually(MOVES_WAIT, || "6 MB arrive".to_owned(), has_arrived);
+    wait_moved(&cluster, &["hot"], to);
+    check_each_once(&cluster, 60);
+    let events = cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "EVENTS"]).text();
+    assert!(events.contains(&format!("an operator named slot(s) {slot}")), "{events}");
+}
