@@ -147,7 +147,8 @@ struct RemoveNodeFlags {
     /// The node's id, the beginning of it, or its client address.
     #[arg(value_name = "ID")]
     leaving: String,
-    /// It is dead and will not come back: rebuild what it held from the other copies, without waiting for it.
+    /// It is dead and will not come back: rebuild what it held from the other copies, without waiting for it. Also to shrink a cluster that
+    /// has fewer nodes than replicas already.
     #[arg(long)]
     force: bool,
     /// It is to stay after all; also for one that was to be replaced. What it has given up comes back by itself.

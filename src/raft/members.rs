@@ -69,7 +69,16 @@ impl Replication {
         if let Some(new) = successor.filter(|new| !reachable.contains(new)) {
             return Err(format!("{} is not connected: it cannot take over", topology.name_of(new)));
         }
-        self.check_places_without(&topology, node, &reachable)
+        self.check_places_without(&topology, node, &reachable)?;
+        let (left, replicas) =
+            (topology.staying().filter(|other| *other != node).count(), topology.settings().replicas);
+        let loses_copies = left < replicas as usize && topology.replicas_on(node).next().is_some();
+        if loses_copies && !gone && topology.draining(node).is_none() {
+            return Err(format!(
+                "{left} node(s) would be left for {replicas} replicas of each group: `kvorum cluster remove-node --force` gives up a copy all the same"
+            ));
+        }
+        Ok(())
     }
 
     /// Proposes that a node stays that is to leave. Err if it is not to.

@@ -100,7 +100,7 @@ pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> 
     let _ = apply_meta(&mut state, &MetaOp::EvenSlots, Timestamp(0));
     settle(&mut state);
     let (mut steps, mut tolerance) = (Vec::new(), UNEVEN);
-    let unable = Unable { silent: BTreeSet::new(), short: now.short.clone() };
+    let unable = Unable { silent: BTreeSet::new(), short: now.short.clone(), absent: now.absent.clone() };
     while let Some(topology) = state.clone().filter(|_| steps.len() < PLAN_STEPS_MAX) {
         let at_rest = Situation {
             topology: &topology,

@@ -81,7 +81,7 @@ async fn step(replication: &Replication, balance: &mut Balance) -> bool {
     // Groups that are to be dissolved are emptied beside the rest: nodes that leave wait for it.
     if placed || !topology.leaving_groups().is_empty() {
         let silent = topology.groups().keys().filter(|group| !led.contains_key(group)).copied().collect();
-        let unable = Unable { silent, short: balance.short() };
+        let unable = Unable { silent, short: balance.short(), absent: now.absent };
         place_slots(replication, balance, &unable).await;
     }
     !placed || balance.has_batch()
@@ -109,8 +109,7 @@ async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &
             }
         }
         Some(_) => (),
-        // What they have cannot be told.
-        None if !unable.silent.is_empty() => (),
+        None if unable.delays_evenness(&topology) => (),
         None => balance.note_even(),
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::{DiskSpace, GroupId, MetaOp, Move, Topology};
+use crate::cluster::{DiskSpace, GroupId, GroupInfo, MetaOp, Move, NodeId, Topology};
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// Slots move when a group's weight is further from its share than this part of it, ...
@@ -59,9 +59,25 @@ pub struct Unable {
     pub silent: BTreeSet<GroupId>,
     /// Short of disk space, or lately so (`Tight`): they take no slots, and can give them only while their logs take more.
     pub short: BTreeMap<GroupId, DiskSpace>,
+    /// Nodes that are not connected. § No slot moves to where it would have fewer copies that are there.
+    pub absent: BTreeSet<NodeId>,
 }
 
 impl Unable {
+    /// Evenness can wait until each group has a leader and all its replicas.
+    pub fn delays_evenness(&self, topology: &Topology) -> bool {
+        let mut homes = topology.groups().values().flat_map(|info| info.replicas.values());
+        !self.silent.is_empty() || homes.any(|home| self.absent.contains(home))
+    }
+
+    /// Groups that lack a replica, and have fewer than this one for it.
+    fn weaker_than(&self, group: GroupId, topology: &Topology) -> BTreeSet<GroupId> {
+        let there = |info: &GroupInfo| info.replicas.values().filter(|home| !self.absent.contains(home)).count();
+        let own = topology.group(group).map_or(0, there);
+        let weaker = topology.groups().iter().filter(|(_, info)| there(info) < own.min(info.replicas.len()));
+        weaker.map(|(group, _)| *group).collect()
+    }
+
     fn space_of(&self, group: GroupId) -> DiskSpace {
         self.short.get(&group).copied().unwrap_or_default()
     }
@@ -98,10 +114,10 @@ pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable, t
     let emptied = leaving.iter().find(|group| has_slots(group) && unable.gives(**group));
     let (why, to, slots) = if let Some(group) = emptied {
         let why = format!("there are fewer nodes than groups, and group {group} is to be dissolved");
-        plan.leave_out(unable, BTreeSet::new());
+        plan.leave_out(unable, unable.weaker_than(*group, topology));
         let (to, slots) = plan.empty(*group)?;
         (why, to, slots)
-    } else if unable.silent.is_empty() && topology.moves().all(|(_, moved)| unable.holds_up(moved)) {
+    } else if !unable.delays_evenness(topology) && topology.moves().all(|(_, moved)| unable.holds_up(moved)) {
         // What an operator is emptying is not filled while his moves wait.
         let by_hand = topology.moves().filter(|(_, moved)| moved.is_open() && moved.by_hand);
         plan.leave_out(unable, by_hand.map(|(_, moved)| moved.from).collect());

@@ -314,3 +314,18 @@ fn a_group_that_goes_is_emptied_into_groups_with_disk_space_also_when_it_is_low_
     apply(&mut topology, &MetaOp::StartMoves { first, to: GroupId(1), slots, why: String::new(), by_hand: false });
     assert!(waits_for_moves(&topology, &short(&[(1, low)])));
 }
+
+#[test]
+fn no_slot_moves_to_where_it_would_have_fewer_copies() {
+    let (mut topology, weights) = (fixture_topology(4, 0, 3), SlotWeights::equal());
+    let homes: Vec<NodeId> = topology.group(GroupId(4)).unwrap().homes().collect();
+    let other = topology.staying().find(|node| !homes.contains(node)).unwrap();
+    let without = |node: NodeId| Unable { absent: [node].into(), ..Unable::default() };
+    apply(&mut topology, &MetaOp::Drain { node: homes[0], successor: None, gone: false });
+    assert_eq!(next_slots(&topology, &weights, &without(other), UNEVEN), None, "group 4 alone has three copies");
+    assert!(next_slots(&topology, &weights, &without(homes[0]), UNEVEN).is_some(), "none has fewer than group 4");
+    let mut growing = fixture_topology(3, 3, 3);
+    add_group(&mut growing);
+    assert!(next_slots(&growing, &weights, &Unable::default(), UNEVEN).is_some());
+    assert_eq!(next_slots(&growing, &weights, &without(node(1)), UNEVEN), None);
+}

@@ -289,6 +289,8 @@ fn a_node_that_is_alone_and_empty_is_taken_in_and_one_that_holds_a_key_is_not() 
         fresh.ask(&["CLUSTER", "FORGET", &fresh.ask(&["CLUSTER", "MYID"]).text()]).text(),
         "ERR I tried hard but I can't forget myself..."
     );
+    let refusal = operate(member, &["remove-node", &address(fresh)]).unwrap_err();
+    assert!(refusal.contains("1 node(s) would be left for 3 replicas"), "{refusal}");
 }
 
 #[test]
