@@ -106,14 +106,8 @@ async fn serve(
     let opened = open_data(&config)?;
     names_bind.then(|| bind_file::keep(&config)).transpose()?;
     let formation = formation_config(&config, opened.1.record.info());
-    let listen: Vec<SocketAddr> = config.bind.iter().map(|host| (*host, config.port).into()).collect();
-    let formed = async {
-        let (log, mut file) = settle_power_loss(&config, opened, &formation, &listen).await?;
-        let formed = raft::form(&mut file, &formation, &listen).await?;
-        Ok::<_, NodeError>((log, file, formed))
-    };
-    let (log, file, formed) = tokio::select! {
-        formed = formed => formed?,
+    let (log, file, topology) = tokio::select! {
+        formed = find_cluster(&config, opened, &formation) => formed?,
         reason = &mut signal => {
             // The log is closed as it is dropped.
             tracing::info!(reason = reason?, "stopping before the cluster was formed");
@@ -121,11 +115,10 @@ async fn serve(
         }
         () = tell_waits(formation.waits.subscribe(), &health) => unreachable!("it tells for ever"),
     };
-    check_settings(&config, &formation, &formed.topology)?;
+    check_settings(&config, &formation, &topology)?;
 
     let (failed, mut failures) = mpsc::channel(FAILURES_MAX);
-    let (topology, runtimes, wire, disk) =
-        (formed.topology, workers.handles().to_vec(), Arc::new(Tcp), Arc::new(RealDisk));
+    let (runtimes, wire, disk) = (workers.handles().to_vec(), Arc::new(Tcp), Arc::new(RealDisk));
     let (known, log_used) = (parameters.clone(), log.clone());
     let ground = Ground { file, parameters: known, topology, log: log_used, failed, started, runtimes, wire, disk };
     let (coordinator, replication, transport, mut background) = start_replication(&config, ground).await?;
@@ -282,6 +275,19 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
     let file = NodeFile::open(directory)?;
     tracing::info!(node = %file.record.node, directory = %directory.display(), "starting");
     Ok((log, file, recovered))
+}
+
+/// Returns when this node is a member of one.
+async fn find_cluster(
+    config: &Config,
+    opened: (NodeLog, NodeFile, Recovered),
+    formation: &FormationConfig,
+) -> Result<(NodeLog, NodeFile, Topology), NodeError> {
+    raft::check_no_copy(&opened.1.record, formation.password.as_ref()).await?;
+    let listen: Vec<SocketAddr> = config.bind.iter().map(|host| (*host, config.port).into()).collect();
+    let (log, mut file) = settle_power_loss(config, opened, formation, &listen).await?;
+    let formed = raft::form(&mut file, formation, &listen).await?;
+    Ok((log, file, formed.topology))
 }
 
 /// § See `raft/power_loss.rs`. Returns what the node goes on with.

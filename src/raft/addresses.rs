@@ -17,6 +17,7 @@ use crate::cluster::{Address, ClusterId, MetaError, MetaOp, NodeId, NodeInfo, To
 use crate::config::Secret;
 use crate::raft::formation::{self, Reporter};
 use crate::raft::meta::ProposeError;
+use crate::raft::node_file::{Membership, NodeRecord};
 use crate::raft::replication::Replication;
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,6 +66,33 @@ pub(super) fn check_same_side(newcomer: &NodeInfo, own: &NodeInfo) -> Result<(),
         far.address(),
         near.address()
     ))
+}
+
+/// A name that is none would be dialled by half of the peers only, and sent to all clients. It may be one in a moment, as a new pod's.
+pub async fn check_name(join: &[u8]) -> Result<(), String> {
+    let Ok(MetaOp::Join { info, .. }) = MetaOp::decode(join) else { return Ok(()) };
+    check_reachable(&info)?;
+    let found = tokio::net::lookup_host((info.host.as_str(), info.port)).await;
+    found
+        .map(drop)
+        .map_err(|error| format!("{} is no name that is known here ({error}): check --announce-host", info.host))
+}
+
+/// Err if this node runs already where it is registered. To be asked before it listens itself.
+///
+/// § A copy of a directory has its node's id. Beside the original it would vote and acknowledge as the same replicas, and each of the two lack what the other
+/// has promised. One whose original does not answer cannot be told from a node that has moved.
+pub async fn check_no_copy(record: &NodeRecord, password: Option<&Secret>) -> Result<(), String> {
+    let (Membership::Member { topology, .. }, Some(info)) = (&record.membership, record.info()) else { return Ok(()) };
+    let own = Presence { cluster: topology.cluster_id(), node: record.node, info: info.clone() };
+    match call(&own, password, &info.address()).await {
+        Some(found) if (found.cluster, found.node) == (own.cluster, own.node) => Err(format!(
+            "node {} runs already, at {}, and this data directory is a copy of its own: start a further node with an empty directory and --join",
+            own.node,
+            info.address()
+        )),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Tells the cluster this node's present address while another one is registered. Runs until aborted: another node may still take the

@@ -51,7 +51,7 @@ mod upkeep;
 mod walls;
 mod window;
 
-pub use addresses::{announce_address, find_peers};
+pub use addresses::{announce_address, check_name, check_no_copy, find_peers};
 pub use batch::FEATURE_LEVEL;
 pub use blocking::blocking;
 pub use chunk::{CHUNK_BYTES_MAX, Chunk, ChunkJob, ChunkOutcome};

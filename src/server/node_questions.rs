@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use crate::cluster::MetaOp;
 use crate::command::WireError;
 use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
-use crate::raft::{Newcomer, Replication};
+use crate::raft::{Newcomer, Replication, check_name};
 use crate::server::shared::Shared;
 
 /// Such connections at a time; they do not count as clients, who would else be kept out by strangers.
@@ -111,9 +111,10 @@ pub async fn answer_node(args: &Args<'_>, replication: &Arc<Replication>, reply:
         (b"PROBE", []) => Ok(replication.probe()),
         (b"HERE", [caller]) => replication.exchange_presence(caller),
         (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
-        (b"JOIN", [op, held @ ..]) if held.len() <= 2 => {
-            replication.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await
-        }
+        (b"JOIN", [op, held @ ..]) if held.len() <= 2 => match check_name(op).await {
+            Ok(()) => replication.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await,
+            Err(error) => Err(error),
+        },
         _ => return false,
     };
     match outcome {

@@ -153,3 +153,31 @@ fn announces_anothers_address(cluster: &mut Cluster) {
     let place = format!("{} 127.0.0.1:{other}@", id_of(&cluster.nodes[1]));
     assert!(cluster.nodes[1].ask(&["CLUSTER", "NODES"]).text().contains(&place));
 }
+
+#[test]
+fn a_copy_of_the_directory_of_a_node_that_runs_does_not_start() {
+    let mut cluster = Cluster::start(3, &[]);
+    let index = cluster.add(&[]);
+    let (original, copy) = cluster.nodes.split_at_mut(index);
+    let (original, copy) = (&mut original[0], &mut copy[0]);
+    original.kill();
+    let copied = std::process::Command::new("cp").arg("-aT").args([&original.directory, &copy.directory]).status();
+    assert!(copied.expect("cp runs").success());
+    original.start();
+    eventually(FOUND_WAIT, || original.log(), || original.is_ready());
+    copy.start();
+    assert_eq!(copy.wait(FOUND_WAIT), Some(1), "{}", copy.log());
+    assert!(copy.log().contains(&format!("runs already, at {}", original.address())), "{}", copy.log());
+}
+
+#[test]
+fn a_node_that_announces_a_name_that_is_none_is_not_taken_in() {
+    let mut cluster = Cluster::start(1, &[]);
+    let member = cluster.nodes[0].address().to_string();
+    // A label of more than 63 letters fails without a name server being asked.
+    let index = cluster.add(&["--join", &member, "--announce-host", &"x".repeat(70)]);
+    cluster.nodes[index].start();
+    let log = || cluster.nodes[index].log();
+    eventually(FOUND_WAIT, log, || log().contains("check --announce-host"));
+    assert_eq!(cluster.nodes[0].ask(&["CLUSTER", "NODES"]).text().lines().count(), 1);
+}
