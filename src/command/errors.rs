@@ -189,8 +189,7 @@ pub enum WireError {
     ForgetMyself,
     #[error("ERR Can't replicate myself")]
     ReplicateMyself,
-    /// What Redis says to a node that has slots: here each node may lead some, and none is another's replica.
-    #[error("ERR To set a master the node must be empty and without assigned slots.")]
+    #[error("ERR No node is another's replica here: this one is a member, and gets replicas and slots by itself")]
     ReplicaOfOther,
     #[error("ERR Invalid config epoch specified: {0}")]
     InvalidConfigEpoch(i64),

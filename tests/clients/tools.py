@@ -89,8 +89,9 @@ def node_checks(check, cluster, ports, directory, port):
     # A node that has slots is not deleted by redis-cli, and this one is given none within the moment that it takes.
     ask(ports[0], "CLUSTER", "KVORUM", "RESUME")
     code, out = tool("del-node", address, node)
+    gone = any(node not in ask(each, "CLUSTER", "NODES") for each in ports)
     ended = until(lambda: added.poll() is not None)
-    check("redis-cli --cluster del-node", code == 0 and ended and added.returncode == 0, out)
+    check("redis-cli --cluster del-node returns when the node has left", code == 0 and gone and ended and added.returncode == 0, out)
     code, out = tool("info", address)
     check("redis-cli --cluster info after it", code == 0 and "in 3 masters" in out, out)
 

@@ -16,6 +16,8 @@ use crate::server::commands::CommandContext;
 use crate::server::commands::cluster::registered;
 
 const LEAVING_SEEN_WAIT: Duration = Duration::from_secs(1);
+/// Its replicas are copied to others first.
+const LEFT_WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub async fn run(change: ClusterChange, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let replication = context.shared.replication.clone();
@@ -109,10 +111,25 @@ async fn check_reset(args: &Args<'_>, replication: &Replication) -> Result<(), W
         let _ = tokio::time::timeout(LEAVING_SEEN_WAIT, told).await;
     }
     let topology = replication.newest_topology();
-    if leaves(&topology) || replication.check_alone().is_ok() {
+    if leaves(&topology) {
+        wait_left(replication).await;
+        return Ok(());
+    }
+    if replication.check_alone().is_ok() {
         return Ok(());
     }
     Err(if topology.nodes().len() == 1 { WireError::ResetWithKeys } else { WireError::ResetMember })
+}
+
+/// RESET is the last word of `redis-cli --cluster del-node`. A tool that is run next would find this node listed, and lose it half-way.
+async fn wait_left(replication: &Replication) {
+    let mut topologies = replication.newest_topologies();
+    tokio::select! {
+        () = replication.removed() => (),
+        // It is forgotten, or to stay after all.
+        _ = topologies.wait_for(|now| now.as_ref().is_some_and(|now| now.draining(replication.node()).is_none())) => (),
+        () = tokio::time::sleep(LEFT_WAIT_MAX) => (),
+    }
 }
 
 /// Before anything is waited for.
