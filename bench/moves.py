@@ -19,8 +19,8 @@ import time
 from systems import cli, fill, start_kvorum, start_redis_cluster, wait_for
 
 TAG = "{pause}"
-# Name, keys, bytes of each value.
-SLOT_CONTENTS = [("100 MB of 10 KB", 10_000, 10_000), ("100 MB of 200 B", 500_000, 200), ("one of 300 MB", 1, 300_000_000)]
+# Name, keys, bytes of each value, part of the rounds: of the last the worst case is wanted, no p99.
+SLOT_CONTENTS = [("100 MB of 10 KB", 10_000, 10_000, 1), ("100 MB of 200 B", 500_000, 200, 1), ("one of 300 MB", 1, 300_000_000, 0.1)]
 FILL_PIPELINE = 500
 
 
@@ -118,16 +118,16 @@ def spread(waits):
 
 
 def pauses(options, directory):
-    for name, count, size in SLOT_CONTENTS:
+    for name, count, size, part in SLOT_CONTENTS:
         os.makedirs(place := os.path.join(directory, str(count)))
         system = start_kvorum(options.kvorum, place, options.port, ["--groups", "3", "--move-rate-max", options.rates.split(",")[0]])
         try:
-            pause(options, name, count, size)
+            pause(options, name, count, size, math.ceil(options.rounds * part))
         finally:
             system.stop()
 
 
-def pause(options, name, count, size):
+def pause(options, name, count, size, rounds):
     slot = cli(options.port, "cluster", "hashslot", TAG).split()[1]
     move(options.kvorum, options.port, slot, 1)
     setter = Setter(options.port)
@@ -136,7 +136,7 @@ def pause(options, name, count, size):
     fill_slot(setter.port, count, size)
     time.sleep(2)
     setter.waits, setter.parked = [], []
-    seconds = [move(options.kvorum, options.port, slot, round_ % 2 + 2) for round_ in range(options.rounds)]
+    seconds = [move(options.kvorum, options.port, slot, round_ % 2 + 2) for round_ in range(rounds)]
     setter.stopped = True
     setter.join()
     print(f"{name:18} a move takes {statistics.median(seconds):.1f} s; ms, parked SETs: {spread(setter.parked)}; all SETs: {spread(setter.waits)}", flush=True)
@@ -152,7 +152,7 @@ def main():
     parser.add_argument("--keys", type=int, default=2_000_000)
     parser.add_argument("--size", type=int, default=64)
     parser.add_argument("--rates", default="64mb,1024gb", help="values of --move-rate-max; pauses are of the first")
-    parser.add_argument("--rounds", type=int, default=10, help="moves whose pause is looked at")
+    parser.add_argument("--rounds", type=int, default=100, help="moves whose pause is looked at")
     parser.add_argument("--port", type=int, default=17000)
     options = parser.parse_args()
     options.kvorum = os.path.abspath(options.kvorum)
