@@ -169,7 +169,7 @@ fn plan_text(plan: &Plan) -> String {
     let numbered = plan.steps.iter().zip(1..);
     let mut text: String =
         numbered.map(|(step, number)| format!("{number:>4}. {}, because {}\n", step.what, step.why)).collect();
-    if plan.is_under_way() {
+    if plan.is_under_way() || !plan.absent.is_empty() {
         text.push_str(&format!("{} step(s) to come{}.\n", plan.steps.len(), under_way(plan)));
     }
     text
@@ -177,6 +177,7 @@ fn plan_text(plan: &Plan) -> String {
 
 fn under_way(plan: &Plan) -> String {
     match (plan.moving_slots, plan.moving_groups) {
+        (0, 0) if !plan.absent.is_empty() => format!("; steps may wait for {} (not connected)", plan.absent.join(", ")),
         (0, 0) => String::new(),
         (slots, 0) => format!("; {slots} slot(s) are on their way"),
         (0, groups) => format!("; {groups} group(s) have a replica on its way"),
@@ -364,16 +365,10 @@ mod tests {
     fn a_plan_is_a_numbered_list_with_reasons() {
         let step = PlannedStep { what: "a replica moves".to_owned(), why: "it is dark".to_owned() };
         let steps = vec![step.clone(), step];
-        let plan = Plan {
-            epoch: 0,
-            paused: false,
-            held_slots: 0,
-            held_empty: vec![],
-            moving_slots: 0,
-            moving_groups: 0,
-            steps,
-        };
+        let plan = Plan { steps, ..Plan::default() };
         assert_eq!(plan_text(&plan).lines().last(), Some("   2. a replica moves, because it is dark"));
+        let held_up = Plan { absent: vec!["a:1".to_owned()], ..plan.clone() };
+        assert!(plan_text(&held_up).ends_with("2 step(s) to come; steps may wait for a:1 (not connected).\n"));
         let late = Plan { moving_slots: 7, ..plan.clone() };
         assert_eq!(plan_text(&late).lines().last(), Some("2 step(s) to come; 7 slot(s) are on their way."));
         let late = Plan { steps: vec![], moving_slots: 7, moving_groups: 1, ..plan };

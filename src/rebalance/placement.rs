@@ -42,7 +42,7 @@ pub struct Situation<'a> {
 }
 
 /// What `CLUSTER KVORUM PLAN` answers, as JSON.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     /// Of the topology that it begins with.
     #[serde(default)]
@@ -59,6 +59,9 @@ pub struct Plan {
     pub moving_slots: usize,
     #[serde(default)]
     pub moving_groups: usize,
+    /// Addresses of the nodes that are not connected: steps may wait for them.
+    #[serde(default)]
+    pub absent: Vec<String>,
     pub steps: Vec<PlannedStep>,
 }
 
@@ -100,7 +103,7 @@ pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> 
     let _ = apply_meta(&mut state, &MetaOp::EvenSlots, Timestamp(0));
     settle(&mut state);
     let (mut steps, mut tolerance) = (Vec::new(), UNEVEN);
-    let unable = Unable { silent: BTreeSet::new(), short: now.short.clone(), absent: now.absent.clone() };
+    let unable = Unable { short: now.short.clone(), ..Unable::default() };
     while let Some(topology) = state.clone().filter(|_| steps.len() < PLAN_STEPS_MAX) {
         let at_rest = Situation {
             topology: &topology,

@@ -59,22 +59,25 @@ pub struct Unable {
     pub silent: BTreeSet<GroupId>,
     /// Short of disk space, or lately so (`Tight`): they take no slots, and can give them only while their logs take more.
     pub short: BTreeMap<GroupId, DiskSpace>,
-    /// Nodes that are not connected. § No slot moves to where it would have fewer copies that are there.
+    /// Nodes that are not connected. § The scheduler moves no slot to where it would have fewer copies that are there.
     pub absent: BTreeSet<NodeId>,
 }
 
 impl Unable {
-    /// Evenness can wait until each group has a leader and all its replicas.
+    /// Evenness can wait until each group has a leader, and none is weaker than another.
     pub fn delays_evenness(&self, topology: &Topology) -> bool {
-        let mut homes = topology.groups().values().flat_map(|info| info.replicas.values());
-        !self.silent.is_empty() || homes.any(|home| self.absent.contains(home))
+        let strongest = topology.groups().iter().max_by_key(|(_, info)| self.copies(info));
+        !self.silent.is_empty() || strongest.is_some_and(|(group, _)| !self.weaker_than(*group, topology).is_empty())
+    }
+
+    fn copies(&self, info: &GroupInfo) -> usize {
+        info.replicas.values().filter(|home| !self.absent.contains(home)).count()
     }
 
     /// Groups that lack a replica, and have fewer than this one for it.
     fn weaker_than(&self, group: GroupId, topology: &Topology) -> BTreeSet<GroupId> {
-        let there = |info: &GroupInfo| info.replicas.values().filter(|home| !self.absent.contains(home)).count();
-        let own = topology.group(group).map_or(0, there);
-        let weaker = topology.groups().iter().filter(|(_, info)| there(info) < own.min(info.replicas.len()));
+        let own = topology.group(group).map_or(0, |info| self.copies(info));
+        let weaker = topology.groups().iter().filter(|(_, info)| self.copies(info) < own.min(info.replicas.len()));
         weaker.map(|(group, _)| *group).collect()
     }
 

@@ -328,4 +328,5 @@ fn no_slot_moves_to_where_it_would_have_fewer_copies() {
     add_group(&mut growing);
     assert!(next_slots(&growing, &weights, &Unable::default(), UNEVEN).is_some());
     assert_eq!(next_slots(&growing, &weights, &without(node(1)), UNEVEN), None);
+    assert!(next_slots(&growing, &weights, &without(node(3)), UNEVEN).is_some(), "all have two");
 }

@@ -223,6 +223,7 @@ async fn plan(replication: &Arc<Replication>) -> Result<Vec<u8>, String> {
             held_empty: topology.groups_held_empty().map(|group| group.0).collect(),
             moving_slots: topology.moves().count(),
             moving_groups: situation.busy_groups(),
+            absent: situation.absent.iter().map(|node| topology.name_of(*node)).collect(),
             steps: rebalance::whole_plan(&situation, &weights),
         }
     });
