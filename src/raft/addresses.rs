@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Address, ClusterId, MetaError, MetaOp, NodeId, NodeInfo, Topology};
@@ -69,30 +70,41 @@ pub(super) fn check_same_side(newcomer: &NodeInfo, own: &NodeInfo) -> Result<(),
 }
 
 /// A name that is none would be dialled by half of the peers only, and sent to all clients. It may be one in a moment, as a new pod's.
-pub async fn check_name(join: &[u8]) -> Result<(), String> {
-    let Ok(MetaOp::Join { info, .. }) = MetaOp::decode(join) else { return Ok(()) };
-    check_reachable(&info)?;
+pub async fn check_name(info: &NodeInfo) -> Result<(), String> {
+    check_reachable(info)?;
     let found = tokio::net::lookup_host((info.host.as_str(), info.port)).await;
-    found
-        .map(drop)
-        .map_err(|error| format!("{} is no name that is known here ({error}): check --announce-host", info.host))
+    found.map(drop).map_err(|error| format!("{} does not resolve ({error}): check --announce-host", info.host))
 }
 
-/// Err if this node runs already where it is registered. To be asked before it listens itself.
+/// Err if this node runs already: where this directory says that it is registered, or where a peer does. To be asked before it listens itself.
 ///
-/// § A copy of a directory has its node's id. Beside the original it would vote and acknowledge as the same replicas, and each of the two lack what the other
-/// has promised. One whose original does not answer cannot be told from a node that has moved.
+/// § A copy of a directory has its node's id, and so has what was left behind when a node moved. Beside the node it would vote and acknowledge as the same
+/// replicas, and each of the two lack what the other has promised. While that does not answer, a copy cannot be told from a node that has moved.
 pub async fn check_no_copy(record: &NodeRecord, password: Option<&Secret>) -> Result<(), String> {
     let (Membership::Member { topology, .. }, Some(info)) = (&record.membership, record.info()) else { return Ok(()) };
     let own = Presence { cluster: topology.cluster_id(), node: record.node, info: info.clone() };
-    match call(&own, password, &info.address()).await {
-        Some(found) if (found.cluster, found.node) == (own.cluster, own.node) => Err(format!(
-            "node {} runs already, at {}, and this data directory is a copy of its own: start a further node with an empty directory and --join",
-            own.node,
-            info.address()
-        )),
-        Some(_) | None => Ok(()),
+    let peers = topology.nodes().iter().filter(|(node, peer)| **node != own.node && peer.is_known());
+    let asked = peers.take(CALLS_AT_ONCE).map(|(_, peer)| registered_at(own.node, password, peer.address()));
+    // The first answer: no start is to wait for a peer that hangs.
+    let told = FuturesUnordered::from_iter(asked).filter_map(std::future::ready).next().await;
+    for address in told.into_iter().chain([info.address()]).collect::<BTreeSet<_>>() {
+        let found = call(&own, password, &address).await;
+        if found.is_some_and(|found| (found.cluster, found.node) == (own.cluster, own.node)) {
+            return Err(format!(
+                "node {} runs already, at {address}, and this data directory is a copy of its own: start a further node with an empty directory and --join",
+                own.node
+            ));
+        }
     }
+    Ok(())
+}
+
+/// Where `peer` says that the node is.
+async fn registered_at(node: NodeId, password: Option<&Secret>, peer: Address) -> Option<Address> {
+    let id = node.to_string();
+    let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", b"WHERE", id.as_bytes()];
+    let answer = tokio::time::timeout(CALL_WAIT_MAX, formation::call(&peer, password, &words)).await;
+    postcard::from_bytes(&answer.ok()?.ok()?.ok()?).ok()
 }
 
 /// Tells the cluster this node's present address while another one is registered. Runs until aborted: another node may still take the
@@ -108,7 +120,11 @@ pub async fn announce_address(replication: Arc<Replication>) {
         if topologies.wait_for(|topology| topology.as_deref().is_some_and(differs)).await.is_err() {
             return;
         }
-        if let Err(error) = replication.propose_anywhere(&op).await {
+        let registered = async {
+            check_name(&info).await?;
+            replication.propose_anywhere(&op).await
+        };
+        if let Err(error) = registered.await {
             reporter.note(&format!("this node's new address {} is not registered yet: {error}", info.address()));
         }
         tokio::time::sleep(ANNOUNCE_INTERVAL).await;
@@ -204,6 +220,13 @@ impl Replication {
         let caller = postcard::from_bytes(caller).map_err(|error| error.to_string())?;
         self.hear_presence(&caller);
         Ok(postcard::to_stdvec(&self.presence()).expect("an address encodes"))
+    }
+
+    /// Where the node of this id is registered, encoded.
+    pub fn address_of(&self, id: &[u8]) -> Result<Vec<u8>, String> {
+        let topology = self.newest_topology();
+        let info = NodeId::parse(id).and_then(|node| topology.node(node)).filter(|info| info.is_known());
+        Ok(postcard::to_stdvec(&info.ok_or("no address of it is known")?.address()).expect("an address encodes"))
     }
 
     /// § Two nodes may announce one address, because one of them is wrong about its own: only that one gets it that answers there.

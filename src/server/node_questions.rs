@@ -111,10 +111,8 @@ pub async fn answer_node(args: &Args<'_>, replication: &Arc<Replication>, reply:
         (b"PROBE", []) => Ok(replication.probe()),
         (b"HERE", [caller]) => replication.exchange_presence(caller),
         (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
-        (b"JOIN", [op, held @ ..]) if held.len() <= 2 => match check_name(op).await {
-            Ok(()) => replication.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await,
-            Err(error) => Err(error),
-        },
+        (b"WHERE", [node]) => replication.address_of(node),
+        (b"JOIN", [op, held @ ..]) if held.len() <= 2 => join(op, held, replication).await,
         _ => return false,
     };
     match outcome {
@@ -122,6 +120,13 @@ pub async fn answer_node(args: &Args<'_>, replication: &Arc<Replication>, reply:
         Err(error) => reply.error(&format!("ERR {error}")),
     }
     true
+}
+
+async fn join(op: &[u8], held: &[&[u8]], replication: &Replication) -> Result<Vec<u8>, String> {
+    if let Ok(MetaOp::Join { info, .. }) = MetaOp::decode(op) {
+        check_name(&info).await?;
+    }
+    replication.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await
 }
 
 async fn refuse(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {

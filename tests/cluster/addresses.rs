@@ -155,23 +155,28 @@ fn announces_anothers_address(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_copy_of_the_directory_of_a_node_that_runs_does_not_start() {
-    let mut cluster = Cluster::start(3, &[]);
-    let index = cluster.add(&[]);
-    let (original, copy) = cluster.nodes.split_at_mut(index);
-    let (original, copy) = (&mut original[0], &mut copy[0]);
-    original.kill();
-    let copied = std::process::Command::new("cp").arg("-aT").args([&original.directory, &copy.directory]).status();
-    assert!(copied.expect("cp runs").success());
-    original.start();
-    eventually(FOUND_WAIT, || original.log(), || original.is_ready());
-    copy.start();
-    assert_eq!(copy.wait(FOUND_WAIT), Some(1), "{}", copy.log());
-    assert!(copy.log().contains(&format!("runs already, at {}", original.address())), "{}", copy.log());
+fn of_a_directory_and_its_copy_the_one_that_is_started_second_is_refused() {
+    for (first, second) in [(0, 3), (3, 0)] {
+        let mut cluster = Cluster::start(3, &[]);
+        cluster.add(&[]);
+        let nodes = &mut cluster.nodes;
+        nodes[0].kill();
+        let copied =
+            std::process::Command::new("cp").arg("-aT").args([&nodes[0].directory, &nodes[3].directory]).status();
+        assert!(copied.expect("cp runs").success());
+        nodes[first].start();
+        let address = nodes[first].address().to_string();
+        let knows = |peer: &Node| peer.ask(&["CLUSTER", "NODES"]).text().contains(&format!("{address}@"));
+        eventually(FOUND_WAIT, || nodes[first].log(), || nodes[first].is_ready() && nodes[1..3].iter().all(knows));
+        let refused = &mut nodes[second];
+        refused.start();
+        assert_eq!(refused.wait(FOUND_WAIT), Some(1), "{}", refused.log());
+        assert!(refused.log().contains(&format!("runs already, at {address}")), "{}", refused.log());
+    }
 }
 
 #[test]
-fn a_node_that_announces_a_name_that_is_none_is_not_taken_in() {
+fn a_node_that_announces_a_name_that_is_none_is_not_registered_by_it() {
     let mut cluster = Cluster::start(1, &[]);
     let member = cluster.nodes[0].address().to_string();
     // A label of more than 63 letters fails without a name server being asked.
@@ -180,4 +185,10 @@ fn a_node_that_announces_a_name_that_is_none_is_not_taken_in() {
     let log = || cluster.nodes[index].log();
     eventually(FOUND_WAIT, log, || log().contains("check --announce-host"));
     assert_eq!(cluster.nodes[0].ask(&["CLUSTER", "NODES"]).text().lines().count(), 1);
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    node.flags.extend(["--announce-host".to_owned(), "y".repeat(70)]);
+    node.start();
+    eventually(FOUND_WAIT, || node.log(), || node.log().contains("check --announce-host") && node.is_ready());
+    assert!(node.ask(&["CLUSTER", "NODES"]).text().contains(&member));
 }
