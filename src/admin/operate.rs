@@ -11,7 +11,7 @@ use super::status::{PAUSED, held, hindrance};
 use crate::clock::Timestamp;
 use crate::cluster::{ClusterStatus, Event, NodeState};
 use crate::config::HostPort;
-use crate::rebalance::Plan;
+use crate::rebalance::{Plan, REST_MAX};
 
 /// A proposal may have to wait for an election.
 const REPLY_TIME_MAX: Duration = Duration::from_secs(15);
@@ -21,7 +21,7 @@ const STALL: Duration = Duration::from_secs(30);
 /// No member answers for so long: nothing can be watched any more.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Longer than the scheduler rests between two batches of slots: once begun, it goes on to a closer evenness than a new plan asks for.
-const SETTLED_AFTER: Duration = Duration::from_secs(2);
+const SETTLED_AFTER: Duration = REST_MAX.saturating_add(Duration::from_secs(1));
 const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Asks one member, and if that is gone another that it has told of.
@@ -268,9 +268,11 @@ fn leaves(status: &ClusterStatus, id: &str) -> bool {
 fn leaving_text(status: &ClusterStatus, id: &str, address: &str) -> String {
     let data = || status.groups.iter().filter(|group| group.id != 0);
     let leads = data().filter(|group| group.leader.as_deref() == Some(id)).count();
-    let replicas = data().filter(|group| group.replicas.iter().any(|replica| replica.node == id)).count();
+    let held = || data().filter(|group| group.replicas.iter().any(|replica| replica.node == id));
+    // The last replica may be of a group that is dissolved, slot by slot.
+    let (replicas, slots) = (held().count(), held().map(|group| u64::from(group.slot_count)).sum::<u64>());
     let waits = hindrance(status, id).map(|hindrance| format!("; {hindrance}")).unwrap_or_default();
-    format!("{address}: {replicas} replica(s) left, leads {leads} group(s){waits}")
+    format!("{address}: {replicas} replica(s) left with {slots} slot(s), leads {leads} group(s){waits}")
 }
 
 /// Whether a removal was taken back: in a later epoch than that in which the node was last seen to leave.
@@ -358,7 +360,10 @@ mod tests {
         let status = example();
         let id = status.nodes[0].id.clone();
         let waits = "it waits for a leader of group 2";
-        assert_eq!(leaving_text(&status, &id, "a:1"), format!("a:1: 2 replica(s) left, leads 1 group(s); {waits}"));
+        assert_eq!(
+            leaving_text(&status, &id, "a:1"),
+            format!("a:1: 2 replica(s) left with 1024 slot(s), leads 1 group(s); {waits}")
+        );
     }
 
     #[test]

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{DiskSpace, GroupId, MetaOp, NodeId, Topology};
 use crate::raft::{Replication, SlotLoad};
+use crate::rebalance::rests::Rests;
 use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN};
 use crate::slot::{SLOT_COUNT, Slot};
 
@@ -17,11 +18,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A node that has just joined may be there to replace one that is about to leave.
 const QUIET_AFTER: Duration = Duration::from_secs(5);
-/// After a batch of slots or a replica has moved, clients have the machine to themselves for twice as long as that took, or this long if that is shorter: what
-/// the move of much data takes is limited by the bytes that are sent.
-const REST_MAX: Duration = Duration::from_secs(1);
-/// Requests per second of all clients together: where there are fewer, moves disturb nobody and do not rest.
-const BUSY_RATE_MIN: f64 = 500.0;
+/// A new leader counts requests for so long before its first step.
+const FIRST_COUNT: Duration = Duration::from_millis(100);
 /// How long a group may be short of disk space before moves that wait for it are given up: what is being sent may still arrive.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long a group that was short of disk space gets no slots, at most: twice as long each time that those it got have filled its disks again.
@@ -38,10 +36,8 @@ pub struct Balance {
     counted: Vec<(u64, u64)>,
     /// Requests per second.
     rates: Vec<f64>,
-    /// Of all slots together, also while they move.
-    rate: f64,
-    /// Slots have moved since the last look.
-    moved: bool,
+    /// What was asked for since the last look says nothing of single slots: see `take_in`.
+    skewed: bool,
     tolerance: f64,
     bytes: Vec<u64>,
     /// Slots have been where they should be until then.
@@ -54,9 +50,7 @@ pub struct Balance {
     placed_by_hand: Option<BTreeMap<GroupId, BTreeSet<Slot>>>,
     /// The slots that are moved, where to, and since when.
     last: Option<(GroupId, BTreeSet<Slot>, Instant)>,
-    /// Replicas are on their way since then.
-    placing: Option<Instant>,
-    rests_until: Instant,
+    pub rests: Rests,
     /// When it was seen that some of them are not there, and how often in a row.
     failed_at: Option<Instant>,
     failures: u32,
@@ -88,8 +82,7 @@ impl Balance {
             looked: None,
             counted: vec![(0, 0); SLOT_COUNT],
             rates: vec![0.0; SLOT_COUNT],
-            rate: 0.0,
-            moved: false,
+            skewed: false,
             tolerance: UNEVEN,
             bytes: vec![0; SLOT_COUNT],
             even_at: now,
@@ -97,8 +90,7 @@ impl Balance {
             asked: None,
             placed_by_hand: None,
             last: None,
-            placing: None,
-            rests_until: now,
+            rests: Rests::new(),
             failed_at: None,
             failures: 0,
             short: BTreeMap::new(),
@@ -116,24 +108,10 @@ impl Balance {
     pub fn is_quiet(&mut self, topology: &Topology) -> bool {
         let nodes: BTreeSet<NodeId> = topology.staying().collect();
         if nodes != self.nodes {
-            (self.nodes, self.nodes_since) = (nodes, Instant::now());
+            (self.nodes, self.nodes_since, self.skewed) = (nodes, Instant::now(), true);
+            self.rests.note_other_members();
         }
         self.nodes_since.elapsed() >= QUIET_AFTER
-    }
-
-    fn rest_after(&self, took: Duration) -> Duration {
-        if self.rate < BUSY_RATE_MIN { Duration::ZERO } else { (took * 2).min(REST_MAX) }
-    }
-
-    /// Whether what moved last has only just arrived; `moving`: replicas are on their way. To be asked again and again.
-    pub fn rests(&mut self, moving: bool) -> bool {
-        let now = Instant::now();
-        if moving {
-            self.placing.get_or_insert(now);
-        } else if let Some(began) = self.placing.take() {
-            self.rests_until = now + self.rest_after(now - began);
-        }
-        now < self.rests_until
     }
 
     /// Gives up those of the scheduler's moves that have long waited for disk space, since others wait for them. Not an operator's, who may be making room.
@@ -183,7 +161,7 @@ impl Balance {
     pub fn is_due(&mut self, topology: &Topology) -> bool {
         let now = Instant::now();
         if let Some((to, slots, began)) = self.last.take() {
-            self.rests_until = now + self.rest_after(now - began);
+            self.rests.note_arrival(now - began);
             if slots.iter().any(|slot| topology.group_of(*slot) != to) {
                 (self.failed_at, self.failures) = (Some(now), self.failures + 1);
             } else {
@@ -199,7 +177,7 @@ impl Balance {
         let longest = if topology.leaving_groups().is_empty() { PATIENCE } else { QUIET_AFTER };
         let doubled = 2_u32.saturating_pow(self.failures.saturating_sub(1));
         let patience = QUIET_AFTER.saturating_mul(doubled).min(longest);
-        if now < self.rests_until || self.failed_at.is_some_and(|failed| failed.elapsed() < patience) {
+        if self.rests.is_resting() || self.failed_at.is_some_and(|failed| failed.elapsed() < patience) {
             return false;
         }
         // While nothing may move, what slots cost is looked at all the same: a plan that is shown goes by it. Nor is there haste while a group is short of disk
@@ -217,6 +195,16 @@ impl Balance {
         }
     }
 
+    /// Without it, a leader that takes over from a node that leaves would move all of that node's as if there were no clients.
+    pub async fn count_requests(&mut self, replication: &Replication) {
+        if self.look(replication).await.is_some() {
+            tokio::time::sleep(FIRST_COUNT).await;
+            // Too few samples for each slot.
+            self.skewed = true;
+            self.look(replication).await;
+        }
+    }
+
     /// What slots cost now; `None` if not all of them answer.
     pub async fn look(&mut self, replication: &Replication) -> Option<SlotWeights> {
         let loads = replication.slot_loads().await?;
@@ -230,22 +218,27 @@ impl Balance {
     /// `passed`: seconds since the last look, if there was one.
     ///
     /// What a slot is asked for while others move does not count. Clients with as many connections to each node ask a new group for its first few slots as often
-    /// as the others for all of theirs: it would seem to have its share long before it has.
+    /// as the others for all of theirs: it would seem to have its share long before it has. Nor when members change: they ask each of two
+    /// groups that one node leads for a while half as often.
     fn take_in(&mut self, loads: &BTreeMap<Slot, SlotLoad>, passed: Option<f64>) {
-        let weight = 1.0 - (-passed.unwrap_or(0.0) / MEMORY_SECONDS).exp();
-        let slot_weight = if std::mem::take(&mut self.moved) { 0.0 } else { weight };
-        self.rate -= self.rate * weight;
+        let passed = passed.filter(|passed| *passed > 0.0);
+        let counts = if std::mem::take(&mut self.skewed) { None } else { passed };
+        let weight = 1.0 - (-counts.unwrap_or(0.0) / MEMORY_SECONDS).exp();
+        let mut of_all = 0.0;
         for slot in Slot::all() {
             let load = loads.get(&slot).copied().unwrap_or_default();
             let at = slot.index();
             self.bytes[at] = load.bytes;
             // Each leader counts for itself.
             let (counter, counted) = std::mem::replace(&mut self.counted[at], (load.counter, load.requests));
-            if let Some(passed) = passed.filter(|passed| *passed > 0.0 && load.counter == counter) {
+            if let Some(passed) = passed.filter(|_| load.counter == counter) {
                 let rate = load.requests.saturating_sub(counted) as f64 / passed;
-                self.rates[at] += (rate - self.rates[at]) * slot_weight;
-                self.rate += rate * weight;
+                self.rates[at] += (rate - self.rates[at]) * weight;
+                of_all += rate;
             }
+        }
+        if let Some(passed) = passed {
+            self.rests.note_rate(of_all, passed);
         }
     }
 
@@ -257,7 +250,7 @@ impl Balance {
     /// Slots begin to move.
     pub fn note_moves(&mut self, to: GroupId, slots: BTreeSet<Slot>) {
         (self.evening, self.last) = (true, Some((to, slots, Instant::now())));
-        (self.moved, self.tolerance) = (true, EVEN);
+        (self.skewed, self.tolerance) = (true, EVEN);
     }
 
     /// A batch of slots is on its way, or was until a moment ago.
@@ -301,6 +294,7 @@ pub async fn slot_weights_now(replication: &Replication) -> SlotWeights {
 mod tests {
     use super::*;
     use crate::cluster::{MoveEnd, fixture_topology};
+    use crate::rebalance::REST_MAX;
 
     fn loads(counter: u64, requests: u64) -> BTreeMap<Slot, SlotLoad> {
         Slot::all().map(|slot| (slot, SlotLoad { bytes: 1, requests, counter })).collect()
@@ -318,10 +312,14 @@ mod tests {
         assert!((17.0..19.0).contains(&balance.rates[0]), "{}", balance.rates[0]);
         (0..10).for_each(|_| balance.take_in(&loads(1, 500_500), Some(0.1)));
         assert!(balance.rates[0] > 17.0, "a second is no time: {}", balance.rates[0]);
-        let (of_slot, of_all) = (balance.rates[0], balance.rate);
+        let of_slot = balance.rates[0];
+        balance.rests = Rests::new();
         balance.note_moves(GroupId(1), BTreeSet::new());
         balance.take_in(&loads(1, 900_000), Some(5.0));
-        assert!(balance.rates[0] == of_slot && balance.rate > of_all, "slots have moved meanwhile");
+        assert!(balance.rates[0] == of_slot && balance.rests.is_load_heavy(), "slots have moved meanwhile");
+        balance.is_quiet(&fixture_topology(3, 3, 3));
+        balance.take_in(&loads(1, 990_000), Some(5.0));
+        assert_eq!(balance.rates[0], of_slot, "members have changed meanwhile");
     }
 
     #[tokio::test(start_paused = true)]
@@ -413,29 +411,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_a_move_clients_have_twice_as_much_time_as_it_took_but_no_more_than_a_second() {
+    async fn no_slots_move_in_the_rest_after_a_batch_or_a_change_of_members() {
         let (mut balance, topology) = (Balance::new(), fixture_topology(3, 3, 3));
-        let slot = topology.slots_of(GroupId(1)).next().expect("it has some");
-        balance.note_moves(GroupId(1), [slot].into());
+        balance.rests.note_rate(100_000.0, 1.0);
+        balance.note_moves(GroupId(1), topology.slots_of(GroupId(1)).take(1).collect());
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert!(balance.is_due(&topology), "nobody asks for anything");
-        balance.rate = 1000.0;
-        for (took_ms, rest_ms) in [(300, 600), (20_000, 1000)] {
-            balance.note_moves(GroupId(1), [slot].into());
-            tokio::time::advance(Duration::from_millis(took_ms)).await;
-            assert!(!balance.is_due(&topology));
-            tokio::time::advance(Duration::from_millis(rest_ms - 1)).await;
-            assert!(!balance.is_due(&topology), "{took_ms}");
-            tokio::time::advance(Duration::from_millis(1)).await;
-            assert!(balance.is_due(&topology), "{took_ms}");
-
-            assert!(!balance.rests(true), "a replica moves");
-            tokio::time::advance(Duration::from_millis(took_ms)).await;
-            assert!(!balance.rests(true));
-            assert!(balance.rests(false));
-            tokio::time::advance(Duration::from_millis(rest_ms)).await;
-            assert!(!balance.rests(false) && balance.is_due(&topology), "{took_ms}");
-        }
+        assert!(!balance.is_due(&topology));
+        tokio::time::advance(REST_MAX).await;
+        assert!(balance.is_due(&topology));
+        assert!(!balance.is_quiet(&topology) && !balance.is_due(&topology));
+        tokio::time::advance(REST_MAX).await;
+        assert!(!balance.is_quiet(&topology) && balance.is_due(&topology));
     }
 
     #[tokio::test(start_paused = true)]

@@ -42,6 +42,7 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
         if leads && !led {
             // What an earlier leadership knew is old.
             (balance, leaders) = (Balance::taken_over(&topology), Leaders::default());
+            balance.count_requests(&replication).await;
         }
         if leads
             && let Some(op) = leaders.look(&replication.newest_topology(), &replication.hints(), Instant::now())
@@ -70,16 +71,18 @@ async fn step(replication: &Replication, balance: &mut Balance) -> bool {
     let topology = replication.newest_topology();
     let mut now = situation(replication, &topology, &led);
     now.quiet = balance.is_quiet(&topology);
-    if balance.rests(now.is_busy()) {
+    balance.rests.note_placing(now.is_busy());
+    let next = next_placement(&now);
+    // Who is to lead is said at once, or a node that leaves would hand over to one that has to do so again.
+    if balance.rests.is_resting() && !matches!(next, Some(MetaOp::Prefer { .. })) {
         return true;
     }
-    let next = next_placement(&now);
     if let Some(op) = &next {
         propose(replication, op).await;
     }
     let placed = next.is_none() && !now.is_busy();
-    // Groups that are to be dissolved are emptied beside the rest: nodes that leave wait for it.
-    if placed || !topology.leaving_groups().is_empty() {
+    // Groups that are to be dissolved are emptied beside the replicas that move, if clients leave room for it: nodes that leave wait for both.
+    if placed || !(topology.leaving_groups().is_empty() || balance.rests.is_load_heavy()) {
         let silent = topology.groups().keys().filter(|group| !led.contains_key(group)).copied().collect();
         let unable = Unable { silent, short: balance.short(), absent: now.absent };
         place_slots(replication, balance, &unable).await;
