@@ -53,11 +53,14 @@ pub async fn drive(replication: Arc<Replication>) {
             let Led { since, awaited } = led.entry(group.id()).or_insert_with(begun);
             let done = step_group(&replication, &group, awaited).await;
             busy |= !done;
-            let leaves = replication.topology().draining(replication.node()).is_some();
+            let topology = replication.topology();
+            // Not before the scheduler has said to whom: each hand-over sends all clients for the map.
+            let has_heir = topology.group(group.id()).is_some_and(|info| info.preferred != group.replica());
+            let leaves = has_heir && topology.draining(replication.node()).is_some();
             if replication.space().is_short() || leaves {
                 leave(&replication, group).await;
             } else if done && since.elapsed() > PREFERENCE_DELAY {
-                let turn = turn_of(&replication.topology(), replication.node(), Timestamp::wall_now());
+                let turn = turn_of(&topology, replication.node(), Timestamp::wall_now());
                 if turn.is_some() && turn != returned {
                     return_leadership(&replication, group.clone()).await;
                     returned = if group.leads() { returned } else { turn };

@@ -15,6 +15,7 @@ const QUIET: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub struct Leaders {
     seen: BTreeMap<GroupId, NodeId>,
+    preferred: Vec<Option<NodeId>>,
     changed: Option<Instant>,
     /// Those of the others are where they should be.
     told: BTreeMap<GroupId, NodeId>,
@@ -28,8 +29,10 @@ impl Leaders {
             Some((*group, leader.node)).filter(|(_, node)| topology.node(*node).is_some())
         };
         let seen: BTreeMap<GroupId, NodeId> = topology.groups().keys().filter_map(leader).collect();
-        if seen != self.seen || self.changed.is_none() {
-            (self.seen, self.changed) = (seen, Some(now));
+        // A group that has just been given another leader is not led by the wrong one yet.
+        let preferred: Vec<_> = topology.groups().keys().map(|group| topology.preferred_node(*group)).collect();
+        if seen != self.seen || preferred != self.preferred {
+            (self.seen, self.preferred, self.changed) = (seen, preferred, Some(now));
         }
         self.told.retain(|group, _| topology.group(*group).is_some());
         if self.changed.is_none_or(|changed| now - changed < QUIET) {
@@ -96,6 +99,20 @@ mod tests {
             let events = self.state.as_ref().unwrap().events();
             events.iter().skip(before).map(|event| event.what.clone()).collect()
         }
+    }
+
+    #[test]
+    fn a_hand_over_that_was_planned_is_not_told_again() {
+        let mut story = Story::new();
+        story.lead(1, 1);
+        story.pass(20);
+        let (topology, group) = (story.state.as_ref().unwrap(), GroupId(1));
+        let (_, replica) = topology.replicas_on(fixture_node(2)).find(|(of, _)| *of == group).unwrap();
+        let op = MetaOp::Prefer { epoch: topology.epoch(), group, replica, why: String::new() };
+        apply_meta(&mut story.state, &op, Timestamp(0)).expect("applies");
+        assert_eq!(story.pass(1), [""; 0]);
+        story.lead(1, 2);
+        assert_eq!(story.pass(20), [""; 0]);
     }
 
     #[test]
