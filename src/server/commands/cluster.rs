@@ -3,6 +3,7 @@
 //! Everything but LINKS and the two commands about a key slot's keys is written from the topology, the leader hints and which
 //! nodes have long been without a connection, so every node that sees the same answers the same, `myself` apart.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::clock::Timestamp;
@@ -198,21 +199,23 @@ async fn list_keys(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<
 }
 
 fn slots(view: &ClusterView<'_>, reply: &mut Reply) {
+    // Once for each node, not for each of hundreds of ranges: all clients ask at once when a leader has changed.
+    let mut ids = BTreeMap::new();
     reply.array(view.slots().len());
     for range in view.slots() {
         reply.array(3);
         reply.integer(i64::from(range.start.get()));
         reply.integer(i64::from(range.end.get()));
         let info = view.node(range.node).expect("owners are registered");
-        node(range.node, info, reply);
+        node(ids.entry(range.node).or_insert_with(|| range.node.to_string()), info, reply);
     }
 }
 
-fn node(id: NodeId, info: &NodeInfo, reply: &mut Reply) {
+fn node(id: &str, info: &NodeInfo, reply: &mut Reply) {
     reply.array(4);
     reply.bulk(info.host.as_bytes());
     reply.integer(i64::from(info.port));
-    reply.bulk(id.to_string().as_bytes());
+    reply.bulk(id.as_bytes());
     // No hostname beside the preferred endpoint: Redis writes an empty map, which is an empty array in RESP2.
     reply.map(0);
 }
