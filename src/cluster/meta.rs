@@ -207,7 +207,7 @@ pub enum MetaError {
     Leaves(NodeId),
     #[error(
         "{left} node(s) that are up would be left for {replicas} replicas of each group: let another node join first \
-         (kvorum server --join), or replace this one (kvorum cluster replace-node)"
+         (kvorum server --join)"
     )]
     TooFewNodes { left: usize, replicas: usize },
     #[error("there is no slot {0}")]

@@ -204,6 +204,11 @@ pub enum WireError {
         "ERR CLUSTER RESET can't be called with members of a cluster: send CLUSTER FORGET to another node, then this one leaves"
     )]
     ResetMember,
+    /// Our own, as is the next: CLUSTER RESET waited for this node to leave.
+    #[error("ERR this node is to stay after all: its removal was cancelled")]
+    RemovalCancelled,
+    #[error("ERR this node has not left yet and goes on leaving: see kvorum cluster status")]
+    StillLeaving,
     /// Our own: a command over all keys of the groups led here lost one of them on the way.
     #[error("ERR the groups led by this node changed meanwhile, start again")]
     LeadershipMoved,

@@ -222,11 +222,17 @@ fn a_removal_that_is_taken_back_leaves_the_cluster_as_it_was() {
         assert_eq!(reply.text(), "OK", "{words:?}");
     }
     assert!(operate(all[1], &["status"]).expect("answers").contains("leaving"));
+    // The last word of `redis-cli --cluster del-node`.
+    let mut deleting = all[3].connect();
+    let reset = std::thread::spawn(move || deleting.call(&["CLUSTER", "RESET"]).expect("is answered").text());
+    let waits = || all[3].ask(&["CLIENT", "LIST"]).text().contains("cmd=cluster|reset");
+    eventually(LIMIT, || "RESET waits".to_owned(), waits);
     let refusal = all[0].ask(&["CLUSTER", "KVORUM", "MOVE", "0", "4"]).text();
     assert!(refusal.contains("group 4 is to be dissolved, as there are more groups than nodes"), "{refusal}");
     let cancel = || operate(all[0], &["remove-node", &leaving, "--cancel"]);
     let told = cancel().unwrap_or_else(|error| panic!("{error}"));
     assert!(told.contains(&format!("{leaving} stays")), "{told}");
+    assert_eq!(reset.join().expect("no panic"), "ERR this node is to stay after all: its removal was cancelled");
     let refusal = cancel().unwrap_err();
     assert!(refusal.contains(&format!("{leaving} is not to leave")), "{refusal}");
     operate(all[0], &["resume-rebalance"]).unwrap_or_else(|error| panic!("{error}"));

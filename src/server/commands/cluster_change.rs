@@ -112,8 +112,7 @@ async fn check_reset(args: &Args<'_>, replication: &Replication) -> Result<(), W
     }
     let topology = replication.newest_topology();
     if leaves(&topology) {
-        wait_left(replication).await;
-        return Ok(());
+        return wait_left(replication).await;
     }
     if replication.check_alone().is_ok() {
         return Ok(());
@@ -122,13 +121,13 @@ async fn check_reset(args: &Args<'_>, replication: &Replication) -> Result<(), W
 }
 
 /// RESET is the last word of `redis-cli --cluster del-node`. A tool that is run next would find this node listed, and lose it half-way.
-async fn wait_left(replication: &Replication) {
-    let mut topologies = replication.newest_topologies();
+async fn wait_left(replication: &Replication) -> Result<(), WireError> {
+    let (node, mut topologies) = (replication.node(), replication.newest_topologies());
+    let stays = |now: &Topology| now.node(node).is_some() && now.draining(node).is_none();
     tokio::select! {
-        () = replication.removed() => (),
-        // It is forgotten, or to stay after all.
-        _ = topologies.wait_for(|now| now.as_ref().is_some_and(|now| now.draining(replication.node()).is_none())) => (),
-        () = tokio::time::sleep(LEFT_WAIT_MAX) => (),
+        () = replication.removed() => Ok(()),
+        Ok(_) = topologies.wait_for(|now| now.as_deref().is_some_and(stays)) => Err(WireError::RemovalCancelled),
+        () = tokio::time::sleep(LEFT_WAIT_MAX) => Err(WireError::StillLeaving),
     }
 }
 
