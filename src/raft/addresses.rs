@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Address, ClusterId, MetaError, MetaOp, NodeId, NodeInfo, Topology};
@@ -20,6 +21,7 @@ use crate::raft::formation::{self, Reporter};
 use crate::raft::meta::ProposeError;
 use crate::raft::node_file::{Membership, NodeRecord};
 use crate::raft::replication::Replication;
+use crate::raft::transport::answers_at;
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection that was lost for less is most likely made again by itself.
@@ -88,8 +90,11 @@ pub async fn check_no_copy(record: &NodeRecord, password: Option<&Secret>) -> Re
     // The first answer: no start is to wait for a peer that hangs.
     let told = FuturesUnordered::from_iter(asked).filter_map(std::future::ready).next().await;
     for address in told.into_iter().chain([info.address()]).collect::<BTreeSet<_>>() {
-        let found = call(&own, password, &address).await;
-        if found.is_some_and(|found| (found.cluster, found.node) == (own.cluster, own.node)) {
+        // Its client port tells nothing to a copy that was given another password.
+        let greeted =
+            async { address == info.address() && answers_at(&info.host, info.peer_port, own.cluster, own.node).await };
+        let (found, greeted) = tokio::join!(call(&own, password, &address), greeted);
+        if greeted || found.is_some_and(|found| (found.cluster, found.node) == (own.cluster, own.node)) {
             return Err(format!(
                 "node {} runs already, at {address}, and this data directory is a copy of its own: start a further node with an empty directory and --join",
                 own.node
@@ -101,10 +106,7 @@ pub async fn check_no_copy(record: &NodeRecord, password: Option<&Secret>) -> Re
 
 /// Where `peer` says that the node is.
 async fn registered_at(node: NodeId, password: Option<&Secret>, peer: Address) -> Option<Address> {
-    let id = node.to_string();
-    let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", b"WHERE", id.as_bytes()];
-    let answer = tokio::time::timeout(CALL_WAIT_MAX, formation::call(&peer, password, &words)).await;
-    postcard::from_bytes(&answer.ok()?.ok()?.ok()?).ok()
+    ask(&peer, password, b"WHERE", node.to_string().as_bytes()).await
 }
 
 /// Tells the cluster this node's present address while another one is registered. Runs until aborted: another node may still take the
@@ -182,8 +184,16 @@ async fn warn_of_other_clusters(replication: &Replication, listed: &BTreeSet<Add
 
 /// Who is at `address`, if it is a member of a cluster and answers.
 async fn call(own: &Presence, password: Option<&Secret>, address: &Address) -> Option<Presence> {
-    let own = postcard::to_stdvec(own).expect("an address encodes");
-    let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", b"HERE", &own];
+    ask(address, password, b"HERE", &postcard::to_stdvec(own).expect("an address encodes")).await
+}
+
+async fn ask<T: DeserializeOwned>(
+    address: &Address,
+    password: Option<&Secret>,
+    question: &[u8],
+    argument: &[u8],
+) -> Option<T> {
+    let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", question, argument];
     let answer = tokio::time::timeout(CALL_WAIT_MAX, formation::call(address, password, &words)).await;
     postcard::from_bytes(&answer.ok()?.ok()?.ok()?).ok()
 }

@@ -156,7 +156,7 @@ fn announces_anothers_address(cluster: &mut Cluster) {
 
 #[test]
 fn of_a_directory_and_its_copy_the_one_that_is_started_second_is_refused() {
-    for (first, second) in [(0, 3), (3, 0)] {
+    for (first, second, password) in [(0, 3, ""), (3, 0, ""), (0, 3, "unknown to the copy")] {
         let mut cluster = Cluster::start(3, &[]);
         cluster.add(&[]);
         let nodes = &mut cluster.nodes;
@@ -168,6 +168,7 @@ fn of_a_directory_and_its_copy_the_one_that_is_started_second_is_refused() {
         let address = nodes[first].address().to_string();
         let knows = |peer: &Node| peer.ask(&["CLUSTER", "NODES"]).text().contains(&format!("{address}@"));
         eventually(FOUND_WAIT, || nodes[first].log(), || nodes[first].is_ready() && nodes[1..3].iter().all(knows));
+        assert_eq!(nodes[first].ask(&["CONFIG", "SET", "requirepass", password]).text(), "OK");
         let refused = &mut nodes[second];
         refused.start();
         assert_eq!(refused.wait(FOUND_WAIT), Some(1), "{}", refused.log());

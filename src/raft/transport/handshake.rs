@@ -20,6 +20,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::errors::LinkError;
 use crate::cluster::{ClusterId, NodeId};
@@ -152,6 +153,26 @@ pub async fn dial(
         objection.map_or(Ok(theirs), |reason| Err(LinkError::Refused(reason)))
     })
     .await
+}
+
+/// Whether that node of that cluster answers at a peer port, which it does whatever its password. The hello names no version, so nobody accepts it.
+pub async fn answers_at(host: &str, port: u16, cluster: ClusterId, node: NodeId) -> bool {
+    let asking = Hello {
+        version: 0,
+        oldest: 0,
+        cluster,
+        node,
+        hash_vector: 0,
+        settings_fingerprint: 0,
+        election_timeout: 0,
+        password_check: 0,
+    };
+    let answer = in_time(async {
+        let mut stream = TcpStream::connect((host, port)).await?;
+        stream.write_all(&asking.encode()).await?;
+        read_hello(&mut stream).await
+    });
+    answer.await.is_ok_and(|theirs| (theirs.cluster, theirs.node) == (cluster, node))
 }
 
 /// The acceptor's side: who dialled. `objection` judges a node whose hello is otherwise fine.
