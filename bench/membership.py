@@ -63,10 +63,11 @@ class Cluster:
         return f"127.0.0.1:{self.options.port + number}"
 
     def status(self):
-        return json.loads(self.operate("status", "--json"))
+        """Without a process of its own, which would start on the cores that are measured."""
+        [[status]] = ask_each_node([self.system.port], [(b"CLUSTER", b"KVORUM", b"STATUS")])
+        return json.loads(status)
 
     def is_even(self, nodes):
-        # Each look starts a process, on the cores that are measured.
         time.sleep(LOOK_S)
         status = self.status()
         groups = [group for group in status["groups"] if group["id"] != 0]
