@@ -144,6 +144,13 @@ fn meta_voters_are_an_odd_number_of_nodes_that_stay_rather_of_those_that_are_the
     assert_eq!(voters(&four), [1, 2, 3].map(node), "it is back");
     four.apply(&drain(2, None, false)).unwrap();
     assert_eq!(voters(&four), [1, 3, 4].map(node));
+    for (lost, expected) in [(&[1][..], &[2, 3, 4, 5, 6][..]), (&[1, 3], &[2, 4, 5]), (&[1, 2, 3], &[4, 5, 6])] {
+        let mut six = topology(6, 6, 3);
+        for number in lost {
+            six.apply(&absent(*number, 1, true)).unwrap();
+        }
+        assert!(voters(&six).into_iter().eq(expected.iter().copied().map(node)), "{lost:?}");
+    }
     let mut three = topology(3, 3, 3);
     three.apply(&absent(1, 1, true)).unwrap();
     assert_eq!(voters(&three).len(), 3, "one that may come back is better than none");

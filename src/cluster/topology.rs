@@ -206,7 +206,10 @@ impl Topology {
             .map(|(replica, node)| (self.draining.contains_key(node), self.is_given_up(*node), *replica))
             .collect();
         order.sort_unstable();
-        let voters = order.iter().take(meta_voter_count(self.staying().count()));
+        // § Lost nodes fill places only up to three. One that is wished to vote cannot be promoted, nor can any other in the same change: the dead would keep
+        // their votes beside living learners.
+        let living = self.staying().filter(|node| !self.is_given_up(*node)).count();
+        let voters = order.iter().take(meta_voter_count(self.staying().count().min(living.max(3))));
         let voters: BTreeSet<ReplicaId> = voters.map(|(_, _, replica)| *replica).collect();
         let role = |replica| if voters.contains(replica) { MetaRole::Voter } else { MetaRole::Learner };
         self.meta.iter().map(|(replica, node)| (*replica, (*node, role(replica)))).collect()

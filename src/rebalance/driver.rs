@@ -82,14 +82,16 @@ fn turn_of(topology: &Topology, own: NodeId, now: Timestamp) -> Option<i64> {
 /// True when the meta group has the membership it should have.
 async fn step_meta(replication: &Replication) -> bool {
     let topology = replication.topology();
-    let mut desired = Desired::default();
+    let (mut desired, status) = (Desired::default(), replication.meta_membership());
+    let one_leaves = topology.staying().count() < topology.nodes().len();
     for (replica, (node, role)) in topology.meta_members() {
+        // A node that leaves would wait for ever for a lost one to take its vote.
+        let is_passed = one_leaves && topology.is_given_up(node) && !status.voters.contains(&replica);
         match role {
-            MetaRole::Voter => desired.voters.insert(replica, node),
-            MetaRole::Learner => desired.learners.insert(replica, node),
+            MetaRole::Voter if !is_passed => desired.voters.insert(replica, node),
+            MetaRole::Voter | MetaRole::Learner => desired.learners.insert(replica, node),
         };
     }
-    let status = replication.meta_membership();
     let reachable = replication.reachable();
     let Some(own) = topology.meta_replica_on(replication.node()) else { return true };
     match succession_of(own, &mut desired, &status, &reachable) {

@@ -1,5 +1,6 @@
 //! Clusters that grow, shrink and have nodes replaced while clients write: no error, nothing lost, and no command but the one that says so.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -186,6 +187,36 @@ fn a_node_that_stays_away_is_rebuilt_elsewhere_and_is_brought_up_to_date_when_it
 }
 
 #[test]
+fn every_founder_is_lost_in_turn_and_the_nodes_that_join_meanwhile_get_their_votes() {
+    let flags = [&["--node-down-after", "3", "--groups", "1"], &AT_EASE[..]].concat();
+    let mut cluster = Cluster::start(3, &flags);
+    assert_eq!(cluster.client().call(&["SET", "k", "v"]).expect("answers").text(), "OK");
+    for lost in 0..3 {
+        cluster.nodes[lost].kill();
+        let member = address(&cluster.nodes[lost + 1]);
+        let joined = cluster.add(&[&["--join", &member], &flags[..]].concat());
+        cluster.nodes[joined].start();
+        let living = &cluster.nodes[lost + 1..];
+        let votes = |group| BTreeSet::from_iter(homes(&living[0], group, true)) == living.iter().map(address).collect();
+        let status = || operate(&living[0], &["status"]).unwrap_or_else(|error| error);
+        eventually(LIMIT, status, || votes(0) && votes(1));
+    }
+    let last = &cluster.nodes[5];
+    operate(last, &["remove-node", &address(&cluster.nodes[1]), "--force"]).unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(ClusterClient::new(&[last.port]).call(&["GET", "k"]).expect("answers").text(), "v", "{VIOLATION}");
+}
+
+#[test]
+fn a_voter_leaves_also_when_only_a_lost_node_could_take_its_vote() {
+    let flags = [&["--node-down-after", "3", "--groups", "1", "--replicas", "1"], &AT_EASE[..]].concat();
+    let mut cluster = Cluster::start(4, &flags);
+    cluster.nodes[3].kill();
+    let member = &cluster.nodes[0];
+    assert_eq!(member.ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[2])]).text(), "OK");
+    assert_eq!(cluster.nodes[2].wait(LIMIT), Some(0));
+}
+
+#[test]
 fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
     let mut cluster = Cluster::start(4, &AT_EASE);
     cluster.nodes[2].kill();
@@ -343,8 +374,8 @@ fn without_leases_a_node_joins_gets_its_share_and_leaves_too() {
     assert_eq!(cluster.nodes[index].wait(LIMIT), Some(0));
 }
 
-/// Addresses of the nodes with a replica of the first group, voters or not as asked.
-fn homes(member: &Node, voters: bool) -> Vec<String> {
+/// Addresses of the nodes with a replica of a group (0 is meta), voters or not as asked.
+fn homes(member: &Node, group: usize, voters: bool) -> Vec<String> {
     let text = member.ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
     let status: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let address = |id: &serde_json::Value| {
@@ -352,7 +383,7 @@ fn homes(member: &Node, voters: bool) -> Vec<String> {
         nodes.iter().find(|node| node["id"] == *id).expect("a member")["address"].as_str().expect("text").to_owned()
     };
     let group =
-        status["groups"].as_array().expect("groups").iter().find(|group| group["id"] == 1).expect("it is there");
+        status["groups"].as_array().expect("groups").iter().find(|found| found["id"] == group).expect("it is there");
     let replicas = group["replicas"].as_array().expect("replicas").iter();
     replicas.filter(|replica| replica["voter"] == voters).map(|replica| address(&replica["node"])).collect()
 }
@@ -363,7 +394,7 @@ fn a_node_is_drained_also_when_the_one_that_was_to_take_its_place_dies() {
     let mut cluster = Cluster::start(5, &flags);
     let set = || cluster.client().call(&["SET", "k", "v"]).is_ok_and(|reply| reply.text() == "OK");
     eventually(LIMIT, || "k is written".to_owned(), set);
-    let (leader, voters) = (cluster.leader_of("k"), homes(&cluster.nodes[0], true));
+    let (leader, voters) = (cluster.leader_of("k"), homes(&cluster.nodes[0], 1, true));
     let is_home = |index: &usize| voters.contains(&address(&cluster.nodes[*index]));
     let (with, free): (Vec<usize>, Vec<usize>) = (0..5).partition(is_home);
     let [one, other] = free[..] else { panic!("three of five have it: {voters:?}") };
@@ -376,7 +407,7 @@ fn a_node_is_drained_also_when_the_one_that_was_to_take_its_place_dies() {
     let id = cluster.nodes[drained].ask(&["CLUSTER", "MYID"]).text();
     let asked = || cluster.nodes[leader].ask(&["CLUSTER", "FORGET", &id]).text();
     eventually(LIMIT, || format!("it is to leave: {}", asked()), || asked() == "OK");
-    let chosen = || homes(&cluster.nodes[leader], false);
+    let chosen = || homes(&cluster.nodes[leader], 1, false);
     eventually(LIMIT, || format!("a successor is chosen: {:?}", chosen()), || !chosen().is_empty());
     let (dead, left) = if chosen()[0] == address(&cluster.nodes[one]) { (one, other) } else { (other, one) };
     cluster.nodes[dead].kill();
@@ -518,7 +549,7 @@ fn a_leader_that_comes_back_to_a_group_with_other_voters_neither_writes_nor_read
     leader.signal("STOP");
     leader.wait_stopped();
     let other = cluster.nodes.iter().find(|node| node.port != leader.port).expect("there are four");
-    let voters = || homes(other, true);
+    let voters = || homes(other, 1, true);
     eventually(
         LIMIT,
         || format!("others than {} vote: {:?}", address(leader), voters()),
