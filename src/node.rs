@@ -283,7 +283,7 @@ async fn find_cluster(
     opened: (NodeLog, NodeFile, Recovered),
     formation: &FormationConfig,
 ) -> Result<(NodeLog, NodeFile, Topology), NodeError> {
-    raft::check_no_copy(&opened.1.record, formation.password.as_ref()).await?;
+    raft::check_no_copy(&opened.1.record).await?;
     let listen: Vec<SocketAddr> = config.bind.iter().map(|host| (*host, config.port).into()).collect();
     let (log, mut file) = settle_power_loss(config, opened, formation, &listen).await?;
     let formed = raft::form(&mut file, formation, &listen).await?;

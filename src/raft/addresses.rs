@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Address, ClusterId, MetaError, MetaOp, NodeId, NodeInfo, Topology};
@@ -21,7 +20,7 @@ use crate::raft::formation::{self, Reporter};
 use crate::raft::meta::ProposeError;
 use crate::raft::node_file::{Membership, NodeRecord};
 use crate::raft::replication::Replication;
-use crate::raft::transport::answers_at;
+use crate::raft::transport::inquire;
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection that was lost for less is most likely made again by itself.
@@ -82,31 +81,23 @@ pub async fn check_name(info: &NodeInfo) -> Result<(), String> {
 ///
 /// § A copy of a directory has its node's id, and so has what was left behind when a node moved. Beside the node it would vote and acknowledge as the same
 /// replicas, and each of the two lack what the other has promised. While that does not answer, a copy cannot be told from a node that has moved.
-pub async fn check_no_copy(record: &NodeRecord, password: Option<&Secret>) -> Result<(), String> {
+pub async fn check_no_copy(record: &NodeRecord) -> Result<(), String> {
     let (Membership::Member { topology, .. }, Some(info)) = (&record.membership, record.info()) else { return Ok(()) };
-    let own = Presence { cluster: topology.cluster_id(), node: record.node, info: info.clone() };
-    let peers = topology.nodes().iter().filter(|(node, peer)| **node != own.node && peer.is_known());
-    let asked = peers.take(CALLS_AT_ONCE).map(|(_, peer)| registered_at(own.node, password, peer.address()));
+    let (cluster, own) = (topology.cluster_id(), record.node);
+    let peer_address = |info: &NodeInfo| Address { host: info.host.clone(), port: info.peer_port };
+    let ask = |at: Address| async move { tokio::time::timeout(CALL_WAIT_MAX, inquire(&at, cluster, own)).await.ok()? };
+    let peers = topology.nodes().iter().filter(|(node, peer)| **node != own && peer.is_known());
+    let asked: FuturesUnordered<_> = peers.take(CALLS_AT_ONCE).map(|(_, peer)| ask(peer_address(peer))).collect();
     // The first answer: no start is to wait for a peer that hangs.
-    let told = FuturesUnordered::from_iter(asked).filter_map(std::future::ready).next().await;
-    for address in told.into_iter().chain([info.address()]).collect::<BTreeSet<_>>() {
-        // Its client port tells nothing to a copy that was given another password.
-        let greeted =
-            async { address == info.address() && answers_at(&info.host, info.peer_port, own.cluster, own.node).await };
-        let (found, greeted) = tokio::join!(call(&own, password, &address), greeted);
-        if greeted || found.is_some_and(|found| (found.cluster, found.node) == (own.cluster, own.node)) {
+    let told = asked.filter_map(|answer| std::future::ready(answer.and_then(|(_, told)| told))).next().await;
+    for address in told.into_iter().chain([peer_address(info)]).collect::<BTreeSet<_>>() {
+        if ask(address.clone()).await.is_some_and(|(found, _)| found == own) {
             return Err(format!(
-                "node {} runs already, at {address}, and this data directory is a copy of its own: start a further node with an empty directory and --join",
-                own.node
+                "node {own} runs already, at peer address {address}, and this data directory is a copy of its own: start a further node with an empty directory and --join"
             ));
         }
     }
     Ok(())
-}
-
-/// Where `peer` says that the node is.
-async fn registered_at(node: NodeId, password: Option<&Secret>, peer: Address) -> Option<Address> {
-    ask(&peer, password, b"WHERE", node.to_string().as_bytes()).await
 }
 
 /// Tells the cluster this node's present address while another one is registered. Runs until aborted: another node may still take the
@@ -184,16 +175,8 @@ async fn warn_of_other_clusters(replication: &Replication, listed: &BTreeSet<Add
 
 /// Who is at `address`, if it is a member of a cluster and answers.
 async fn call(own: &Presence, password: Option<&Secret>, address: &Address) -> Option<Presence> {
-    ask(address, password, b"HERE", &postcard::to_stdvec(own).expect("an address encodes")).await
-}
-
-async fn ask<T: DeserializeOwned>(
-    address: &Address,
-    password: Option<&Secret>,
-    question: &[u8],
-    argument: &[u8],
-) -> Option<T> {
-    let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", question, argument];
+    let own = postcard::to_stdvec(own).expect("an address encodes");
+    let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", b"HERE", &own];
     let answer = tokio::time::timeout(CALL_WAIT_MAX, formation::call(address, password, &words)).await;
     postcard::from_bytes(&answer.ok()?.ok()?.ok()?).ok()
 }
@@ -230,13 +213,6 @@ impl Replication {
         let caller = postcard::from_bytes(caller).map_err(|error| error.to_string())?;
         self.hear_presence(&caller);
         Ok(postcard::to_stdvec(&self.presence()).expect("an address encodes"))
-    }
-
-    /// Where the node of this id is registered, encoded.
-    pub fn address_of(&self, id: &[u8]) -> Result<Vec<u8>, String> {
-        let topology = self.newest_topology();
-        let info = NodeId::parse(id).and_then(|node| topology.node(node)).filter(|info| info.is_known());
-        Ok(postcard::to_stdvec(&info.ok_or("no address of it is known")?.address()).expect("an address encodes"))
     }
 
     /// § Two nodes may announce one address, because one of them is wrong about its own: only that one gets it that answers there.

@@ -111,7 +111,6 @@ pub async fn answer_node(args: &Args<'_>, replication: &Arc<Replication>, reply:
         (b"PROBE", []) => Ok(replication.probe()),
         (b"HERE", [caller]) => replication.exchange_presence(caller),
         (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
-        (b"WHERE", [node]) => replication.address_of(node),
         (b"JOIN", [op, held @ ..]) if held.len() <= 2 => join(op, held, replication).await,
         _ => return false,
     };

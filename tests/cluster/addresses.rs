@@ -156,7 +156,7 @@ fn announces_anothers_address(cluster: &mut Cluster) {
 
 #[test]
 fn of_a_directory_and_its_copy_the_one_that_is_started_second_is_refused() {
-    for (first, second, password) in [(0, 3, ""), (3, 0, ""), (0, 3, "unknown to the copy")] {
+    for (first, second) in [(0, 3), (3, 0)] {
         let mut cluster = Cluster::start(3, &[]);
         cluster.add(&[]);
         let nodes = &mut cluster.nodes;
@@ -168,11 +168,15 @@ fn of_a_directory_and_its_copy_the_one_that_is_started_second_is_refused() {
         let address = nodes[first].address().to_string();
         let knows = |peer: &Node| peer.ask(&["CLUSTER", "NODES"]).text().contains(&format!("{address}@"));
         eventually(FOUND_WAIT, || nodes[first].log(), || nodes[first].is_ready() && nodes[1..3].iter().all(knows));
-        assert_eq!(nodes[first].ask(&["CONFIG", "SET", "requirepass", password]).text(), "OK");
+        for running in [first, 1, 2] {
+            assert_eq!(nodes[running].ask(&["CONFIG", "SET", "requirepass", "unknown to the copy"]).text(), "OK");
+        }
+        let refusal = format!("runs already, at peer address 127.0.0.1:{}", nodes[first].port + 10_000);
         let refused = &mut nodes[second];
         refused.start();
         assert_eq!(refused.wait(FOUND_WAIT), Some(1), "{}", refused.log());
-        assert!(refused.log().contains(&format!("runs already, at {address}")), "{}", refused.log());
+        assert!(refused.log().contains(&refusal), "{}", refused.log());
+        assert!(!nodes[first].log().contains("protocol version"), "{}", nodes[first].log());
     }
 }
 

@@ -316,4 +316,9 @@ impl Shared {
         let known = self.peers.read().contains_key(&node) || self.receiver.knows(node);
         (!known).then(|| format!("node {node} is not known to node {}", self.hello.node))
     }
+
+    /// A peer's host and peer port, as the topology has them.
+    pub(super) fn registered(&self, node: NodeId) -> Option<(String, u16)> {
+        self.peers.read().get(&node)?.address.lock().clone()
+    }
 }

@@ -27,6 +27,8 @@ pub enum LinkError {
     Refused(String),
     #[error("refused by the peer: {0}")]
     RefusedByPeer(String),
+    #[error("a node that starts has only asked where it is registered")]
+    Inquiry,
     #[error("no handshake within {0} ms")]
     HandshakeTimedOut(u128),
     #[error("replaced by a newer connection of the same peer")]

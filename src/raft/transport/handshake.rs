@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::errors::LinkError;
-use crate::cluster::{ClusterId, NodeId};
+use crate::cluster::{Address, ClusterId, NodeId};
 
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Raised whenever frames or bodies change their form.
@@ -31,6 +31,8 @@ pub const PROTOCOL_VERSION: u16 = 6;
 /// The oldest that this release speaks, too.
 pub const PROTOCOL_OLDEST: u16 = 6;
 
+/// The version of a hello that wants no connection: the text of the refusal is where its node is registered.
+const INQUIRY: u16 = 0;
 const MAGIC: &[u8; 8] = b"KVPEER\r\n";
 const HELLO_BYTES: usize = 8 + 2 + 2 + 16 + 20 + 8 + 8 + 8 + 4;
 /// What each side writes before its first frame: hello, and the verdict that accepts.
@@ -155,11 +157,11 @@ pub async fn dial(
     .await
 }
 
-/// Whether that node of that cluster answers at a peer port, which it does whatever its password. The hello names no version, so nobody accepts it.
-pub async fn answers_at(host: &str, port: u16, cluster: ClusterId, node: NodeId) -> bool {
-    let asking = Hello {
-        version: 0,
-        oldest: 0,
+/// Who listens at a peer port, if it is of this cluster, and at which peer address it has `node` registered. Unlike the client port, this needs no password.
+pub async fn inquire(at: &Address, cluster: ClusterId, node: NodeId) -> Option<(NodeId, Option<Address>)> {
+    let inquiry = Hello {
+        version: INQUIRY,
+        oldest: INQUIRY,
         cluster,
         node,
         hash_vector: 0,
@@ -167,24 +169,28 @@ pub async fn answers_at(host: &str, port: u16, cluster: ClusterId, node: NodeId)
         election_timeout: 0,
         password_check: 0,
     };
-    let answer = in_time(async {
-        let mut stream = TcpStream::connect((host, port)).await?;
-        stream.write_all(&asking.encode()).await?;
-        read_hello(&mut stream).await
-    });
-    answer.await.is_ok_and(|theirs| (theirs.cluster, theirs.node) == (cluster, node))
+    let mut stream = TcpStream::connect((at.host.as_str(), at.port)).await.ok()?;
+    stream.write_all(&inquiry.encode()).await.ok()?;
+    let theirs = read_hello(&mut stream).await.ok().filter(|theirs| theirs.cluster == cluster)?;
+    let Err(LinkError::RefusedByPeer(text)) = read_verdict(&mut stream).await else { return None };
+    Some((theirs.node, Address::parse(&text)))
 }
 
-/// The acceptor's side: who dialled. `objection` judges a node whose hello is otherwise fine.
+/// The acceptor's side: who dialled. `objection` judges a node whose hello is otherwise fine; `registered` answers an inquiry.
 pub async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     mine: &Hello,
     objection: impl FnOnce(NodeId) -> Option<String>,
+    registered: impl FnOnce(NodeId) -> String,
 ) -> Result<Hello, LinkError> {
     in_time(async {
         let theirs = read_hello(stream).await?;
-        let objection = mine.objection(&theirs).or_else(|| objection(theirs.node));
         stream.write_all(&mine.encode()).await?;
+        if theirs.version == INQUIRY {
+            write_verdict(stream, Some(&registered(theirs.node))).await?;
+            return Err(LinkError::Inquiry);
+        }
+        let objection = mine.objection(&theirs).or_else(|| objection(theirs.node));
         write_verdict(stream, objection.as_deref()).await?;
         if let Some(reason) = objection {
             return Err(LinkError::Refused(format!("node {}: {reason}", theirs.node)));
@@ -252,7 +258,7 @@ mod tests {
         let (mut a, mut b) = tokio::io::duplex(4096);
         let (dialled, accepted) = tokio::join!(
             dial(&mut a, &dialler, NodeId([expected; 20])),
-            accept(&mut b, &acceptor, |node| (node.0[0] == 9).then(|| "unknown node".to_owned())),
+            accept(&mut b, &acceptor, |node| (node.0[0] == 9).then(|| "unknown node".to_owned()), |_| String::new()),
         );
         let text = |error: Option<LinkError>| error.map(|error| error.to_string()).unwrap_or_default();
         (text(dialled.err()), text(accepted.err()))
@@ -323,7 +329,7 @@ mod tests {
         }] {
             let (mut a, mut b) = tokio::io::duplex(4096);
             a.write_all(&bytes).await.unwrap();
-            assert!(matches!(accept(&mut b, &hello(2), |_| None).await, Err(LinkError::Damaged(_))));
+            assert!(matches!(accept(&mut b, &hello(2), |_| None, |_| String::new()).await, Err(LinkError::Damaged(_))));
             drop(b);
             assert_eq!(a.read(&mut [0; 8]).await.unwrap(), 0);
         }

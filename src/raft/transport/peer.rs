@@ -188,7 +188,8 @@ pub async fn accept_loop(shared: Arc<Shared>, listener: Arc<dyn Listener>) {
 
 async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place: tokio::sync::OwnedSemaphorePermit) {
     let mine = shared.hello();
-    let greeting = handshake::accept(&mut stream, &mine, |node| shared.objection(node));
+    let greeting =
+        handshake::accept(&mut stream, &mine, |node| shared.objection(node), |node| shown(shared.registered(node)));
     let greeted = tokio::select! {
         biased;
         () = shared.stopping() => return,
@@ -201,6 +202,7 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
             let Some(peer) = shared.peer_or_new(theirs.node) else { return };
             run(shared, &peer, stream).await;
         }
+        Err(LinkError::Inquiry) => (),
         Err(error) => {
             let text = error.to_string();
             if shared.refusals.lock().admits(&text, Instant::now()) {
