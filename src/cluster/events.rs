@@ -248,7 +248,7 @@ impl Topology {
         let why = if again {
             "no try came to its end"
         } else if moved.by_hand {
-            "it was cancelled (or refused, which the log of the old group's leader would say)"
+            "an operator cancelled it, or the new group refused it"
         } else {
             "an operator's word came first, or the new group is short of disk space or refuses it"
         };

@@ -114,7 +114,7 @@ impl Balance {
         self.nodes_since.elapsed() >= QUIET_AFTER
     }
 
-    /// Gives up those of the scheduler's moves that have long waited for disk space, since others wait for them. Not an operator's, who may be making room.
+    /// Gives up those of the scheduler's moves that have long waited for disk space, or go to a group that is to be dissolved, since others wait for them. Not an operator's, who may be making room.
     /// `short`: groups that have too little now. To be asked again and again.
     ///
     /// § Whichever step such a move is at: one that is committed stays so, see `cluster/moves.rs`.
@@ -129,8 +129,9 @@ impl Balance {
             Some(_) | None => DiskSpace::Enough,
         };
         let own = topology.moves().filter(|(_, moved)| moved.is_open() && !moved.by_hand);
-        let held_up = own.filter(|(_, moved)| moved.held_up_by(space_of).is_some());
-        held_up.map(|(id, _)| MetaOp::AbortMove { id, again: false }).collect()
+        let leaving = topology.leaving_groups();
+        let in_vain = own.filter(|(_, moved)| moved.held_up_by(space_of).is_some() || leaving.contains(&moved.to));
+        in_vain.map(|(id, _)| MetaOp::AbortMove { id, again: false }).collect()
     }
 
     fn note_short(&mut self, short: &BTreeMap<GroupId, DiskSpace>, asked: u64, now: Instant) {
@@ -162,7 +163,7 @@ impl Balance {
         let now = Instant::now();
         if let Some((to, slots, began)) = self.last.take() {
             self.rests.note_arrival(now - began);
-            if slots.iter().any(|slot| topology.group_of(*slot) != to) {
+            if slots.iter().any(|slot| topology.group_of(*slot) != to) && !topology.leaving_groups().contains(&to) {
                 (self.failed_at, self.failures) = (Some(now), self.failures + 1);
             } else {
                 self.failures = 0;
@@ -276,7 +277,7 @@ impl Balance {
 fn is_urgent(topology: &Topology, short: &BTreeMap<GroupId, DiskSpace>) -> bool {
     let is_empty = |group: &GroupId| !topology.slots().contains(group) && !topology.is_emptied_by_hand(*group);
     let waits = |group: &GroupId| is_empty(group) && !short.contains_key(group);
-    let gives = |group: &GroupId| short.get(group) != Some(&DiskSpace::Ended);
+    let gives = |group: &GroupId| topology.slots().contains(group) && short.get(group) != Some(&DiskSpace::Ended);
     // With every slot held none could be given.
     let some_free = topology.held_count() < SLOT_COUNT;
     topology.leaving_groups().iter().any(gives) || (some_free && topology.groups().keys().any(waits))
@@ -293,7 +294,7 @@ pub async fn slot_weights_now(replication: &Replication) -> SlotWeights {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{MoveEnd, fixture_topology};
+    use crate::cluster::{MoveEnd, fixture_node, fixture_topology};
     use crate::rebalance::REST_MAX;
 
     fn loads(counter: u64, requests: u64) -> BTreeMap<Slot, SlotLoad> {
@@ -393,6 +394,28 @@ mod tests {
         topology.apply(&MetaOp::EvenSlots).expect("applies");
         balance.give_up(&topology, &BTreeMap::new());
         assert_eq!(balance.short(), BTreeMap::new(), "an operator does not wait");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slots_on_their_way_to_a_group_that_is_to_go_stay_and_an_empty_one_hurries_no_others() {
+        let (mut balance, mut topology) = (Balance::new(), fixture_topology(4, 0, 3));
+        let start = |topology: &mut Topology, from, to, count| {
+            let (first, slots) = (topology.next_move(), topology.slots_of(GroupId(from)).take(count).collect());
+            let op = MetaOp::StartMoves { first, to: GroupId(to), slots, why: String::new(), by_hand: to == 1 };
+            topology.apply(&op).expect("applies");
+            first
+        };
+        let abort = MetaOp::AbortMove { id: start(&mut topology, 1, 4, 1), again: false };
+        assert_eq!(balance.give_up(&topology, &BTreeMap::new()), []);
+        topology.apply(&MetaOp::Drain { node: fixture_node(4), successor: None, gone: false }).expect("applies");
+        assert_eq!(balance.give_up(&topology, &BTreeMap::new()), std::slice::from_ref(&abort));
+        topology.apply(&abort).expect("applies");
+        assert!(balance.may_move(&topology));
+        let first = start(&mut topology, 4, 1, SLOT_COUNT);
+        for id in topology.moves().map(|(id, _)| id).filter(|id| *id >= first).collect::<Vec<_>>() {
+            topology.apply(&MetaOp::CommitMove { id }).expect("applies");
+        }
+        assert!(!balance.may_move(&topology));
     }
 
     #[tokio::test(start_paused = true)]
