@@ -151,9 +151,13 @@ impl Migrations {
 
     /// All of them, as they are now.
     pub fn look(&self, topology: &Topology, now: Timestamp) -> Vec<Migration> {
-        let mut jobs = self.0.lock();
-        jobs.iter_mut().for_each(|job| job.look(topology, now));
-        jobs.iter().cloned().collect()
+        self.follow(topology, now);
+        self.0.lock().iter().cloned().collect()
+    }
+
+    /// Notes how far they have come.
+    pub fn follow(&self, topology: &Topology, now: Timestamp) {
+        self.0.lock().iter_mut().for_each(|job| job.look(topology, now));
     }
 
     /// After the moves of these jobs were given up: those that had not come to their end before count as cancelled.

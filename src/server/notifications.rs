@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::clock::Timestamp;
 use crate::cluster::{Epoch, GroupId, Hints, Topology};
 use crate::protocol::{Protocol, Reply};
 use crate::server::shared::Shared;
@@ -36,6 +37,8 @@ pub async fn notify_clients(shared: Arc<Shared>) {
         if topologies.changed().await.is_err() {
             return;
         }
+        // Or a job would end when somebody asks for it.
+        shared.migrations.follow(&replication.newest_topology(), Timestamp::wall_now());
         for push in told.look(replication.newest_topology(), &replication.hints()) {
             // Nobody may have asked for it.
             let _ = shared.notifications.send(push);
