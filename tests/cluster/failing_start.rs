@@ -140,6 +140,7 @@ fn a_node_whose_restart_fails_at_any_operation_has_everything_the_next_time() {
                 node.wipe();
             }
             copy(&before, &node.directory);
+            shim.forget_unsynced();
             start_into(fault, operation, node, &shim);
             if !shim.is_fault_over() {
                 return;

@@ -87,6 +87,12 @@ impl Shim {
         lost
     }
 
+    /// After the test itself has replaced the node's files: new ones may have the inodes of old ones.
+    pub fn forget_unsynced(&self) {
+        std::fs::remove_dir_all(&self.undo).expect("removes");
+        std::fs::create_dir(&self.undo).expect("a directory");
+    }
+
     pub fn fail_syncs(&self, fail: bool) {
         self.set(0, i64::from(fail));
     }
