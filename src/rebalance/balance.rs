@@ -1,6 +1,7 @@
 //! What the scheduler remembers for evening out slots: how often each has been asked for lately, and since when the cluster has been as it is.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -18,6 +19,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A node that has just joined may be there to replace one that is about to leave.
 const QUIET_AFTER: Duration = Duration::from_secs(5);
+/// A rest and an election are shorter.
+const BATCHES_APART_MAX: Duration = Duration::from_secs(10);
 /// A new leader counts requests for so long before its first step.
 const FIRST_COUNT: Duration = Duration::from_millis(100);
 /// How long a group may be short of disk space before moves that wait for it are given up: what is being sent may still arrive.
@@ -73,6 +76,36 @@ struct Shortage {
     rest: Duration,
 }
 
+/// Whether the scheduler is at work on slots, as any node sees it: between two batches the topology does not say so.
+#[derive(Debug)]
+pub struct Batches {
+    seen: Arc<Topology>,
+    last: Option<Instant>,
+}
+
+impl Batches {
+    pub fn new(seen: Arc<Topology>) -> Self {
+        Self { seen, last: None }
+    }
+
+    /// To be called again and again. Time does not count while rebalancing is paused.
+    pub fn look(&mut self, topology: &Arc<Topology>) {
+        let seen = std::mem::replace(&mut self.seen, topology.clone());
+        if topology.moves().any(|(_, moved)| moved.is_open() && !moved.by_hand) {
+            self.last = Some(Instant::now());
+        } else if seen.placed_by_hand() != topology.placed_by_hand() || topology.moves().any(|(_, moved)| moved.by_hand)
+        {
+            self.last = None;
+        } else if seen.next_move() < topology.next_move() || topology.is_paused() && self.go_on() {
+            self.last = Some(Instant::now());
+        }
+    }
+
+    fn go_on(&self) -> bool {
+        self.last.is_some_and(|last| last.elapsed() < BATCHES_APART_MAX)
+    }
+}
+
 impl Balance {
     pub fn new() -> Self {
         let now = Instant::now();
@@ -98,8 +131,8 @@ impl Balance {
     }
 
     /// By a new leader of the meta group: slots that the one before it was evening out are not left half way for as long as others would wait.
-    pub fn taken_over(topology: &Topology) -> Self {
-        let evening = topology.moves().any(|(_, moved)| moved.is_open() && !moved.by_hand);
+    pub fn taken_over(batches: &Batches) -> Self {
+        let (topology, evening) = (&batches.seen, batches.go_on());
         let tolerance = if evening { EVEN } else { UNEVEN };
         Self { evening, tolerance, placed_by_hand: Some(topology.placed_by_hand().clone()), ..Self::new() }
     }
@@ -428,8 +461,20 @@ mod tests {
                 let op = MetaOp::StartMoves { first, to: GroupId(2), slots, why: String::new(), by_hand };
                 topology.apply(&op).expect("applies");
             }
-            let mut balance = Balance::taken_over(&topology);
+            for id in topology.moves().map(|(id, _)| id).collect::<Vec<_>>() {
+                topology.apply(&MetaOp::CommitMove { id }).expect("applies");
+            }
+            topology.apply(&MetaOp::PauseRebalance).expect("applies");
+            let mut batches = Batches::new(Arc::new(fixture_topology(3, 3, 3)));
+            for _ in 0..5 {
+                batches.look(&Arc::new(topology.clone()));
+                tokio::time::advance(BATCHES_APART_MAX / 2).await;
+            }
+            topology.apply(&MetaOp::ResumeRebalance).expect("applies");
+            let mut balance = Balance::taken_over(&batches);
             assert!(balance.is_due(&topology) && balance.may_move(&topology) == goes_on, "{by_hand:?}");
+            tokio::time::advance(BATCHES_APART_MAX).await;
+            assert!(!Balance::taken_over(&batches).may_move(&topology), "that was the last batch");
         }
     }
 

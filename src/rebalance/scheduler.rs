@@ -13,7 +13,7 @@ use crate::cluster::{DiskSpace, GroupId, GroupInfo, MetaOp, NodeId, Topology};
 use crate::planted::{self, Bug};
 use crate::raft::{LedGroup, ProposeError, Replication, halts};
 use crate::rebalance::absence::Watch;
-use crate::rebalance::balance::Balance;
+use crate::rebalance::balance::{Balance, Batches};
 use crate::rebalance::leaders::Leaders;
 use crate::rebalance::placement::{Situation, next_placement};
 use crate::rebalance::slots::{SlotWeights, Unable, next_slots, waits_for_moves};
@@ -27,6 +27,7 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
     let mut watch = Watch::new(node_down_after);
     let mut looked = Instant::now();
     let (mut balance, mut leaders, mut led, mut busy) = (Balance::new(), Leaders::default(), false, false);
+    let mut batches = Batches::new(replication.newest_topology());
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { INTERVAL }).await;
         // § A process that stood still has watched nothing meanwhile.
@@ -35,13 +36,14 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
         // § A node may be lost before it has created the group that the cluster still lacks to be formed.
         let watches = replication.leads_meta() && replication.is_founded();
         let topology = replication.newest_topology();
+        batches.look(&topology);
         for op in watch.look(&topology, &replication.reachable(), watches, passed) {
             propose(&replication, &op).await;
         }
         let leads = replication.leads_meta() && replication.is_formed();
         if leads && !led {
             // What an earlier leadership knew is old.
-            (balance, leaders) = (Balance::taken_over(&topology), Leaders::default());
+            (balance, leaders) = (Balance::taken_over(&batches), Leaders::default());
             balance.count_requests(&replication).await;
         }
         if leads
