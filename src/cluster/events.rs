@@ -249,6 +249,8 @@ impl Topology {
             "no try came to its end"
         } else if moved.by_hand {
             "an operator cancelled it, or the new group refused it"
+        } else if self.leaving_groups().contains(to) {
+            "that group is to be dissolved"
         } else {
             "an operator's word came first, or the new group is short of disk space or refuses it"
         };

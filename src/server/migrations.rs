@@ -109,9 +109,10 @@ impl Migration {
         let left: Vec<(GroupId, Slot)> = all.filter(|(to, slot)| topology.group_of(*slot) != *to).collect();
         let is_open = left.iter().all(|(to, slot)| topology.destination_of(*slot) == *to);
         let is_young = now.as_ms().saturating_sub(self.created.as_ms()) < SEEN_WAIT_MS_MAX;
+        let is_known = self.moves.last().is_some_and(|last| *last < topology.next_move());
         let state = match left.len() {
             0 => MigrationState::Done,
-            _ if is_open || is_young => MigrationState::Active,
+            _ if is_open || is_young && !is_known => MigrationState::Active,
             _ => MigrationState::Failed,
         };
         if (state, left.len()) != (self.state, self.left) {
@@ -242,6 +243,16 @@ mod tests {
         jobs.note_cancelled(&["a".to_owned()].into(), &topology, LATER);
         let states: Vec<MigrationState> = jobs.look(&topology, LATER).iter().map(|job| job.state).collect();
         assert_eq!(states, [MigrationState::Cancelled, MigrationState::Failed]);
+    }
+
+    #[test]
+    fn a_job_that_is_cancelled_at_its_other_end_is_over_at_once() {
+        let (mut topology, jobs) = (fixture_topology(3, 3, 3), Migrations::default());
+        let moves = start(&mut topology);
+        jobs.note(Migration { moves: moves.into(), ..job(&topology, "a") }, &topology, NOW);
+        topology.apply(&MetaOp::AbortMove { id: moves[0], again: false }).unwrap();
+        jobs.follow(&topology, NOW);
+        assert_eq!(seen(&jobs, &topology, LATER), (MigrationState::Failed, 2, NOW));
     }
 
     #[test]
