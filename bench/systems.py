@@ -5,6 +5,7 @@ Ports of clients end below 22,768: those of peers, 10,000 above, must not be of 
 import atexit
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -161,21 +162,26 @@ def load(system, **flags):
 
 
 def redis_benchmark(system, command, pipeline, seconds, clients, size, keys):
-    """The same of redis-benchmark, which counts requests, not seconds: a short run first says how many those are."""
+    """The same of redis-benchmark, which counts requests, not seconds: a short run first says how many those are.
+
+    With --cluster it ends at a tick of its 250 ms timer, and its summary counts the wait for that: the rate is that of its last progress line.
+    """
     def run(requests):
         words = ["redis-benchmark", "-p", str(system.port), *(["--cluster"] if len(system.processes) > 1 else []), "-t", command, "-n",
-                 str(requests), "-P", str(pipeline), "-c", str(clients), "-d", str(size), "-r", str(keys), "--csv"]
-        run = subprocess.run(words, capture_output=True, text=True, timeout=900)
-        if run.returncode:
-            sys.exit(f"bench: redis-benchmark failed on {system.name}: {run.stderr[-500:]}")
-        _, rps, _, _, p50, _, p99, _ = (word.strip('"') for word in run.stdout.strip().splitlines()[-1].split(","))
-        return {"rps": float(rps), "p50": float(p50), "p99": float(p99)}
+                 str(requests), "-P", str(pipeline), "-c", str(clients), "-d", str(size), "-r", str(keys)]
+        before = system.cpu_seconds()
+        done = subprocess.run(words, capture_output=True, text=True, timeout=900)
+        cpu = system.cpu_seconds() - before
+        if done.returncode:
+            sys.exit(f"bench: redis-benchmark failed on {system.name}: {done.stderr[-500:]}")
+        # The first line is of its first millisecond.
+        rates = re.findall(r"overall: (\S+)\) avg_msec", done.stdout)[1:]
+        if not rates:
+            return run(requests * 4)
+        _, _, p50, _, p99, _ = done.stdout.split()[-6:]
+        return {"rps": float(rates[-1]), "p50": float(p50), "p99": float(p99), "cpu_us": cpu * 1e6 / requests}
 
-    requests = max(1000, int(run(20_000)["rps"] * seconds))
-    before = system.cpu_seconds()
-    result = run(requests)
-    result["cpu_us"] = (system.cpu_seconds() - before) * 1e6 / requests
-    return result
+    return run(max(1000, int(run(20_000)["rps"] * seconds)))
 
 
 def fill(system, keys, **flags):
