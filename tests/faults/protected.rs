@@ -99,6 +99,8 @@ fn who_waited_for_a_password_to_go_is_kept_out_by_protected_mode() {
     node.start();
     wait_ready(&[&node]);
     let (mut operator, mut stranger) = (node.connect(), node.connect());
+    // Or it may be accepted only when the password has gone.
+    assert!(stranger.call(&["PING"]).expect("answers").text().starts_with("NOAUTH"));
     assert_eq!(operator.call(&["AUTH", "s"]).expect("answers").text(), "OK");
     assert_eq!(operator.call(&["CONFIG", "SET", "requirepass", ""]).expect("answers").text(), "OK");
     for (words, expected) in [
