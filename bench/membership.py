@@ -4,15 +4,20 @@ The load is redis-benchmark's SETs, or bench/load's SETs and GETs, as fast as it
 Keys that nobody touches in between are compared as well, and each is to be answered by one node. For each step: how long it took until groups, replicas and slots were where they should be, within a tenth, and the slots of a group against its share; throughput in
 windows of two seconds against before, longest wait of a checking client. In the end the cluster is asked what is still to be moved: a group's share is of slots,
 bytes and requests, and what is off by more than a tenth is evened out after a minute. The slots of each group then, against its share, are the last line's.
+
+A shared host may be half as fast in one minute as in the next. With --control a second cluster stays as the first was before, under the same load, and the two have the
+machine in turns of 50 ms: each window is then held against the control's of the same moment. Waits include those turns, and the scheduler's rests are half as long to its clients.
 """
 import argparse
 import collections
+import concurrent.futures
 import contextlib
 import hashlib
 import json
 import os
 import re
 import shutil
+import signal
 import socket
 import statistics
 import subprocess
@@ -27,6 +32,8 @@ REST_S = 5
 # Long enough for each group to have written a snapshot, and for a shared host to have been both fast and slow.
 BEFORE_S = 40
 THROUGHPUT_PART_MIN = 0.5
+# Far below an election timeout, and the time in which a host changes its speed.
+TURN_S = 0.05
 LOOK_S = 0.5
 EVEN_S_MAX = 400
 CHECKERS = 4
@@ -40,14 +47,32 @@ KEYS_PER_TAG = 10
 
 
 class Cluster:
-    def __init__(self, options, directory):
-        self.options, self.directory = options, directory
-        self.system = start_kvorum(options.kvorum, directory, options.port, [])
+    def __init__(self, options, directory, port):
+        self.options, self.directory, self.port = options, directory, port
+        self.system = start_kvorum(options.kvorum, directory, port, [])
         # The one that stays to the end.
-        self.system.port = options.port + 1
+        self.system.port = port + 1
+        self.checkers = [Checker(number, self.system.port) for number in range(CHECKERS)]
+        # For how long it has stood still, and since when it does now.
+        self.paused = (0, None)
+
+    def clock(self):
+        """Seconds, of which none pass while it stands still."""
+        seconds, since = self.paused
+        return (since or time.monotonic()) - seconds
+
+    def pause(self):
+        for process in self.system.processes:
+            process.send_signal(signal.SIGSTOP)
+        self.paused = (self.paused[0], time.monotonic())
+
+    def resume(self):
+        self.paused = (time.monotonic() - self.clock(), None)
+        for process in self.system.processes:
+            process.send_signal(signal.SIGCONT)
 
     def join(self, number):
-        port, name = self.options.port + number, os.path.join(self.directory, f"joined-{number}")
+        port, name = self.port + number, os.path.join(self.directory, f"joined-{number}")
         with open(name + ".log", "a") as log:
             command = [self.options.kvorum, "server", "--port", str(port), "--data-dir", name, "--join", f"127.0.0.1:{self.system.port}"]
             self.system.processes.append(start_process(command, log))
@@ -60,12 +85,22 @@ class Cluster:
         return done.stdout
 
     def address(self, number):
-        return f"127.0.0.1:{self.options.port + number}"
+        return f"127.0.0.1:{self.port + number}"
 
     def status(self):
         """Without a process of its own, which would start on the cores that are measured."""
         [[status]] = ask_each_node([self.system.port], [(b"CLUSTER", b"KVORUM", b"STATUS")])
         return json.loads(status)
+
+    def sets_done(self):
+        """By each node that runs."""
+        done = {}
+        for port in range(self.port, self.port + PORTS):
+            with contextlib.suppress(OSError):
+                [[info]] = ask_each_node([port], [(b"INFO", b"commandstats")])
+                if calls := re.search(rb"cmdstat_set:calls=(\d+)", info):
+                    done[port] = int(calls[1])
+        return done
 
     def is_even(self, nodes):
         time.sleep(LOOK_S)
@@ -167,54 +202,67 @@ def count_wrong_kept(ports):
     return sum(answer != [kept(number)[1]] for number, answer in enumerate(answers))
 
 
-class Load(threading.Thread):
-    """One window after the other, each noted under the step in which it began."""
+class Turns(threading.Thread):
+    """Lets one cluster run at a time. The clients of the other wait for it."""
 
-    def __init__(self, options, system):
+    def __init__(self, running, waiting):
         super().__init__()
-        self.options, self.system, self.step, self.windows, self.stopped = options, system, "before", [], False
+        self.running, self.waiting, self.stopped = running, waiting, False
+
+    def run(self):
+        while not self.stopped:
+            self.running.pause()
+            self.waiting.resume()
+            self.running, self.waiting = self.waiting, self.running
+            time.sleep(TURN_S)
+        self.waiting.resume()
+
+
+class Load(threading.Thread):
+    """One window after the other, of all clusters at once, each noted under the step in which it began."""
+
+    def __init__(self, options, clusters):
+        super().__init__()
+        self.options, self.clusters, self.step, self.windows, self.stopped = options, clusters, "before", [], False
+        self.seconds = WINDOW_S * len(clusters)
         self.endings = collections.Counter()
 
     def run(self):
-        window = self.of_redis_benchmark if self.options.tool == "redis-benchmark" else self.of_load
-        while not self.stopped:
-            step, began = self.step, time.gmtime()
-            self.windows.append((step, done := window()))
-            if self.options.verbose:
-                print(f"{time.strftime('%T', began)} {step:20} {done['requests'] / done['seconds']:8.0f} requests/s", flush=True)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            while not self.stopped:
+                step, began = self.step, time.gmtime()
+                self.windows.append((step, done := list(pool.map(self.window, self.clusters))))
+                if self.options.verbose:
+                    rates = " of ".join(f"{window['rate']:8.0f}" for window in done)
+                    print(f"{time.strftime('%T', began)} {step:20} {rates} requests/s", flush=True)
 
-    def of_load(self):
-        flags = {"seconds": WINDOW_S, "clients": 50, "pipeline": self.options.pipeline, "sets": 1, "gets": 1, "keys": self.options.keys, "value_bytes": 64}
-        return json.loads(run_load(self.system, flags).stdout)
+    def window(self, cluster):
+        began = cluster.clock()
+        done = self.of_redis_benchmark(cluster) if self.options.tool == "redis-benchmark" else self.of_load(cluster)
+        return {**done, "rate": done["requests"] / (cluster.clock() - began)}
 
-    def of_redis_benchmark(self):
+    def of_load(self, cluster):
+        flags = {"seconds": self.seconds, "clients": 50, "pipeline": self.options.pipeline, "sets": 1, "gets": 1, "keys": self.options.keys, "value_bytes": 64}
+        return json.loads(run_load(cluster.system, flags).stdout)
+
+    def of_redis_benchmark(self, cluster):
         """It takes MOVED for a request done, so the nodes count. It ends when a primary comes that it did not know, or one goes: then it is started again."""
-        command = ["stdbuf", "-oL", "redis-benchmark", "--cluster", "-p", str(self.system.port), "-t", "set", "-d", "64", "-r", str(KEYS_PER_TAG),
+        command = ["stdbuf", "-oL", "redis-benchmark", "--cluster", "-p", str(cluster.system.port), "-t", "set", "-d", "64", "-r", str(KEYS_PER_TAG),
                    "-P", str(self.options.pipeline), "-n", "100000000", "--csv"]
-        began, before, failed = time.monotonic(), self.sets_done(), 0
-        while (left := began + WINDOW_S - time.monotonic()) > 0:
+        began, before, failed = time.monotonic(), cluster.sets_done(), 0
+        while (left := began + self.seconds - time.monotonic()) > 0:
             try:
                 output = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=left).stdout
                 self.endings[re.sub(r"[0-9a-f]{40}", "...", output.decode().strip().rsplit("\n", 1)[-1])] += 1
             except subprocess.TimeoutExpired as timeout:
                 output = timeout.stdout or b""
             failed += sum(b"Error from server" in line and b"MOVED" not in line for line in output.split(b"\n")[:-1])
-        requests = sum(count - before.get(port, 0) for port, count in self.sets_done().items())
-        return {"requests": requests, "seconds": time.monotonic() - began, "failed": failed, "missing": 0}
-
-    def sets_done(self):
-        """By each node that runs."""
-        done = {}
-        for port in range(self.options.port, self.options.port + PORTS):
-            with contextlib.suppress(OSError):
-                [[info]] = ask_each_node([port], [(b"INFO", b"commandstats")])
-                if calls := re.search(rb"cmdstat_set:calls=(\d+)", info):
-                    done[port] = int(calls[1])
-        return done
+        requests = sum(count - before.get(port, 0) for port, count in cluster.sets_done().items())
+        return {"requests": requests, "failed": failed, "missing": 0}
 
 
-def run_step(cluster, load, checkers, name, change, nodes):
-    for checker in checkers:
+def run_step(cluster, load, name, change, nodes):
+    for checker in cluster.checkers:
         checker.longest_s = 0
     load.step, began = name, time.monotonic()
     change()
@@ -223,7 +271,7 @@ def run_step(cluster, load, checkers, name, change, nodes):
     except SystemExit:
         print(cluster.operate("status"), cluster.operate("events"))
         raise
-    seconds, longest_s = time.monotonic() - began, max(checker.longest_s for checker in checkers)
+    seconds, longest_s = time.monotonic() - began, max(checker.longest_s for checker in cluster.checkers)
     load.step = "after " + name
     time.sleep(REST_S)
     return name, seconds, longest_s, cluster.shares
@@ -231,29 +279,33 @@ def run_step(cluster, load, checkers, name, change, nodes):
 
 def tell(load, steps):
     """Whether no window fell too low."""
-    rate = {}
-    for step, window in load.windows:
-        rate.setdefault(step, []).append(window["requests"] / window["seconds"])
-    before = statistics.median(rate["before"])
-    print(f"{'':14} {'seconds':>8} {'requests/s: median':>19} {'lowest':>9} {'of before':>10} {'longest wait':>13} {'slots of share':>15} {'afterwards':>11}")
-    print(f"{'before':14} {'':8} {before:19.0f} {min(rate['before']):9.0f} {min(rate['before']) / before:9.2f}x")
+    rate, part = collections.defaultdict(list), collections.defaultdict(list)
+    for step, [window, *control] in load.windows:
+        rate[step].append(window["rate"])
+        part[step].append(window["rate"] / (control[0]["rate"] if control else 1))
+    before = statistics.median(part["before"])
+    print(f"{'':14} {'seconds':>8} {'requests/s: median':>19} {'lowest':>9} {'of control' if load.options.control else 'of before':>10} {'longest wait':>13} {'slots of share':>15} {'afterwards':>11}")
+    print(f"{'before':14} {'':8} {statistics.median(rate['before']):19.0f} {min(rate['before']):9.0f} {min(part['before']) / before:9.2f}x")
     for name, seconds, longest_s, shares in steps:
-        during = rate.get(name) or [float("nan")]
         # Leaders and the last slots move a moment later.
-        lowest = min(rate["after " + name] + during)
-        print(f"{name:14} {seconds:8.1f} {statistics.median(during):19.0f} {lowest:9.0f} {lowest / before:9.2f}x {longest_s * 1000:10.0f} ms {min(shares):8.2f}..{max(shares):.2f} "
-              f"{statistics.median(rate['after ' + name]) / before:11.2f}x")
-    return min(map(min, rate.values())) >= before * THROUGHPUT_PART_MIN
+        after = "after " + name
+        print(f"{name:14} {seconds:8.1f} {statistics.median(rate[name] or [float('nan')]):19.0f} {min(rate[name] + rate[after]):9.0f} {min(part[name] + part[after]) / before:9.2f}x "
+              f"{longest_s * 1000:10.0f} ms {min(shares):8.2f}..{max(shares):.2f} {statistics.median(part[after]) / before:11.2f}x")
+    if load.options.control:
+        controls = [control["rate"] for _, [_, control] in load.windows]
+        print(f"the control had {min(controls):.0f} to {max(controls):.0f} requests/s; before the first step the cluster had {before:.2f}x of it")
+    return all(window >= before * THROUGHPUT_PART_MIN for windows in part.values() for window in windows)
 
 
 def run(options, directory):
-    cluster = Cluster(options, directory)
-    load = Load(options, cluster.system)
-    checkers = [Checker(number, cluster.system.port) for number in range(CHECKERS)]
+    clusters = [Cluster(options, directory, options.port + number * PORTS) for number in range(1 + options.control)]
+    cluster, checkers, load = clusters[0], clusters[0].checkers, Load(options, clusters)
+    threads = [load, *(checker for each in clusters for checker in each.checkers), *([Turns(*clusters)] if options.control else [])]
     try:
-        fill(cluster.system, options.keys, key_bytes=16, value_bytes=64)
-        write_kept([options.port + number for number in (0, 1, 2)])
-        for thread in [load, *checkers]:
+        for each in clusters:
+            fill(each.system, options.keys, key_bytes=16, value_bytes=64)
+            write_kept([each.port + number for number in (0, 1, 2)])
+        for thread in threads:
             thread.start()
         time.sleep(BEFORE_S)
         changes = [
@@ -262,17 +314,17 @@ def run(options, directory):
             ("4 to 3 nodes", lambda: cluster.operate("remove-node", cluster.address(0)), 3),
             ("one replaced", lambda: replace(cluster), 3),
         ]
-        steps = [run_step(cluster, load, checkers, *change) for change in changes]
+        steps = [run_step(cluster, load, *change) for change in changes]
         began = time.monotonic()
         wait_for(lambda: "Nothing is to be moved" in cluster.operate("rebalance", "--dry-run"), "evening out", EVEN_S_MAX)
         cluster.is_even(3)
         evened = (f"rebalance --dry-run: nothing is to be moved {time.monotonic() - began:.0f} s after the last step; "
                   f"slots of share {' '.join(f'{share:.2f}' for share in cluster.shares)}")
-        stop([load, *checkers])
+        stop(threads)
         kept_up = tell(load, steps)
         print(evened)
-        failed = sum(window["failed"] for _, window in load.windows)
-        missing = sum(window["missing"] for _, window in load.windows)
+        failed = sum(window["failed"] for _, [window, *_] in load.windows)
+        missing = sum(window["missing"] for _, [window, *_] in load.windows)
         errors = [error for checker in checkers for error in checker.errors]
         wrong = [key for checker in checkers for key in checker.wrong()]
         written = sum(len(checker.values) for checker in checkers)
@@ -289,14 +341,15 @@ def run(options, directory):
         print(cluster.operate("events"))
         return kept_up and not (failed or missing or errors or wrong or wrong_kept) and keys == expected
     finally:
-        stop([load, *checkers])
-        cluster.system.stop()
+        stop(threads)
+        for each in clusters:
+            each.system.stop()
 
 
 def stop(threads):
-    for thread in threads:
-        thread.stopped = True
+    """In their order: the last window of the load is as the others were."""
     for thread in filter(threading.Thread.is_alive, threads):
+        thread.stopped = True
         thread.join()
 
 
@@ -309,10 +362,11 @@ def replace(cluster):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kvorum", default="target/release/kvorum", help="the binary (target/release/kvorum)")
-    parser.add_argument("--port", type=int, default=16000, help="first of six ports (16000)")
+    parser.add_argument("--port", type=int, default=16000, help="first of nine ports (16000)")
     parser.add_argument("--keys", type=int, default=1_000_000, help="keys to begin with (1000000)")
     parser.add_argument("--tool", choices=["redis-benchmark", "load"], default="redis-benchmark", help="what makes the load (redis-benchmark)")
     parser.add_argument("--pipeline", type=int, default=16, help="requests under way for each of 50 clients (16)")
+    parser.add_argument("--control", action="store_true", help="compare with a cluster that stays as it was, in turns with it")
     parser.add_argument("--verbose", action="store_true", help="print each window")
     options = parser.parse_args()
     options.kvorum = os.path.abspath(options.kvorum)
