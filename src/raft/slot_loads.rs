@@ -35,7 +35,7 @@ pub struct SlotLoad {
 pub struct SlotRequests {
     counter: u64,
     counts: Box<[AtomicU64]>,
-    /// Of all nodes, per second, as the scheduler has seen them over time while it ran here.
+    /// Of all nodes, per second, as the scheduler has seen them over time, here or where the meta group is led.
     rates: Mutex<Option<Vec<f64>>>,
 }
 
@@ -88,6 +88,16 @@ impl Replication {
         let rates: Vec<f64> = postcard::from_bytes::<Option<_>>(&answer).ok()??;
         let sound = rates.len() == SLOT_COUNT && rates.iter().all(|rate| rate.is_finite() && *rate >= 0.0);
         sound.then_some(rates)
+    }
+
+    /// From the meta leader, by those that may come after it.
+    pub async fn copy_slot_rates(&self) {
+        let own = self.topology().meta_replica_on(self.node());
+        if own.is_some_and(|own| self.meta_membership().voters.contains(&own))
+            && let Some(rates) = self.slot_rates().await
+        {
+            self.slot_requests().note_rates(&rates);
+        }
     }
 
     pub(super) fn encoded_slot_rates(&self) -> Vec<u8> {

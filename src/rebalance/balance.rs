@@ -13,7 +13,7 @@ use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN};
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// Between two looks at what slots cost.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+pub const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long load has to have been uneven before slots move for it, and the cluster is left alone after they have: requests come in waves. What a new
 /// group, or one to be dissolved, needs is not waited for.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -131,10 +131,12 @@ impl Balance {
     }
 
     /// By a new leader of the meta group: slots that the one before it was evening out are not left half way for as long as others would wait.
-    pub fn taken_over(batches: &Batches) -> Self {
-        let (topology, evening) = (&batches.seen, batches.go_on());
+    /// `rates`: as that one had them. Without them, what it has moved for its requests would be moved back.
+    pub fn taken_over(batches: &Batches, rates: Option<Vec<f64>>) -> Self {
+        let (topology, evening, new) = (&batches.seen, batches.go_on(), Self::new());
         let tolerance = if evening { EVEN } else { UNEVEN };
-        Self { evening, tolerance, placed_by_hand: Some(topology.placed_by_hand().clone()), ..Self::new() }
+        let placed_by_hand = Some(topology.placed_by_hand().clone());
+        Self { evening, tolerance, placed_by_hand, rates: rates.unwrap_or(new.rates), ..new }
     }
 
     /// Whether the members have been the same for a while. To be asked again and again.
@@ -229,9 +231,13 @@ impl Balance {
         }
     }
 
-    /// Without it, a leader that takes over from a node that leaves would move all of that node's as if there were no clients.
+    /// For the rests, also where no slot is to move; to be called again and again. Without it, a leader that takes over from a node that leaves would move all
+    /// of that node's as if there were no clients, and what gives way to a heavy load would do so when that is long over.
     pub async fn count_requests(&mut self, replication: &Replication) {
-        if self.look(replication).await.is_some() {
+        let is_first = self.looked.is_none();
+        // `is_due` has its look first.
+        let is_old = self.looked.is_none_or(|looked| looked.elapsed() >= LOOK_INTERVAL * 2);
+        if is_old && self.look(replication).await.is_some() && is_first {
             tokio::time::sleep(FIRST_COUNT).await;
             // Too few samples for each slot.
             self.skewed = true;
@@ -256,7 +262,8 @@ impl Balance {
     /// groups that one node leads for a while half as often.
     fn take_in(&mut self, loads: &BTreeMap<Slot, SlotLoad>, passed: Option<f64>) {
         let passed = passed.filter(|passed| *passed > 0.0);
-        let counts = if std::mem::take(&mut self.skewed) { None } else { passed };
+        let counts = passed.filter(|_| !self.skewed);
+        self.skewed = self.has_batch();
         let weight = 1.0 - (-counts.unwrap_or(0.0) / MEMORY_SECONDS).exp();
         let mut of_all = 0.0;
         for slot in Slot::all() {
@@ -471,10 +478,10 @@ mod tests {
                 tokio::time::advance(BATCHES_APART_MAX / 2).await;
             }
             topology.apply(&MetaOp::ResumeRebalance).expect("applies");
-            let mut balance = Balance::taken_over(&batches);
+            let mut balance = Balance::taken_over(&batches, None);
             assert!(balance.is_due(&topology) && balance.may_move(&topology) == goes_on, "{by_hand:?}");
             tokio::time::advance(BATCHES_APART_MAX).await;
-            assert!(!Balance::taken_over(&batches).may_move(&topology), "that was the last batch");
+            assert!(!Balance::taken_over(&batches, None).may_move(&topology), "that was the last batch");
         }
     }
 

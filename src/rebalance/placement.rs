@@ -305,6 +305,14 @@ impl Situation<'_> {
         self.busy_groups() > 0
     }
 
+    /// Whether a step is taken however much clients ask for. Who is to lead is said at once, or a node that leaves would hand over to one that has to do so
+    /// again; and a copy that is lacking comes before their throughput.
+    pub fn cannot_wait(&self, op: &MetaOp) -> bool {
+        let MetaOp::Place { group, remove, add, .. } = op else { return matches!(op, MetaOp::Prefer { .. }) };
+        let home = remove.and_then(|replica| self.topology.group(*group)?.home_of(replica));
+        add.is_some() && home.is_none_or(|home| self.absent.contains(&home))
+    }
+
     /// Replicas on nodes that have been away for too long, also those that were only just to move there, or to a node without space for them.
     fn rebuild(&self) -> Option<MetaOp> {
         let groups = self.topology.groups();

@@ -131,6 +131,24 @@ fn steps_for_evenness_wait_for_absent_nodes_for_moves_under_way_and_for_the_oper
 }
 
 #[test]
+fn a_copy_that_is_lacking_does_not_wait_for_clients_and_one_that_only_moves_does() {
+    let mut topology = fixture_topology(3, 6, 3);
+    join(&mut topology, 4);
+    let hurried = |topology: &Topology| {
+        let now = at_rest(topology);
+        now.cannot_wait(&next_placement(&now).expect("there is a step"))
+    };
+    assert!(!hurried(&topology), "it is for evenness");
+    give_up(&mut topology, 3);
+    while let Some(op) = next_placement(&at_rest(&topology)).filter(|_| topology.replicas_on(node(3)).count() > 0) {
+        assert!(hurried(&topology), "{op:?}");
+        apply(&mut topology, op);
+        finish(&mut topology);
+    }
+    assert_eq!(replicas(&topology), [6, 6, 6]);
+}
+
+#[test]
 fn a_replica_that_was_on_its_way_to_a_node_that_is_lost_goes_elsewhere() {
     let mut topology = fixture_topology(3, 1, 3);
     join(&mut topology, 4);

@@ -10,6 +10,9 @@ pub const REST_MAX: Duration = Duration::from_secs(2);
 const LIGHT_RATE_MIN: f64 = 500.0;
 /// From here on a small machine has nothing to spare: a batch of slots, or a replica that is installed, takes a third of the clients' throughput while it lasts.
 const HEAVY_RATE_MIN: f64 = 20_000.0;
+/// A rest is so many times as long as the step before it took.
+const LIGHT_REST_FACTOR: u32 = 2;
+const HEAVY_REST_FACTOR: u32 = 6;
 /// What was asked for so long ago counts a third of what is asked for now.
 const MEMORY_SECONDS: f64 = 5.0;
 
@@ -41,9 +44,9 @@ impl Rests {
     /// A batch of slots, or a replica, has arrived.
     pub fn note_arrival(&mut self, took: Duration) {
         if self.is_load_heavy() {
-            self.rest((took * 6).min(REST_MAX));
+            self.rest((took * HEAVY_REST_FACTOR).min(REST_MAX));
         } else if self.rate >= Some(LIGHT_RATE_MIN) {
-            self.rest((took * 2).min(REST_MAX / 2));
+            self.rest((took * LIGHT_REST_FACTOR).min(REST_MAX / 2));
         }
     }
 

@@ -13,7 +13,7 @@ use crate::cluster::{DiskSpace, GroupId, GroupInfo, MetaOp, NodeId, Topology};
 use crate::planted::{self, Bug};
 use crate::raft::{LedGroup, ProposeError, Replication, halts};
 use crate::rebalance::absence::Watch;
-use crate::rebalance::balance::{Balance, Batches};
+use crate::rebalance::balance::{Balance, Batches, LOOK_INTERVAL};
 use crate::rebalance::leaders::Leaders;
 use crate::rebalance::placement::{Situation, next_placement};
 use crate::rebalance::slots::{SlotWeights, Unable, next_slots, waits_for_moves};
@@ -25,7 +25,7 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// Runs until aborted. `node_down_after` is how long a node may be away before its replicas are rebuilt elsewhere.
 pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) {
     let mut watch = Watch::new(node_down_after);
-    let mut looked = Instant::now();
+    let (mut looked, mut copied) = (Instant::now(), Instant::now());
     let (mut balance, mut leaders, mut led, mut busy) = (Balance::new(), Leaders::default(), false, false);
     let mut batches = Batches::new(replication.newest_topology());
     loop {
@@ -43,8 +43,11 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
         let leads = replication.leads_meta() && replication.is_formed();
         if leads && !led {
             // What an earlier leadership knew is old.
-            (balance, leaders) = (Balance::taken_over(&batches), Leaders::default());
-            balance.count_requests(&replication).await;
+            (balance, leaders) = (Balance::taken_over(&batches, replication.slot_rates().await), Leaders::default());
+        }
+        if copied.elapsed() >= LOOK_INTERVAL {
+            replication.copy_slot_rates().await;
+            copied = Instant::now();
         }
         if leads
             && let Some(op) = leaders.look(&replication.newest_topology(), &replication.hints(), Instant::now())
@@ -64,6 +67,10 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
 async fn step(replication: &Replication, balance: &mut Balance) -> bool {
     let led = replication.led_everywhere().await;
     let topology = replication.newest_topology();
+    // One that is silent would only be waited for once more.
+    if topology.groups().keys().all(|group| led.contains_key(group)) {
+        balance.count_requests(replication).await;
+    }
     let given_up = balance.give_up(&topology, &short_groups(&led));
     let finished = departures(&topology, &led).into_iter().chain(removals(replication, &topology)).chain(given_up);
     for op in finished.collect::<Vec<_>>() {
@@ -75,8 +82,7 @@ async fn step(replication: &Replication, balance: &mut Balance) -> bool {
     now.quiet = balance.is_quiet(&topology);
     balance.rests.note_placing(now.is_busy());
     let next = next_placement(&now);
-    // Who is to lead is said at once, or a node that leaves would hand over to one that has to do so again.
-    if balance.rests.is_resting() && !matches!(next, Some(MetaOp::Prefer { .. })) {
+    if balance.rests.is_resting() && !next.as_ref().is_some_and(|op| now.cannot_wait(op)) {
         return true;
     }
     if let Some(op) = &next {

@@ -490,6 +490,41 @@ fn rebalance_shows_what_it_would_do_and_why_and_then_does_it() {
 }
 
 #[test]
+fn slots_are_weighed_by_their_requests_also_by_the_next_meta_leader() {
+    let mut cluster = Cluster::start(3, &AT_EASE);
+    cluster.wait_ready();
+    let plan = |member: &Node| operate(member, &["rebalance", "--dry-run"]).unwrap_or_default();
+    let is_uneven = |member: &Node| plan(member).contains("of its share of slots, bytes and requests");
+    assert!(plan(&cluster.nodes[0]).contains("Nothing is to be moved"));
+    // No key is there: requests alone make the difference.
+    let mut connection = cluster.nodes[cluster.leader_of("hot")].connect();
+    let mut ask_much = || {
+        connection.send_raw(&b"GET hot\r\n".repeat(1000)).expect("sent");
+        (0..1000).for_each(|_| drop(connection.receive().expect("answered")));
+    };
+    let mut seen = None;
+    // Until the other voters have heard of it, too.
+    let is_known = || {
+        ask_much();
+        is_uneven(&cluster.nodes[0]) && seen.get_or_insert_with(Instant::now).elapsed() > Duration::from_secs(7)
+    };
+    eventually(LIMIT, || plan(&cluster.nodes[0]), is_known);
+
+    let meta_leader = |member: &Node| {
+        let status: serde_json::Value = serde_json::from_str(&operate(member, &["status", "--json"]).ok()?).ok()?;
+        status["groups"][0]["leader"].as_str().map(str::to_owned)
+    };
+    let old = meta_leader(&cluster.nodes[0]).expect("there is one");
+    let index = cluster.nodes.iter().position(|node| node.ask(&["CLUSTER", "MYID"]).text() == old).expect("a node");
+    assert_eq!(cluster.nodes[index].stop(), Some(0));
+    cluster.nodes[index].start();
+    cluster.wait_ready();
+    assert_ne!(meta_leader(&cluster.nodes[0]), Some(old));
+    // Nothing is asked for any more: the new leader has counted none of it.
+    eventually(Duration::from_secs(20), || plan(&cluster.nodes[0]), || is_uneven(&cluster.nodes[0]));
+}
+
+#[test]
 fn hundreds_of_decisions_are_all_told_also_by_a_node_that_joined_later() {
     let mut cluster = Cluster::start(1, &AT_EASE);
     cluster.wait_ready();
