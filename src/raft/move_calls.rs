@@ -70,9 +70,9 @@ enum Refusal {
 }
 
 impl Replication {
-    /// Starts moves of those of `slots` that `to` does not own, with ids from the one on that it returns. An error says why none was started. The
-    /// scheduler's moves of them are given up: an operator who waited for those would find the next ones under way.
-    pub async fn start_moves(&self, to: GroupId, slots: BTreeSet<Slot>, why: &str) -> Result<MoveId, String> {
+    /// Starts moves of those of `slots` that `to` does not own, and that no operator has on their way there: whoever was interrupted asks again. Their ids, or
+    /// why none was started. The scheduler's moves of them are given up: an operator who waited for those would find the next ones under way.
+    pub async fn start_moves(&self, to: GroupId, mut slots: BTreeSet<Slot>, why: &str) -> Result<Vec<MoveId>, String> {
         let mut topologies = self.newest_topologies();
         for tries_left in (0..START_TRIES_MAX).rev() {
             let topology = self.newest_topology();
@@ -82,23 +82,32 @@ impl Replication {
                     "group {to} is to be dissolved, as there are more groups than nodes: see kvorum cluster status"
                 ));
             }
+            for (_, moved) in topology.moves().filter(|(_, moved)| moved.by_hand && moved.is_open() && moved.to == to) {
+                slots.remove(&moved.slot);
+            }
             // If there is another operator's among them, or no such group, the answer to what is proposed says so, and the scheduler goes on.
             let is_in_way = |moved: &Move| moved.is_open() && slots.contains(&moved.slot);
             if topology.group(to).is_some() && !topology.moves().any(|(_, moved)| is_in_way(moved) && moved.by_hand) {
                 self.cancel_moves(|moved| is_in_way(moved) && !moved.by_hand).await?;
             }
             self.wait_cleaned_up(&slots).await;
-            let first = self.newest_topology().next_move();
+            let topology = self.newest_topology();
+            let (first, count) =
+                (topology.next_move(), slots.iter().filter(|slot| topology.group_of(**slot) != to).count());
+            let ids = (first.0..).take(count).map(MoveId).collect();
             let op = MetaOp::StartMoves { first, to, slots: slots.clone(), why: why.to_owned(), by_hand: true };
             let proposed = self.propose_anywhere(&op).await;
+            if proposed.is_ok() && count == 0 {
+                return Ok(ids);
+            }
             // Who asks this node next is to find them under way; after an error too they may be, or others.
             let newer = topologies.wait_for(|now| now.as_ref().is_some_and(|now| now.next_move() > first));
             let is_newer = matches!(tokio::time::timeout(START_SEEN_WAIT, newer).await, Ok(Ok(_)));
-            let Err(error) = proposed else { return Ok(first) };
+            let Err(error) = proposed else { return Ok(ids) };
             let now = self.newest_topology();
             let moves_to = |slot: &Slot| now.moves().any(|(_, moved)| moved.slot == *slot && moved.to == to);
             if is_newer && slots.iter().all(|slot| now.group_of(*slot) == to || moves_to(slot)) {
-                return Ok(first);
+                return Ok(ids);
             }
             if !is_newer || tries_left == 0 {
                 return Err(error);

@@ -110,15 +110,9 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
     match (args[2].to_ascii_uppercase().as_slice(), args.get(3)) {
         (b"MOVE", Some(slots)) => {
             let outcome = match (std::str::from_utf8(slots).ok().and_then(Slots::parse), args.get(4).map(parse_group)) {
-                (Some(Slots(mut slots)), Some(Some(to))) => {
-                    // Whoever was interrupted asks again.
-                    for (_, moved) in replication.newest_topology().moves() {
-                        if moved.by_hand && moved.is_open() && moved.to == to {
-                            slots.remove(&moved.slot);
-                        }
-                    }
+                (Some(Slots(slots)), Some(Some(to))) => {
                     let why = format!("{SLOTS_NAMED}{}", WireError::echo(&args[3]));
-                    if slots.is_empty() { Ok(()) } else { replication.start_moves(to, slots, &why).await.map(drop) }
+                    replication.start_moves(to, slots, &why).await.map(drop)
                 }
                 (Some(Slots(slots)), None) => replication.cancel_moves(|moved| slots.contains(&moved.slot)).await,
                 _ => Err("slots are given as in 0-99,200, then the group's number".to_owned()),

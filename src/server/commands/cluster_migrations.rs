@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock::Timestamp;
-use crate::cluster::{GroupId, MoveId, NodeId, Topology};
+use crate::cluster::{GroupId, NodeId, Topology};
 use crate::command::{ClusterMigration, WireError, integer_argument};
 use crate::protocol::{Args, Reply};
 use crate::raft::Replication;
@@ -209,13 +209,7 @@ async fn start(mut jobs: Vec<Migration>, shared: &Shared) -> Result<(), String> 
 /// What others have begun already goes on without the job.
 async fn begin(job: &mut Migration, replication: &Replication) -> Result<(), String> {
     for (to, slots) in &job.slots {
-        let topology = replication.newest_topology();
-        let open: BTreeSet<Slot> = slots.iter().copied().filter(|slot| topology.destination_of(*slot) != *to).collect();
-        if !open.is_empty() {
-            let count = open.len() as u64;
-            let MoveId(first) = replication.start_moves(*to, open, BY_OPERATOR).await?;
-            job.moves.extend((first..first + count).map(MoveId));
-        }
+        job.moves.extend(replication.start_moves(*to, slots.clone(), BY_OPERATOR).await?);
     }
     Ok(())
 }
