@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::client::{ClientError, NodeClient};
 use super::status::{PAUSED, held, hindrance};
 use crate::clock::Timestamp;
-use crate::cluster::{ClusterStatus, Event, NodeState};
+use crate::cluster::{ClusterStatus, Event, NodeState, NodeStatus};
 use crate::config::HostPort;
 use crate::rebalance::{Plan, REST_MAX};
 
@@ -40,8 +40,8 @@ impl Members {
         ask_at(&self.addresses[0], self.password.as_deref(), words)
     }
 
-    fn order(&self, words: &[&str]) -> Result<(), String> {
-        self.ask(words).map(|_| ()).map_err(|error| match error {
+    fn order(&self, words: &[&str]) -> Result<String, String> {
+        self.ask(words).map_err(|error| match error {
             ClientError::Refused { message, .. } => message.strip_prefix("ERR ").unwrap_or(&message).to_owned(),
             other => other.to_string(),
         })
@@ -187,19 +187,18 @@ fn under_way(plan: &Plan) -> String {
 
 /// Takes in a node that is alone and empty.
 pub fn add_node(mut members: Members, address: &HostPort) -> Result<String, String> {
-    let known = members.status()?.nodes.into_iter().find(|node| node.address == address.to_string());
-    if let Some(node) = known.filter(|node| matches!(node.state, NodeState::Up | NodeState::Full)) {
+    let before = members.status()?;
+    let id = members.order(&["ADD", &address.to_string()])?;
+    let is_it = |node: &NodeStatus| {
+        (node.id == id || node.address == address.to_string()) && matches!(node.state, NodeState::Up | NodeState::Full)
+    };
+    if let Some(node) = before.nodes.into_iter().find(is_it) {
         return Ok(format!("{address} is a member already, node {}.\n", node.id));
     }
-    members.order(&["ADD", &address.to_string()])?;
     let asked = Instant::now();
     say(&format!("{address} is asked to join; it starts again as a member."));
     loop {
-        let status = members.status();
-        let joined = status.is_ok_and(|status| {
-            status.nodes.iter().any(|node| node.address == address.to_string() && node.state == NodeState::Up)
-        });
-        if joined {
+        if members.status().is_ok_and(|status| status.nodes.iter().any(is_it)) {
             return Ok(format!(
                 "{address} is a member. Replicas and leaderships move to it by themselves: see `kvorum cluster events`.\n"
             ));
@@ -236,7 +235,7 @@ pub fn replace_node(mut members: Members, old: &str, new: &str) -> Result<String
 
 /// `node` names one of the nodes of `before`, as the cluster has understood it.
 fn watch_leaving(mut members: Members, before: &ClusterStatus, node: &str) -> Result<String, String> {
-    let is_named = |known: &&crate::cluster::NodeStatus| known.address == node || known.id.starts_with(node);
+    let is_named = |known: &&NodeStatus| known.address == node || known.id.starts_with(node);
     let Some(leaving) = before.nodes.iter().find(is_named) else {
         return Ok("It has left the cluster already.\n".to_owned());
     };

@@ -203,11 +203,22 @@ impl Topology {
         let left = others.iter().filter(|other| is_able(**other)).count();
         let replicas = self.settings.replicas as usize;
         let is_kept_now = others.len() + 1 >= replicas;
-        let holds = self.replicas_on(node).next().is_some();
-        if left == 0 || (left < replicas && is_kept_now && holds) {
+        if left == 0 || (left < replicas && is_kept_now && self.counting_on(node).next().is_some()) {
             return Err(MetaError::TooFewNodes { left, replicas });
         }
         Ok(())
+    }
+
+    /// Nodes whose replicas need another place if this one leaves: itself, and those that leave already. § Those were let go because there was this one, even
+    /// if it holds nothing yet; without it their replicas would be given up for want of a place.
+    pub fn counting_on(&self, node: NodeId) -> impl Iterator<Item = NodeId> + '_ {
+        let leaving =
+            self.nodes.keys().copied().filter(move |other| *other == node || self.draining.contains_key(other));
+        leaving.filter(|other| self.holds_replicas(*other))
+    }
+
+    pub(super) fn holds_replicas(&self, node: NodeId) -> bool {
+        self.replicas_on(node).next().is_some()
     }
 
     pub(super) fn add_group(&mut self, homes: &[NodeId]) -> Result<MetaOutcome, MetaError> {

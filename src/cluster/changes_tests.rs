@@ -154,6 +154,12 @@ fn meta_voters_are_an_odd_number_of_nodes_that_stay_rather_of_those_that_are_the
     let mut three = topology(3, 3, 3);
     three.apply(&absent(1, 1, true)).unwrap();
     assert_eq!(voters(&three).len(), 3, "one that may come back is better than none");
+    let mut replaced = topology(3, 3, 3);
+    join(&mut replaced, 4);
+    replaced.apply(&drain(3, Some(4), false)).unwrap();
+    assert_eq!(voters(&replaced), [1, 2, 4].map(node));
+    replaced.apply(&absent(4, 1, true)).unwrap();
+    assert_eq!(voters(&replaced), [1, 2, 3].map(node), "it cannot leave yet, and is better than one that is lost");
 }
 
 #[test]
@@ -172,6 +178,12 @@ fn a_removal_is_refused_if_too_few_nodes_would_be_left() {
     assert!(three.is_given_up(node(1)), "nobody waits for it");
     assert_eq!(three.apply(&drain(1, Some(4), true)), Ok(MetaOutcome::Unchanged));
     assert_eq!(three.apply(&drain(2, None, false)), Err(MetaError::TooFewNodes { left: 2, replicas: 3 }));
+    for gone in [false, true] {
+        let too_few = Err(MetaError::TooFewNodes { left: 2, replicas: 3 });
+        assert_eq!(three.apply(&drain(4, None, gone)), too_few, "it holds nothing yet, but the first counts on it");
+    }
+    three.apply(&MetaOp::Stay { node: node(1) }).unwrap();
+    assert_eq!(three.apply(&drain(4, None, true)), Ok(MetaOutcome::Changed));
     assert_eq!(topology(1, 1, 3).apply(&drain(1, None, true)), Err(MetaError::LastNode));
 }
 

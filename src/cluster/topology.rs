@@ -14,6 +14,8 @@ use crate::slot::{SLOT_COUNT, Slot};
 
 /// Voters of the meta group. More would slow its commits and protect nothing that five do not.
 pub const META_VOTER_COUNT_MAX: usize = 5;
+/// The fewest voters that outlast the loss of one.
+const META_VOTER_COUNT_SAFE: usize = 3;
 /// Nodes of one cluster. Every node holds the whole topology and talks to every other one.
 pub const NODE_COUNT_MAX: usize = 1024;
 
@@ -200,17 +202,23 @@ impl Topology {
     }
 
     /// The meta group's members: one replica per node. Voters are the smallest ids of nodes that stay and are not given up, then of
-    /// those that are. Ids only grow, so founding nodes come first, and a node that replaces a voter takes part again when it has caught up.
+    /// those that are; those that leave come last. Ids only grow, so founding nodes come first, and a node that replaces a voter takes part again when it has caught up.
     pub fn meta_members(&self) -> BTreeMap<ReplicaId, (NodeId, MetaRole)> {
-        let mut order: Vec<(bool, bool, ReplicaId)> = (self.meta.iter())
-            .map(|(replica, node)| (self.draining.contains_key(node), self.is_given_up(*node), *replica))
-            .collect();
+        let rank = |node: NodeId| match (self.draining.contains_key(&node), self.is_given_up(node)) {
+            (false, false) => 0,
+            // § While its replicas wait for a node that is lost, so does its vote: given to that one, the next failure would stop the meta group.
+            (true, false) if self.holds_replicas(node) => 1,
+            (false, true) => 2,
+            (true, false) => 3,
+            (true, true) => 4,
+        };
+        let mut order: Vec<(u8, ReplicaId)> = self.meta.iter().map(|(replica, node)| (rank(*node), *replica)).collect();
         order.sort_unstable();
         // § Lost nodes fill places only up to three. One that is wished to vote cannot be promoted, nor can any other in the same change: the dead would keep
         // their votes beside living learners.
         let living = self.staying().filter(|node| !self.is_given_up(*node)).count();
-        let voters = order.iter().take(meta_voter_count(self.staying().count().min(living.max(3))));
-        let voters: BTreeSet<ReplicaId> = voters.map(|(_, _, replica)| *replica).collect();
+        let voters = order.iter().take(meta_voter_count(self.staying().count().min(living.max(META_VOTER_COUNT_SAFE))));
+        let voters: BTreeSet<ReplicaId> = voters.map(|(_, replica)| *replica).collect();
         let role = |replica| if voters.contains(replica) { MetaRole::Voter } else { MetaRole::Learner };
         self.meta.iter().map(|(replica, node)| (*replica, (*node, role(replica)))).collect()
     }

@@ -187,6 +187,11 @@ impl Replication {
         Presence { cluster, node, info: self.announced().clone() }
     }
 
+    /// The node that answers at a client address, by whichever name.
+    pub(super) async fn node_answering(&self, address: &Address) -> Option<NodeId> {
+        Some(call(&self.presence(), self.password().as_ref(), address).await?.node)
+    }
+
     fn missing_peers(&self) -> BTreeSet<NodeId> {
         let peers = self.peers().into_iter();
         peers.filter(|peer| peer.lost_for.is_some_and(|lost| lost > MISSING_AFTER)).map(|peer| peer.node).collect()

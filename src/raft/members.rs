@@ -72,7 +72,7 @@ impl Replication {
         self.check_places_without(&topology, node, &reachable)?;
         let (left, replicas) =
             (topology.staying().filter(|other| *other != node).count(), topology.settings().replicas);
-        let loses_copies = left < replicas as usize && topology.replicas_on(node).next().is_some();
+        let loses_copies = left < replicas as usize && topology.counting_on(node).next().is_some();
         if loses_copies && !gone && topology.draining(node).is_none() {
             return Err(format!(
                 "{left} node(s) would be left for {replicas} replicas of each group: `kvorum cluster remove-node --force` gives up a copy all the same"
@@ -110,19 +110,29 @@ impl Replication {
         topology.check_places_without(node, |other| trouble(other).is_none()).map_err(|error| {
             let others = topology.staying().filter(|other| *other != node);
             let reasons = others.filter_map(|other| Some(format!("{} {}", topology.name_of(other), trouble(other)?)));
-            let reasons: Vec<String> = reasons.chain([error.to_string()]).collect();
+            let leaving = topology.counting_on(node).filter(|other| *other != node).map(|other| {
+                let name = topology.name_of(other);
+                format!("{name} is leaving already (`kvorum cluster remove-node {name} --cancel` keeps it)")
+            });
+            let reasons: Vec<String> = reasons.chain(leaving).chain([error.to_string()]).collect();
             reasons.join("; ")
         })
     }
 
-    /// Has the node at `address` join this cluster. It must be alone and empty.
-    pub async fn take_in(&self, address: &Address) -> Result<(), String> {
-        if self.newest_topology().node_at(address).is_some() {
-            return Ok(());
+    /// Has the node at `address` join this cluster, unless it is a member. It must be alone and empty. Its id, if it has said it: it may be registered by
+    /// another name.
+    pub async fn take_in(&self, address: &Address) -> Result<Option<NodeId>, String> {
+        let topology = self.newest_topology();
+        if let Some(member) = topology.node_at(address) {
+            return Ok(Some(member));
+        }
+        let node = self.node_answering(address).await;
+        if node.is_some_and(|node| topology.node(node).is_some()) {
+            return Ok(node);
         }
         let own = self.address().to_string();
         let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", b"MEET", own.as_bytes()];
-        ask_at(address, self.password().as_ref(), &words).await.map(|_| ())
+        ask_at(address, self.password().as_ref(), &words).await.map(|_| node)
     }
 
     /// Whether this node may leave its own cluster, of which it is the only node, for the one at `address`.

@@ -303,9 +303,12 @@ fn a_node_that_is_alone_and_empty_is_taken_in_and_one_that_holds_a_key_is_not() 
     );
     let is_gone = || fresh.ask(&["DEL", "k"]).text() == "0";
     eventually(LIMIT, || "the key is deleted".to_owned(), is_gone);
-    let told =
-        operate(member, &["add-node", &address(fresh)]).unwrap_or_else(|error| panic!("{error}\n{}", fresh.log()));
-    assert!(told.contains("is a member"), "{told}");
+    // By another name than it is registered by.
+    let named = format!("localhost:{}", fresh.port);
+    for expected in ["is a member.", "is a member already"] {
+        let told = operate(member, &["add-node", &named]).unwrap_or_else(|error| panic!("{error}\n{}", fresh.log()));
+        assert!(told.contains(expected), "{told}");
+    }
     wait_spread(member, &[member, fresh], &[2, 2]);
     assert!(fresh.log().contains("installed a snapshot"), "it was sent the whole log: {}", member.log());
     wait_even(member, 2);
@@ -414,6 +417,35 @@ fn a_node_is_drained_also_when_the_one_that_was_to_take_its_place_dies() {
     cluster.nodes[left].signal("CONT");
     assert_eq!(cluster.nodes[drained].wait(LIMIT), Some(0), "{}", cluster.nodes[leader].log());
     assert_eq!(cluster.client().call(&["GET", "k"]).expect("answers").text(), "v", "{VIOLATION}k");
+}
+
+#[test]
+fn a_replacement_whose_new_node_dies_costs_no_copy_and_no_vote() {
+    let flags = [&["--node-down-after", "2"], &AT_EASE[..]].concat();
+    let mut cluster = Cluster::start(3, &flags);
+    let order =
+        |cluster: &Cluster, words: &[&str]| cluster.nodes[0].ask(&[&["CLUSTER", "KVORUM"], words].concat()).text();
+    eventually(LIMIT, || "it is paused".to_owned(), || order(&cluster, &["PAUSE"]) == "OK");
+    let join = address(&cluster.nodes[1]);
+    let index = cluster.add(&[&["--join", &join], &flags[..]].concat());
+    cluster.nodes[index].start();
+    cluster.wait_ready();
+    let (old, new) = (address(&cluster.nodes[2]), address(&cluster.nodes[index]));
+    let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
+    assert_eq!([order(&cluster, &["RESUME"]), order(&cluster, &["REPLACE", &old, &new])], ["OK"; 2]);
+    eventually(LIMIT, || status(&cluster), || homes(&cluster.nodes[0], 0, true).contains(&new));
+    cluster.nodes[index].kill();
+    let founders: BTreeSet<String> = cluster.nodes[..index].iter().map(address).collect();
+    let votes = || BTreeSet::from_iter(homes(&cluster.nodes[0], 0, true)) == founders;
+    eventually(LIMIT, || status(&cluster), votes);
+    let refusal = order(&cluster, &["REMOVE", &new, "force"]);
+    assert!(refusal.contains(&format!("`kvorum cluster remove-node {old} --cancel` keeps it")), "{refusal}");
+
+    assert_eq!(order(&cluster, &["REMOVE", &old, "cancel"]), "OK");
+    eventually(LIMIT, || status(&cluster), || order(&cluster, &["REMOVE", &new, "force"]) == "OK");
+    eventually(LIMIT, || status(&cluster), || !status(&cluster).contains(&new));
+    let rest: Vec<&Node> = cluster.nodes[..index].iter().collect();
+    wait_spread(rest[0], &rest, &[3; 3]);
 }
 
 #[test]

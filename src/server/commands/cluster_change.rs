@@ -67,7 +67,7 @@ async fn meet(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), W
             Ok(())
         }
         // This node stays what it is. The other may be the one that is alone and empty.
-        Err(_) => replication.take_in(&parsed).await,
+        Err(_) => replication.take_in(&parsed).await.map(drop),
     };
     answer(met, context);
     Ok(())
@@ -157,7 +157,7 @@ fn check_config_epoch(args: &Args<'_>, replication: &Replication) -> Result<(), 
     })
 }
 
-/// What the `kvorum` program and other nodes ask for; see `admin/operate.rs`. Answers as JSON or OK. `None`: not a question of this file.
+/// What the `kvorum` program and other nodes ask for; see `admin/operate.rs`. Answers as JSON, a node's id or OK. `None`: not a question of this file.
 pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandContext<'_>) -> Option<()> {
     let replication = context.shared.replication.clone();
     let texts: Vec<&str> = words.iter().map(|word| std::str::from_utf8(word)).collect::<Result<_, _>>().ok()?;
@@ -185,7 +185,13 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
         },
         (b"REPLACE", [old, new]) => remove(&replication, old, Some(new), true).await,
         (b"ADD", [address]) => match Address::parse(address) {
-            Some(address) => replication.take_in(&address).await,
+            Some(address) => match replication.take_in(&address).await {
+                Ok(Some(node)) => {
+                    context.reply.bulk(node.to_string().as_bytes());
+                    return Some(());
+                }
+                other => other.map(drop),
+            },
             None => Err(format!("'{address}' is not HOST:PORT")),
         },
         (b"MEET", [address]) => match Address::parse(address) {
