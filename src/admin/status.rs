@@ -236,6 +236,9 @@ fn verdict(status: &ClusterStatus) -> String {
     if slots as usize != crate::slot::SLOT_COUNT {
         troubles.push(format!("{slots} of {} slots assigned", crate::slot::SLOT_COUNT));
     }
+    let data = status.groups.iter().filter(|group| group.id != 0);
+    let fewest = data.map(|group| group.replicas.len()).min().filter(|fewest| *fewest < status.replicas as usize);
+    troubles.extend(fewest.map(|fewest| format!("only {fewest} of {} replicas", status.replicas)));
     if troubles.is_empty() { "all well".to_string() } else { troubles.join(", ") }
 }
 
@@ -304,6 +307,7 @@ pub(super) fn example() -> ClusterStatus {
         held_slots: 7,
         held_empty: vec![],
         paused: false,
+        replicas: 3,
     }
 }
 
@@ -337,6 +341,15 @@ a move from group 1 is tried again: group 2 has no leader now
             text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect::<Vec<_>>()
         };
         assert_eq!(squeezed(&shown), squeezed(expected), "\n{shown}");
+    }
+
+    #[test]
+    fn fewer_replicas_than_were_asked_for_are_not_all_well() {
+        let mut status = example();
+        (status.nodes[2].state, status.groups[2].leader) = (NodeState::Up, status.groups[1].leader.clone());
+        assert_eq!(verdict(&status), "all well");
+        status.groups[1].replicas.pop();
+        assert_eq!(verdict(&status), "only 2 of 3 replicas");
     }
 
     #[test]

@@ -25,6 +25,9 @@ pub struct ClusterStatus {
     /// Rebalancing is paused by an operator.
     #[serde(default)]
     pub paused: bool,
+    /// Copies that each group is to have where there are nodes enough.
+    #[serde(default)]
+    pub replicas: u32,
 }
 
 /// A slot's move between groups that is not over, or not cleaned up.

@@ -92,6 +92,7 @@ impl Replication {
             held_slots: topology.held_count(),
             held_empty: topology.groups_held_empty().map(|group| group.0).collect(),
             paused: topology.is_paused(),
+            replicas: topology.settings().replicas,
         }
     }
 
