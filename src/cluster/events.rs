@@ -60,7 +60,7 @@ pub(super) fn note(events: &mut VecDeque<Event>, event: Event) {
 /// Where the job was told of that this event goes on with.
 fn beginning_of(events: &VecDeque<Event>, event: &Event) -> Option<usize> {
     let (_, rest) = counted(&event.what)?;
-    let Some((_, to)) = ends(rest) else {
+    let Some((from, to)) = ends(rest) else {
         let mut given_up = (0..events.len()).rev().take_while(|at| events[*at].what.contains(MOVES_GIVEN_UP));
         return given_up.find(|at| events[*at].what.ends_with(rest) && events[*at].why == event.why);
     };
@@ -71,7 +71,10 @@ fn beginning_of(events: &VecDeque<Event>, event: &Event) -> Option<usize> {
     // Replicas and leaderships move beside slots. Whatever else happens begins another part of the story.
     let is_beside =
         |what: &str| what.starts_with("a replica ") || what.starts_with("group") && !what.ends_with("dissolved");
-    let leave_others = |what: &str| ends(what).is_some_and(|(sources, _)| sources.split(", ").all(|from| from != to));
+    // Where a group both gets and gives, the order is the story.
+    let is_among = |group: &str, sources: &str| sources.split(", ").any(|source| source == group);
+    let leave_others =
+        |what: &str| ends(what).is_some_and(|(gives, gets)| !is_among(to, gives) && !is_among(gets, from));
     let goes_on =
         |other: &Event| is_beside(&other.what) || leave_others(&other.what) && kind(&other.why) == kind(&event.why);
     let mut part = (0..events.len()).rev().take_while(|at| goes_on(&events[*at]));
@@ -165,7 +168,11 @@ impl Topology {
                 (format!("{} is to stay after all", self.name_of(*node)), "an operator asked for it")
             }
             MetaOp::StartMoves { to, why, .. } => (self.started(before, *to), why.as_str()),
-            MetaOp::CommitMove { .. } | MetaOp::ConfirmMove { .. } => return None,
+            MetaOp::CommitMove { id } => {
+                let emptied = Some(self.slot_move(*id)?.from).filter(|from| !self.slots.contains(from))?;
+                (format!("group {emptied} has no slots left"), "")
+            }
+            MetaOp::ConfirmMove { .. } => return None,
             MetaOp::AbortMove { id, again } => self.given_up(*id, *again)?,
             MetaOp::FinishMove { id, .. } => (self.ended(before, *id)?, ""),
             MetaOp::MakeGroup { why, .. } => {
@@ -246,13 +253,13 @@ impl Topology {
         let moved = self.slot_move(id).filter(|moved| moved.state == MoveState::Aborted { again: false })?;
         let Move { from, to, .. } = moved;
         let why = if again {
-            "no try came to its end"
+            "no try came to its end: the log of the old group's leader says why"
         } else if moved.by_hand {
-            "an operator cancelled it, or the new group refused it"
+            "an operator cancelled it"
         } else if self.leaving_groups().contains(to) {
             "that group is to be dissolved"
         } else {
-            "an operator's word came first, or the new group is short of disk space or refuses it"
+            "an operator's word came first, or the new group is short of disk space"
         };
         Some((format!("1{MOVES_GIVEN_UP}group {from}: moving to group {to} is given up"), why))
     }
@@ -338,7 +345,9 @@ mod tests {
 
     #[test]
     fn moves_there_and_back_and_those_that_an_operator_named_are_told_each() {
-        for (why, ways) in [("asked", [(1, 2), (2, 1), (1, 2)]), (SLOTS_NAMED, [(1, 2); 3])] {
+        for (why, ways) in
+            [("asked", [(1, 2), (2, 1), (1, 2)]), ("asked", [(2, 1), (2, 4), (4, 1)]), (SLOTS_NAMED, [(1, 2); 3])]
+        {
             let mut events = VecDeque::new();
             for (from, to) in ways {
                 let what = begun(1, &[GroupId(from)].into(), to);

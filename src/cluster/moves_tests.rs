@@ -180,7 +180,10 @@ fn a_move_that_never_comes_to_its_end_is_given_up_after_so_many_tries_and_said_t
     let topology = topology.unwrap();
     assert_eq!(tries, MOVE_TRIES_MAX);
     let told: Vec<_> = topology.events().iter().filter(|event| event.what.contains("is given up")).collect();
-    assert_eq!((told.len(), told[0].why.as_str()), (1, "no try came to its end"));
+    assert_eq!(
+        (told.len(), told[0].why.as_str()),
+        (1, "no try came to its end: the log of the old group's leader says why")
+    );
     assert!(slots.iter().all(|slot| topology.group_of(*slot) == A));
 }
 

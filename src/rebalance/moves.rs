@@ -113,7 +113,7 @@ impl Driver {
     /// `Some`: a group that takes no slots for want of disk space.
     async fn carry_out(&self, work: Work, slot_move: &Move) -> Option<GroupId> {
         let outcome = match work {
-            Work::GiveUp(id) => self.give_up(id, slot_move.slot, true).await,
+            Work::GiveUp(id) => self.give_up(id, slot_move.slot).await,
             Work::Settle(id) => self.settle(id, slot_move).await,
             Work::Finish(id, end) => self.finish(id, end).await,
             Work::Send(id) => self.send(id, slot_move.slot, slot_move.to).await,
@@ -173,9 +173,9 @@ impl Driver {
             // Over meanwhile: the next step cleans up.
             Err(SendingError::Over(_)) => return Ok(()),
             Err(error) if error.is_final() => {
-                tracing::warn!(%slot, to = %to, %error, "a slot cannot be moved");
+                tracing::warn!(%slot, to = %to, %error, "a slot cannot be moved now");
                 self.group.note_move_trouble(Some(&error));
-                return self.give_up(id, slot, false).await;
+                return self.give_up(id, slot).await;
             }
             Err(error) => return Err(error.into()),
         };
@@ -191,7 +191,7 @@ impl Driver {
             Err(error) => {
                 tracing::warn!(%slot, to = %to, %error, "a move did not come to its end");
                 self.group.note_move_trouble(Some(&error));
-                self.give_up(id, slot, !error.is_final()).await
+                self.give_up(id, slot).await
             }
         }
     }
@@ -256,13 +256,13 @@ impl Driver {
         Ok(logged?)
     }
 
-    /// § The slot is the source's again only when the meta group says so; until then it stays frozen.
-    async fn give_up(&self, id: MoveId, slot: Slot, again: bool) -> Result<(), StepError> {
+    /// § The slot is the source's again only when the meta group says so; until then it stays frozen. The move is begun anew, a few times.
+    async fn give_up(&self, id: MoveId, slot: Slot) -> Result<(), StepError> {
         if planted::is(Bug::UnfreezeUnasked) {
             let settle = MoveOp::Settle { id, outcome: Outcome::Aborted };
             return Ok(self.group.log_move(slot, &settle, &[]).await?);
         }
-        let aborted = self.propose(&MetaOp::AbortMove { id, again }).await;
+        let aborted = self.propose(&MetaOp::AbortMove { id, again: true }).await;
         if self.see_over(id).await { Ok(()) } else { aborted }
     }
 

@@ -44,7 +44,7 @@ pub enum SendingError {
 }
 
 impl SendingError {
-    /// Another try would end the same way.
+    /// Asking again at once would end the same way: the try counts as failed.
     pub fn is_final(&self) -> bool {
         matches!(self, Self::Call(CallMoveError::RefusedForGood { .. }))
     }
