@@ -83,7 +83,15 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     let given = load_settings(&plans[0].flags)?.config;
     spread_ports(&mut plans, &given);
     let password = given.requirepass.0;
-    local_directory::check(&dir, Wanted { nodes: flags.nodes, first_port: flags.port })?;
+    let removed = || local_directory::check(&dir, Wanted { nodes: flags.nodes, first_port: flags.port });
+    for number in removed()? {
+        let own = dir.join(node_directory_name(number));
+        say(&format!("node-{number} | was removed from the cluster, and joins anew when {} is deleted", own.display()));
+        plans.retain(|plan| plan.number != number);
+    }
+    if plans.is_empty() {
+        return Err(LocalError::AllDead);
+    }
     check_ports(&plans)?;
     std::fs::create_dir_all(&dir).map_err(|source| LocalError::Directory { path: dir.clone(), source })?;
 
@@ -95,7 +103,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     }
     announce(&plans, &dir);
     let outcome = tokio::select! {
-        outcome = watch_nodes(&plans, &mut nodes, &password) => outcome,
+        outcome = watch_nodes(&plans, &mut nodes, &password, || removed().unwrap_or_default()) => outcome,
         signal = shutdown_signal(false) => signal.map_err(LocalError::Signals).map(|_| say("\nStopping ...")),
     };
     // The receivers are gone when all nodes have ended.
@@ -231,24 +239,30 @@ fn announce(plans: &[NodePlan], dir: &Path) {
 }
 
 /// Until the cluster is ready any death is fatal; after that it is told, and the rest goes on: killing a node is a thing
-/// one does to a local cluster.
+/// one does to a local cluster. `removed`: numbers of the nodes that are no members any more.
 async fn watch_nodes(
     plans: &[NodePlan],
     nodes: &mut JoinSet<(u16, io::Result<ExitStatus>)>,
     password: &str,
+    removed: impl Fn() -> Vec<u16>,
 ) -> Result<(), LocalError> {
+    let plan_of = |number: u16| plans.iter().find(|plan| plan.number == number).expect("it was started by one");
     let started = Instant::now();
     tokio::select! {
         ready = wait_until_ready(plans, password) => ready?,
         Some(Ok((number, status))) = nodes.join_next() => {
-            let log = plans[usize::from(number) - 1].log.clone();
+            let log = plan_of(number).log.clone();
             return Err(LocalError::Died { number, status: outcome_text(status), tail: tail(&log), log });
         }
     }
     say(&format!("Ready after {:.1} s. Ctrl-C stops all nodes.", started.elapsed().as_secs_f64()));
     while let Some(ended) = nodes.join_next().await {
         let Ok((number, status)) = ended else { continue };
-        let plan = &plans[usize::from(number) - 1];
+        if removed().contains(&number) {
+            say(&format!("node-{number} | has left the cluster"));
+            continue;
+        }
+        let plan = plan_of(number);
         let flags: Vec<_> = plan.flags.iter().filter(|flag| *flag != "--exit-with-parent").cloned().collect();
         eprintln!(
             "node-{number} | stopped ({}), the others go on; its log is {}",

@@ -39,15 +39,16 @@ pub(super) fn node_directory_name(number: u16) -> String {
     format!("node-{number}")
 }
 
-/// Fails if the directory holds a cluster of another shape.
-pub(super) fn check(directory: &Path, wanted: Wanted) -> Result<(), DirectoryError> {
+/// Numbers of the nodes that were removed from their cluster. Fails if the directory holds a cluster of another shape.
+pub(super) fn check(directory: &Path, wanted: Wanted) -> Result<Vec<u16>, DirectoryError> {
     let shown = || directory.display().to_string();
     let mut newest: Option<Topology> = None;
-    let mut ports = Vec::new();
+    let (mut ports, mut found) = (Vec::new(), Vec::new());
     for number in 1..=NODE_COUNT_MAX {
         let own = directory.join(node_directory_name(number));
         let known = known_cluster(&own).map_err(|source| DirectoryError::Unreadable { directory: shown(), source })?;
         let Some((node, topology)) = known else { continue };
+        found.push((number, node));
         if let Some(info) = topology.node(node) {
             ports.push((number, info.port));
         }
@@ -55,14 +56,17 @@ pub(super) fn check(directory: &Path, wanted: Wanted) -> Result<(), DirectoryErr
             newest = Some(topology);
         }
     }
-    if let Some(made_with) = newest.map(|topology| topology.nodes().len())
-        && made_with != usize::from(wanted.nodes)
-    {
+    let Some(newest) = newest else { return Ok(Vec::new()) };
+    // Nodes may have joined or left since it was made; or the last one's directory is gone, and it is to join anew.
+    let made_with = found.last().map_or(0, |(number, _)| usize::from(*number));
+    if ![made_with, made_with.max(newest.nodes().len())].contains(&usize::from(wanted.nodes)) {
         return Err(DirectoryError::OtherNodeCount { directory: shown(), made_with });
     }
     let moved = ports.iter().find(|(number, port)| *port != wanted.first_port + number - 1);
     match moved {
-        None => Ok(()),
+        None => {
+            Ok(found.into_iter().filter(|(_, node)| newest.was_forgotten(*node)).map(|(number, _)| number).collect())
+        }
         Some((number, port)) => Err(match port.checked_sub(number - 1) {
             Some(first) if first > 0 => {
                 DirectoryError::OtherPort { directory: shown(), number: *number, port: *port, first }
@@ -85,7 +89,7 @@ fn known_cluster(directory: &Path) -> io::Result<Option<(NodeId, Topology)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{fixture_node, fixture_topology};
+    use crate::cluster::{MetaOp, fixture_info, fixture_node, fixture_topology};
 
     /// A directory as a cluster with ports from 7001 left it.
     fn left_behind(nodes: u16) -> tempfile::TempDir {
@@ -123,6 +127,22 @@ mod tests {
         }
         let text = checked(directory.path(), 3, 7101);
         assert!(text.contains("node 1 is at port 7001: give --port 7001, or another --dir"), "{text}");
+    }
+
+    #[test]
+    fn nodes_that_have_joined_or_left_since_are_no_other_cluster() {
+        let directory = left_behind(4);
+        let mut topology = fixture_topology(4, 1, 3);
+        let (node, settings) = (fixture_node(4), topology.settings().into());
+        for op in [MetaOp::Drain { node, successor: None, gone: false }, MetaOp::Forget { node }] {
+            topology.apply(&op).unwrap();
+        }
+        let mut file = NodeFile::open(&directory.path().join("node-1")).unwrap();
+        for number in [5, 6] {
+            file.update_topology(&topology).unwrap();
+            assert_eq!(check(directory.path(), Wanted { nodes: 4, first_port: 7001 }).unwrap(), [4]);
+            topology.apply(&MetaOp::Join { node: fixture_node(number), info: fixture_info(number), settings }).unwrap();
+        }
     }
 
     #[test]

@@ -41,20 +41,13 @@ struct Journey {
 }
 
 pub fn move_slots(node: &HostPort, password: Option<&str>, slots: &str, to: u32) -> Result<String, String> {
-    let before = look(node, password)?;
+    let (began, before) = (Instant::now(), look(node, password)?);
     let there = owned_by(&before, to);
     let going: BTreeSet<u16> = numbers(slots)?.into_iter().filter(|slot| !there.contains(slot)).collect();
     let bytes = size_of(node, password, &going);
     request(node, password, &["CLUSTER", "KVORUM", "MOVE", slots, &to.to_string()])?;
-    let mut journey = Journey {
-        to,
-        slots: going,
-        bytes,
-        seen: false,
-        began: Instant::now(),
-        sent: Sent::default(),
-        last: sent(&before),
-    };
+    let mut journey =
+        Journey { to, slots: going, bytes, seen: false, began, sent: Sent::default(), last: sent(&before) };
     let terminal = std::io::stdout().is_terminal();
     let mut failures = 0;
     loop {
@@ -158,14 +151,16 @@ impl Journey {
         let done = self.slots.len() - left;
         let seconds = self.began.elapsed().as_secs_f64().max(0.001);
         let part = self.part(done);
-        let rest = if part > 0.0 { format!("{:.0} s", seconds * (1.0 - part) / part) } else { "?".to_owned() };
         let megabytes = self.sent.bytes as f64 / 1e6;
+        // One page in the first moment says nothing.
+        let known = self.began.elapsed() >= LOOK_INTERVAL;
+        let rest = if known && part > 0.0 { format!("{:.0} s", seconds * (1.0 - part) / part) } else { "?".to_owned() };
+        let rate = if known { format!("{:.1}", megabytes / seconds) } else { "?".to_owned() };
         let all = self.bytes.map_or(String::new(), |bytes| format!(" of about {:.1}", bytes as f64 / 1e6));
         let line = format!(
-            "{done} of {} slots moved, {} keys, {megabytes:.1}{all} MB, {:.1} MB/s, {rest} left{}",
+            "{done} of {} slots moved, {} keys, {megabytes:.1}{all} MB, {rate} MB/s, {rest} left{}",
             self.slots.len(),
             self.sent.keys,
-            megabytes / seconds,
             troubles(status).map(|trouble| format!("; {trouble}")).collect::<String>()
         );
         (line, self.seen && own().next().is_none())
@@ -233,7 +228,9 @@ mod tests {
         // A slot that has much written to it.
         status.groups[1].moved_bytes = Some(50_000_000);
         assert!(told(&mut journey, &status).contains("? left"));
-        journey.bytes = None;
+        let began = std::mem::replace(&mut journey.began, Instant::now() + LOOK_INTERVAL);
+        assert!(told(&mut journey, &status).contains("? MB/s"), "it has only just begun");
+        (journey.began, journey.bytes) = (began, None);
         status.moves[0].state = MoveProgress::Done;
         let line = told(&mut journey, &status);
         assert!(line.starts_with("1 of 2 slots moved, 7 keys, 50.0 MB") && line.contains(" 10 s left"), "{line}");
