@@ -5,7 +5,7 @@ Keys that nobody touches in between are compared as well, and each is to be answ
 windows of two seconds against before, longest wait of a checking client. In the end the cluster is asked what is still to be moved: a group's share is of slots,
 bytes and requests, and what is off by more than a tenth is evened out after a minute. The slots of each group then, against its share, are the last line's.
 
-A shared host may be half as fast in one minute as in the next. With --control a second cluster stays as the first was before, under the same load, and the two have the
+A shared host may be half as fast in one minute as in the next: `host took` is the part of the processors' time that it kept from this machine in the lowest window. With --control a second cluster stays as the first was before, under the same load, and the two have the
 machine in turns of 50 ms: each window is then held against the control's of the same moment. Waits include those turns, and the scheduler's rests are half as long to its clients.
 """
 import argparse
@@ -202,6 +202,13 @@ def count_wrong_kept(ports):
     return sum(answer != [kept(number)[1]] for number, answer in enumerate(answers))
 
 
+def host_ticks():
+    """Those that the host of a virtual machine took, and all; see proc_stat(5)."""
+    with open("/proc/stat") as stat:
+        ticks = [int(word) for word in stat.readline().split()[1:9]]
+    return ticks[-1], sum(ticks)
+
+
 class Turns(threading.Thread):
     """Lets one cluster run at a time. The clients of the other wait for it."""
 
@@ -234,12 +241,13 @@ class Load(threading.Thread):
                 self.windows.append((step, done := list(pool.map(self.window, self.clusters))))
                 if self.options.verbose:
                     rates = " of ".join(f"{window['rate']:8.0f}" for window in done)
-                    print(f"{time.strftime('%T', began)} {step:20} {rates} requests/s", flush=True)
+                    print(f"{time.strftime('%T', began)} {step:20} {rates} requests/s, the host took {done[0]['taken']:.0%}", flush=True)
 
     def window(self, cluster):
-        began = cluster.clock()
+        began, ticks = cluster.clock(), host_ticks()
         done = self.of_redis_benchmark(cluster) if self.options.tool == "redis-benchmark" else self.of_load(cluster)
-        return {**done, "rate": done["requests"] / (cluster.clock() - began)}
+        taken, passed = (now - then for now, then in zip(host_ticks(), ticks))
+        return {**done, "rate": done["requests"] / (cluster.clock() - began), "taken": taken / passed}
 
     def of_load(self, cluster):
         flags = {"seconds": self.seconds, "clients": 50, "pipeline": self.options.pipeline, "sets": 1, "gets": 1, "keys": self.options.keys, "value_bytes": 64}
@@ -273,28 +281,33 @@ def run_step(cluster, load, name, change, nodes):
         raise
     seconds, longest_s = time.monotonic() - began, max(checker.longest_s for checker in cluster.checkers)
     load.step = "after " + name
-    time.sleep(REST_S)
+    time.sleep(REST_S * len(load.clusters))
     return name, seconds, longest_s, cluster.shares
 
 
 def tell(load, steps):
     """Whether no window fell too low."""
-    rate, part = collections.defaultdict(list), collections.defaultdict(list)
+    before = statistics.median(window["rate"] for step, [window, *_] in load.windows if step == "before")
+    windows = collections.defaultdict(list)
     for step, [window, *control] in load.windows:
-        rate[step].append(window["rate"])
-        part[step].append(window["rate"] / (control[0]["rate"] if control else 1))
-    before = statistics.median(part["before"])
-    print(f"{'':14} {'seconds':>8} {'requests/s: median':>19} {'lowest':>9} {'of control' if load.options.control else 'of before':>10} {'longest wait':>13} {'slots of share':>15} {'afterwards':>11}")
-    print(f"{'before':14} {'':8} {statistics.median(rate['before']):19.0f} {min(rate['before']):9.0f} {min(part['before']) / before:9.2f}x")
+        windows[step].append({**window, "part": window["rate"] / (control[0]["rate"] if control else before)})
+
+    def rates(own, after):
+        lowest = min(own + after, key=lambda window: window["part"])
+        return f"{statistics.median(window['rate'] for window in own or after):19.0f} {lowest['rate']:9.0f} {lowest['part']:9.2f}x {lowest['taken']:10.0%}"
+
+    print(f"{'':14} {'seconds':>8} {'requests/s: median':>19} {'lowest':>9} {'of control' if load.options.control else 'of before':>10} {'host took':>10} "
+          f"{'longest wait':>13} {'slots of share':>15} {'afterwards':>11}")
+    print(f"{'before':14} {'':8} {rates(windows['before'], [])}")
     for name, seconds, longest_s, shares in steps:
         # Leaders and the last slots move a moment later.
-        after = "after " + name
-        print(f"{name:14} {seconds:8.1f} {statistics.median(rate[name] or [float('nan')]):19.0f} {min(rate[name] + rate[after]):9.0f} {min(part[name] + part[after]) / before:9.2f}x "
-              f"{longest_s * 1000:10.0f} ms {min(shares):8.2f}..{max(shares):.2f} {statistics.median(part[after]) / before:11.2f}x")
+        after = windows["after " + name]
+        print(f"{name:14} {seconds:8.1f} {rates(windows[name], after)} {longest_s * 1000:10.0f} ms {min(shares):9.2f}..{max(shares):.2f} "
+              f"{statistics.median(window['part'] for window in after):10.2f}x")
     if load.options.control:
         controls = [control["rate"] for _, [_, control] in load.windows]
-        print(f"the control had {min(controls):.0f} to {max(controls):.0f} requests/s; before the first step the cluster had {before:.2f}x of it")
-    return all(window >= before * THROUGHPUT_PART_MIN for windows in part.values() for window in windows)
+        print(f"the control had {min(controls):.0f} to {max(controls):.0f} requests/s, in the median {statistics.median(controls):.0f}")
+    return all(window["part"] >= THROUGHPUT_PART_MIN for step, some in windows.items() if step != "before" for window in some)
 
 
 def run(options, directory):
@@ -307,7 +320,7 @@ def run(options, directory):
             write_kept([each.port + number for number in (0, 1, 2)])
         for thread in threads:
             thread.start()
-        time.sleep(BEFORE_S)
+        time.sleep(BEFORE_S * len(clusters))
         changes = [
             ("3 to 5 nodes", lambda: [cluster.join(3), cluster.join(4)], 5),
             ("5 to 4 nodes", lambda: cluster.operate("remove-node", cluster.address(4)), 4),
@@ -323,9 +336,10 @@ def run(options, directory):
         stop(threads)
         kept_up = tell(load, steps)
         print(evened)
-        failed = sum(window["failed"] for _, [window, *_] in load.windows)
-        missing = sum(window["missing"] for _, [window, *_] in load.windows)
-        errors = [error for checker in checkers for error in checker.errors]
+        # The control's too: one that is sick would flatter the other.
+        failed = sum(window["failed"] for _, windows in load.windows for window in windows)
+        missing = sum(window["missing"] for _, windows in load.windows for window in windows)
+        errors = [error for each in clusters for checker in each.checkers for error in checker.errors]
         wrong = [key for checker in checkers for key in checker.wrong()]
         written = sum(len(checker.values) for checker in checkers)
         left = [options.port + number for number in (1, 3, 5)]

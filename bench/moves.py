@@ -1,13 +1,15 @@
 """How fast slots move, and what their clients notice: three Kvorum nodes beside a Redis Cluster of 3 primaries and 6 replicas.
 
 Rate: a third of the keys, those of one node, moves to the others, by `kvorum cluster move-slots` and by `redis-cli --cluster rebalance`. Pause: the
-waits of a client that sets a key of the slot that moves, one request at a time, with 100 MB of other keys in the slot, and with one value of 300 MB;
+waits of a client that sets a key of the slot that moves, one request at a time, with 100 MB of other keys in the slot, also while another client overwrites those, and with one value of 300 MB;
 each several times. Of each move one SET is parked, told MOVED and done by the new owner; the others share the disk with the copying.
 """
 import argparse
 import json
 import math
+import multiprocessing
 import os
+import random
 import shutil
 import socket
 import statistics
@@ -19,8 +21,10 @@ import time
 from systems import cli, fill, start_kvorum, start_redis_cluster, wait_for
 
 TAG = "{pause}"
-# Name, keys, bytes of each value, part of the rounds: of the last the worst case is wanted, no p99.
-SLOT_CONTENTS = [("100 MB of 10 KB", 10_000, 10_000, 1), ("100 MB of 200 B", 500_000, 200, 1), ("one of 300 MB", 1, 300_000_000, 0.1)]
+# Name, keys, bytes of each value, keys overwritten per second, part of the rounds: of the last the worst case is wanted, no p99.
+SLOT_CONTENTS = [("100 MB of 10 KB", 10_000, 10_000, 0, 1), ("100 MB of 200 B", 500_000, 200, 0, 1), ("that, 20,000 SET/s", 500_000, 200, 20_000, 1),
+                 ("one of 300 MB", 1, 300_000_000, 0, 0.1)]
+OVERWRITE_PIPELINE = 50
 FILL_PIPELINE = 500
 
 
@@ -102,14 +106,29 @@ class Setter(threading.Thread):
             time.sleep(0.0005)
 
 
+def set_keys(client, replies, numbers, value):
+    keys = [f"{TAG}:{number}".encode() for number in numbers]
+    client.sendall(b"".join(b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(key), key, len(value), value) for key in keys))
+    return [replies.readline() for _ in keys]
+
+
 def fill_slot(port, count, size):
     """On the node that serves it."""
     value = os.urandom(size)
     with socket.create_connection(("127.0.0.1", port)) as client, client.makefile("rb") as replies:
         for first in range(0, count, FILL_PIPELINE):
-            keys = [f"{TAG}:{number}".encode() for number in range(first, min(count, first + FILL_PIPELINE))]
-            client.sendall(b"".join(b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(key), key, size, value) for key in keys))
-            assert all(replies.readline() == b"+OK\r\n" for _ in keys)
+            assert set(set_keys(client, replies, range(first, min(count, first + FILL_PIPELINE)), value)) == {b"+OK\r\n"}
+
+
+def overwrite(port, count, size, rate, done):
+    """For ever, following MOVED. In a process of its own: a thread would be waited for by the one that measures."""
+    began = time.monotonic()
+    while True:
+        with socket.create_connection(("127.0.0.1", port)) as client, client.makefile("rb") as replies:
+            while (last := set_keys(client, replies, random.sample(range(count), OVERWRITE_PIPELINE), os.urandom(size))[-1]) == b"+OK\r\n":
+                done.value += OVERWRITE_PIPELINE
+                time.sleep(max(0, began + done.value / rate - time.monotonic()))
+        port = int(last.rsplit(b":", 1)[1])
 
 
 def spread(waits):
@@ -118,16 +137,16 @@ def spread(waits):
 
 
 def pauses(options, directory):
-    for name, count, size, part in SLOT_CONTENTS:
-        os.makedirs(place := os.path.join(directory, str(count)))
+    for number, (name, count, size, rate, part) in enumerate(SLOT_CONTENTS):
+        os.makedirs(place := os.path.join(directory, str(number)))
         system = start_kvorum(options.kvorum, place, options.port, ["--groups", "3", "--move-rate-max", options.rates.split(",")[0]])
         try:
-            pause(options, name, count, size, math.ceil(options.rounds * part))
+            pause(options, name, count, size, rate, math.ceil(options.rounds * part))
         finally:
             system.stop()
 
 
-def pause(options, name, count, size, rounds):
+def pause(options, name, count, size, rate, rounds):
     slot = cli(options.port, "cluster", "hashslot", TAG).split()[1]
     move(options.kvorum, options.port, slot, 1)
     setter = Setter(options.port)
@@ -135,10 +154,17 @@ def pause(options, name, count, size, rounds):
     wait_for(lambda: setter.waits, "the first SET")
     fill_slot(setter.port, count, size)
     time.sleep(2)
+    done, began = multiprocessing.Value("q"), time.monotonic()
+    writer = multiprocessing.Process(target=overwrite, args=(setter.port, count, size, rate, done), daemon=True)
+    if rate:
+        writer.start()
     setter.waits, setter.parked = [], []
     seconds = [move(options.kvorum, options.port, slot, round_ % 2 + 2) for round_ in range(rounds)]
     setter.stopped = True
     setter.join()
+    if rate:
+        writer.terminate()
+        name += f" (were {done.value / (time.monotonic() - began):.0f})"
     print(f"{name:18} a move takes {statistics.median(seconds):.1f} s; ms, parked SETs: {spread(setter.parked)}; all SETs: {spread(setter.waits)}", flush=True)
 
 
