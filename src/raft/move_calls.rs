@@ -82,13 +82,18 @@ impl Replication {
                     "group {to} is to be dissolved, as there are more groups than nodes: see kvorum cluster status"
                 ));
             }
-            for (_, moved) in topology.moves().filter(|(_, moved)| moved.by_hand && moved.is_open() && moved.to == to) {
-                slots.remove(&moved.slot);
+            for (_, moved) in topology.moves().filter(|(_, moved)| moved.by_hand && moved.is_open()) {
+                // Also one that `to` still has: it would leave after all.
+                if slots.remove(&moved.slot) && moved.to != to {
+                    let Move { slot, to, .. } = moved;
+                    return Err(format!(
+                        "slot {slot} is moving already, to group {to}: `kvorum cluster move-slots --cancel` gives that up"
+                    ));
+                }
             }
-            // If there is another operator's among them, or no such group, the answer to what is proposed says so, and the scheduler goes on.
-            let is_in_way = |moved: &Move| moved.is_open() && slots.contains(&moved.slot);
-            if topology.group(to).is_some() && !topology.moves().any(|(_, moved)| is_in_way(moved) && moved.by_hand) {
-                self.cancel_moves(|moved| is_in_way(moved) && !moved.by_hand).await?;
+            // If there is no such group, the answer to what is proposed says so, and the scheduler goes on.
+            if topology.group(to).is_some() {
+                self.cancel_moves(|moved| slots.contains(&moved.slot) && !moved.by_hand).await?;
             }
             self.wait_cleaned_up(&slots).await;
             let topology = self.newest_topology();
@@ -137,10 +142,6 @@ impl Replication {
         wait_max: Duration,
     ) -> Result<(), String> {
         let topology = self.newest_topology();
-        let is_elsewhere = |moved: &Move| slots.contains(&moved.slot) && moved.is_open() && moved.to != to;
-        if let Some((_, moved)) = topology.moves().find(|(_, moved)| is_elsewhere(moved) && moved.by_hand) {
-            return Err(format!("slot {} is on its way to group {}", moved.slot, moved.to));
-        }
         if slots.iter().any(|slot| topology.destination_of(*slot) != to) {
             self.start_moves(to, slots.clone(), why).await?;
         }

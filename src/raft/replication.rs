@@ -33,7 +33,7 @@ use crate::raft::space::Space;
 use crate::raft::succession::{Late, Leaderships};
 use crate::raft::walls::Walls;
 use crate::raft::{PeerState, Transport};
-use crate::slot::KeySlot;
+use crate::slot::{KeySlot, Slot};
 
 /// A node without a connection for so long is shown as failed: a fifth of Redis's cluster-node-timeout, and longer than a restart's
 /// or a network's hiccup that nobody should see.
@@ -85,6 +85,8 @@ pub struct Replication {
     /// The highest feature levels that the nodes know that are connected.
     levels: Mutex<BTreeMap<NodeId, u16>>,
     slot_requests: SlotRequests,
+    /// Slots that this node has served at some time since it started.
+    served: Mutex<BTreeSet<Slot>>,
     /// What a group's log may have before there is a snapshot.
     log_bytes_max: u64,
 }
@@ -292,6 +294,11 @@ impl Replication {
     fn failed_nodes(&self) -> BTreeSet<NodeId> {
         let failed = |peer: &PeerState| peer.lost_for.is_some_and(|lost_for| lost_for > FAILED_AFTER);
         self.peers().iter().filter(|peer| failed(peer)).map(|peer| peer.node).collect()
+    }
+
+    /// Now, or at some time since this node started.
+    pub fn has_served(&self, slot: Slot) -> bool {
+        self.served.lock().contains(&slot)
     }
 
     /// Whether the group has a leader, as far as this node can tell.

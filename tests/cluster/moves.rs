@@ -173,8 +173,10 @@ fn an_operators_move_overtakes_the_schedulers_and_no_other_operators() {
     let asked = |to: &str| cluster.nodes[1].ask(&["CLUSTER", "KVORUM", "MOVE", &slot, to]).text();
     assert_eq!(asked(other), "OK", "at once");
     assert_eq!(asked(other), "OK", "the same again");
-    let refused = asked(&to);
-    assert!(refused.contains("is moving already"), "{refused}");
+    for to in [&to, "2"] {
+        let refused = asked(to);
+        assert!(refused.contains("is moving already"), "{to}: {refused}");
+    }
     let there = || (0..3).all(|node| place(&cluster, node, key).is_some_and(|(_, owner)| owner == other));
     eventually(MOVES_WAIT, || format!("slot {slot} is in group {other}"), there);
     assert!(client.call(&["GET", key]).unwrap().text() == large, "{VIOLATION}{key}");

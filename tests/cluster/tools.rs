@@ -103,6 +103,22 @@ fn a_slot_is_moved_by_what_redis_cli_sends_and_its_siblings_are_found_moved() {
 }
 
 #[test]
+fn a_tool_goes_on_with_its_plan_when_a_leadership_has_gone_back_meanwhile() {
+    let cluster = Cluster::start(3, &AT_EASE);
+    let slots = Slots::new(&cluster, 3);
+    let (for_now, target, key_slot) = (slots.other, slots.target, slots.key_slot.as_str());
+    assert_eq!(slots.node(for_now).ask(&["CLUSTER", "FAILOVER"]).text(), "OK");
+    for leader in [for_now, slots.source] {
+        eventually(LIMIT, || format!("node {leader} leads"), || cluster.leader_of("{t}") == leader);
+    }
+    assert_eq!(slots.set(for_now, key_slot, "MIGRATING", target), "OK");
+    assert_eq!(slots.keys(for_now, key_slot), ("0".to_owned(), 0));
+    assert_eq!(slots.set(target, key_slot, "NODE", target), "OK");
+    let found = || slots.keys(target, key_slot);
+    eventually(LIMIT, || format!("it has them: {:?}", found()), || found() == (KEYS.to_string(), 10));
+}
+
+#[test]
 fn an_intent_says_nothing_of_a_slot_that_has_left_and_come_back() {
     let cluster = Cluster::start(3, &AT_EASE);
     let slots = Slots::new(&cluster, 3);
@@ -180,7 +196,16 @@ fn a_node_that_leads_no_group_is_given_no_slots() {
 
 #[test]
 fn a_node_that_has_only_just_joined_is_given_slots_as_soon_as_it_leads_a_group() {
-    let mut cluster = Cluster::start(3, &AT_EASE);
+    check_given_slots_after_joining(&[]);
+}
+
+#[test]
+fn so_is_one_that_gets_no_new_group_but_another_nodes_leadership() {
+    check_given_slots_after_joining(&["--groups", "6"]);
+}
+
+fn check_given_slots_after_joining(flags: &[&str]) {
+    let mut cluster = Cluster::start(3, &[flags, &AT_EASE[..]].concat());
     let member = format!("127.0.0.1:{}", cluster.nodes[0].port);
     let joined = cluster.add(&[&["--join", &member], &AT_EASE[..]].concat());
     cluster.nodes[joined].start();
@@ -200,12 +225,9 @@ fn a_node_that_has_only_just_joined_is_given_slots_as_soon_as_it_leads_a_group()
         connection.set_timeout(LIMIT);
         let named = if action == "IMPORTING" { source.ask(&["CLUSTER", "MYID"]).text() } else { id.clone() };
         let told = connection.call(&["CLUSTER", "SETSLOT", &key_slot, action, &named]).expect("answers").text();
-        // Whoever has it by now is not the one that was planned with.
-        let is_other = action == "MIGRATING" && told.starts_with("ERR I'm not the owner of hash slot");
-        assert!(told == "OK" || is_other, "{action}: {told}");
+        assert_eq!(told, "OK", "{action}");
     }
-    let group = || source.ask(&["CLUSTER", "HASHSLOT", "k"]).items()[3].text();
-    eventually(LIMIT, || format!("k is in group {}", group()), || group() == "4");
+    eventually(LIMIT, shown, || cluster.leader_of("k") == joined);
 }
 
 /// The answer of CLUSTER GETSLOTMIGRATIONS, or of CLUSTER MIGRATION STATUS: each job as pairs of a name and a value.
@@ -300,7 +322,7 @@ fn migrations_under_way_are_shown_and_cancelled() {
         assert_eq!(slots.keys(slots.source, &slots.key_slot), ("0".to_owned(), 0), "no tool is to migrate its keys");
         assert_eq!(source.ask(&words).text(), format!("ERR I am already migrating slot {first}."));
         let elsewhere = slots.set(slots.other, &slots.key_slot, "NODE", slots.other);
-        assert!(elsewhere.contains("is on its way to group"), "{elsewhere}");
+        assert!(elsewhere.contains("is moving already, to group"), "{elsewhere}");
         let told = source.ask(&[&["CLUSTER"], cancel].concat()).text();
         assert!(["OK", "1"].contains(&told.as_str()), "{told}");
         wait_last(source, &["GETSLOTMIGRATIONS"], "cancelled");

@@ -123,8 +123,7 @@ fn founding_of_meta(topology: &Topology, initializer: ReplicaId) -> Founding {
 impl Coordinator {
     /// Starts the meta replica and returns; data replicas follow in `run`.
     pub async fn start(start: Start) -> io::Result<Self> {
-        let node = start.file.record.node;
-        let topology = Arc::new(start.topology);
+        let (node, topology) = (start.file.record.node, Arc::new(start.topology));
         let removed = || io::Error::other(format!("this node is no longer a member of its cluster: {JOIN_ANEW}"));
         let replica = topology.meta_replica_on(node).ok_or_else(removed)?;
         for (peer, info) in topology.nodes() {
@@ -160,6 +159,7 @@ impl Coordinator {
             leaderships: start.seed.leaderships.clone(),
             levels: Mutex::default(),
             slot_requests: SlotRequests::default(),
+            served: Mutex::default(),
             log_bytes_max: start.seed.log_bytes_max,
         });
         Ok(Self {

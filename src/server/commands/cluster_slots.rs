@@ -110,6 +110,7 @@ async fn receiver(slot: Slot, node: NodeId, replication: &Replication) -> Result
             return Ok(*receivers.keys().next().expect("one slot has one receiver"));
         }
         let is_to_lead = topology.missing_groups() > 0
+            || topology.groups().len() >= topology.staying().count()
             || topology.groups().keys().any(|group| topology.preferred_node(*group) == Some(node));
         let stays = topology.staying().any(|staying| staying == node) && !topology.is_given_up(node);
         if !(is_to_lead && stays) || topology.is_paused() || Instant::now() > give_up {
@@ -119,8 +120,8 @@ async fn receiver(slot: Slot, node: NodeId, replication: &Replication) -> Result
     }
 }
 
-/// The group here that has the slot. `None`: it has left this node already, when others of its block were moved. They may have gone to another node than
-/// the one that is named: a tool that takes slots from one node for two others knows of no blocks, and goes on with what it had planned.
+/// The group here that has the slot. `None`: it has left this node since the tool made its plan, with others of its block or with its group's leadership. It may
+/// have gone to another node than the one that is named: the tool knows nothing of either, and goes on with what it had planned.
 fn check_source(
     key_slot: KeySlot,
     target: NodeId,
@@ -132,8 +133,7 @@ fn check_source(
         return Ok(Some(group.clone()));
     }
     let is_there = topology.groups_led_by(target, &replication.hints()).any(|group| group == topology.group_of(slot));
-    let has_left = led.iter().any(|group| group.ended(slot) > MoveId::default());
-    if is_there || has_left { Ok(None) } else { Err(WireError::NotTheOwner(key_slot)) }
+    if is_there || replication.has_served(slot) { Ok(None) } else { Err(WireError::NotTheOwner(key_slot)) }
 }
 
 fn holder(led: &[Arc<Group>], slot: Slot) -> Option<&Arc<Group>> {

@@ -13,6 +13,7 @@ use crate::raft::leadership::LeaderSighting;
 use crate::raft::membership;
 use crate::raft::replica::Replica;
 use crate::raft::succession::{self, Leaderships};
+use crate::slot::Slot;
 
 /// How long a leader whose connection was lost is not named. Elections take less, also on a busy machine.
 const LOST_LEADER_DOUBT: Duration = Duration::from_secs(5);
@@ -291,6 +292,10 @@ impl Coordinator {
         self.leaderless = leaderless.into_iter().map(since).collect();
         self.replication.leaderless.store(Arc::new(self.leaderless.clone()));
         let routes = RouteTable::new(&topology, &hints, self.replication.node, &self.leads);
+        self.replication
+            .served
+            .lock()
+            .extend(Slot::all().filter(|slot| self.leads.contains(&topology.group_of(*slot))));
         self.replication.leaderships.store(self.leaderships());
         self.replication.hints.store(Arc::new(self.hints.clone()));
         self.replication.routes.store(Arc::new(routes));
