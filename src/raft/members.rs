@@ -110,10 +110,8 @@ impl Replication {
         topology.check_places_without(node, |other| trouble(other).is_none()).map_err(|error| {
             let others = topology.staying().filter(|other| *other != node);
             let reasons = others.filter_map(|other| Some(format!("{} {}", topology.name_of(other), trouble(other)?)));
-            let leaving = topology.counting_on(node).filter(|other| *other != node).map(|other| {
-                let name = topology.name_of(other);
-                format!("{name} is leaving already (`kvorum cluster remove-node {name} --cancel` keeps it)")
-            });
+            let leaving = topology.counting_on(node).filter(|other| *other != node);
+            let leaving = leaving.map(|other| leaves_already(&topology.name_of(other)));
             let reasons: Vec<String> = reasons.chain(leaving).chain([error.to_string()]).collect();
             reasons.join("; ")
         })
@@ -122,11 +120,11 @@ impl Replication {
     /// Has the node at `address` join this cluster, unless it is a member. It must be alone and empty. Its id, if it has said it: it may be registered by
     /// another name.
     pub async fn take_in(&self, address: &Address) -> Result<Option<NodeId>, String> {
-        let topology = self.newest_topology();
-        if let Some(member) = topology.node_at(address) {
-            return Ok(Some(member));
+        // Not the one that is registered there: another may have come in its place.
+        let (node, topology) = (self.node_answering(address).await, self.newest_topology());
+        if let Some(name) = node.filter(|node| topology.draining(*node).is_some()).map(|node| topology.name_of(node)) {
+            return Err(leaves_already(&name));
         }
-        let node = self.node_answering(address).await;
         if node.is_some_and(|node| topology.node(node).is_some()) {
             return Ok(node);
         }
@@ -209,6 +207,10 @@ pub async fn watch_membership(replication: Arc<Replication>) {
             Ok(Ok(Ok(_)) | Err(_)) | Err(_) => (),
         }
     }
+}
+
+fn leaves_already(name: &str) -> String {
+    format!("{name} is leaving already (`kvorum cluster remove-node {name} --cancel` keeps it)")
 }
 
 async fn ask_at(address: &Address, password: Option<&Secret>, words: &[&[u8]]) -> Result<Vec<u8>, String> {

@@ -329,8 +329,10 @@ fn a_node_that_is_alone_and_empty_is_taken_in_and_one_that_holds_a_key_is_not() 
         fresh.ask(&["CLUSTER", "FORGET", &fresh.ask(&["CLUSTER", "MYID"]).text()]).text(),
         "ERR I tried hard but I can't forget myself..."
     );
-    let refusal = operate(member, &["remove-node", &address(fresh)]).unwrap_err();
-    assert!(refusal.contains("1 node(s) would be left for 3 replicas"), "{refusal}");
+    for words in [&["remove-node", &address(fresh)][..], &["replace-node", &address(fresh), &address(member)]] {
+        let refusal = operate(member, words).unwrap_err();
+        assert!(refusal.contains("1 node(s) would be left for 3 replicas"), "{refusal}");
+    }
 }
 
 #[test]
@@ -360,6 +362,21 @@ fn a_node_answers_its_meet_as_a_member_with_the_same_id_which_a_copy_of_it_does_
 }
 
 /// Whoever decides about members asks the leaders, which prove without a lease that they lead.
+#[test]
+fn a_node_that_runs_alone_at_the_address_of_a_lost_one_is_taken_in() {
+    let mut cluster = Cluster::start(3, &[&["--node-down-after", "2"], &AT_EASE[..]].concat());
+    cluster.nodes[2].kill();
+    cluster.nodes[2].wipe();
+    cluster.nodes[2].remove_flag("--initial-cluster");
+    cluster.nodes[2].start();
+    cluster.wait_ready();
+    let all: Vec<&Node> = cluster.nodes.iter().collect();
+    let status = || operate(all[0], &["status"]).unwrap_or_else(|error| error);
+    eventually(LIMIT, status, || status().contains("LOST"));
+    operate(all[0], &["add-node", &address(all[2])]).unwrap_or_else(|error| panic!("{error}\n{}", all[2].log()));
+    wait_spread(all[0], &all, &[3; 3]);
+}
+
 #[test]
 fn without_leases_a_node_joins_gets_its_share_and_leaves_too() {
     let flags = [&["--read-mode", "read-index", "--replicas", "2"], &AT_EASE[..]].concat();

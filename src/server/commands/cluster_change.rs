@@ -183,7 +183,11 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
             Ok(node) => replication.stay(node).await,
             Err(error) => Err(error),
         },
-        (b"REPLACE", [old, new]) => remove(&replication, old, Some(new), true).await,
+        (b"REPLACE", [old, new]) => {
+            // One that is dead is replaced without more ado; the copy of a living one is given up by force alone.
+            let gone = replication.member_named(old).is_ok_and(|old| !replication.reachable().contains(&old));
+            remove(&replication, old, Some(new), gone).await
+        }
         (b"ADD", [address]) => match Address::parse(address) {
             Some(address) => match replication.take_in(&address).await {
                 Ok(Some(node)) => {
