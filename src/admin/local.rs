@@ -85,8 +85,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     let password = given.requirepass.0;
     let removed = || local_directory::check(&dir, Wanted { nodes: flags.nodes, first_port: flags.port });
     for number in removed()? {
-        let own = dir.join(node_directory_name(number));
-        say(&format!("node-{number} | was removed from the cluster, and joins anew when {} is deleted", own.display()));
+        say(&format!("node-{number} | was removed from the cluster, and is not started"));
         plans.retain(|plan| plan.number != number);
     }
     if plans.is_empty() {

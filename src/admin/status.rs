@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::client::NodeClient;
-use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress, NodeState};
+use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress, NodeState, ReplicaStatus};
 use crate::config::HostPort;
 
 const REPLY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -142,10 +142,15 @@ fn hindering<'a>(status: &'a ClusterStatus, leaving: &str, group: &GroupStatus) 
     late.into_iter().chain(alone).map(|node| node.id.as_str()).collect()
 }
 
+/// None is said to vote where the asked node cannot tell.
+fn may_vote(group: &GroupStatus, replica: &ReplicaStatus) -> bool {
+    replica.voter || group.replicas.iter().all(|other| !other.voter)
+}
+
 fn group_row(group: &GroupStatus, names: &BTreeMap<&str, &str>) -> Vec<String> {
     let name = |id: &str| names.get(id).map_or_else(|| id.chars().take(8).collect(), |name| (*name).to_string());
     let replicas = group.replicas.iter().map(|replica| {
-        let learner = match (replica.leaving, replica.voter) {
+        let learner = match (replica.leaving, may_vote(group, replica)) {
             (true, _) => " leaving",
             (false, true) => "",
             (false, false) => " learner",
@@ -220,7 +225,16 @@ fn verdict(status: &ClusterStatus) -> String {
         group.id != 0 && group.replicas.iter().any(|replica| !replica.leaving && is_away(&replica.node))
     };
     let lacking = status.groups.iter().filter(lacks).count();
+    // Its last leader may still be named, by those who have no replica of it.
+    let stands_still = |group: &&GroupStatus| {
+        let voters = || group.replicas.iter().filter(|replica| may_vote(group, replica));
+        2 * voters().filter(|replica| is_away(&replica.node)).count() >= voters().count().max(1)
+    };
+    let without_quorum = status.groups.iter().filter(stands_still).count();
     let mut troubles = Vec::new();
+    if without_quorum > 0 {
+        troubles.push(format!("{without_quorum} group(s) WITHOUT QUORUM"));
+    }
     if leaderless > 0 {
         troubles.push(format!("{leaderless} group(s) WITHOUT LEADER"));
     }
@@ -350,6 +364,16 @@ a move from group 1 is tried again: group 2 has no leader now
         assert_eq!(verdict(&status), "all well");
         status.groups[1].replicas.pop();
         assert_eq!(verdict(&status), "only 2 of 3 replicas");
+    }
+
+    #[test]
+    fn a_group_that_has_lost_its_quorum_is_told_of_also_by_a_node_that_knows_no_voters() {
+        let mut status = example();
+        status.groups[1].replicas.remove(1);
+        status.groups[1].replicas.iter_mut().for_each(|replica| replica.voter = false);
+        assert!(verdict(&status).starts_with("1 group(s) WITHOUT QUORUM"), "{}", verdict(&status));
+        let row = group_row(&status.groups[1], &short_names(&status));
+        assert_eq!(row.last().unwrap(), "10.0.0.1:7001, 10.0.0.3:7001 (?)");
     }
 
     #[test]
