@@ -187,9 +187,10 @@ impl Replication {
         Presence { cluster, node, info: self.announced().clone() }
     }
 
-    /// The node that answers at a client address, by whichever name.
-    pub(super) async fn node_answering(&self, address: &Address) -> Option<NodeId> {
-        Some(call(&self.presence(), self.password().as_ref(), address).await?.node)
+    /// The node that answers at a client address, by whichever name, and the one that it announces.
+    pub(super) async fn node_answering(&self, address: &Address) -> Option<(NodeId, Address)> {
+        let found = call(&self.presence(), self.password().as_ref(), address).await?;
+        Some((found.node, found.info.address()))
     }
 
     fn missing_peers(&self) -> BTreeSet<NodeId> {

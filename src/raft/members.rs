@@ -10,6 +10,7 @@ use crate::cluster::{Address, MetaOp, NodeId, NodeInfo, Probe, Topology, WantedS
 use crate::config::Secret;
 use crate::raft::formation::{self, FormationConfig, JoinFailure, Newcomer, Reporter};
 use crate::raft::node_file::{Membership, NodeRecord};
+use crate::raft::peers::check_given_up;
 use crate::raft::replication::Replication;
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -121,16 +122,21 @@ impl Replication {
     /// another name.
     pub async fn take_in(&self, address: &Address) -> Result<Option<NodeId>, String> {
         // Not the one that is registered there: another may have come in its place.
-        let (node, topology) = (self.node_answering(address).await, self.newest_topology());
-        if let Some(name) = node.filter(|node| topology.draining(*node).is_some()).map(|node| topology.name_of(node)) {
-            return Err(leaves_already(&name));
-        }
-        if node.is_some_and(|node| topology.node(node).is_some()) {
-            return Ok(node);
+        let (found, topology) = (self.node_answering(address).await, self.newest_topology());
+        match &found {
+            Some((node, _)) if topology.draining(*node).is_some() => {
+                return Err(leaves_already(&topology.name_of(*node)));
+            }
+            Some((node, _)) if topology.node(*node).is_some() => return Ok(Some(*node)),
+            // It would ask for a few seconds, and then serve as a cluster of its own again.
+            Some((node, announced)) => check_given_up(&topology, announced, *node).map_err(|error| {
+                format!("{error}. Start the new node with an empty directory and --join: it then waits for that")
+            })?,
+            None => (),
         }
         let own = self.address().to_string();
         let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", b"MEET", own.as_bytes()];
-        ask_at(address, self.password().as_ref(), &words).await.map(|_| node)
+        ask_at(address, self.password().as_ref(), &words).await.map(|_| found.map(|(node, _)| node))
     }
 
     /// Whether this node may leave its own cluster, of which it is the only node, for the one at `address`.

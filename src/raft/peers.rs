@@ -170,12 +170,12 @@ async fn join_for(replication: &Replication, body: &[u8]) -> Result<(), String> 
 }
 
 /// Of the member that is registered at `address`, which is not up.
-fn check_given_up(topology: &Topology, address: &Address, joiner: NodeId) -> Result<(), String> {
+pub(super) fn check_given_up(topology: &Topology, address: &Address, joiner: NodeId) -> Result<(), String> {
     let holder = topology.node_at(address).filter(|holder| *holder != joiner);
     match holder.filter(|holder| !topology.is_given_up(*holder)) {
         Some(holder) => Err(format!(
             "{address} belongs to node {holder}, which is away and not given up yet: it is replaced when it has been away for the cluster's \
-             node-down-after, or after `kvorum cluster remove-node {holder} --force`"
+             node-down-after, or, where there are nodes enough without it, after `kvorum cluster remove-node {holder} --force`"
         )),
         None => Ok(()),
     }

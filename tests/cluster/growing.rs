@@ -363,8 +363,8 @@ fn a_node_answers_its_meet_as_a_member_with_the_same_id_which_a_copy_of_it_does_
 
 /// Whoever decides about members asks the leaders, which prove without a lease that they lead.
 #[test]
-fn a_node_that_runs_alone_at_the_address_of_a_lost_one_is_taken_in() {
-    let mut cluster = Cluster::start(3, &[&["--node-down-after", "2"], &AT_EASE[..]].concat());
+fn a_node_that_runs_alone_at_the_address_of_another_is_taken_in_when_that_is_lost() {
+    let mut cluster = Cluster::start(3, &[&["--node-down-after", "20"], &AT_EASE[..]].concat());
     cluster.nodes[2].kill();
     cluster.nodes[2].wipe();
     cluster.nodes[2].remove_flag("--initial-cluster");
@@ -372,6 +372,8 @@ fn a_node_that_runs_alone_at_the_address_of_a_lost_one_is_taken_in() {
     cluster.wait_ready();
     let all: Vec<&Node> = cluster.nodes.iter().collect();
     let status = || operate(all[0], &["status"]).unwrap_or_else(|error| error);
+    let refusal = operate(all[0], &["add-node", &address(all[2])]).unwrap_err();
+    assert!(refusal.contains("not given up yet") && refusal.contains("--join"), "{refusal}");
     eventually(LIMIT, status, || status().contains("LOST"));
     operate(all[0], &["add-node", &address(all[2])]).unwrap_or_else(|error| panic!("{error}\n{}", all[2].log()));
     wait_spread(all[0], &all, &[3; 3]);
