@@ -362,10 +362,7 @@ impl Topology {
     }
 
     /// Nothing changes but that there is an event.
-    pub(super) fn check_known(&self, node: NodeId, groups: &BTreeSet<GroupId>) -> Result<MetaOutcome, MetaError> {
-        if !self.nodes.contains_key(&node) {
-            return Err(MetaError::UnknownNode(node));
-        }
+    pub(super) fn check_known(&self, groups: &BTreeSet<GroupId>) -> Result<MetaOutcome, MetaError> {
         match groups.iter().find(|group| !self.groups.contains_key(group)) {
             Some(group) => Err(MetaError::UnknownGroup(*group)),
             None => Ok(MetaOutcome::Changed),

@@ -219,9 +219,9 @@ fn events_tell_what_happened_and_why_and_leave_out_what_nobody_needs_to_know() {
             "a replica of group 1 moves from 127.0.0.1:7002 to 127.0.0.1:7004 (a test)",
             "127.0.0.1:7003 is away: it has had no connection for 3 s ()",
             "127.0.0.1:7003 has been away for 300 s: its replicas are rebuilt elsewhere, if there is an elsewhere ()",
-            "127.0.0.1:7003 is back ()",
+            "127.0.0.1:7003 is back, and has stayed for a while ()",
             "127.0.0.1:7003 is away: it has had no connection for 1 s ()",
-            "127.0.0.1:7003 is back ()",
+            "127.0.0.1:7003 is back, and has stayed for a while ()",
             "rebalancing is paused (an operator asked for it)",
         ]
     );

@@ -122,6 +122,17 @@ fn filled(what: &str) -> Option<&str> {
     what.strip_suffix(MOVES_END)?.split(' ').nth(1)
 }
 
+/// "group 1 is", "groups 1, 2 are".
+fn named(groups: &BTreeSet<GroupId>) -> String {
+    let listed: Vec<String> = groups.iter().take(GROUPS_LISTED).map(GroupId::to_string).collect();
+    let more = match groups.len().saturating_sub(GROUPS_LISTED) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    let (noun, verb) = if groups.len() == 1 { ("group", "is") } else { ("groups", "are") };
+    format!("{noun} {}{more} {verb}", listed.join(", "))
+}
+
 /// No longer than a reason may be, and on one line.
 fn bounded(why: &str) -> String {
     let mut end = why.len().min(REASON_BYTES_MAX);
@@ -184,6 +195,7 @@ impl Topology {
                 (format!("entries are written at feature level {level}"), "every node's version knows it")
             }
             MetaOp::Led { node, groups, .. } => (self.led(*node, groups), ""),
+            MetaOp::Leaderless { groups, .. } => (format!("{} NOT SERVED", named(groups)), "no leader has a quorum"),
             MetaOp::EvenSlots => ("slots are to be evened out".to_owned(), "an operator asked for it"),
             MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), "an operator asked for it"),
             MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), "an operator asked for it"),
@@ -222,19 +234,13 @@ impl Topology {
     }
 
     fn led(&self, node: NodeId, groups: &BTreeSet<GroupId>) -> String {
-        let listed: Vec<String> = groups.iter().take(GROUPS_LISTED).map(GroupId::to_string).collect();
-        let more = match groups.len().saturating_sub(GROUPS_LISTED) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        let (noun, verb) = if groups.len() == 1 { ("group", "is") } else { ("groups", "are") };
         let prefer = groups.iter().all(|group| self.preferred_node(*group) == Some(node));
         let remark = match (prefer, groups.len()) {
             (true, 1) => ", as it should be",
             (true, _) => ", as they should be",
             (false, _) => " for now",
         };
-        format!("{noun} {}{more} {verb} led by {}{remark}", listed.join(", "), self.name_of(node))
+        format!("{} led by {}{remark}", named(groups), self.name_of(node))
     }
 
     fn leader_to_be(&self, group: GroupId) -> Option<String> {
@@ -279,7 +285,7 @@ impl Topology {
                 "{name} has been away for {} s: its replicas are rebuilt elsewhere, if there is an elsewhere",
                 counted_ms / 1000
             )),
-            (Some(_), false) if counted_ms == 0 => Some(format!("{name} is back")),
+            (Some(_), false) if counted_ms == 0 => Some(format!("{name} is back, and has stayed for a while")),
             (None, false) => {
                 Some(format!("{name} is away: it has had no connection for {} s", (counted_ms / 1000).max(1)))
             }

@@ -140,6 +140,11 @@ pub enum MetaOp {
     Stay {
         node: NodeId,
     },
+    /// For the events alone: these groups have had no leader with a quorum for a while. Planned for the topology of `epoch`.
+    Leaderless {
+        epoch: Epoch,
+        groups: BTreeSet<GroupId>,
+    },
 }
 
 /// What an applied entry did.
@@ -301,7 +306,12 @@ impl Topology {
             MetaOp::RaiseLevel { level } => self.raise_level(*level),
             MetaOp::Led { epoch, node, groups } => {
                 self.check_epoch(*epoch)?;
-                self.check_known(*node, groups)?
+                self.node(*node).ok_or(MetaError::UnknownNode(*node))?;
+                self.check_known(groups)?
+            }
+            MetaOp::Leaderless { epoch, groups } => {
+                self.check_epoch(*epoch)?;
+                self.check_known(groups)?
             }
             MetaOp::Keep { epoch, group, replica, instead, why: _ } => {
                 self.check_epoch(*epoch)?;

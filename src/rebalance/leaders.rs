@@ -1,4 +1,4 @@
-//! Who leads each group, for the cluster's story: leaderships that have gone to other nodes, or back, are told when all has been quiet for a while. Pure.
+//! Who leads each group, for the cluster's story: leaderships that have gone to other nodes, to none, or back, are told when all has been quiet for a while. Pure.
 //!
 //! Nobody acts on it. A new meta leader begins with all groups where they should be, so what is not is told once more by it.
 
@@ -14,21 +14,31 @@ const QUIET: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub struct Leaders {
-    seen: BTreeMap<GroupId, NodeId>,
+    seen: BTreeMap<GroupId, Option<NodeId>>,
     preferred: Vec<Option<NodeId>>,
     changed: Option<Instant>,
     /// Those of the others are where they should be.
-    told: BTreeMap<GroupId, NodeId>,
+    told: BTreeMap<GroupId, Option<NodeId>>,
 }
 
 impl Leaders {
-    /// What is to be told next: groups that have come to one node, all of them preferring it or none.
-    pub fn look(&mut self, topology: &Topology, hints: &Hints, now: Instant) -> Option<MetaOp> {
+    /// What is to be told next: groups that have no leader, or have come to one node, all of them preferring it or none. `silent`: those for which no leader
+    /// with a quorum answers; a hint outlives both.
+    pub fn look(
+        &mut self,
+        topology: &Topology,
+        hints: &Hints,
+        silent: &BTreeSet<GroupId>,
+        now: Instant,
+    ) -> Option<MetaOp> {
         let leader = |group: &GroupId| {
+            if silent.contains(group) {
+                return topology.is_in_use(*group).then_some((*group, None));
+            }
             let leader = hints.leader(*group).filter(|_| hints.is_current(*group))?;
-            Some((*group, leader.node)).filter(|(_, node)| topology.node(*node).is_some())
+            topology.node(leader.node).map(|_| (*group, Some(leader.node)))
         };
-        let seen: BTreeMap<GroupId, NodeId> = topology.groups().keys().filter_map(leader).collect();
+        let seen: BTreeMap<GroupId, Option<NodeId>> = topology.groups().keys().filter_map(leader).collect();
         // A group that has just been given another leader is not led by the wrong one yet.
         let preferred: Vec<_> = topology.groups().keys().map(|group| topology.preferred_node(*group)).collect();
         if seen != self.seen || preferred != self.preferred {
@@ -38,19 +48,24 @@ impl Leaders {
         if self.changed.is_none_or(|changed| now - changed < QUIET) {
             return None;
         }
-        let known = |group: &GroupId| self.told.get(group).copied().or_else(|| topology.preferred_node(*group));
-        let mut news = self.seen.iter().filter(|(group, node)| known(group) != Some(**node));
+        let known = |group: &GroupId| self.told.get(group).copied().unwrap_or_else(|| topology.preferred_node(*group));
+        let mut news = self.seen.iter().filter(|(group, node)| known(group) != **node);
         let (first, node) = news.next()?;
-        let prefers = |group: &GroupId| topology.preferred_node(*group) == Some(*node);
+        let prefers = |group: &GroupId| topology.preferred_node(*group) == *node;
         let same = news.filter(|(group, other)| *other == node && prefers(group) == prefers(first));
         let groups: BTreeSet<GroupId> = std::iter::once(first).chain(same.map(|(group, _)| group)).copied().collect();
-        Some(MetaOp::Led { epoch: topology.epoch(), node: *node, groups })
+        Some(match *node {
+            Some(node) => MetaOp::Led { epoch: topology.epoch(), node, groups },
+            None => MetaOp::Leaderless { epoch: topology.epoch(), groups },
+        })
     }
 
     /// It is told.
     pub fn note(&mut self, op: &MetaOp) {
         if let MetaOp::Led { node, groups, .. } = op {
-            self.told.extend(groups.iter().map(|group| (*group, *node)));
+            self.told.extend(groups.iter().map(|group| (*group, Some(*node))));
+        } else if let MetaOp::Leaderless { groups, .. } = op {
+            self.told.extend(groups.iter().map(|group| (*group, None)));
         }
     }
 }
@@ -64,6 +79,7 @@ mod tests {
     struct Story {
         state: Option<Topology>,
         hints: Hints,
+        silent: BTreeSet<GroupId>,
         leaders: Leaders,
         now: Instant,
         term: u64,
@@ -72,7 +88,7 @@ mod tests {
     impl Story {
         fn new() -> Self {
             let (state, hints, leaders) = (Some(fixture_topology(3, 6, 3)), Hints::default(), Leaders::default());
-            Self { state, hints, leaders, now: Instant::now(), term: 1 }
+            Self { state, hints, silent: BTreeSet::new(), leaders, now: Instant::now(), term: 1 }
         }
 
         fn lead(&mut self, group: u32, number: u8) {
@@ -89,7 +105,7 @@ mod tests {
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
                 let topology = self.state.clone().unwrap();
-                if let Some(op) = self.leaders.look(&topology, &self.hints, self.now) {
+                if let Some(op) = self.leaders.look(&topology, &self.hints, &self.silent, self.now) {
                     apply_meta(&mut self.state, &op, Timestamp(0)).expect("applies");
                     let again = apply_meta(&mut self.state, &op, Timestamp(0)).unwrap_err().to_string();
                     assert!(again.starts_with("planned for epoch"), "a late duplicate: {again}");
@@ -113,6 +129,16 @@ mod tests {
         assert_eq!(story.pass(1), [""; 0]);
         story.lead(1, 2);
         assert_eq!(story.pass(20), [""; 0]);
+    }
+
+    #[test]
+    fn groups_whose_leaders_are_silent_are_told_of_and_so_is_that_they_are_led_again() {
+        let mut story = Story::new();
+        (1..=6).for_each(|group| story.lead(group, (group as u8 - 1) % 3 + 1));
+        story.silent = [1, 5].map(GroupId).into();
+        assert_eq!(story.pass(20), ["groups 1, 5 are NOT SERVED"]);
+        story.silent.remove(&GroupId(1));
+        assert_eq!(story.pass(20), ["group 1 is led by 127.0.0.1:7001, as it should be"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //!
 //! § Each step names the epoch it was planned for: what a former leader of the meta group, or a late duplicate, still proposes does nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,26 +49,26 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
             replication.copy_slot_rates().await;
             copied = Instant::now();
         }
-        if leads
-            && let Some(op) = leaders.look(&replication.newest_topology(), &replication.hints(), Instant::now())
-            && propose(&replication, &op).await
-        {
-            leaders.note(&op);
-        }
         led = leads;
         if let Some(level) = replication.next_level().filter(|_| leads) {
             propose(&replication, &MetaOp::RaiseLevel { level }).await;
         }
-        busy = leads && step(&replication, &mut balance).await;
+        busy = leads && step(&replication, &mut balance, &mut leaders).await;
     }
 }
 
 /// True while something is under way.
-async fn step(replication: &Replication, balance: &mut Balance) -> bool {
+async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Leaders) -> bool {
     let led = replication.led_everywhere().await;
     let topology = replication.newest_topology();
+    let silent = silent_groups(&topology, &led);
+    if let Some(op) = leaders.look(&topology, &replication.hints(), &silent, Instant::now())
+        && propose(replication, &op).await
+    {
+        leaders.note(&op);
+    }
     // One that is silent would only be waited for once more.
-    if topology.groups().keys().all(|group| led.contains_key(group)) {
+    if silent.is_empty() {
         balance.count_requests(replication).await;
     }
     let given_up = balance.give_up(&topology, &short_groups(&led));
@@ -91,8 +91,7 @@ async fn step(replication: &Replication, balance: &mut Balance) -> bool {
     let placed = next.is_none() && !now.is_busy();
     // Groups that are to be dissolved are emptied beside the replicas that move, if clients leave room for it: nodes that leave wait for both.
     if placed || !(topology.leaving_groups().is_empty() || balance.rests.is_load_heavy()) {
-        let silent = topology.groups().keys().filter(|group| !led.contains_key(group)).copied().collect();
-        let unable = Unable { silent, short: balance.short(), absent: now.absent };
+        let unable = Unable { silent: silent_groups(&topology, &led), short: balance.short(), absent: now.absent };
         place_slots(replication, balance, &unable).await;
     }
     !placed || balance.has_batch()
@@ -153,6 +152,11 @@ pub fn situation<'a>(
         weights: led.iter().filter_map(|(group, led)| Some((*group, led.keys?))).collect(),
         quiet: true,
     }
+}
+
+/// Groups for which no leader with a quorum has answered.
+fn silent_groups(topology: &Topology, led: &BTreeMap<GroupId, LedGroup>) -> BTreeSet<GroupId> {
+    topology.groups().keys().filter(|group| !led.contains_key(group)).copied().collect()
 }
 
 /// Groups that are short of disk space, as their leaders say.
