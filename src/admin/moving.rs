@@ -38,6 +38,8 @@ struct Journey {
     began: Instant,
     sent: Sent,
     last: Counts,
+    /// A leader was lost with what it had counted since the last look, or its successor's first counts were.
+    partial: bool,
 }
 
 pub fn move_slots(node: &HostPort, password: Option<&str>, slots: &str, to: u32) -> Result<String, String> {
@@ -46,8 +48,16 @@ pub fn move_slots(node: &HostPort, password: Option<&str>, slots: &str, to: u32)
     let going: BTreeSet<u16> = numbers(slots)?.into_iter().filter(|slot| !there.contains(slot)).collect();
     let bytes = size_of(node, password, &going);
     request(node, password, &["CLUSTER", "KVORUM", "MOVE", slots, &to.to_string()])?;
-    let mut journey =
-        Journey { to, slots: going, bytes, seen: false, began, sent: Sent::default(), last: sent(&before) };
+    let mut journey = Journey {
+        to,
+        slots: going,
+        bytes,
+        seen: false,
+        began,
+        sent: Sent::default(),
+        last: sent(&before),
+        partial: false,
+    };
     let terminal = std::io::stdout().is_terminal();
     let mut failures = 0;
     loop {
@@ -139,7 +149,9 @@ impl Journey {
     fn look(&mut self, status: &ClusterStatus) -> (String, bool) {
         // What a leader had counted when it was first seen is of other moves.
         for (counter, now) in sent(status) {
-            let last = self.last.insert(counter, now).unwrap_or(now);
+            let last = self.last.insert(counter, now);
+            self.partial |= last.is_none_or(|last| last.bytes > now.bytes);
+            let last = last.unwrap_or(now);
             self.sent.keys += now.keys.saturating_sub(last.keys);
             self.sent.bytes += now.bytes.saturating_sub(last.bytes);
         }
@@ -181,10 +193,11 @@ impl Journey {
         let Sent { keys, bytes } = self.sent;
         let (megabytes, seconds) = (bytes as f64 / 1e6, self.began.elapsed().as_secs_f64());
         let told = format!(
-            "{}moved {there} of {} slots to group {}: {keys} keys, {megabytes:.1} MB in {seconds:.1} s",
+            "{}moved {there} of {} slots to group {}: {}{keys} keys, {megabytes:.1} MB in {seconds:.1} s",
             if terminal { "\r\x1b[K" } else { "" },
             self.slots.len(),
-            self.to
+            self.to,
+            if self.partial { "at least " } else { "" }
         );
         if there == self.slots.len() {
             Ok(format!("{told}\n"))
@@ -210,6 +223,7 @@ mod tests {
             began: Instant::now() - Duration::from_secs(10),
             sent: Sent::default(),
             last: sent(&status),
+            partial: false,
         };
         let told = |journey: &mut Journey, status: &ClusterStatus| journey.look(status).0;
         assert!(
@@ -225,6 +239,7 @@ mod tests {
         status.groups[0].leader = Some("another".to_owned());
         let line = told(&mut journey, &status);
         assert!(line.starts_with("0 of 2 slots moved, 7 keys, 10.0 of about 40.0 MB, 1.0 MB/s, 30 s left"), "{line}");
+        assert!(journey.end(&status, false).unwrap_err().contains(": at least 7 keys"));
         // A slot that has much written to it.
         status.groups[1].moved_bytes = Some(50_000_000);
         assert!(told(&mut journey, &status).contains("? left"));

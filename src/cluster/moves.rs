@@ -59,6 +59,11 @@ impl Move {
         self.tries + 1 >= MOVE_TRIES_MAX
     }
 
+    /// Given up while it had tries left.
+    pub fn is_cancelled(&self) -> bool {
+        self.state == MoveState::Aborted { again: false } && !self.is_last_try()
+    }
+
     pub fn group(&self, end: MoveEnd) -> GroupId {
         match end {
             MoveEnd::Source => self.from,

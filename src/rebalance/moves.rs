@@ -118,11 +118,18 @@ impl Driver {
             Work::Finish(id, end) => self.finish(id, end).await,
             Work::Send(id) => self.send(id, slot_move.slot, slot_move.to).await,
         };
+        // Of a move that is cancelled nothing is tried again, and its target has rightly dropped what was sent.
+        let topology = self.replication.newest_topology();
+        let is_over = topology.destination_of(slot_move.slot) == topology.group_of(slot_move.slot);
+        if is_over && slot_move.from == self.group.id() {
+            self.group.note_move_trouble(None);
+        }
         let error = outcome.err()?;
         let refused_by = error.refused_by();
         match refused_by {
             // The status tells that by itself, for as long as it is so.
             Some(_) => self.group.note_move_trouble(None),
+            None if is_over => (),
             None => self.group.note_move_trouble(Some(&error)),
         }
         tracing::info!(group = %self.group.id(), slot = %slot_move.slot, %error, "a move's step is tried again");

@@ -31,8 +31,8 @@ const MARKS_AGE_MS_MAX: i64 = 250;
 pub enum SendingError {
     #[error(transparent)]
     Call(#[from] CallMoveError),
-    #[error("the new group has slot {slot} as {held:?}, not what was sent")]
-    Lost { slot: Slot, held: Option<Held> },
+    #[error("the new group does not have what was sent of slot {0}")]
+    Lost(Slot),
     #[error("the new group counts {there} keys of slot {slot}, this one {here}")]
     Count { slot: Slot, here: u64, there: u64 },
     #[error("move {0} is over")]
@@ -148,7 +148,7 @@ impl<'a> Sending<'a> {
         let (here, _) = self.group.keyspace().slot_size(self.slot);
         let answer = self.call(&MoveOp::Adopt { id, attempt, number, checksum, stamp }, &page).await?;
         if answer.held != Some(Held::Adopted { id }) {
-            return Err(SendingError::Lost { slot: self.slot, held: answer.held });
+            return Err(SendingError::Lost(self.slot));
         }
         if answer.keys != here {
             return Err(SendingError::Count { slot: self.slot, here, there: answer.keys });
@@ -263,7 +263,7 @@ impl<'a> Sending<'a> {
         if answer.held == Some(Held::Staged { id, attempt, pages, checksum }) {
             return Ok(());
         }
-        Err(SendingError::Lost { slot: self.slot, held: answer.held })
+        Err(SendingError::Lost(self.slot))
     }
 }
 

@@ -103,8 +103,8 @@ impl Migration {
         if self.state != MigrationState::Active {
             return;
         }
-        let own = topology.moves().filter(|(_, moved)| self.has_begun(moved));
-        self.retries = own.map(|(_, moved)| moved.tries).fold(self.retries, u32::max);
+        let own: Vec<&Move> = topology.moves().map(|(_, moved)| moved).filter(|moved| self.has_begun(moved)).collect();
+        self.retries = own.iter().map(|moved| moved.tries).fold(self.retries, u32::max);
         let all = self.slots.iter().flat_map(|(to, slots)| slots.iter().map(|slot| (*to, *slot)));
         let left: Vec<(GroupId, Slot)> = all.filter(|(to, slot)| topology.group_of(*slot) != *to).collect();
         let is_open = left.iter().all(|(to, slot)| topology.destination_of(*slot) == *to);
@@ -113,6 +113,7 @@ impl Migration {
         let state = match left.len() {
             0 => MigrationState::Done,
             _ if is_open || is_young && !is_known => MigrationState::Active,
+            _ if own.iter().any(|moved| moved.is_cancelled()) => MigrationState::Cancelled,
             _ => MigrationState::Failed,
         };
         if (state, left.len()) != (self.state, self.left) {
@@ -252,7 +253,7 @@ mod tests {
         jobs.note(Migration { moves: moves.into(), ..job(&topology, "a") }, &topology, NOW);
         topology.apply(&MetaOp::AbortMove { id: moves[0], again: false }).unwrap();
         jobs.follow(&topology, NOW);
-        assert_eq!(seen(&jobs, &topology, LATER), (MigrationState::Failed, 2, NOW));
+        assert_eq!(seen(&jobs, &topology, LATER), (MigrationState::Cancelled, 2, NOW));
     }
 
     #[test]

@@ -334,7 +334,7 @@ fn migrations_under_way_are_shown_and_cancelled() {
     let job = wait_last(target, &["MIGRATION", "STATUS", "ALL"], "in_progress");
     assert_eq!(field(&job, "slots"), format!("{first}-{last}"));
     assert_eq!(target.ask(&["CLUSTER", "MIGRATION", "CANCEL", "ALL"]).text(), "1");
-    wait_last(source, &["GETSLOTMIGRATIONS"], "failed");
+    wait_last(source, &["GETSLOTMIGRATIONS"], "cancelled");
     assert_eq!(source.ask(&["STRLEN", "{t}large"]).text(), large.len().to_string());
     assert_eq!(slots.keys(slots.source, &slots.key_slot), ((KEYS + 1).to_string(), 10));
 }
