@@ -316,8 +316,7 @@ impl Bucket {
 
     fn change(&mut self, place: Place, change: impl FnOnce(&mut Record) -> Option<Discarded>) {
         let reference = &mut self.tables[place.table];
-        // Copy-on-write: an export may hold the table.
-        let record = Arc::make_mut(&mut reference.table).get_mut(place.record);
+        let record = SubTable::make_mut(&mut reference.table).get_mut(place.record);
         self.tally.subtract(record);
         if let Some(discarded) = change(record)
             && discarded.is_slow_to_free()
@@ -362,7 +361,7 @@ impl Bucket {
         self.len += 1;
         let reference = &mut self.tables[place.table];
         self.earliest_noted = self.earliest_noted.min(reference.note_expiry(record.expire_at()));
-        let table = Arc::make_mut(&mut reference.table);
+        let table = SubTable::make_mut(&mut reference.table);
         table.insert(place.record, record);
         if table.len() > RECORDS_MAX
             && let Some(upper) = table.split()
@@ -376,7 +375,7 @@ impl Bucket {
     }
 
     fn remove_at(&mut self, place: Place) {
-        let table = Arc::make_mut(&mut self.tables[place.table].table);
+        let table = SubTable::make_mut(&mut self.tables[place.table].table);
         let record = table.remove(place.record);
         let len = table.len();
         self.tally.subtract(&record);
@@ -402,7 +401,7 @@ impl Bucket {
         let upper = self.tables.remove(lower + 1);
         self.tables[lower].next_expiry.fetch_min(upper.next_expiry.load(Relaxed), Relaxed);
         let records = Arc::try_unwrap(upper.table).unwrap_or_else(|shared| (*shared).clone());
-        Arc::make_mut(&mut self.tables[lower].table).append(records);
+        SubTable::make_mut(&mut self.tables[lower].table).append(records);
     }
 
     /// Lower bound of the earliest expiry in the bucket, in milliseconds.

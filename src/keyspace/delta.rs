@@ -7,9 +7,9 @@
 //! this back. An empty part carries nothing but the key's access mark.
 //!
 //! The older export holds what was sent, so sub-tables that nobody has written since are still the same memory and are passed over
-//! without a look, and so are the pieces of a large value that was edited. A bucket of millions of keys costs what was changed in it.
+//! without a look, and so are the pieces of a large value that was edited. Of one that was written a few times, only those keys are looked at. A bucket of millions of keys costs what was changed in it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::clock::Timestamp;
@@ -141,16 +141,35 @@ impl Delta {
         let newer = settle(&mut self.newer_at, self.newer.tables());
         match (older, newer) {
             (Some(older), Some(newer)) if self.at_same_table(&older, &newer) => {
-                self.older_at = Cursor { table: self.older_at.table + 1, record: 0 };
-                self.newer_at = Cursor { table: self.newer_at.table + 1, record: 0 };
+                self.pass_tables();
                 Some(if self.used_since.is_some() { newer.len() } else { 0 })
+            }
+            (Some(older), Some(newer)) if let Some(hashes) = self.changed_hashes(&older, &newer) => {
+                for hash in &hashes {
+                    let first = |table: &SubTable| table.records().partition_point(|record| record.hash < *hash);
+                    (self.older_at.record, self.newer_at.record) = (first(&older), first(&newer));
+                    self.find_in_runs(*hash);
+                }
+                self.pass_tables();
+                Some(hashes.len())
             }
             (None, None) => None,
             (_, _) => {
-                self.find_in_runs();
+                self.find_in_runs(self.next_hash());
                 Some(1)
             }
         }
+    }
+
+    fn pass_tables(&mut self) {
+        self.older_at = Cursor { table: self.older_at.table + 1, record: 0 };
+        self.newer_at = Cursor { table: self.newer_at.table + 1, record: 0 };
+    }
+
+    /// All that has to be compared of two sub-tables that are yet to be looked at, if the newer knows.
+    fn changed_hashes(&self, older: &Arc<SubTable>, newer: &SubTable) -> Option<BTreeSet<u32>> {
+        let are_whole = self.older_at.record == 0 && self.newer_at.record == 0 && self.used_since.is_none();
+        Some(newer.changes_since(older).filter(|_| are_whole)?.iter().copied().collect())
     }
 
     fn at_same_table(&self, older: &Arc<SubTable>, newer: &Arc<SubTable>) -> bool {
@@ -162,11 +181,15 @@ impl Delta {
         self.used_since.is_some_and(|since| record.mark.is_since(since))
     }
 
-    /// Compares the records of the smallest hash on either side. Those of one hash are in one sub-table.
-    fn find_in_runs(&mut self) {
+    /// The smallest on either side.
+    fn next_hash(&self) -> u32 {
         let hash_at = |tables: &[Arc<SubTable>], at: Cursor| Some(tables.get(at.table)?.records()[at.record].hash);
         let hashes = [hash_at(self.older_tables(), self.older_at), hash_at(self.newer.tables(), self.newer_at)];
-        let hash = hashes.into_iter().flatten().min().expect("one side has a record");
+        hashes.into_iter().flatten().min().expect("one side has a record")
+    }
+
+    /// Compares the records of this hash, from the cursors on. Those of one hash are in one sub-table.
+    fn find_in_runs(&mut self, hash: u32) {
         let older_run = run(self.older_tables(), self.older_at, hash);
         let newer_run = run(self.newer.tables(), self.newer_at, hash);
         for newer in newer_run.clone() {

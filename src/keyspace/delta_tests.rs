@@ -94,6 +94,43 @@ fn passes_over_a_bucket_that_changes_end_with_the_same_data() {
 }
 
 #[test]
+fn a_few_writes_to_each_sub_table_arrive_also_as_those_are_split_merged_and_exported_by_others() {
+    let (mut pair, mut chance, mut snapshot) = (Pair::new(), Chance(11), None);
+    for round in 0..900_u64 {
+        // It fills, then nearly all is removed, in the order of the keys' numbers.
+        let (first, removes) = (round % 450 * 10, round >= 450);
+        for number in (first..first + 10).chain((0..chance.below(40)).map(|_| first + chance.below(4500 - first))) {
+            let key = key(number);
+            if removes {
+                pair.write(|bucket| _ = bucket.remove(&key, Timestamp(0)));
+            } else {
+                pair.write(|bucket| bucket.insert(&key, Value::Slice(&round.to_le_bytes()), None));
+            }
+            if round % 10 == 3 && number % 7 == 0 {
+                snapshot = Some(pair.source.export(pair.key_slot));
+            }
+        }
+        pair.pass();
+        pair.check();
+    }
+    drop(snapshot);
+}
+
+#[test]
+fn a_write_to_each_sub_table_is_found_without_a_look_at_the_other_keys() {
+    let mut pair = Pair::new();
+    let set =
+        |pair: &mut Pair, number, value| pair.write(|bucket| bucket.insert(&key(number), Value::Slice(value), None));
+    (0..20_000).for_each(|number| set(&mut pair, number, b"old"));
+    pair.pass();
+    (0..200).for_each(|number| set(&mut pair, number, b"new"));
+    let mut delta = Delta::new(pair.sent.clone(), pair.source.export(pair.key_slot));
+    assert_eq!(delta.encode_into(&mut Vec::new(), PAGE_BYTES), Encoded::All, "it took no pause");
+    pair.pass();
+    pair.check();
+}
+
+#[test]
 fn a_pass_costs_what_was_changed_and_not_what_is_there() {
     let mut pair = Pair::new();
     for number in 0..20_000 {

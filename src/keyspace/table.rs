@@ -3,18 +3,32 @@
 //! Hot path. A sorted vector instead of a hash table: hashes are uniform, so interpolation lands within a few records of
 //! the right one; SCAN and splits need the order anyway; and there are no empty slots to pay for (an eighth spare).
 
+use std::sync::{Arc, Weak};
+
 use crate::keyspace::record::Record;
 
 /// § Splitting, copying or scanning one sub-table is the largest step taken under a bucket's lock.
 pub const RECORDS_MAX: usize = 1000;
 /// Neighbours that together hold fewer are merged.
 pub const MERGE_RECORDS_MAX: usize = RECORDS_MAX / 4;
+/// Writes that a copy remembers. With more, a look at each of its records costs no more than they did.
+const CHANGES_MAX: usize = 32;
 
 const _: () = assert!(RECORDS_MAX * crate::keyspace::record::INLINE_BYTES_MAX <= 256 * 1024);
 
 #[derive(Debug, Clone, Default)]
 pub struct SubTable {
     records: Vec<Record>,
+    /// `None`: not known. § Whatever changes `records` notes it here, or forgets all: a slot that moves would arrive without that write.
+    changes: Option<Box<Changes>>,
+}
+
+/// Where a copy differs from the sub-table that an export holds.
+#[derive(Debug, Clone)]
+struct Changes {
+    /// § Keeps its address from being another's.
+    original: Weak<SubTable>,
+    hashes: Vec<u32>,
 }
 
 /// The hashes that a sub-table covers, both inclusive.
@@ -25,6 +39,35 @@ pub struct HashRange {
 }
 
 impl SubTable {
+    /// Copy-on-write: an export may hold it.
+    #[inline]
+    pub(super) fn make_mut(table: &mut Arc<Self>) -> &mut Self {
+        if Arc::strong_count(table) > 1 {
+            *table = Self::copy(table);
+        }
+        Arc::make_mut(table)
+    }
+
+    #[cold]
+    fn copy(original: &Arc<Self>) -> Arc<Self> {
+        let changes = Changes { original: Arc::downgrade(original), hashes: Vec::new() };
+        Arc::new(Self { records: original.records.clone(), changes: Some(Box::new(changes)) })
+    }
+
+    /// Hashes of all records that may differ from those of `older`, in no order and maybe twice; `None` if any may.
+    pub(super) fn changes_since(&self, older: &Arc<Self>) -> Option<&[u32]> {
+        let changes = self.changes.as_ref()?;
+        (changes.original.as_ptr() == Arc::as_ptr(older)).then_some(&changes.hashes)
+    }
+
+    fn note_change(&mut self, index: usize) {
+        match &mut self.changes {
+            Some(changes) if changes.hashes.len() < CHANGES_MAX => changes.hashes.push(self.records[index].hash),
+            Some(_) => self.changes = None,
+            None => (),
+        }
+    }
+
     pub fn records(&self) -> &[Record] {
         &self.records
     }
@@ -38,6 +81,7 @@ impl SubTable {
     }
 
     pub(super) fn get_mut(&mut self, index: usize) -> &mut Record {
+        self.note_change(index);
         &mut self.records[index]
     }
 
@@ -84,9 +128,11 @@ impl SubTable {
             self.records.reserve_exact(self.records.len() / 8 + 4);
         }
         self.records.insert(index, record);
+        self.note_change(index);
     }
 
     pub(super) fn remove(&mut self, index: usize) -> Record {
+        self.note_change(index);
         let record = self.records.remove(index);
         if self.records.len() < self.records.capacity() / 2 {
             self.records.shrink_to(self.records.len() + self.records.len() / 8);
@@ -108,11 +154,13 @@ impl SubTable {
         let mut records = Vec::with_capacity(self.records.len() - cut + self.records.len() / 8);
         records.extend(self.records.drain(cut..));
         self.records.shrink_to(cut + cut / 8);
-        Some(Self { records })
+        self.changes = None;
+        Some(Self { records, changes: None })
     }
 
     pub(super) fn append(&mut self, mut upper: Self) {
         self.records.append(&mut upper.records);
+        self.changes = None;
     }
 
     /// Milliseconds of the earliest expiry, `i64::MAX` without any.

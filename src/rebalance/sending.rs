@@ -63,6 +63,8 @@ pub struct Sending<'a> {
     page: Vec<u8>,
     /// What the target has of each bucket.
     sent: Vec<(KeySlot, Option<BucketExport>)>,
+    /// Of the frozen slot. They alone hold what was overwritten before, and clients are not to wait while that is freed.
+    last_deltas: Vec<Delta>,
     /// Keys that were told of as sent.
     told: u64,
     /// The target has the access marks as they were then, or later.
@@ -95,6 +97,7 @@ impl<'a> Sending<'a> {
             checksum: 0,
             page: Vec::new(),
             sent: slot.key_slots().map(|key_slot| (key_slot, None)).collect(),
+            last_deltas: Vec::new(),
             told: 0,
             marked: group.time().clock,
             pace: Pace::Limited,
@@ -193,7 +196,10 @@ impl<'a> Sending<'a> {
                     Encoded::Paused => tokio::task::yield_now().await,
                 }
             }
-            self.sent[bucket].1 = Some(delta.into_newer());
+            match self.pace {
+                Pace::Limited => self.sent[bucket].1 = Some(delta.into_newer()),
+                Pace::Frozen { .. } => self.last_deltas.push(delta),
+            }
             self.told += fresh;
             self.group.note_moved(fresh, 0);
         }
