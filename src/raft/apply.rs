@@ -16,8 +16,8 @@ use crate::planted::{self, Bug};
 use crate::protocol::{OwnedArgs, REPLY_BYTES_MAX, Reply};
 use crate::raft::batch::{self, BatchKind};
 use crate::raft::chunk::{Chunk, ChunkJob, ChunkOutcome, Item};
-use crate::raft::group::GroupState;
 use crate::raft::group_op;
+use crate::raft::group_state::GroupState;
 use crate::raft::submissions::Submission;
 use crate::raft::types::{Batch, Entry, LogId, StoredMembership};
 use crate::slot::KeySlot;
@@ -59,7 +59,7 @@ fn witness(state: &GroupState, entry: &Entry) {
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     };
     let stamp = state.stamp();
-    state.witnessed.lock().push(crate::raft::group::Witnessed { log_id: entry.log_id, crc32, stamp });
+    state.witnessed.lock().push(crate::raft::group_state::Witnessed { log_id: entry.log_id, crc32, stamp });
 }
 
 /// The number of its ops.

@@ -8,7 +8,7 @@ use crate::command::op::{DamagedBody, Op, OpReader, OpWriter};
 use crate::keyspace::{Position, SlotState};
 use crate::protocol::Reply;
 use crate::raft::chunk::Chunk;
-use crate::raft::group::GroupState;
+use crate::raft::group_state::GroupState;
 use crate::raft::move_op;
 use crate::slot::{KeySlot, SLOT_COUNT, Slot};
 

@@ -9,7 +9,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 
 use crate::planted::{self, Bug};
 use crate::raft::apply::apply_entry;
-use crate::raft::group::{Applied, GroupState};
+use crate::raft::group_state::{Applied, GroupState};
 use crate::raft::halts;
 use crate::raft::snapshot::{GroupSnapshotBuilder, SnapshotStore};
 use crate::raft::snapshot_file::EntriesBehind;

@@ -13,6 +13,7 @@ mod formation;
 pub mod fuzzing;
 mod group;
 mod group_op;
+mod group_state;
 pub mod halts;
 mod leadership;
 mod lease;
@@ -57,9 +58,9 @@ pub use blocking::blocking;
 pub use chunk::{CHUNK_BYTES_MAX, Chunk, ChunkJob, ChunkOutcome};
 pub use directory::replace_file;
 pub use formation::{FormationConfig, FormationError, Formed, Newcomer, form};
-#[cfg(test)]
-pub use group::Witnessed;
 pub use group::{Group, NoLeader, OUTCOME_WAIT_MAX, TransferError};
+#[cfg(test)]
+pub use group_state::Witnessed;
 pub use lease::LeaseGuard;
 pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered};
 #[cfg(test)]

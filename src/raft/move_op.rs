@@ -16,7 +16,8 @@ use crate::keyspace::{Position, SlotState};
 use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
 use crate::raft::chunk::{Chunk, ChunkOutcome};
-use crate::raft::group::{Group, GroupState, NoLeader};
+use crate::raft::group::{Group, NoLeader};
+use crate::raft::group_state::GroupState;
 use crate::raft::slots::{Effect, Held, MoveOp, Outcome};
 use crate::slot::Slot;
 

@@ -18,7 +18,7 @@ use crate::planted::{self, Bug};
 use crate::raft::batch::{self, BatchHeader, BatchKind};
 use crate::raft::chunk::ChunkOutcome;
 use crate::raft::cohort::Cohorts;
-use crate::raft::group::GroupState;
+use crate::raft::group_state::GroupState;
 use crate::raft::machine::GroupRaft;
 use crate::raft::pending::PendingEntry;
 use crate::raft::space::Space;

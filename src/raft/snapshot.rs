@@ -19,7 +19,7 @@ use crate::keyspace::{Bucket, Keyspace, SlotState};
 use crate::planted::{self, Bug};
 use crate::raft::apply::apply_entry;
 use crate::raft::blocking::{blocking, rest};
-use crate::raft::group::{Applied, GroupState};
+use crate::raft::group_state::{Applied, GroupState};
 use crate::raft::log::{Disk, entries_of};
 use crate::raft::node_file::JOIN_ANEW;
 use crate::raft::slots::SlotTable;

@@ -12,7 +12,8 @@ use crate::keyspace::Keyspace;
 use crate::protocol::Protocol;
 use crate::raft::GroupLog;
 use crate::raft::chunk::{Chunk, ChunkOutcome};
-use crate::raft::group::{Applied, Group};
+use crate::raft::group::Group;
+use crate::raft::group_state::Applied;
 use crate::raft::space::Space;
 use crate::slot::{KeySlot, Slot};
 

@@ -15,7 +15,7 @@ use super::writer::BATCH_BYTES;
 use super::*;
 use crate::cluster::{GroupId, ReplicaId};
 use crate::keyspace::{HashSecret, Keyspace};
-use crate::raft::group::GroupState;
+use crate::raft::group_state::GroupState;
 use crate::raft::machine::GroupMachine;
 use crate::raft::meta::{MetaMachine, MetaState};
 use crate::raft::snapshot::SnapshotStore;
