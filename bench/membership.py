@@ -25,7 +25,7 @@ import tempfile
 import threading
 import time
 
-from systems import cli, fill, run_load, start_kvorum, start_process, wait_for
+from systems import AWAKE_HELP, cli, fill, keep_cores_awake, run_load, start_kvorum, start_process, wait_for
 
 WINDOW_S = 2
 REST_S = 5
@@ -382,7 +382,10 @@ def main():
     parser.add_argument("--pipeline", type=int, default=16, help="requests under way for each of 50 clients (16)")
     parser.add_argument("--control", action="store_true", help="compare with a cluster that stays as it was, in turns with it")
     parser.add_argument("--verbose", action="store_true", help="print each window")
+    parser.add_argument("--awake", action="store_true", help=AWAKE_HELP)
     options = parser.parse_args()
+    if options.awake:
+        keep_cores_awake()
     options.kvorum = os.path.abspath(options.kvorum)
     directory = tempfile.mkdtemp(prefix="kvorum-membership-")
     try:

@@ -18,7 +18,7 @@ import tempfile
 import threading
 import time
 
-from systems import cli, fill, start_kvorum, start_redis_cluster, wait_for
+from systems import AWAKE_HELP, cli, fill, keep_cores_awake, start_kvorum, start_redis_cluster, wait_for
 
 TAG = "{pause}"
 # Name, keys, bytes of each value, keys overwritten per second, part of the rounds: of the last the worst case is wanted, no p99.
@@ -180,7 +180,10 @@ def main():
     parser.add_argument("--rates", default="64mb,1024gb", help="values of --move-rate-max; pauses are of the first")
     parser.add_argument("--rounds", type=int, default=100, help="moves whose pause is looked at")
     parser.add_argument("--port", type=int, default=17000)
+    parser.add_argument("--awake", action="store_true", help=AWAKE_HELP)
     options = parser.parse_args()
+    if options.awake:
+        keep_cores_awake()
     options.kvorum = os.path.abspath(options.kvorum)
     for part in [PARTS[options.only]] if options.only else PARTS.values():
         directory = tempfile.mkdtemp(prefix="kvorum-moves-")

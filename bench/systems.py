@@ -31,6 +31,15 @@ def start_process(command, log):
     return STARTED[-1]
 
 
+AWAKE_HELP = "keep idle cores from halting, as the kernel's idle=poll does: a busy host is slow to wake those of a virtual machine"
+
+
+def keep_cores_awake():
+    """Until this process ends. Each core gets a loop that runs only when nothing else wants to: SCHED_IDLE, see sched(7)."""
+    for core in os.sched_getaffinity(0):
+        start_process(["chrt", "--idle", "0", "taskset", "--cpu-list", str(core), "sh", "-c", "while :; do :; done"], subprocess.DEVNULL)
+
+
 class System:
     """A running cluster: its name, its client port and its server processes."""
 
