@@ -24,8 +24,8 @@ use crate::config::{Appendfsync, Config, ConfigTable, LoadedConfig};
 use crate::metrics::Rendered;
 use crate::raft::power_loss::{self, LOG_DIRECTORY, Resolution};
 use crate::raft::{
-    self, FEATURE_LEVEL, FormationConfig, Fsync, JOIN_ANEW, LogOptions, NodeFile, NodeLog, RealDisk, Recovered,
-    Replication, Tcp, Transport,
+    self, FormationConfig, Fsync, JOIN_ANEW, LogOptions, NodeFile, NodeLog, RealDisk, Recovered, Replication, Tcp,
+    Transport,
 };
 use crate::rebalance;
 use crate::server::{Listener, Shared, notify_clients};
@@ -346,13 +346,7 @@ fn open_log(config: &Config, accept_loss: bool) -> Result<(NodeLog, Recovered), 
 
 /// A restarted node may have been given other flags, another CPU, or an older version.
 fn check_settings(config: &Config, formation: &FormationConfig, topology: &Topology) -> Result<(), NodeError> {
-    let level = topology.level();
-    if level > FEATURE_LEVEL {
-        return Err(format!(
-            "the cluster is at feature level {level}, this version knows {FEATURE_LEVEL}: upgrade this node"
-        )
-        .into());
-    }
+    raft::check_level(topology.level())?;
     let wanted = WantedSettings { replicas: config.replicas, ..formation.intent.settings };
     wanted.check(topology.settings()).map_err(Into::into)
 }

@@ -195,7 +195,9 @@ impl Topology {
                 (format!("entries are written at feature level {level}"), "every node's version knows it")
             }
             MetaOp::Led { node, groups, .. } => (self.led(*node, groups), ""),
-            MetaOp::Leaderless { groups, .. } => (format!("{} NOT SERVED", named(groups)), "no leader has a quorum"),
+            MetaOp::Leaderless { groups, .. } => {
+                (format!("{} NOT SERVED", named(groups)), "the meta group's leader hears of no leader with a quorum")
+            }
             MetaOp::EvenSlots => ("slots are to be evened out".to_owned(), "an operator asked for it"),
             MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), "an operator asked for it"),
             MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), "an operator asked for it"),

@@ -11,14 +11,31 @@
 //! entry's own log id, which `write(..).with_leader(L)` ties to the leadership the proposer meant. Without the boot nonce
 //! a restarted node could take an entry of its former life for one of its own proposals.
 
+use std::sync::LazyLock;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::clock::Timestamp;
 use crate::raft::Batch;
 
+const FEATURE_LEVEL: u16 = 1;
+
 /// The highest feature level that this version knows. § What an op means is selected by the level in its entry, which is the topology's: raised when every
 /// node knows it, so that versions can be mixed while nodes are upgraded one by one. A replica that meets a level above stops instead of guessing.
-pub const FEATURE_LEVEL: u16 = 1;
+pub fn known_level() -> u16 {
+    // A build with debug assertions passes for a later release if a test wants it to (`tests/cluster/growing.rs`).
+    static PRETENDED: LazyLock<Option<u16>> = LazyLock::new(|| std::env::var("_KVORUM_LEVEL").ok()?.parse().ok());
+    if cfg!(debug_assertions) { PRETENDED.unwrap_or(FEATURE_LEVEL) } else { FEATURE_LEVEL }
+}
+
+/// Err if this version cannot be a member of a cluster that writes its entries with `level`.
+pub fn check_level(level: u16) -> Result<(), String> {
+    let known = known_level();
+    if level > known {
+        return Err(format!("the cluster is at feature level {level}, this version knows {known}: upgrade this node"));
+    }
+    Ok(())
+}
 
 pub const HEADER_BYTES: usize = 40;
 
@@ -56,7 +73,7 @@ pub struct Origin {
 pub enum BatchError {
     #[error("an entry of {0} bytes is too short for its header")]
     Short(usize),
-    #[error("an entry has feature level {0}, this version knows {FEATURE_LEVEL}: upgrade this node")]
+    #[error("an entry has feature level {0}, this version knows {known}: upgrade this node", known = known_level())]
     Level(u16),
     #[error("an entry has the unknown kind {0}")]
     Kind(u8),
@@ -99,7 +116,7 @@ pub fn decode(batch: &Batch) -> Result<(BatchHeader, Bytes), BatchError> {
         return Err(BatchError::Short(bytes.len()));
     }
     let level = bytes.get_u16_le();
-    if level > FEATURE_LEVEL {
+    if level > known_level() {
         return Err(BatchError::Level(level));
     }
     let kind = match bytes.get_u8() {

@@ -23,6 +23,7 @@ use crate::cluster::{
 use crate::command::WireError;
 use crate::config::Secret;
 use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
+use crate::raft::batch::check_level;
 use crate::raft::node_file::{Membership, NodeFile};
 use crate::random;
 
@@ -299,13 +300,19 @@ pub(super) async fn join(
     password: Option<&Secret>,
     address: &Address,
 ) -> Result<Topology, JoinFailure> {
+    let ask = async |words: &[&[u8]]| match tokio::time::timeout(JOIN_WAIT_MAX, call(address, password, words)).await {
+        Ok(answer) => answer.map_err(|error| JoinFailure::Later(error.to_string())),
+        Err(_) => Err(JoinFailure::Later("no answer".to_owned())),
+    };
+    // Taken in by a cluster whose entries it cannot read, it would be a member that never starts. An error, as of a password, is met again below.
+    let level = ask(&[b"CLUSTER", b"KVORUM", b"LEVEL"]).await?.ok();
+    if let Some(level) = level.and_then(|level| String::from_utf8_lossy(&level).parse().ok()) {
+        check_level(level).map_err(JoinFailure::Refused)?;
+    }
     let (body, held) = (op.encode(), postcard::to_stdvec(held).expect("numbers encode"));
     let words: [&[u8]; 6] = [b"CLUSTER", b"KVORUM", b"JOIN", &body, &held, Newcomer::RETURNING];
     let said = if newcomer == Newcomer::Returning { words.len() } else { words.len() - 1 };
-    let ask = call(address, password, &words[..said]);
-    let answer =
-        tokio::time::timeout(JOIN_WAIT_MAX, ask).await.map_err(|_| JoinFailure::Later("no answer".to_owned()))?;
-    match answer.map_err(|error| JoinFailure::Later(error.to_string()))? {
+    match ask(&words[..said]).await? {
         Ok(bytes) => Topology::decode(&bytes).map_err(|error| JoinFailure::Later(error.to_string())),
         Err(text) => match text.strip_prefix("ERR refused: ") {
             Some(reason) => Err(JoinFailure::Refused(reason.to_owned())),

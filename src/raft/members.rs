@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::{Address, MetaOp, NodeId, NodeInfo, Probe, Topology, WantedSettings};
+use crate::cluster::{Address, GroupId, MetaOp, NodeId, NodeInfo, Probe, Topology, WantedSettings};
 use crate::config::Secret;
 use crate::raft::formation::{self, FormationConfig, JoinFailure, Newcomer, Reporter};
 use crate::raft::node_file::{Membership, NodeRecord};
@@ -58,7 +58,28 @@ impl Replication {
             tokio::time::sleep(CONNECT_PAUSE).await;
         }
         let gone = gone && !self.reachable().contains(&node);
+        if gone {
+            self.check_groups_go_on(node).await?;
+        }
         self.propose_anywhere(&MetaOp::Drain { node, successor, gone }).await
+    }
+
+    /// A group changes its replicas by a quorum of those that it has. Where that takes the dead node, the removal would wait for ever.
+    async fn check_groups_go_on(&self, dead: NodeId) -> Result<(), String> {
+        let (led, topology) = (self.led_everywhere().await, self.newest_topology());
+        // One that is led has other voters than the topology wants for it.
+        let is_stuck = |group: &GroupId| {
+            let is_small = topology.group(*group).is_some_and(|info| info.homes().count() <= 2);
+            is_small && topology.is_in_use(*group) && !led.contains_key(group)
+        };
+        let stuck = topology.replicas_on(dead).map(|(group, _)| group).filter(is_stuck);
+        match stuck.map(|group| group.to_string()).collect::<Vec<_>>().join(", ") {
+            none if none.is_empty() => Ok(()),
+            groups => Err(format!(
+                "group(s) {groups} have no quorum without {}, so nothing of them can be rebuilt: start it again with its data directory, at any address",
+                topology.name_of(dead)
+            )),
+        }
     }
 
     fn check_leaving(&self, node: NodeId, successor: Option<NodeId>, gone: bool) -> Result<(), String> {

@@ -53,7 +53,7 @@ mod walls;
 mod window;
 
 pub use addresses::{announce_address, check_name, check_no_copy, find_peers};
-pub use batch::FEATURE_LEVEL;
+pub use batch::check_level;
 pub use blocking::blocking;
 pub use chunk::{CHUNK_BYTES_MAX, Chunk, ChunkJob, ChunkOutcome};
 pub use directory::replace_file;

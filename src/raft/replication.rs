@@ -22,7 +22,7 @@ use crate::cluster::{
     RouteTable, Topology,
 };
 use crate::config::{ConfigTable, Secret};
-use crate::raft::batch::FEATURE_LEVEL;
+use crate::raft::batch::known_level;
 use crate::raft::group::Group;
 use crate::raft::membership::{self, ChangeError, MembershipStatus};
 use crate::raft::meta::{self, MetaRaft, MetaState, ProposeError};
@@ -238,7 +238,7 @@ impl Replication {
         let news = News {
             hints: Hints::clone(&self.hints.load()),
             space: self.space.own(),
-            level: FEATURE_LEVEL,
+            level: known_level(),
             wall: Timestamp::wall_now(),
             leaving: self.leaves.load(Ordering::Acquire),
             connected: self.peers().iter().filter(|peer| peer.lost_for.is_none()).map(|peer| peer.node).collect(),
@@ -264,7 +264,7 @@ impl Replication {
     pub fn next_level(&self) -> Option<u16> {
         let topology = self.newest_topology();
         let (own, levels) = (self.node(), self.levels.lock());
-        let known = |node: &NodeId| if *node == own { FEATURE_LEVEL } else { levels.get(node).copied().unwrap_or(0) };
+        let known = |node: &NodeId| if *node == own { known_level() } else { levels.get(node).copied().unwrap_or(0) };
         let common = topology.nodes().keys().map(known).min();
         common.filter(|level| *level > topology.level())
     }

@@ -243,6 +243,63 @@ fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
 }
 
 #[test]
+fn a_dead_node_that_its_groups_cannot_do_without_is_not_removed() {
+    for replicas in ["1", "2"] {
+        let mut cluster = Cluster::start(3, &[&["--replicas", replicas], &AT_EASE[..]].concat());
+        cluster.nodes[2].kill();
+        let dead = address(&cluster.nodes[2]);
+        let ask = |words: &[&str]| cluster.nodes[0].ask(&[&["CLUSTER", "KVORUM", "REMOVE", &dead], words].concat());
+        let story = || operate(&cluster.nodes[0], &["events"]).unwrap_or_else(|error| error);
+        eventually(LIMIT, story, || story().contains("NOT SERVED"));
+        let refusal = ask(&["force"]).text();
+        assert!(refusal.contains(&format!("no quorum without {dead}")), "{refusal}");
+        assert!(ask(&["cancel"]).text().contains("is not to leave"));
+        // As the refusal advises.
+        cluster.nodes[2].start();
+        cluster.wait_ready();
+        operate(&cluster.nodes[0], &["remove-node", &dead]).unwrap_or_else(|error| panic!("{error}"));
+    }
+}
+
+#[test]
+fn nodes_are_upgraded_one_by_one_and_the_older_version_is_refused_once_all_are() {
+    let mut cluster = Cluster::start(3, &AT_EASE);
+    let stop = Arc::new(AtomicBool::new(false));
+    let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(2));
+    let restart = |cluster: &mut Cluster, node: usize, level: &str| {
+        assert_eq!(cluster.nodes[node].stop(), Some(0));
+        cluster.nodes[node].set_environment("_KVORUM_LEVEL", level);
+        cluster.nodes[node].start();
+    };
+    let story = |cluster: &Cluster| operate(&cluster.nodes[0], &["events"]).expect("answers");
+    // Until the last one is upgraded there is a way back.
+    for (node, level) in [(0, "2"), (1, "2"), (1, "1"), (2, "2"), (1, "2")] {
+        assert!(!story(&cluster).contains("feature level"), "{}", story(&cluster));
+        restart(&mut cluster, node, level);
+        cluster.wait_ready();
+        // The scheduler looks twice a second.
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    eventually(LIMIT, || story(&cluster), || story(&cluster).contains("entries are written at feature level 2"));
+
+    let refusal = "feature level 2, this version knows 1: upgrade this node";
+    let old = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &AT_EASE[..]].concat());
+    let mut old = cluster.nodes.remove(old);
+    old.start();
+    assert_eq!(old.wait(LIMIT), Some(1));
+    assert!(old.log().contains(refusal), "{}", old.log());
+    assert!(!story(&cluster).contains("joined"), "a member that never comes: {}", story(&cluster));
+
+    restart(&mut cluster, 2, "1");
+    assert_eq!(cluster.nodes[2].wait(LIMIT), Some(1));
+    assert!(cluster.nodes[2].log().contains(refusal), "{}", cluster.nodes[2].log());
+    cluster.nodes[2].set_environment("_KVORUM_LEVEL", "2");
+    cluster.nodes[2].start();
+    cluster.wait_ready();
+    finish(&cluster, &stop, clients);
+}
+
+#[test]
 fn a_removal_that_is_taken_back_leaves_the_cluster_as_it_was() {
     let cluster = Cluster::start(4, &AT_EASE);
     let all: Vec<&Node> = cluster.nodes.iter().collect();
