@@ -82,10 +82,10 @@
 //! * A slot that moves is sent as deltas between exports (`keyspace/delta.rs`), not as data and then a stream of ops: no write is in two logs, and a pass
 //!   that fails is made again. `raft/slots.rs` says why it is as safe. Adopt names the count and checksum of the pages, not of the keys: the latter cannot
 //!   be checked at apply, since replay meets buckets that a snapshot has at a later position. The source's leader compares the keys before it commits.
-//! * Slots weigh by number, bytes and sampled requests in equal parts (`rebalance/slots.rs`), and move for evenness only when it has been wanting for a minute, or at
+//! * Slots weigh by number, bytes and sampled requests in equal parts, heavy ones go first (`rebalance/slots.rs`), and they move for evenness only when it has been wanting for a minute, or at
 //!   once for a new group: requests come in waves.
 //! * The feature level selects nothing yet, as there is one (`raft/batch.rs`); nor is there a second protocol version (`raft/transport/handshake.rs`). No upgrade between two releases was tried: there is none yet, and
-//!   peers speak version 6 alone. `tests/clients/run --previous BINARY` tries one.
+//!   peers speak version 6 alone. `tests/clients/run --previous BINARY` tries one; `tests/cluster/growing.rs` upgrades to a build that pretends to know a second level.
 //! * Sub-tables are vectors sorted by hash, not hash tables (`keyspace/table.rs`): SCAN and splits need the order.
 //! * Forming nodes pull: the founding plan travels in the answers to probes on the client port (`raft/formation.rs`).
 //! * The lease counts acknowledgements where requests are sent (`raft/acks.rs`), since openraft's own count can be later than a follower's last contact; so does a

@@ -4,6 +4,9 @@
 //! should carry the same weight, within a tenth; slots move from the heaviest groups to the lightest, a batch at a time, as long as that makes the heavier
 //! of the two lighter. A group that is to be dissolved should carry nothing. Slots that an operator has placed stay where they are, and count; the others are
 //! evened out around them, and around groups that are short of disk space.
+//!
+//! Heavy slots go first, where that brings number, bytes and requests closer, each taken by itself. Hundreds of idle ones would make the sums even too, and
+//! leave the requests where they were.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +21,8 @@ pub const EVEN: f64 = 0.03;
 const ROUNDING: f64 = 1e-9;
 /// Slots of one op: between two of them everything is looked at again, and a pause takes effect.
 const BATCH: usize = 16;
+/// A slot is heavy from this weight on, that of four ordinary ones. Among the others it matters more that ranges stay whole.
+const HEAVY: f64 = 4.0 / SLOT_COUNT as f64;
 /// A cluster that holds less is evened out by the number of slots.
 const BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// Requests per second; the same.
@@ -25,7 +30,12 @@ const RATE_MIN: f64 = 500.0;
 
 /// What each slot weighs; together 1.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SlotWeights(Vec<f64>);
+pub struct SlotWeights {
+    /// By number, and by bytes and requests where there are enough of them: what each slot has of it; together 1.
+    parts: Vec<Vec<f64>>,
+    /// The heaviest first.
+    heavy: Vec<Slot>,
+}
 
 impl SlotWeights {
     /// `bytes` and requests per second of each of the 1024 slots.
@@ -38,17 +48,33 @@ impl SlotWeights {
         if all_rates >= RATE_MIN {
             parts.push(rates.iter().map(|own| own / all_rates).collect());
         }
-        let weigh = |slot: usize| parts.iter().map(|part| part[slot]).sum::<f64>() / parts.len() as f64;
-        Self((0..SLOT_COUNT).map(weigh).collect())
+        let weights = Self { parts, heavy: Vec::new() };
+        let mut heavy: Vec<Slot> = Slot::all().filter(|slot| weights.is_heavy(*slot)).collect();
+        heavy.sort_by(|one, other| weights.of(*other).total_cmp(&weights.of(*one)));
+        Self { heavy, ..weights }
     }
 
     /// By their number alone.
     pub fn equal() -> Self {
-        Self(vec![1.0 / SLOT_COUNT as f64; SLOT_COUNT])
+        Self::new(&[], &[])
     }
 
     fn of(&self, slot: Slot) -> f64 {
-        self.0[slot.index()]
+        self.parts.iter().map(|part| part[slot.index()]).sum::<f64>() / self.parts.len() as f64
+    }
+
+    fn is_heavy(&self, slot: Slot) -> bool {
+        self.of(slot) >= HEAVY
+    }
+
+    /// For a slot among `from`: whether its move to `to` lessens the sum of the squares of what the two differ by, part by part.
+    fn brings_closer(&self, from: &BTreeSet<Slot>, to: &BTreeSet<Slot>) -> impl Fn(Slot) -> bool {
+        let sum = |part: &[f64], slots: &BTreeSet<Slot>| slots.iter().map(|slot| part[slot.index()]).sum::<f64>();
+        let leads: Vec<f64> = self.parts.iter().map(|part| sum(part, from) - sum(part, to)).collect();
+        move |slot| {
+            let owns = self.parts.iter().map(|part| part[slot.index()]);
+            owns.zip(&leads).map(|(own, lead)| own * (lead - own)).sum::<f64>() > 0.0
+        }
     }
 }
 
@@ -207,14 +233,29 @@ impl<'a> Plan<'a> {
     /// Those that do not move.
     fn still_slots(&self, group: GroupId) -> impl DoubleEndedIterator<Item = Slot> + '_ {
         let slots = self.slots.get(&group).into_iter().flatten().copied();
-        slots.filter(|slot| !self.topology.moves().any(|(_, moved)| moved.slot == *slot))
+        slots.filter(|slot| self.is_still(*slot))
+    }
+
+    fn is_still(&self, slot: Slot) -> bool {
+        !self.topology.moves().any(|(_, moved)| moved.slot == slot)
+    }
+
+    /// The heavy ones among them, the heaviest first.
+    fn heavy_slots(&self, group: GroupId) -> impl Iterator<Item = Slot> + '_ {
+        let heavy = self.weights.heavy.iter().copied();
+        heavy.filter(move |slot| self.slots[&group].contains(slot) && self.is_still(*slot))
+    }
+
+    /// The others. Ranges stay whole as far as they can: slots go from their ends.
+    fn light_slots(&self, group: GroupId) -> impl Iterator<Item = Slot> + '_ {
+        self.still_slots(group).rev().filter(|slot| !self.weights.is_heavy(*slot))
     }
 
     /// What the lightest group takes of one that is to have nothing: as much as makes it as heavy as its share, one slot at least.
     fn empty(&mut self, leaving: GroupId) -> Option<(GroupId, BTreeSet<Slot>)> {
         let to = self.lightest()?;
         let mut taken = BTreeSet::new();
-        let still: Vec<Slot> = self.still_slots(leaving).rev().take(BATCH).collect();
+        let still: Vec<Slot> = self.heavy_slots(leaving).chain(self.light_slots(leaving)).take(BATCH).collect();
         for slot in still {
             if !taken.is_empty() && self.loads[&to] + self.weights.of(slot) > self.share {
                 break;
@@ -255,10 +296,14 @@ impl<'a> Plan<'a> {
         givers.into_iter().find_map(|(group, _)| Some((group, self.offer(group, to)?)))
     }
 
-    /// A slot whose move makes the heavier of the two lighter. Ranges stay whole as far as they can: slots go from their ends.
+    /// A slot whose move makes the heavier of the two lighter.
     fn offer(&self, from: GroupId, to: GroupId) -> Option<Slot> {
         let room = self.loads[&from] - self.loads[&to] - ROUNDING;
-        self.still_slots(from).rev().find(|slot| !self.topology.is_held(*slot) && self.weights.of(*slot) < room)
+        let fits = |slot: &Slot| !self.topology.is_held(*slot) && self.weights.of(*slot) < room;
+        let heavy = || self.heavy_slots(from).filter(fits);
+        let brings_closer = self.weights.brings_closer(&self.slots[&from], &self.slots[&to]);
+        let best = heavy().find(|slot| brings_closer(*slot));
+        best.or_else(|| self.light_slots(from).find(fits)).or_else(|| heavy().last())
     }
 
     fn shift(&mut self, slot: Slot, from: GroupId, to: GroupId) {

@@ -86,6 +86,29 @@ fn beside_a_slot_that_is_more_than_a_share_the_others_are_evened_out() {
     assert!(counts[0] == 1 && counts[1] >= 330 && counts[3] <= 352, "{counts:?}");
 }
 
+#[test]
+fn a_few_busy_or_large_slots_are_spread_and_the_idle_ones_stay() {
+    let heavy: Vec<Slot> = Slot::all().take(6).collect();
+    let (mut bytes, mut rates) = (vec![0; SLOT_COUNT], vec![0.0; SLOT_COUNT]);
+    bytes[..6].fill(5 << 20);
+    rates[..6].fill(1000.0);
+    let spread = |topology: &Topology| {
+        let count = |group: &GroupId| heavy.iter().filter(|slot| topology.group_of(**slot) == *group).count();
+        let mut counts: Vec<usize> = topology.groups().keys().map(count).collect();
+        counts.sort_unstable();
+        counts
+    };
+    for weights in [SlotWeights::new(&bytes, &[]), SlotWeights::new(&[], &rates), SlotWeights::new(&bytes, &rates)] {
+        let mut topology = fixture_topology(3, 3, 3);
+        carry_out(&mut topology, &weights);
+        assert_eq!((spread(&topology), topology.next_move().0), (vec![2, 2, 2], 5), "four moves");
+        // A new group is not filled with them alone.
+        add_group(&mut topology);
+        carry_out(&mut topology, &weights);
+        assert_eq!(spread(&topology), [1, 1, 2, 2]);
+    }
+}
+
 /// What an operator does with `move-slots`.
 fn move_by_hand(topology: &mut Topology, slots: &BTreeSet<Slot>, to: GroupId) {
     let (first, slots) = (topology.next_move(), slots.clone());
