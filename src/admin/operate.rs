@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::client::{ClientError, NodeClient};
 use super::status::{PAUSED, held, hindrance};
 use crate::clock::Timestamp;
-use crate::cluster::{ClusterStatus, Event, NodeState, NodeStatus};
+use crate::cluster::{Address, ClusterStatus, Event, NodeState, NodeStatus};
 use crate::config::HostPort;
 use crate::rebalance::{Plan, REST_MAX};
 
@@ -177,7 +177,10 @@ fn plan_text(plan: &Plan) -> String {
 
 fn under_way(plan: &Plan) -> String {
     match (plan.moving_slots, plan.moving_groups) {
-        (0, 0) if !plan.absent.is_empty() => format!("; steps may wait for {} (not connected)", plan.absent.join(", ")),
+        (0, 0) if !plan.absent.is_empty() => format!(
+            "; steps may wait for {} (not connected): until it is back, --node-down-after has passed, or it is replaced or removed",
+            plan.absent.join(", ")
+        ),
         (0, 0) => String::new(),
         (slots, 0) => format!("; {slots} slot(s) are on their way"),
         (0, groups) => format!("; {groups} group(s) have a replica on its way"),
@@ -225,18 +228,22 @@ pub fn keep_node(members: Members, node: &str) -> Result<String, String> {
 
 pub fn replace_node(mut members: Members, old: &str, new: &str) -> Result<String, String> {
     let status = members.status()?;
-    let named = |name: &str| status.nodes.iter().find(|node| node.address == name || node.id.starts_with(name));
-    if named(old).is_some_and(|node| named(new).is_some_and(|other| other.id == node.id)) {
+    if named(&status, old).is_some_and(|node| named(&status, new).is_some_and(|other| other.id == node.id)) {
         return Err(format!("{old} cannot take its own place: name the node to go, then one that has just joined"));
     }
     members.order(&["REPLACE", old, new])?;
     watch_leaving(members, &status, old)
 }
 
+/// As `Replication::member_named` finds it: an address may be spelt in more than one way.
+fn named<'a>(status: &'a ClusterStatus, name: &str) -> Option<&'a NodeStatus> {
+    let address = Address::parse(name).map(|address| address.to_string());
+    status.nodes.iter().find(|node| address.as_ref() == Some(&node.address) || node.id.starts_with(name))
+}
+
 /// `node` names one of the nodes of `before`, as the cluster has understood it.
 fn watch_leaving(mut members: Members, before: &ClusterStatus, node: &str) -> Result<String, String> {
-    let is_named = |known: &&NodeStatus| known.address == node || known.id.starts_with(node);
-    let Some(leaving) = before.nodes.iter().find(is_named) else {
+    let Some(leaving) = named(before, node) else {
         return Ok("It has left the cluster already.\n".to_owned());
     };
     let (id, address) = (leaving.id.clone(), leaving.address.clone());
@@ -372,7 +379,9 @@ mod tests {
         let plan = Plan { steps, ..Plan::default() };
         assert_eq!(plan_text(&plan).lines().last(), Some("   2. a replica moves, because it is dark"));
         let held_up = Plan { absent: vec!["a:1".to_owned()], ..plan.clone() };
-        assert!(plan_text(&held_up).ends_with("2 step(s) to come; steps may wait for a:1 (not connected).\n"));
+        assert!(
+            plan_text(&held_up).contains("2 step(s) to come; steps may wait for a:1 (not connected): until it is back")
+        );
         let late = Plan { moving_slots: 7, ..plan.clone() };
         assert_eq!(plan_text(&late).lines().last(), Some("2 step(s) to come; 7 slot(s) are on their way."));
         let late = Plan { steps: vec![], moving_slots: 7, moving_groups: 1, ..plan };

@@ -225,7 +225,6 @@ fn verdict(status: &ClusterStatus) -> String {
         group.id != 0 && group.replicas.iter().any(|replica| !replica.leaving && is_away(&replica.node))
     };
     let lacking = status.groups.iter().filter(lacks).count();
-    // Its last leader may still be named, by those who have no replica of it.
     let stands_still = |group: &&GroupStatus| {
         let voters = || group.replicas.iter().filter(|replica| may_vote(group, replica));
         2 * voters().filter(|replica| is_away(&replica.node)).count() >= voters().count().max(1)

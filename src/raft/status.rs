@@ -172,7 +172,11 @@ impl Replication {
         replicas: &BTreeMap<ReplicaId, NodeId>,
         led: Option<&LedGroup>,
     ) -> GroupStatus {
-        let is_led = self.is_led(id);
+        // Who has no replica of a group is not told when its leader has lost its quorum.
+        let reachable = self.reachable();
+        let has_quorum = 2 * replicas.values().filter(|node| reachable.contains(node)).count() > replicas.len();
+        let is_led =
+            self.is_led(id) && (led.is_some() || has_quorum || id == GroupId::META || self.group(id).is_some());
         let hint = self.hints().leader(id);
         let own = || match self.group(id) {
             Some(group) => {
