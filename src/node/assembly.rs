@@ -57,7 +57,8 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
         WantedSettings { groups: config.groups, replicas, hash_check: HASH_TEST_SECRET.hash(HASH_TEST_TEXT) };
     let password = Some(config.requirepass.clone()).filter(|password| !password.0.is_empty());
     let waits = watch::Sender::new("asking the other nodes".to_owned());
-    FormationConfig { info, intent: Intent { addresses, settings }, purpose, password, waits }
+    let election_timeout = config.election_timeout_max();
+    FormationConfig { info, intent: Intent { addresses, settings }, purpose, password, election_timeout, waits }
 }
 
 /// The address of this machine that another sees, for a node that listens on all of them and was not told.

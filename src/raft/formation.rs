@@ -23,8 +23,8 @@ use crate::cluster::{
 use crate::command::WireError;
 use crate::config::Secret;
 use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
-use crate::raft::batch::check_level;
 use crate::raft::node_file::{Membership, NodeFile};
+use crate::raft::terms::{ASK_TERMS, check_terms};
 use crate::random;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
@@ -51,6 +51,8 @@ pub struct FormationConfig {
     pub intent: Intent,
     pub purpose: Purpose,
     pub password: Option<Secret>,
+    /// The greatest.
+    pub election_timeout: Duration,
     /// Hears what this node waits for.
     pub waits: watch::Sender<String>,
 }
@@ -93,7 +95,7 @@ pub async fn form(
         Membership::Planned(plan) => Some(plan.clone()),
         Membership::Member { topology, .. } => return Ok(Formed { topology: (**topology).clone() }),
     };
-    let FormationConfig { info, intent, purpose, password: _, waits } = config.clone();
+    let FormationConfig { info, intent, purpose, waits, .. } = config.clone();
     let node = FormingNode { node: file.record.node, info, intent, purpose, plan };
     let answer = Arc::new(Mutex::new(node.answer()));
     let others = Arc::new(move || format!("LOADING Kvorum is forming or joining its cluster: {}", *waits.borrow()));
@@ -155,7 +157,7 @@ async fn drive(
                     Purpose::FoundOrJoin => Newcomer::Returning,
                     Purpose::Join => Newcomer::Stranger,
                 };
-                match join(&join_op(&node), newcomer, &BTreeSet::new(), config.password.as_ref(), &address).await {
+                match join(&join_op(&node), newcomer, &BTreeSet::new(), config, &address).await {
                     Ok(topology) => return joined(file, &node, topology),
                     Err(JoinFailure::Refused(reason)) => return Err(FormationError::Refused(reason)),
                     Err(JoinFailure::Later(reason)) => {
@@ -297,17 +299,17 @@ pub(super) async fn join(
     op: &MetaOp,
     newcomer: Newcomer,
     held: &BTreeSet<GroupId>,
-    password: Option<&Secret>,
+    config: &FormationConfig,
     address: &Address,
 ) -> Result<Topology, JoinFailure> {
+    let password = config.password.as_ref();
     let ask = async |words: &[&[u8]]| match tokio::time::timeout(JOIN_WAIT_MAX, call(address, password, words)).await {
         Ok(answer) => answer.map_err(|error| JoinFailure::Later(error.to_string())),
         Err(_) => Err(JoinFailure::Later("no answer".to_owned())),
     };
-    // Taken in by a cluster whose entries it cannot read, it would be a member that never starts. An error, as of a password, is met again below.
-    let level = ask(&[b"CLUSTER", b"KVORUM", b"LEVEL"]).await?.ok();
-    if let Some(level) = level.and_then(|level| String::from_utf8_lossy(&level).parse().ok()) {
-        check_level(level).map_err(JoinFailure::Refused)?;
+    // An error, as of a password, is met again below.
+    if let (MetaOp::Join { settings, .. }, Ok(terms)) = (op, ask(&ASK_TERMS).await?) {
+        check_terms(&terms, *settings, config.election_timeout).map_err(JoinFailure::Refused)?;
     }
     let (body, held) = (op.encode(), postcard::to_stdvec(held).expect("numbers encode"));
     let words: [&[u8]; 6] = [b"CLUSTER", b"KVORUM", b"JOIN", &body, &held, Newcomer::RETURNING];

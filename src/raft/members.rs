@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::{Address, GroupId, MetaOp, NodeId, NodeInfo, Probe, Topology, WantedSettings};
+use crate::cluster::{Address, GroupInfo, MetaOp, NodeId, NodeInfo, Probe, Topology, WantedSettings};
 use crate::config::Secret;
 use crate::raft::formation::{self, FormationConfig, JoinFailure, Newcomer, Reporter};
 use crate::raft::node_file::{Membership, NodeRecord};
 use crate::raft::peers::check_given_up;
 use crate::raft::replication::Replication;
+use crate::raft::terms::{ASK_TERMS, check_terms};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Between two questions whether this node is still a member, while there is a peer that it does not reach.
@@ -64,22 +65,23 @@ impl Replication {
         self.propose_anywhere(&MetaOp::Drain { node, successor, gone }).await
     }
 
-    /// A group changes its replicas by a quorum of those that it has. Where that takes the dead node, the removal would wait for ever.
+    /// A group changes its replicas by a quorum of those that it has. Without one, a removal would wait for nodes that are said not to come back.
     async fn check_groups_go_on(&self, dead: NodeId) -> Result<(), String> {
-        let (led, topology) = (self.led_everywhere().await, self.newest_topology());
-        // One that is led has other voters than the topology wants for it.
-        let is_stuck = |group: &GroupId| {
-            let is_small = topology.group(*group).is_some_and(|info| info.homes().count() <= 2);
-            is_small && topology.is_in_use(*group) && !led.contains_key(group)
-        };
-        let stuck = topology.replicas_on(dead).map(|(group, _)| group).filter(is_stuck);
-        match stuck.map(|group| group.to_string()).collect::<Vec<_>>().join(", ") {
-            none if none.is_empty() => Ok(()),
-            groups => Err(format!(
-                "group(s) {groups} have no quorum without {}, so nothing of them can be rebuilt: start it again with its data directory, at any address",
-                topology.name_of(dead)
-            )),
+        let (led, topology, reachable) = (self.led_everywhere().await, self.newest_topology(), self.reachable());
+        // One that is led may have other voters than the topology wants for it.
+        let unled = topology.replicas_on(dead).map(|(group, _)| group).filter(|group| !led.contains_key(group));
+        for group in unled.filter(|group| topology.is_in_use(*group)) {
+            let homes = topology.group(group).into_iter().flat_map(GroupInfo::homes);
+            let (there, away): (Vec<NodeId>, Vec<NodeId>) = homes.partition(|home| reachable.contains(home));
+            if away.len() >= there.len() {
+                let names: Vec<String> = away.into_iter().map(|node| topology.name_of(node)).collect();
+                return Err(format!(
+                    "group {group} has no quorum without {}, and cannot be rebuilt without one: first start a node again with its data directory, at any address",
+                    names.join(" and ")
+                ));
+            }
         }
+        Ok(())
     }
 
     fn check_leaving(&self, node: NodeId, successor: Option<NodeId>, gone: bool) -> Result<(), String> {
@@ -172,6 +174,19 @@ impl Replication {
             Ok(Probe::Member { .. }) => Ok(()),
             Ok(_) | Err(_) => Err(format!("{address} is not in a cluster")),
         }
+    }
+
+    /// Whether the cluster at `address` would have this node, which was started with these `groups` and `replicas`.
+    pub async fn check_terms_at(
+        &self,
+        address: &Address,
+        groups: Option<u32>,
+        replicas: Option<u32>,
+    ) -> Result<(), String> {
+        let wanted = WantedSettings { groups, replicas, hash_check: self.topology().settings().hash_check };
+        // One that does not tell them refuses the join itself, if it has to.
+        let Ok(terms) = ask_at(address, self.password().as_ref(), &ASK_TERMS).await else { return Ok(()) };
+        check_terms(&terms, wanted, self.election_timeout)
     }
 
     /// § A node that has others, or a key, has something to lose.
@@ -288,7 +303,7 @@ async fn join_as(
     let op = MetaOp::Join { node, info: config.info.clone(), settings };
     let mut last = String::new();
     for _ in 0..JOIN_ATTEMPTS {
-        match formation::join(&op, Newcomer::Stranger, &BTreeSet::new(), config.password.as_ref(), address).await {
+        match formation::join(&op, Newcomer::Stranger, &BTreeSet::new(), config, address).await {
             Ok(topology) => return Ok(topology),
             Err(JoinFailure::Refused(reason)) => return Err(reason),
             Err(JoinFailure::Later(reason)) => last = reason,

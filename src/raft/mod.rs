@@ -46,6 +46,7 @@ mod space;
 mod status;
 mod submissions;
 mod succession;
+mod terms;
 mod transport;
 mod types;
 mod upkeep;

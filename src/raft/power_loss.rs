@@ -110,7 +110,7 @@ async fn wait(
         }
         let mut reasons = Vec::new();
         for address in &peers {
-            match join(&op, Newcomer::Returning, held, config.password.as_ref(), address).await {
+            match join(&op, Newcomer::Returning, held, config, address).await {
                 Ok(topology) => {
                     let MetaOp::Join { node, .. } = op else { unreachable!("made above") };
                     let membership = Membership::Member { topology: Box::new(topology), plan: None };

@@ -89,6 +89,8 @@ pub struct Replication {
     served: Mutex<BTreeSet<Slot>>,
     /// What a group's log may have before there is a snapshot.
     log_bytes_max: u64,
+    /// The greatest.
+    pub(super) election_timeout: Duration,
 }
 
 impl std::fmt::Debug for Replication {

@@ -109,7 +109,7 @@ pub async fn answer_node(args: &Args<'_>, replication: &Arc<Replication>, reply:
     let Some((question, rest)) = words.split_first() else { return false };
     let outcome = match (question.to_ascii_uppercase().as_slice(), rest) {
         (b"PROBE", []) => Ok(replication.probe()),
-        (b"LEVEL", []) => Ok(replication.newest_topology().level().to_string().into_bytes()),
+        (b"TERMS", []) => Ok(replication.terms()),
         (b"HERE", [caller]) => replication.exchange_presence(caller),
         (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
         (b"JOIN", [op, held @ ..]) if held.len() <= 2 => join(op, held, replication).await,

@@ -253,12 +253,48 @@ fn a_dead_node_that_its_groups_cannot_do_without_is_not_removed() {
         eventually(LIMIT, story, || story().contains("NOT SERVED"));
         let refusal = ask(&["force"]).text();
         assert!(refusal.contains(&format!("no quorum without {dead}")), "{refusal}");
+        // Also by a node that has no replica of the group.
+        for node in &cluster.nodes[..2] {
+            let status = operate(node, &["status"]).expect("answers");
+            assert!(status.contains(&format!("{replicas} group(s) WITHOUT LEADER")), "{status}");
+        }
         assert!(ask(&["cancel"]).text().contains("is not to leave"));
         // As the refusal advises.
         cluster.nodes[2].start();
         cluster.wait_ready();
-        operate(&cluster.nodes[0], &["remove-node", &dead]).unwrap_or_else(|error| panic!("{error}"));
+        let respelt = dead.replace(':', ":0");
+        let told = operate(&cluster.nodes[0], &["remove-node", &respelt]).unwrap_or_else(|error| panic!("{error}"));
+        assert!(told.contains(&format!("{dead} has left the cluster")), "{told}");
     }
+}
+
+#[test]
+fn a_node_whose_settings_do_not_fit_is_refused_at_once_and_not_registered() {
+    let mut cluster = Cluster::start(1, &[]);
+    let member = address(&cluster.nodes[0]);
+    // Or MEET would have this one join the other.
+    eventually(LIMIT, || "a key is written".to_owned(), || cluster.nodes[0].ask(&["SET", "k", "v"]).text() == "OK");
+    for (flags, reason) in [
+        (&["--groups", "8"][..], "groups 8 here, one per node in the cluster"),
+        (&["--replicas", "1"], "replicas 1 here, 3 in the cluster"),
+        (&AT_EASE, "election-timeout-max-ms differs by more than half"),
+    ] {
+        let [alone, joiner] = [flags.to_vec(), [&["--join", &member], flags].concat()].map(|flags| {
+            let node = cluster.add(&flags);
+            cluster.nodes[node].start();
+            node
+        });
+        assert_eq!(cluster.nodes[joiner].wait(LIMIT), Some(1));
+        assert!(cluster.nodes[joiner].log().contains(reason), "{}", cluster.nodes[joiner].log());
+        let (member, alone) = (&cluster.nodes[0], &cluster.nodes[alone]);
+        eventually(LIMIT, || alone.log(), || alone.is_ready());
+        let refusal = operate(member, &["add-node", &address(alone)]).unwrap_err();
+        assert!(refusal.contains(reason), "{refusal}");
+        let refusal = member.ask(&["CLUSTER", "MEET", "127.0.0.1", &alone.port.to_string()]).text();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    let story = operate(&cluster.nodes[0], &["events"]).expect("answers");
+    assert!(!story.contains("joined"), "{story}");
 }
 
 #[test]

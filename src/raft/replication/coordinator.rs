@@ -115,6 +115,12 @@ fn all_groups(topology: &Topology) -> impl Iterator<Item = GroupId> {
     std::iter::once(GroupId::META).chain(topology.groups().keys().copied())
 }
 
+fn set_peers(transport: &Transport, topology: &Topology) {
+    for (peer, info) in topology.nodes() {
+        transport.set_peer(*peer, &info.host, info.peer_port);
+    }
+}
+
 fn founding_of_meta(topology: &Topology, initializer: ReplicaId) -> Founding {
     let voters = topology.meta_members().into_iter().filter(|(_, (_, role))| *role == cluster::MetaRole::Voter);
     Founding { initializer, members: voters.map(|(replica, (node, _))| (replica, node)).collect() }
@@ -126,9 +132,7 @@ impl Coordinator {
         let (node, topology) = (start.file.record.node, Arc::new(start.topology));
         let removed = || io::Error::other(format!("this node is no longer a member of its cluster: {JOIN_ANEW}"));
         let replica = topology.meta_replica_on(node).ok_or_else(removed)?;
-        for (peer, info) in topology.nodes() {
-            start.transport.set_peer(*peer, &info.host, info.peer_port);
-        }
+        set_peers(&start.transport, &topology);
         // § The founder alone begins the meta group, and does so after a crash in between if its log is still empty.
         let plan = start.file.plan().cloned();
         let founding =
@@ -161,6 +165,7 @@ impl Coordinator {
             slot_requests: SlotRequests::default(),
             served: Mutex::default(),
             log_bytes_max: start.seed.log_bytes_max,
+            election_timeout: start.seed.timers.election_max,
         });
         Ok(Self {
             replication,
@@ -359,9 +364,7 @@ impl Coordinator {
             return self.publish();
         }
         let node = self.replication.node;
-        for (peer, info) in topology.nodes() {
-            self.replication.transport.set_peer(*peer, &info.host, info.peer_port);
-        }
+        set_peers(&self.replication.transport, &topology);
         for peer in self.replication.topology.load().nodes().keys().filter(|peer| topology.node(**peer).is_none()) {
             self.parting.entry(*peer).or_insert_with(Instant::now);
         }

@@ -115,18 +115,17 @@ impl Hello {
             .or_else(|| differ("cluster id", self.cluster, other.cluster))
             .or_else(|| differ("hash of the test vector", self.hash_vector, other.hash_vector))
             .or_else(|| differ("settings fingerprint", self.settings_fingerprint, other.settings_fingerprint))
-            .or_else(|| self.lease_objection(other))
+            .or_else(|| lease_objection(self.election_timeout, other.election_timeout))
             .or_else(|| (self.node == other.node).then(|| format!("node {} dialled itself", self.node)))
     }
+}
 
-    /// § A leader's lease is half of its own election timeout, and a follower honours its own: with timeouts that are too far apart another would be elected
-    /// while the lease runs.
-    fn lease_objection(&self, other: &Self) -> Option<String> {
-        let (mine, theirs) = (u64::from(self.election_timeout), u64::from(other.election_timeout));
-        (2 * mine.max(theirs) > 3 * mine.min(theirs)).then(|| {
-            format!("election-timeout-max-ms differs by more than half: {mine} here, {theirs} there; change it in steps, node by node")
-        })
-    }
+/// § A leader's lease is half of its own election timeout, and a follower honours its own: with timeouts that are too far apart another would be elected
+/// while the lease runs. Milliseconds.
+pub fn lease_objection(mine: u32, theirs: u32) -> Option<String> {
+    (2 * u64::from(mine.max(theirs)) > 3 * u64::from(mine.min(theirs))).then(|| {
+        format!("election-timeout-max-ms differs by more than half: {mine} here, {theirs} there; change it in steps, node by node")
+    })
 }
 
 fn take<const N: usize>(rest: &mut &[u8], field: &mut [u8; N]) {

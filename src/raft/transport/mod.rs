@@ -45,7 +45,7 @@ mod wire;
 pub use copies::{Copied, WrittenFrames};
 pub use endpoint::{ASK_BYTES_MAX, PeerState, Transport, TransportConfig};
 pub use errors::{CallError, Refusal};
-pub use handshake::inquire;
+pub use handshake::{inquire, lease_objection};
 pub use inbound::{AskReply, Receiver};
 pub use network::{GroupNetwork, PeerNetwork};
 pub use registry::{RaftPort, ReplicaPlace};

@@ -14,6 +14,7 @@ use crate::rebalance;
 use crate::server::Meeting;
 use crate::server::commands::CommandContext;
 use crate::server::commands::cluster::registered;
+use crate::server::shared::Shared;
 
 const LEAVING_SEEN_WAIT: Duration = Duration::from_secs(1);
 /// Its replicas are copied to others first.
@@ -199,16 +200,21 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
             None => Err(format!("'{address}' is not HOST:PORT")),
         },
         (b"MEET", [address]) => match Address::parse(address) {
-            Some(address) => {
-                let alone = replication.check_meeting(&address).await;
-                alone.map(|()| drop(context.shared.meeting.send_replace(Some(Meeting { address, asker: None }))))
-            }
+            Some(address) => follow_invitation(address, context.shared).await,
             None => Err(format!("'{address}' is not HOST:PORT")),
         },
         _ => return None,
     };
     answer(outcome, context);
     Some(())
+}
+
+/// Who invites this node is answered before it joins, and would not hear of a refusal that comes then.
+async fn follow_invitation(address: Address, shared: &Shared) -> Result<(), String> {
+    shared.replication.check_meeting(&address).await?;
+    shared.replication.check_terms_at(&address, shared.config.groups, shared.config.replicas).await?;
+    shared.meeting.send_replace(Some(Meeting { address, asker: None }));
+    Ok(())
 }
 
 async fn remove(replication: &Replication, node: &str, successor: Option<&str>, gone: bool) -> Result<(), String> {

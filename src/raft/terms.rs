@@ -1,0 +1,42 @@
+//! What a cluster asks of a node that is to join it. The node looks at that before it asks to be registered: afterwards it would be a member that never
+//! starts, or never connects, and the scheduler would wait for it.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Settings, WantedSettings};
+use crate::raft::batch::check_level;
+use crate::raft::replication::Replication;
+use crate::raft::transport::lease_objection;
+
+/// Asked of any member, at its client port.
+pub const ASK_TERMS: [&[u8]; 3] = [b"CLUSTER", b"KVORUM", b"TERMS"];
+
+/// A later version may append to it, and changes nothing else: it is those who are too old that have to read it.
+#[derive(Debug, Serialize, Deserialize)]
+struct Terms {
+    level: u16,
+    settings: Settings,
+    /// The greatest, of the member that is asked.
+    election_timeout: Duration,
+}
+
+impl Replication {
+    /// The answer to [`ASK_TERMS`].
+    pub fn terms(&self) -> Vec<u8> {
+        let topology = self.newest_topology();
+        let terms =
+            Terms { level: topology.level(), settings: topology.settings(), election_timeout: self.election_timeout };
+        postcard::to_stdvec(&terms).expect("numbers encode")
+    }
+}
+
+/// Err says why a node of this version, with these settings and this greatest election timeout, cannot be a member where the answer was `terms`.
+pub fn check_terms(terms: &[u8], wanted: WantedSettings, election_timeout: Duration) -> Result<(), String> {
+    let terms: Terms = postcard::from_bytes(terms).map_err(|error| format!("its terms do not decode: {error}"))?;
+    check_level(terms.level)?;
+    wanted.check(terms.settings).map_err(|mismatch| mismatch.to_string())?;
+    let ms = |timeout: Duration| u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+    lease_objection(ms(election_timeout), ms(terms.election_timeout)).map_or(Ok(()), Err)
+}
