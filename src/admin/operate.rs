@@ -176,16 +176,19 @@ fn plan_text(plan: &Plan) -> String {
 }
 
 fn under_way(plan: &Plan) -> String {
-    match (plan.moving_slots, plan.moving_groups) {
-        (0, 0) if !plan.absent.is_empty() => format!(
-            "; steps may wait for {} (not connected): until it is back, --node-down-after has passed, or it is replaced or removed",
-            plan.absent.join(", ")
-        ),
+    let moving = match (plan.moving_slots, plan.moving_groups) {
         (0, 0) => String::new(),
         (slots, 0) => format!("; {slots} slot(s) are on their way"),
         (0, groups) => format!("; {groups} group(s) have a replica on its way"),
         (slots, groups) => format!("; {slots} slot(s) and replicas of {groups} group(s) are on their way"),
+    };
+    if plan.absent.is_empty() {
+        return moving;
     }
+    format!(
+        "{moving}; steps may wait for {} (not connected): start it, or try replace-node or remove-node --force",
+        plan.absent.join(", ")
+    )
 }
 
 /// Takes in a node that is alone and empty.
@@ -379,9 +382,7 @@ mod tests {
         let plan = Plan { steps, ..Plan::default() };
         assert_eq!(plan_text(&plan).lines().last(), Some("   2. a replica moves, because it is dark"));
         let held_up = Plan { absent: vec!["a:1".to_owned()], ..plan.clone() };
-        assert!(
-            plan_text(&held_up).contains("2 step(s) to come; steps may wait for a:1 (not connected): until it is back")
-        );
+        assert!(plan_text(&held_up).contains("2 step(s) to come; steps may wait for a:1 (not connected): start it"));
         let late = Plan { moving_slots: 7, ..plan.clone() };
         assert_eq!(plan_text(&late).lines().last(), Some("2 step(s) to come; 7 slot(s) are on their way."));
         let late = Plan { steps: vec![], moving_slots: 7, moving_groups: 1, ..plan };

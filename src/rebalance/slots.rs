@@ -255,7 +255,7 @@ impl<'a> Plan<'a> {
     fn empty(&mut self, leaving: GroupId) -> Option<(GroupId, BTreeSet<Slot>)> {
         let to = self.lightest()?;
         let mut taken = BTreeSet::new();
-        let still: Vec<Slot> = self.heavy_slots(leaving).chain(self.light_slots(leaving)).take(BATCH).collect();
+        let still: Vec<Slot> = self.still_slots(leaving).rev().take(BATCH).collect();
         for slot in still {
             if !taken.is_empty() && self.loads[&to] + self.weights.of(slot) > self.share {
                 break;
