@@ -51,6 +51,9 @@ pub fn table(status: &ClusterStatus) -> String {
         ]
     });
     line(format_args!("{}", columns(&["NODE", "STATE", "LEADS", "PEER ADDRESS", "ID"], nodes.collect()).trim_end()));
+    for [one, other] in &status.cuts {
+        line(format_args!("{one} and {other} are not connected to each other: their logs say why"));
+    }
     for node in status.nodes.iter().filter(|node| node.leaves) {
         if let Some(hindrance) = hindrance(status, &node.id) {
             line(format_args!("{} leaves; {hindrance}", node.address));
@@ -240,6 +243,9 @@ fn verdict(status: &ClusterStatus) -> String {
     if down > 0 {
         troubles.push(format!("{down} node(s) DOWN"));
     }
+    if !status.cuts.is_empty() {
+        troubles.push(format!("{} pair(s) of nodes NOT CONNECTED", status.cuts.len()));
+    }
     if lacking > 0 {
         troubles.push(format!("{lacking} group(s) with a REPLICA DOWN"));
     }
@@ -321,6 +327,7 @@ pub(super) fn example() -> ClusterStatus {
         held_empty: vec![],
         paused: false,
         replicas: 3,
+        cuts: vec![],
     }
 }
 

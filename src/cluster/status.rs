@@ -28,6 +28,9 @@ pub struct ClusterStatus {
     /// Copies that each group is to have where there are nodes enough.
     #[serde(default)]
     pub replicas: u32,
+    /// Addresses of nodes that the asked one is connected to, and that are not connected to each other.
+    #[serde(default)]
+    pub cuts: Vec<[String; 2]>,
 }
 
 /// A slot's move between groups that is not over, or not cleaned up.

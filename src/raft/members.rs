@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::{Address, GroupInfo, MetaOp, NodeId, NodeInfo, Probe, Topology, WantedSettings};
+use crate::cluster::{Address, MetaOp, NodeId, NodeInfo, Probe, Topology, WantedSettings};
 use crate::config::Secret;
 use crate::raft::formation::{self, FormationConfig, JoinFailure, Newcomer, Reporter};
 use crate::raft::node_file::{Membership, NodeRecord};
@@ -68,12 +68,15 @@ impl Replication {
     /// A group changes its replicas by a quorum of those that it has. Without one, a removal would wait for nodes that are said not to come back.
     async fn check_groups_go_on(&self, dead: NodeId) -> Result<(), String> {
         let (led, topology, reachable) = (self.led_everywhere().await, self.newest_topology(), self.reachable());
-        // One that is led may have other voters than the topology wants for it.
-        let unled = topology.replicas_on(dead).map(|(group, _)| group).filter(|group| !led.contains_key(group));
-        for group in unled.filter(|group| topology.is_in_use(*group)) {
-            let homes = topology.group(group).into_iter().flat_map(GroupInfo::homes);
+        for (group, _) in topology.replicas_on(dead).filter(|(group, _)| topology.is_in_use(*group)) {
+            // Only a leader knows which of them vote.
+            let voters = led.get(&group).map(|led| &led.voters);
+            let replicas =
+                topology.group(group).into_iter().flat_map(|info| info.replicas.iter().chain(&info.departing));
+            let voting = replicas.filter(|(replica, _)| voters.is_none_or(|voters| voters.contains(replica)));
+            let homes = voting.map(|(_, home)| *home);
             let (there, away): (Vec<NodeId>, Vec<NodeId>) = homes.partition(|home| reachable.contains(home));
-            if away.len() >= there.len() {
+            if !away.is_empty() && away.len() >= there.len() {
                 let names: Vec<String> = away.into_iter().map(|node| topology.name_of(node)).collect();
                 return Err(format!(
                     "group {group} has no quorum without {}, and cannot be rebuilt without one: first start a node again with its data directory, at any address",

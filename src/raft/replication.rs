@@ -61,7 +61,7 @@ pub struct Replication {
     announced: NodeInfo,
     meta_raft: MetaRaft,
     meta: Arc<MetaState>,
-    transport: Transport,
+    pub(super) transport: Transport,
     parameters: Arc<ConfigTable>,
     topology: ArcSwap<Topology>,
     hints: ArcSwap<Hints>,
@@ -84,6 +84,8 @@ pub struct Replication {
     leaderships: Arc<ArcSwap<Leaderships>>,
     /// The highest feature levels that the nodes know that are connected.
     levels: Mutex<BTreeMap<NodeId, u16>>,
+    /// The connections of those that this node has one to, as they told last.
+    connected: Mutex<BTreeMap<NodeId, BTreeSet<NodeId>>>,
     slot_requests: SlotRequests,
     /// Slots that this node has served at some time since it started.
     served: Mutex<BTreeSet<Slot>>,
@@ -260,6 +262,16 @@ impl Replication {
         let peers = self.peers();
         let connected = peers.iter().filter(|peer| peer.connected_for.is_some()).map(|peer| peer.node);
         connected.chain([self.node()]).collect()
+    }
+
+    /// Pairs of members that this node is connected to, and that both say that they have no connection to each other. The lesser comes first.
+    pub fn cuts(&self) -> BTreeSet<(NodeId, NodeId)> {
+        let (topology, connected) = (self.topology(), self.connected.lock());
+        let members = || connected.iter().filter(|(node, _)| topology.node(**node).is_some());
+        let pairs = members().flat_map(|one| members().map(move |other| (one, other)));
+        let cut =
+            pairs.filter(|((one, its), (other, theirs))| one < other && !its.contains(other) && !theirs.contains(one));
+        cut.map(|((one, _), (other, _))| (*one, *other)).collect()
     }
 
     /// A feature level above the present one that every node knows.

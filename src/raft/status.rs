@@ -93,6 +93,7 @@ impl Replication {
             held_empty: topology.groups_held_empty().map(|group| group.0).collect(),
             paused: topology.is_paused(),
             replicas: topology.settings().replicas,
+            cuts: self.cuts().into_iter().map(|(one, other)| [one, other].map(|node| topology.name_of(node))).collect(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! What a cluster asks of a node that is to join it. The node looks at that before it asks to be registered: afterwards it would be a member that never
 //! starts, or never connects, and the scheduler would wait for it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -18,16 +19,19 @@ pub const ASK_TERMS: [&[u8]; 3] = [b"CLUSTER", b"KVORUM", b"TERMS"];
 struct Terms {
     level: u16,
     settings: Settings,
-    /// The greatest, of the member that is asked.
-    election_timeout: Duration,
+    /// The greatest of each member that is up, in milliseconds.
+    election_timeouts: BTreeSet<u32>,
 }
 
 impl Replication {
     /// The answer to [`ASK_TERMS`].
     pub fn terms(&self) -> Vec<u8> {
         let topology = self.newest_topology();
-        let terms =
-            Terms { level: topology.level(), settings: topology.settings(), election_timeout: self.election_timeout };
+        let terms = Terms {
+            level: topology.level(),
+            settings: topology.settings(),
+            election_timeouts: self.transport.election_timeouts(),
+        };
         postcard::to_stdvec(&terms).expect("numbers encode")
     }
 }
@@ -37,6 +41,6 @@ pub fn check_terms(terms: &[u8], wanted: WantedSettings, election_timeout: Durat
     let terms: Terms = postcard::from_bytes(terms).map_err(|error| format!("its terms do not decode: {error}"))?;
     check_level(terms.level)?;
     wanted.check(terms.settings).map_err(|mismatch| mismatch.to_string())?;
-    let ms = |timeout: Duration| u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-    lease_objection(ms(election_timeout), ms(terms.election_timeout)).map_or(Ok(()), Err)
+    let own = u32::try_from(election_timeout.as_millis()).unwrap_or(u32::MAX);
+    terms.election_timeouts.iter().find_map(|theirs| lease_objection(own, *theirs)).map_or(Ok(()), Err)
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, MetaRole, NodeId, ReplicaId, Topology};
 use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
-use crate::rebalance::plan::{Desired, Step, next_step};
+use crate::rebalance::plan::{Desired, Step, next_step, weakens};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// While a membership is being changed.
@@ -95,12 +95,26 @@ async fn step_meta(replication: &Replication) -> bool {
     let reachable = replication.reachable();
     let Some(own) = topology.meta_replica_on(replication.node()) else { return true };
     match succession_of(own, &mut desired, &status, &reachable) {
-        Succession::Stays => take(replication, GroupId::META, next_step(&desired, &status, &reachable)).await,
+        Succession::Stays => {
+            take(replication, GroupId::META, step_for(replication, &desired, &status, &reachable)).await
+        }
         Succession::HandsOver => {
             let stays = |replica| desired.voters.get(&replica).is_some_and(|node| reachable.contains(node));
             replication.hand_over_meta(stays).await;
             false
         }
+    }
+}
+
+fn step_for(
+    replication: &Replication,
+    desired: &Desired,
+    status: &MembershipStatus,
+    reachable: &BTreeSet<NodeId>,
+) -> Step {
+    match next_step(desired, status, reachable) {
+        Step::ChangeVoters(_) if weakens(desired, status, reachable, &replication.cuts()) => Step::Wait,
+        step => step,
     }
 }
 
@@ -137,7 +151,7 @@ async fn step_group(replication: &Replication, group: &Arc<Group>, awaited: &mut
     let (status, reachable) = (replication.membership(group), replication.reachable());
     match succession_of(group.replica(), &mut desired, &status, &reachable) {
         Succession::Stays => {
-            let step = next_step(&desired, &status, &reachable);
+            let step = step_for(replication, &desired, &status, &reachable);
             if !matches!(step, Step::AddLearner(..)) {
                 *awaited = None;
             } else if !replication.prepare_for_replica(group, awaited).await {

@@ -58,6 +58,23 @@ pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTree
     if gone.is_empty() { Step::Done } else { Step::RemoveLearners(gone) }
 }
 
+/// § Whether the change to the desired voters gives up one that is there for one that the leader reaches and another voter does not: the group would
+/// outlive no loss of its leader. One that is away anyway may go. `cuts`: see `Replication::cuts`.
+pub fn weakens(
+    desired: &Desired,
+    status: &MembershipStatus,
+    reachable: &BTreeSet<NodeId>,
+    cuts: &BTreeSet<(NodeId, NodeId)>,
+) -> bool {
+    let going = status.voters.iter().filter(|replica| !desired.voters.contains_key(replica));
+    let gives_up_one = going.filter_map(|replica| status.members.get(replica)).any(|node| reachable.contains(node));
+    let is_cut = |new: &NodeId| desired.voters.values().any(|other| cuts.contains(&(*new.min(other), *new.max(other))));
+    // Half a change is finished in any case.
+    !status.joint
+        && gives_up_one
+        && desired.voters.iter().any(|(replica, node)| !status.voters.contains(replica) && is_cut(node))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,6 +111,19 @@ mod tests {
         let fewer = Desired { voters: members(&[1, 2, 3]), learners: BTreeMap::new() };
         let five = status(&[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5], &[]);
         assert_eq!(next_step(&fewer, &five, &nodes(&[3, 4, 5])), Step::Wait);
+    }
+
+    #[test]
+    fn a_voter_that_is_there_is_not_given_up_for_one_that_another_does_not_reach() {
+        let desired = Desired { voters: members(&[1, 2, 4]), learners: BTreeMap::new() };
+        let ready = status(&[1, 2, 3], &[1, 2, 3, 4], &[(4, 1000)]);
+        let all = &[1, 2, 3, 4][..];
+        for (reachable, (one, other), expected) in
+            [(all, (2, 4), true), (all, (3, 4), false), (all, (2, 3), false), (&[1, 2, 4], (2, 4), false)]
+        {
+            let cuts = [(NodeId([one; 20]), NodeId([other; 20]))].into();
+            assert_eq!(weakens(&desired, &ready, &nodes(reachable), &cuts), expected, "{one} and {other}");
+        }
     }
 
     #[test]

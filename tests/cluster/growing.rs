@@ -298,6 +298,26 @@ fn a_node_whose_settings_do_not_fit_is_refused_at_once_and_not_registered() {
 }
 
 #[test]
+fn a_node_that_would_connect_to_some_members_only_is_refused_and_one_that_does_is_told_of() {
+    let mut cluster = Cluster::prepare(3, &AT_EASE);
+    cluster.nodes[0].replace_flag("--election-timeout-max-ms", "3000");
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).expect("answers");
+    eventually(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
+    let joiner = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &AT_EASE[..]].concat());
+    cluster.nodes[joiner].replace_flag("--election-timeout-max-ms", "4500");
+    cluster.nodes[joiner].start();
+    assert_eq!(cluster.nodes[joiner].wait(LIMIT), Some(1));
+    assert!(cluster.nodes[joiner].log().contains("4500 here, 2000 there"), "{}", cluster.nodes[joiner].log());
+
+    assert_eq!(cluster.nodes[2].stop(), Some(0));
+    cluster.nodes[2].replace_flag("--election-timeout-max-ms", "4500");
+    cluster.nodes[2].start();
+    eventually(LIMIT, || status(&cluster), || status(&cluster).contains("1 pair(s) of nodes NOT CONNECTED"));
+}
+
+#[test]
 fn nodes_are_upgraded_one_by_one_and_the_older_version_is_refused_once_all_are() {
     let mut cluster = Cluster::start(3, &AT_EASE);
     let stop = Arc::new(AtomicBool::new(false));

@@ -74,8 +74,6 @@ pub struct Coordinator {
     lost: BTreeMap<NodeId, Instant>,
     /// Nodes that neither this one nor any that it hears has a connection to, for long.
     gone: BTreeSet<NodeId>,
-    /// The connections of those that this node has one to, as they told last.
-    connected: BTreeMap<NodeId, BTreeSet<NodeId>>,
     leaderless: BTreeMap<GroupId, Instant>,
     /// Those of them that the log tells of.
     leaderless_told: BTreeSet<GroupId>,
@@ -162,6 +160,7 @@ impl Coordinator {
             walls: start.seed.walls.clone(),
             leaderships: start.seed.leaderships.clone(),
             levels: Mutex::default(),
+            connected: Mutex::default(),
             slot_requests: SlotRequests::default(),
             served: Mutex::default(),
             log_bytes_max: start.seed.log_bytes_max,
@@ -176,7 +175,6 @@ impl Coordinator {
             leads: BTreeSet::new(),
             lost: BTreeMap::new(),
             gone: BTreeSet::new(),
-            connected: BTreeMap::new(),
             leaderless,
             leaderless_told: BTreeSet::new(),
             parting: BTreeMap::new(),

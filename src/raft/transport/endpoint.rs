@@ -1,6 +1,6 @@
 //! The transport of one node: its peers, its replicas, and what the node layer sends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -194,6 +194,13 @@ impl Transport {
     pub fn peers(&self) -> Vec<PeerState> {
         let peers: Vec<Arc<Peer>> = self.shared.peers.read().values().cloned().collect();
         peers.iter().map(|peer| self.state(peer)).collect()
+    }
+
+    /// The greatest election timeouts of this node and of its connected peers, in milliseconds.
+    pub fn election_timeouts(&self) -> BTreeSet<u32> {
+        let peers = self.shared.peers.read();
+        let connected = peers.values().filter(|peer| peer.link.load().is_some());
+        connected.filter_map(|peer| *peer.election_timeout.lock()).chain([self.shared.hello.election_timeout]).collect()
     }
 
     fn state(&self, peer: &Peer) -> PeerState {

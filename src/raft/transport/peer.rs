@@ -37,6 +37,8 @@ pub struct Peer {
     pub link: ArcSwapOption<Link>,
     /// When the last connection ended; until there was one, when the peer was first named.
     pub lost_at: Mutex<Instant>,
+    /// The greatest, in milliseconds, as it said at the last handshake.
+    pub election_timeout: Mutex<Option<u32>>,
     /// Set when the peer is removed or the node stops.
     pub gone: watch::Sender<bool>,
 }
@@ -50,6 +52,7 @@ impl Peer {
             told_address: Mutex::default(),
             link: ArcSwapOption::empty(),
             lost_at: Mutex::new(Instant::now()),
+            election_timeout: Mutex::default(),
             gone: watch::Sender::new(false),
         }
     }
@@ -142,12 +145,13 @@ async fn dial(shared: &Shared, peer: &Peer, address: Option<(String, u16)>) -> R
         .unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))?;
     let mine = shared.hello();
     let theirs = handshake::dial(&mut stream, &mine, peer.node).await?;
-    warn_of_other_password(&mine, &theirs);
+    take_note(peer, &mine, &theirs);
     Ok(stream)
 }
 
-/// Not refused: while an operator changes it node by node, old and new have to live together.
-fn warn_of_other_password(mine: &Hello, theirs: &Hello) {
+fn take_note(peer: &Peer, mine: &Hello, theirs: &Hello) {
+    *peer.election_timeout.lock() = Some(theirs.election_timeout);
+    // Not refused: while an operator changes it node by node, old and new have to live together.
     if mine.password_check != theirs.password_check {
         tracing::warn!(
             peer = %theirs.node,
@@ -198,8 +202,8 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
     drop(place);
     match greeted {
         Ok(theirs) => {
-            warn_of_other_password(&mine, &theirs);
             let Some(peer) = shared.peer_or_new(theirs.node) else { return };
+            take_note(&peer, &mine, &theirs);
             run(shared, &peer, stream).await;
         }
         Err(LinkError::Inquiry) => (),

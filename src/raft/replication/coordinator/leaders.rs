@@ -67,7 +67,7 @@ impl Coordinator {
             self.replication.announce();
         } else {
             self.lost.insert(node, Instant::now());
-            self.connected.remove(&node);
+            self.replication.connected.lock().remove(&node);
             self.replication.space.forget(node);
             self.replication.walls.forget(node);
             // It may come back with another version.
@@ -129,7 +129,7 @@ impl Coordinator {
     /// Called now and then, for what nobody tells: that time goes by without an answer.
     pub(super) fn look_for_leaders(&mut self) {
         let mut gone = self.replication.failed_nodes();
-        gone.retain(|node| !self.connected.values().any(|connected| connected.contains(node)));
+        gone.retain(|node| !self.replication.connected.lock().values().any(|connected| connected.contains(node)));
         let changed = gone != self.gone;
         self.gone = gone;
         let topology = self.replication.topology.load_full();
@@ -190,7 +190,7 @@ impl Coordinator {
                 self.learn_departure(from, leaving);
                 self.tell_time(from, &late);
                 self.learn_late(from, late);
-                self.connected.insert(from, connected.clone());
+                self.replication.connected.lock().insert(from, connected.clone());
                 let lost = self.lost.len();
                 // Alive, and cut off from this node alone: its leaderships go on.
                 self.lost.retain(|node, since| since.elapsed() < LOST_HERE_ALONE_AFTER || !connected.contains(node));
@@ -205,7 +205,8 @@ impl Coordinator {
     /// § A replica that was away knows the group's time only from an entry that it gets in time, and a quiet group may log its next one 10 s later. If this leader were
     /// lost before that, the other would lead first and wait for wall clocks, and clients for it. So it gets one as soon as it can lead.
     fn tell_time(&mut self, peer: NodeId, late: &BTreeSet<GroupId>) {
-        let (is_back, was_late) = (!self.connected.contains_key(&peer), self.replication.late.load_full());
+        let (is_back, was_late) =
+            (!self.replication.connected.lock().contains_key(&peer), self.replication.late.load_full());
         for (group, (_, replica)) in &self.replicas {
             let can_lead_now = !late.contains(group) && (is_back || was_late.contains(&(peer, *group)));
             let own = &replica.group;
