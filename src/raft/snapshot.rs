@@ -24,7 +24,7 @@ use crate::raft::log::{Disk, entries_of};
 use crate::raft::node_file::JOIN_ANEW;
 use crate::raft::slots::SlotTable;
 use crate::raft::snapshot_files::{GroupSnapshot, PublishError, SnapshotFiles};
-use crate::raft::snapshot_io::{SnapshotReader, SnapshotWriter, verify};
+use crate::raft::snapshot_io::{SnapshotReader, SnapshotWriter};
 use crate::raft::snapshot_turns::SnapshotTurns;
 use crate::raft::space::{is_full, wait_for_more};
 use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -120,7 +120,7 @@ impl SnapshotStore {
     }
 
     /// § Installing cancels a running build: its buckets are about to be replaced under it, and what it must give way to is published
-    /// before. Afterwards `applied_state` is that of `meta`.
+    /// before. Afterwards `applied_state` is that of `meta`. The transport has read `received` to its end.
     pub async fn install(
         &self,
         state: &Arc<GroupState>,
@@ -128,9 +128,6 @@ impl SnapshotStore {
         meta: &SnapshotMeta,
         received: SnapshotFile,
     ) -> io::Result<()> {
-        let (files, path) = (self.files.clone(), received.path.clone());
-        // Read to its end first, as the transport has done before: a disk that damages it meanwhile must not leave half a keyspace.
-        blocking(move || verify(files.disk(), &path)).await??;
         // § What openraft truncated for it, entries of a deposed leader, must not be in a log that a crash leaves beside the snapshot: a replica
         // that had both would start with other entries than it has applied, or not at all.
         log.flush().await?;

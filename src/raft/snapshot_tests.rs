@@ -13,6 +13,7 @@ use crate::raft::batch::{self, BatchHeader, BatchKind, Origin};
 use crate::raft::chunk::Chunk;
 use crate::raft::log::{Fault, Fsync, LogOptions, MemoryDisk, NodeLog, RealDisk, SimulatedLog};
 use crate::raft::machine::GroupMachine;
+use crate::raft::snapshot_io::verify;
 use crate::raft::types::{Batch, LeaderId};
 use crate::random::simulated::Chance;
 
