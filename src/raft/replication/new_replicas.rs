@@ -1,4 +1,4 @@
-//! What a leader does before its group gets a new replica: a snapshot, if the log is much larger than the data.
+//! What a leader does before its group gets a new replica: a snapshot, if that spares more than it costs.
 //!
 //! openraft sends a new replica the whole log, and a snapshot only if something of the log is purged. Where values are written again and again that is several
 //! times the data, and the new node applies all of it beside the clients that it serves. So the first entry is purged before the replica is added, which then
@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use super::Replication;
 use crate::raft::group::Group;
 
-/// A log is sent as it is when it has at most so many times the bytes of the data...
-const DATA_FACTOR: u64 = 2;
-/// ...and beside them this part of what it may have: also a snapshot of nothing takes some syncs.
-const LOG_PART: u64 = 16;
+/// Writing a snapshot costs about this part of what it costs to send and install as many bytes...
+const WRITING_PART: u64 = 2;
+/// ...and beside that as much as this part of a full log: also a snapshot of nothing takes some syncs.
+const LOG_PART: u64 = 32;
 
 /// A snapshot of so little data takes seconds, but may wait for its turn behind a large one, or for space on the disk. A group that lacks a replica does not
 /// wait as long: the new one is then sent more.
@@ -41,11 +41,14 @@ struct Sizes {
     log_bytes: u64,
     log_bytes_max: u64,
     data_bytes: u64,
+    /// It would be sent with the log, and is taken to be as large as the data.
+    has_snapshot: bool,
 }
 
 impl Sizes {
     fn are_worth_a_snapshot(&self) -> bool {
-        self.log_bytes > self.data_bytes.saturating_mul(DATA_FACTOR).saturating_add(self.log_bytes_max / LOG_PART)
+        let spared = self.log_bytes.saturating_sub(if self.has_snapshot { 0 } else { self.data_bytes });
+        spared > self.data_bytes / WRITING_PART + self.log_bytes_max / LOG_PART
     }
 }
 
@@ -59,6 +62,7 @@ impl Replication {
             log_bytes: group.log.bytes_since_snapshot(),
             log_bytes_max: self.log_bytes_max,
             data_bytes: group.keyspace().counters().bytes,
+            has_snapshot: covered.is_some(),
         };
         // One that had begun before it was asked for will do, if it leaves little.
         let is_needed = sizes.are_worth_a_snapshot() || awaited.is_some() && covered < group.log.snapshot_index();
@@ -84,22 +88,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_is_worth_a_snapshot_when_it_is_much_larger_than_the_data() {
+    fn a_snapshot_is_made_where_it_spares_more_than_it_costs() {
         const MB: u64 = 1 << 20;
-        for (log, data, expected) in [
-            (190, 30, true),
-            (76, 30, false),
-            (77, 30, true),
-            (16, 0, false),
-            (17, 0, true),
+        for (log, data, has_snapshot, expected) in [
+            (190, 30, false, true),
+            (53, 30, false, false),
+            (54, 30, false, true),
+            (23, 30, true, false),
+            (24, 30, true, true),
+            (8, 0, false, false),
+            (9, 0, false, true),
             // Written once, with what an entry takes beside its value.
-            (250, 200, false),
-            (0, 0, false),
+            (250, 200, false, false),
+            (0, 0, false, false),
         ] {
-            let sizes = Sizes { log_bytes: log * MB, log_bytes_max: 256 * MB, data_bytes: data * MB };
+            let sizes = Sizes { log_bytes: log * MB, log_bytes_max: 256 * MB, data_bytes: data * MB, has_snapshot };
             assert_eq!(sizes.are_worth_a_snapshot(), expected, "{log} MB of log, {data} MB of data");
         }
-        let largest = Sizes { log_bytes: u64::MAX, log_bytes_max: u64::MAX, data_bytes: u64::MAX };
+        let largest = Sizes { log_bytes: u64::MAX, log_bytes_max: u64::MAX, data_bytes: u64::MAX, has_snapshot: false };
         assert!(!largest.are_worth_a_snapshot(), "no overflow");
     }
 
