@@ -24,6 +24,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// Slots of this node that wait for their new group's and the meta group's commits at the same time. A client that has many requests under way meets each
 /// of them, and the commits of one delay those of another.
 const FROZEN_AT_ONCE: usize = 1;
+/// Before the meta group is told that an outcome is logged. Nobody waits for that, and the requests that were parked have the disks first.
+const FINISH_DELAY: Duration = Duration::from_millis(20);
 /// After a step that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// For what was decided to be seen here.
@@ -154,6 +156,7 @@ impl Driver {
 
     /// The outcome is logged here.
     async fn finish(&self, id: MoveId, end: MoveEnd) -> Result<(), StepError> {
+        tokio::time::sleep(FINISH_DELAY).await;
         halts::before("finish", self.group.id().0).await;
         self.propose(&MetaOp::FinishMove { id, end }).await?;
         self.see(|topology| topology.slot_move(id).is_none_or(|kept| kept.is_done(end))).await;

@@ -13,6 +13,8 @@ use crate::slot::Slot;
 const SENT_AT_ONCE: usize = 4;
 /// Outcomes that are logged beside each other, and of which the meta group is told.
 const SETTLED_AT_ONCE: usize = 16;
+/// While other slots are on their way, the meta group is told of outcomes in one go so often: each entry by itself is a sync on every node.
+const FINISH_INTERVAL: Duration = Duration::from_millis(500);
 /// Before the longest delayed tries.
 const TRY_DELAY_MAX: Duration = Duration::from_secs(16);
 /// Before a group that is short of disk space is asked again to take a slot: those that wait for it would leave the others no turn.
@@ -50,6 +52,8 @@ pub struct Turns {
     seen: BTreeMap<MoveId, Instant>,
     /// When groups last refused a slot for want of disk space.
     refused: BTreeMap<GroupId, Instant>,
+    /// Since when groups have had outcomes of which the meta group is to be told.
+    untold: BTreeMap<GroupId, Instant>,
 }
 
 impl Turns {
@@ -66,6 +70,7 @@ impl Turns {
     pub fn forget(&mut self, topology: &Topology) {
         self.seen.retain(|id, _| topology.slot_move(*id).is_some());
         self.refused.retain(|group, _| topology.group(*group).is_some());
+        self.untold.retain(|group, _| topology.group(*group).is_some());
     }
 
     /// Some is busy from now on, until `ended`.
@@ -74,7 +79,7 @@ impl Turns {
     /// a slot frozen whose outcome could be asked for, or is known.
     pub fn next(&mut self, view: &View<'_>, now: Instant) -> Option<(Work, Move)> {
         let (work, slot_move) =
-            self.next_frozen(view).or_else(|| self.next_over(view)).or_else(|| self.next_to_send(view, now))?;
+            self.next_frozen(view).or_else(|| self.next_over(view, now)).or_else(|| self.next_to_send(view, now))?;
         self.busy.insert((view.group, work));
         Some((work, slot_move.clone()))
     }
@@ -119,7 +124,7 @@ impl Turns {
         frozen.next().map(|(id, slot_move)| (Work::GiveUp(id), slot_move))
     }
 
-    fn next_over<'a>(&self, view: &View<'a>) -> Option<(Work, &'a Move)> {
+    fn next_over<'a>(&mut self, view: &View<'a>, now: Instant) -> Option<(Work, &'a Move)> {
         let over = view.topology.moves().filter(|(_, slot_move)| slot_move.state != MoveState::Started);
         let ends = over.flat_map(|(id, slot_move)| [MoveEnd::Source, MoveEnd::Target].map(|end| (id, slot_move, end)));
         let own = ends.filter(|(_, slot_move, end)| slot_move.group(*end) == view.group && !slot_move.is_done(*end));
@@ -136,7 +141,19 @@ impl Turns {
         // § A group that has not got its founding slots yet would be given this one without it: see `SlotTable::found`.
         let to_settle = to_settle.filter(|_| view.is_founded && settling < SETTLED_AT_ONCE);
         let finishing = self.count(view, |work| matches!(work, Work::Finish(..)));
-        to_settle.or(to_finish.filter(|_| finishing < SETTLED_AT_ONCE))
+        let is_due = self.is_time_to_tell(view, to_finish.is_some(), now);
+        to_settle.or(to_finish.filter(|_| is_due && finishing < SETTLED_AT_ONCE))
+    }
+
+    /// `has_news`: an outcome is logged of which nobody tells the meta group yet.
+    fn is_time_to_tell(&mut self, view: &View<'_>, has_news: bool, now: Instant) -> bool {
+        if !has_news {
+            self.untold.remove(&view.group);
+            return false;
+        }
+        let is_own = |moved: &Move| moved.from == view.group || moved.to == view.group;
+        let more_come = view.topology.moves().any(|(_, moved)| moved.state == MoveState::Started && is_own(moved));
+        !more_come || now >= *self.untold.entry(view.group).or_insert(now) + FINISH_INTERVAL
     }
 }
 

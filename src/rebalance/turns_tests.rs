@@ -103,6 +103,8 @@ fn what_the_meta_group_is_not_told_yet_keeps_no_outcome_from_being_logged() {
         stage.freeze(*id);
         stage.end(*id);
     }
+    stage.all();
+    stage.now += FINISH_INTERVAL;
     let finishing = stage.all().into_iter().filter(|work| matches!(work, Work::Finish(..))).count();
     assert_eq!(finishing, SETTLED_AT_ONCE);
     stage.topology.apply(&MetaOp::CommitMove { id: ids[35] }).expect("committed");
@@ -112,6 +114,23 @@ fn what_the_meta_group_is_not_told_yet_keeps_no_outcome_from_being_logged() {
     assert_eq!(stage.all(), [], "it has its turn at the meta group after the others");
     stage.turns.ended(A, Work::Finish(ids[3], MoveEnd::Source));
     assert_eq!(stage.all(), [Work::Finish(ids[3], MoveEnd::Source)]);
+}
+
+#[test]
+fn outcomes_are_told_together_after_a_while_or_when_no_more_come() {
+    let mut stage = Stage::new(4);
+    let ids = stage.ids();
+    let told = |stage: &mut Stage, ended: &[MoveId]| {
+        for id in ended {
+            stage.topology.apply(&MetaOp::CommitMove { id: *id }).expect("committed");
+            stage.end(*id);
+        }
+        stage.all().into_iter().filter(|work| matches!(work, Work::Finish(..))).count()
+    };
+    assert_eq!([told(&mut stage, &ids[..1]), told(&mut stage, &ids[1..2])], [0, 0]);
+    stage.now += FINISH_INTERVAL;
+    assert_eq!(told(&mut stage, &[]), 2, "the others may never end");
+    assert_eq!([told(&mut stage, &ids[2..3]), told(&mut stage, &ids[3..])], [0, 2]);
 }
 
 #[test]
