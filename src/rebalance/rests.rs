@@ -12,7 +12,7 @@ const LIGHT_RATE_MIN: f64 = 500.0;
 const HEAVY_RATE_MIN: f64 = 20_000.0;
 /// A rest is so many times as long as the step before it took.
 const LIGHT_REST_FACTOR: u32 = 2;
-const HEAVY_REST_FACTOR: u32 = 6;
+const HEAVY_REST_FACTOR: u32 = 9;
 /// What was asked for so long ago counts a third of what is asked for now.
 const MEMORY_SECONDS: f64 = 5.0;
 
@@ -50,7 +50,7 @@ impl Rests {
         }
     }
 
-    /// A node starts, or hands its leaderships over, upon which all clients ask for the map.
+    /// A node starts, or begins to leave and may hand its leaderships over, upon which all clients ask for the map.
     pub fn note_other_members(&mut self) {
         if self.is_load_heavy() {
             self.rest(REST_MAX);
@@ -89,10 +89,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_more_clients_ask_for_the_longer_are_the_rests() {
-        for (rate, expected) in [(100.0, [0, 0, 0]), (1000.0, [600, 1000, 0]), (100_000.0, [1800, 2000, 2000])] {
+        for (rate, expected) in [(100.0, [0, 0, 0]), (1000.0, [400, 1000, 0]), (100_000.0, [1800, 2000, 2000])] {
             let mut rests = Rests::new();
             rests.note_rate(rate, 0.1);
-            rests.note_arrival(Duration::from_millis(300));
+            rests.note_arrival(Duration::from_millis(200));
             let after_batch = rested_ms(&rests).await;
             for _ in 0..100 {
                 rests.note_placing(true);

@@ -91,7 +91,8 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
     let placed = next.is_none() && !now.is_busy();
     // Groups that are to be dissolved are emptied beside the replicas that move, if clients leave room for it: nodes that leave wait for both.
     if placed || !(topology.leaving_groups().is_empty() || balance.rests.is_load_heavy()) {
-        let unable = Unable { silent: silent_groups(&topology, &led), short: balance.short(), absent: now.absent };
+        let (silent, crowded) = (silent_groups(&topology, &led), balance.rests.is_load_heavy());
+        let unable = Unable { silent, short: balance.short(), absent: now.absent, crowded };
         place_slots(replication, balance, &unable).await;
     }
     !placed || balance.has_batch()

@@ -21,6 +21,8 @@ pub const EVEN: f64 = 0.03;
 const ROUNDING: f64 = 1e-9;
 /// Slots of one op: between two of them everything is looked at again, and a pause takes effect.
 const BATCH: usize = 16;
+/// Where clients leave little room. However small a slot is, its move takes some twenty syncs, and sends them for the map.
+const CROWDED_BATCH: usize = 8;
 /// A slot is heavy from this weight on, that of four ordinary ones. Among the others it matters more that ranges stay whole.
 const HEAVY: f64 = 4.0 / SLOT_COUNT as f64;
 /// A cluster that holds less is evened out by the number of slots.
@@ -78,7 +80,7 @@ impl SlotWeights {
     }
 }
 
-/// Groups that cannot do their part when slots move.
+/// What holds slots back: mostly groups that cannot do their part.
 #[derive(Debug, Default)]
 pub struct Unable {
     /// No leader of theirs is known: a slot on its way from one or to one would hold up all others.
@@ -87,6 +89,8 @@ pub struct Unable {
     pub short: BTreeMap<GroupId, DiskSpace>,
     /// Nodes that are not connected. § The scheduler moves no slot to where it would have fewer copies that are there.
     pub absent: BTreeSet<NodeId>,
+    /// Clients ask for much.
+    pub crowded: bool,
 }
 
 impl Unable {
@@ -139,19 +143,20 @@ pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable, t
     }
     let leaving = topology.leaving_groups();
     let mut plan = Plan::new(topology, weights, &leaving);
+    let batch = if unable.crowded { CROWDED_BATCH } else { BATCH };
     let has_slots = |group: &&GroupId| plan.still_slots(**group).next().is_some();
     let emptied = leaving.iter().find(|group| has_slots(group) && unable.gives(**group));
     let (why, to, slots) = if let Some(group) = emptied {
         let why = format!("there are fewer nodes than groups, and group {group} is to be dissolved");
         plan.leave_out(unable, unable.weaker_than(*group, topology));
-        let (to, slots) = plan.empty(*group)?;
+        let (to, slots) = plan.empty(*group, batch)?;
         (why, to, slots)
     } else if !unable.delays_evenness(topology) && topology.moves().all(|(_, moved)| unable.holds_up(moved)) {
         // What an operator is emptying is not filled while his moves wait.
         let by_hand = topology.moves().filter(|(_, moved)| moved.is_open() && moved.by_hand);
         plan.leave_out(unable, by_hand.map(|(_, moved)| moved.from).collect());
         plan.leave_out_overloaded();
-        plan.even_out(tolerance)?
+        plan.even_out(tolerance, batch)?
     } else {
         return None;
     };
@@ -252,10 +257,10 @@ impl<'a> Plan<'a> {
     }
 
     /// What the lightest group takes of one that is to have nothing: as much as makes it as heavy as its share, one slot at least.
-    fn empty(&mut self, leaving: GroupId) -> Option<(GroupId, BTreeSet<Slot>)> {
+    fn empty(&mut self, leaving: GroupId, batch: usize) -> Option<(GroupId, BTreeSet<Slot>)> {
         let to = self.lightest()?;
         let mut taken = BTreeSet::new();
-        let still: Vec<Slot> = self.still_slots(leaving).rev().take(BATCH).collect();
+        let still: Vec<Slot> = self.still_slots(leaving).rev().take(batch).collect();
         for slot in still {
             if !taken.is_empty() && self.loads[&to] + self.weights.of(slot) > self.share {
                 break;
@@ -266,7 +271,7 @@ impl<'a> Plan<'a> {
         Some((to, taken))
     }
 
-    fn even_out(&mut self, tolerance: f64) -> Option<(String, GroupId, BTreeSet<Slot>)> {
+    fn even_out(&mut self, tolerance: f64, batch: usize) -> Option<(String, GroupId, BTreeSet<Slot>)> {
         let of_share = |load: f64| (load / self.share * 100.0).round().abs();
         let to = self.lightest()?;
         let lightest = self.loads[&to];
@@ -280,7 +285,7 @@ impl<'a> Plan<'a> {
             of_share(heaviest)
         );
         let mut taken = BTreeSet::new();
-        while taken.len() < BATCH && self.loads[&to] < self.share {
+        while taken.len() < batch && self.loads[&to] < self.share {
             let Some((from, slot)) = self.best_for(to) else { break };
             self.shift(slot, from, to);
             taken.insert(slot);

@@ -155,7 +155,7 @@ fn a_group_that_goes_gives_up_what_was_placed_there_and_one_that_was_emptied_tak
     assert_eq!(next_slots(&topology, &weights, &Unable::default(), UNEVEN), None);
     let leaving: BTreeSet<GroupId> = [GroupId(2)].into();
     let mut plan = Plan::new(&topology, &weights, &leaving);
-    let (to, slots) = plan.empty(GroupId(2)).expect("there is a group left");
+    let (to, slots) = plan.empty(GroupId(2), BATCH).expect("there is a group left");
     assert!(to == GroupId(1) && !slots.is_empty());
     let first = topology.next_move();
     apply(&mut topology, &MetaOp::StartMoves { first, to, slots: own, why: String::new(), by_hand: false });
@@ -352,4 +352,17 @@ fn no_slot_moves_to_where_it_would_have_fewer_copies() {
     assert!(next_slots(&growing, &weights, &Unable::default(), UNEVEN).is_some());
     assert_eq!(next_slots(&growing, &weights, &without(node(1)), UNEVEN), None);
     assert!(next_slots(&growing, &weights, &without(node(3)), UNEVEN).is_some(), "all have two");
+}
+
+#[test]
+fn batches_are_smaller_where_clients_leave_little_room() {
+    let mut topology = fixture_topology(4, 0, 3);
+    apply(&mut topology, &MetaOp::Drain { node: node(4), successor: None, gone: false });
+    let sizes = [false, true].map(|crowded| {
+        match next_slots(&topology, &SlotWeights::equal(), &Unable { crowded, ..Unable::default() }, UNEVEN) {
+            Some(MetaOp::StartMoves { slots, .. }) => slots.len(),
+            other => panic!("{other:?}"),
+        }
+    });
+    assert_eq!(sizes, [BATCH, CROWDED_BATCH]);
 }
