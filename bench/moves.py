@@ -80,8 +80,8 @@ class Setter(threading.Thread):
     def __init__(self, port):
         super().__init__(daemon=True)
         self.port, self.sockets, self.waits, self.stopped = port, {}, [], False
-        # Those that met a freeze: until the new owner has answered.
-        self.parked = []
+        # Those that met a freeze: until they were sent on, and until the new owner had written them.
+        self.parked, self.redirected = [], []
 
     def request(self, port, bytes_):
         if port not in self.sockets:
@@ -99,10 +99,11 @@ class Setter(threading.Thread):
             began, asked = time.monotonic(), self.port
             while (reply := self.request(self.port, b"SET %s:small %d\r\n" % (TAG.encode(), number))) != b"+OK\r\n":
                 assert reply.startswith(b"-MOVED "), reply
-                self.port = int(reply.rsplit(b":", 1)[1])
+                self.port, sent_on = int(reply.rsplit(b":", 1)[1]), time.monotonic()
             self.waits.append(waited := (time.monotonic() - began) * 1000)
             if self.port != asked:
-                self.parked.append(waited)
+                self.parked.append((sent_on - began) * 1000)
+                self.redirected.append(waited)
             time.sleep(0.0005)
 
 
@@ -158,14 +159,15 @@ def pause(options, name, count, size, rate, rounds):
     writer = multiprocessing.Process(target=overwrite, args=(setter.port, count, size, rate, done), daemon=True)
     if rate:
         writer.start()
-    setter.waits, setter.parked = [], []
+    setter.waits, setter.parked, setter.redirected = [], [], []
     seconds = [move(options.kvorum, options.port, slot, round_ % 2 + 2) for round_ in range(rounds)]
     setter.stopped = True
     setter.join()
     if rate:
         writer.terminate()
         name += f" (were {done.value / (time.monotonic() - began):.0f})"
-    print(f"{name:18} a move takes {statistics.median(seconds):.1f} s; ms, parked SETs: {spread(setter.parked)}; all SETs: {spread(setter.waits)}", flush=True)
+    print(f"{name:18} a move takes {statistics.median(seconds):.1f} s; ms, parked SETs until MOVED: {spread(setter.parked)}; "
+          f"until OK: {spread(setter.redirected)}; all SETs: {spread(setter.waits)}", flush=True)
 
 
 PARTS = {"pause": pauses, "rate": rate_of_kvorum, "redis": rate_of_redis}
