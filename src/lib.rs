@@ -74,10 +74,12 @@
 //!   orchestrator per group all the same, and no message that could be lost.
 //! * A removed or moved replica stays, as `departing`, until its group's leader has committed a membership without it (`cluster/changes.rs`): until then its
 //!   vote still counts.
-//! * Before a group gets a new replica, its leader makes a snapshot if the log is much larger than the data (`raft/replication/new_replicas.rs`): openraft
+//! * Before a group gets a new replica, its leader makes a snapshot if that is much less to send (`raft/replication/new_replicas.rs`): openraft
 //!   would send the whole log, 190 MB for 30 MB of data.
 //! * A replica that moves to a node which is lost meanwhile, or is to leave, may stay where it was (`MetaOp::Keep`, `rebalance/placement.rs`): with no other
 //!   node free the group would wait for one that never comes.
+//! * A node that leaves leads until its group is dissolved, or its successor votes in it (`rebalance/placement.rs`, `rebalance/driver.rs`): handed over first, the
+//!   group would double another node's work for the whole drain. For a moment such a group has one voter more.
 //! * How long a node has been away is counted, not dated (`rebalance/absence.rs`): no clock of another node shortens the wait.
 //! * A slot that moves is sent as deltas between exports (`keyspace/delta.rs`), not as data and then a stream of ops: no write is in two logs, and a pass
 //!   that fails is made again. `raft/slots.rs` says why it is as safe. Adopt names the count and checksum of the pages, not of the keys: the latter cannot

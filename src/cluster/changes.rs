@@ -273,7 +273,7 @@ impl Topology {
         self.wished_groups().map_or(0, |wished| wished.saturating_sub(lost + self.groups.len()))
     }
 
-    /// Groups that there are too many: those that have no slots, then the newest, whose slots go to the others.
+    /// Groups that there are too many: those that have no slots, then those of nodes that leave, then the newest. Their slots go to the others.
     ///
     /// § One that is being emptied stays the one that leaves: without its last slot it comes before those that have some.
     pub fn leaving_groups(&self) -> BTreeSet<GroupId> {
@@ -285,7 +285,8 @@ impl Topology {
         let to = self.moves().filter(|(_, moved)| moved.is_open()).map(|(_, moved)| moved.to);
         let filled: BTreeSet<GroupId> = self.slots.iter().copied().chain(to).collect();
         let mut groups: Vec<GroupId> = self.groups.keys().rev().copied().collect();
-        groups.sort_by_key(|group| filled.contains(group));
+        let leaves = |node: NodeId| self.draining.contains_key(&node) && !self.is_given_up(node);
+        groups.sort_by_key(|group| (filled.contains(group), !self.preferred_node(*group).is_some_and(leaves)));
         groups.into_iter().take(many).collect()
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::clock::Timestamp;
-use crate::cluster::{GroupId, MetaRole, NodeId, ReplicaId, Topology};
+use crate::cluster::{GroupId, GroupInfo, MetaRole, NodeId, ReplicaId, Topology};
 use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
 use crate::rebalance::plan::{Desired, Step, next_step, weakens};
 
@@ -32,11 +32,16 @@ const STEP_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Entries that a voter may lack when it is to lead: those under way, and those held back for some milliseconds (`raft/transport/pace.rs`).
 const CLOSE_ENTRIES: u64 = 64;
 
+/// How long a leader whose replica is to go waits for the preferred voter to be able to lead, before another will do.
+const HEIR_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// A group that this node leads.
 struct Led {
     since: Instant,
     /// Its next replica is added when this is there.
     awaited: Option<AwaitedSnapshot>,
+    /// It is to be handed over since then, as its replica here is to go.
+    due: Option<Instant>,
 }
 
 /// Runs until aborted.
@@ -49,17 +54,19 @@ pub async fn drive(replication: Arc<Replication>) {
         let groups = replication.led_groups();
         led.retain(|id, _| groups.iter().any(|group| group.id() == *id));
         for group in groups {
-            let begun = || Led { since: Instant::now(), awaited: None };
-            let Led { since, awaited } = led.entry(group.id()).or_insert_with(begun);
-            let done = step_group(&replication, &group, awaited).await;
+            let begun = || Led { since: Instant::now(), awaited: None, due: None };
+            let known = led.entry(group.id()).or_insert_with(begun);
+            let done = step_group(&replication, &group, known).await;
             busy |= !done;
             let topology = replication.topology();
-            // Not before the scheduler has said to whom: each hand-over sends all clients for the map.
-            let has_heir = topology.group(group.id()).is_some_and(|info| info.preferred != group.replica());
-            let leaves = has_heir && topology.draining(replication.node()).is_some();
+            // Not before the scheduler has said to whom: each hand-over sends all clients for the map. One whose replica is to go is handed over above.
+            let own = group.replica();
+            let has_heir = |info: &GroupInfo| info.preferred != own && info.replicas.contains_key(&own);
+            let leaves =
+                topology.group(group.id()).is_some_and(has_heir) && topology.draining(replication.node()).is_some();
             if replication.space().is_short() || leaves {
                 leave(&replication, group).await;
-            } else if done && since.elapsed() > PREFERENCE_DELAY {
+            } else if done && known.since.elapsed() > PREFERENCE_DELAY {
                 let turn = turn_of(&topology, replication.node(), Timestamp::wall_now());
                 if turn.is_some() && turn != returned {
                     return_leadership(&replication, group.clone()).await;
@@ -94,11 +101,9 @@ async fn step_meta(replication: &Replication) -> bool {
     }
     let reachable = replication.reachable();
     let Some(own) = topology.meta_replica_on(replication.node()) else { return true };
-    match succession_of(own, &mut desired, &status, &reachable) {
-        Succession::Stays => {
-            take(replication, GroupId::META, step_for(replication, &desired, &status, &reachable)).await
-        }
-        Succession::HandsOver => {
+    match step_for(own, None, &desired, &status, &reachable, &replication.cuts()) {
+        Some(step) => take(replication, GroupId::META, step).await,
+        None => {
             let stays = |replica| desired.voters.get(&replica).is_some_and(|node| reachable.contains(node));
             replication.hand_over_meta(stays).await;
             false
@@ -106,66 +111,59 @@ async fn step_meta(replication: &Replication) -> bool {
     }
 }
 
-fn step_for(
-    replication: &Replication,
-    desired: &Desired,
-    status: &MembershipStatus,
-    reachable: &BTreeSet<NodeId>,
-) -> Step {
-    match next_step(desired, status, reachable) {
-        Step::ChangeVoters(_) if weakens(desired, status, reachable, &replication.cuts()) => Step::Wait,
-        step => step,
-    }
-}
-
-enum Succession {
-    Stays,
-    HandsOver,
-}
-
+/// What the leader `own` changes next; `None` if it hands over first. `cuts`: see `Replication::cuts`.
+///
 /// § openraft would have a leader that its own change removes step down only when others notice its silence. So it hands over first, to a voter that
 /// stays; if there is none yet, it takes part until there is. Nor does it hand over to a node that is not there: its successor would be one that is
 /// to go as well and do the same, for ever, and nobody would lead for long enough to replace the lost one.
-fn succession_of(
+///
+/// It also takes part until a `preferred` replica votes that is on its way: the group is then handed over once, not twice.
+fn step_for(
     own: ReplicaId,
-    desired: &mut Desired,
+    preferred: Option<ReplicaId>,
+    desired: &Desired,
     status: &MembershipStatus,
     reachable: &BTreeSet<NodeId>,
-) -> Succession {
-    if desired.voters.contains_key(&own) {
-        return Succession::Stays;
+    cuts: &BTreeSet<(NodeId, NodeId)>,
+) -> Option<Step> {
+    let mut next = desired.clone();
+    if !desired.voters.contains_key(&own) {
+        let there = || desired.voters.iter().filter(|(_, node)| reachable.contains(node)).map(|(replica, _)| *replica);
+        let heir_comes = there().any(|replica| Some(replica) == preferred && !status.voters.contains(&replica));
+        if !heir_comes && there().any(|replica| status.voters.contains(&replica)) {
+            return None;
+        }
+        next.learners.remove(&own);
+        next.voters.extend(status.members.get(&own).map(|node| (own, *node)));
     }
-    if desired.voters.iter().any(|(replica, node)| status.voters.contains(replica) && reachable.contains(node)) {
-        return Succession::HandsOver;
-    }
-    desired.learners.remove(&own);
-    desired.voters.extend(status.members.get(&own).map(|node| (own, *node)));
-    Succession::Stays
+    // § By what is desired in the end: whoever leads next gives this replica up without a look at who reaches whom.
+    Some(match next_step(&next, status, reachable) {
+        Step::ChangeVoters(_) if weakens(desired, status, reachable, cuts) => Step::Wait,
+        step => step,
+    })
 }
 
 /// True when the group has the membership it should have.
-async fn step_group(replication: &Replication, group: &Arc<Group>, awaited: &mut Option<AwaitedSnapshot>) -> bool {
+async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led) -> bool {
     let topology = replication.topology();
     let Some(info) = topology.group(group.id()) else { return false };
-    let mut desired = Desired { voters: info.replicas.clone(), learners: BTreeMap::new() };
+    let desired = Desired { voters: info.replicas.clone(), learners: BTreeMap::new() };
     let (status, reachable) = (replication.membership(group), replication.reachable());
-    match succession_of(group.replica(), &mut desired, &status, &reachable) {
-        Succession::Stays => {
-            let step = step_for(replication, &desired, &status, &reachable);
-            if !matches!(step, Step::AddLearner(..)) {
-                *awaited = None;
-            } else if !replication.prepare_for_replica(group, awaited).await {
-                return false;
-            }
-            take(replication, group.id(), step).await
-        }
-        Succession::HandsOver => {
-            let suits =
-                |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && desired.voters.contains_key(&heir.replica);
-            replication.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
-            false
-        }
+    let step = step_for(group.replica(), Some(info.preferred), &desired, &status, &reachable, &replication.cuts());
+    let Some(step) = step else {
+        let any_will_do = led.due.get_or_insert_with(Instant::now).elapsed() > HEIR_WAIT_MAX;
+        let is_wanted = |heir: &Heir| heir.preferred || any_will_do && desired.voters.contains_key(&heir.replica);
+        let suits = |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && is_wanted(heir);
+        replication.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
+        return false;
+    };
+    led.due = None;
+    if !matches!(step, Step::AddLearner(..)) {
+        led.awaited = None;
+    } else if !replication.prepare_for_replica(group, &mut led.awaited).await {
+        return false;
     }
+    take(replication, group.id(), step).await
 }
 
 /// True when there is nothing to do.
@@ -208,7 +206,9 @@ async fn leave(replication: &Replication, group: Arc<Group>) {
 /// Spreads leaders: the topology prefers one node per group, and this hands leadership back to it once it has caught up. Refused or late:
 /// the next round tries again.
 async fn return_leadership(replication: &Replication, group: Arc<Group>) {
-    let suits = |heir: &Heir| heir.preferred && heir.able && heir.lag <= CLOSE_ENTRIES;
+    let topology = replication.topology();
+    let is_wanted = |heir: &Heir| heir.preferred && topology.draining(heir.node).is_none();
+    let suits = |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && is_wanted(heir);
     replication.hand_over(group, Instant::now() + STEP_WAIT_MAX, suits).await;
 }
 
@@ -221,27 +221,49 @@ mod tests {
         ids.iter().map(|id| (ReplicaId(*id), NodeId([*id as u8; 20]))).collect()
     }
 
-    fn check(wished: &[u64], voters: &[u64]) -> (bool, Vec<u64>) {
-        check_without(&[], wished, voters)
+    /// Replica 1 leads; all that are wished are members, and have its log.
+    #[derive(Default)]
+    struct Case<'a> {
+        wished: &'a [u64],
+        voters: &'a [u64],
+        preferred: Option<u64>,
+        lost: &'a [u64],
+        cut: Option<[u8; 2]>,
     }
 
-    fn check_without(lost: &[u64], wished: &[u64], voters: &[u64]) -> (bool, Vec<u64>) {
-        let mut desired = Desired { voters: members(wished), learners: BTreeMap::new() };
-        let voters_now = voters.iter().copied().map(ReplicaId).collect();
-        let status = MembershipStatus { voters: voters_now, members: members(voters), ..MembershipStatus::default() };
-        let reachable = members(&[1, 2, 3, 4]).into_iter().filter(|(replica, _)| !lost.contains(&replica.0));
-        let reachable = reachable.map(|(_, node)| node).collect();
-        let stays = matches!(succession_of(ReplicaId(1), &mut desired, &status, &reachable), Succession::Stays);
-        (stays, desired.voters.keys().map(|replica| replica.0).collect())
+    fn step(Case { wished, voters, preferred, lost, cut }: Case<'_>) -> Option<Step> {
+        let desired = Desired { voters: members(wished), learners: BTreeMap::new() };
+        let all = members(&[wished, voters].concat());
+        let matched = all.keys().map(|replica| (*replica, 0)).collect();
+        let reachable = all.iter().filter(|(replica, _)| !lost.contains(&replica.0)).map(|(_, node)| *node).collect();
+        let voters = members(voters).into_keys().collect();
+        let status = MembershipStatus { voters, members: all, matched, ..MembershipStatus::default() };
+        let cuts = cut.iter().map(|[one, other]| (NodeId([*one; 20]), NodeId([*other; 20]))).collect();
+        step_for(ReplicaId(1), preferred.map(ReplicaId), &desired, &status, &reachable, &cuts)
+    }
+
+    fn change_to(voters: &[u64]) -> Option<Step> {
+        Some(Step::ChangeVoters(members(voters).into_keys().collect()))
     }
 
     #[test]
     fn a_leader_that_is_to_go_hands_over_to_one_that_stays_and_waits_until_there_is_one() {
-        assert_eq!(check(&[1, 2, 3], &[1, 2, 3]), (true, vec![1, 2, 3]));
-        assert_eq!(check(&[2, 3, 4], &[1, 2, 3]), (false, vec![2, 3, 4]));
-        assert_eq!(check(&[4], &[1]), (true, vec![1, 4]), "a sole voter first gets a second one");
-        assert_eq!(check(&[4], &[1, 4]), (false, vec![4]));
-        assert_eq!(check_without(&[3], &[3, 4], &[1, 2, 3]), (true, vec![1, 3, 4]), "the one that stays is not there");
+        let of = |wished, voters| step(Case { wished, voters, ..Case::default() });
+        assert_eq!(of(&[1, 2, 3], &[1, 2, 3]), Some(Step::Done));
+        assert_eq!(of(&[2, 3, 4], &[1, 2, 3]), None);
+        assert_eq!(of(&[4], &[1]), change_to(&[1, 4]), "a sole voter first gets a second one");
+        assert_eq!(of(&[4], &[1, 4]), None);
+        let alone = Case { wished: &[3, 4], voters: &[1, 2, 3], lost: &[3], ..Case::default() };
+        assert_eq!(step(alone), change_to(&[1, 3, 4]), "the one that stays is not there");
+    }
+
+    #[test]
+    fn a_leader_that_is_to_go_waits_for_a_preferred_replica_that_comes() {
+        let comes = || Case { wished: &[2, 3, 4], voters: &[1, 2, 3], preferred: Some(4), ..Case::default() };
+        assert_eq!(step(comes()), change_to(&[1, 2, 3, 4]));
+        assert_eq!(step(Case { voters: &[1, 2, 3, 4], ..comes() }), None);
+        assert_eq!(step(Case { lost: &[4], ..comes() }), None, "it does not come");
+        assert_eq!(step(Case { cut: Some([2, 4]), ..comes() }), Some(Step::Wait), "it would weaken the group");
     }
 
     #[test]

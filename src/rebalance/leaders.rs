@@ -36,6 +36,10 @@ impl Leaders {
                 return topology.is_in_use(*group).then_some((*group, None));
             }
             let leader = hints.leader(*group).filter(|_| hints.is_current(*group))?;
+            // It leads until its replica has moved, as was told.
+            if topology.group(*group)?.departing.contains_key(&leader.replica) {
+                return None;
+            }
             topology.node(leader.node).map(|_| (*group, Some(leader.node)))
         };
         let seen: BTreeMap<GroupId, Option<NodeId>> = topology.groups().keys().filter_map(leader).collect();
@@ -128,6 +132,17 @@ mod tests {
         apply_meta(&mut story.state, &op, Timestamp(0)).expect("applies");
         assert_eq!(story.pass(1), [""; 0]);
         story.lead(1, 2);
+        assert_eq!(story.pass(20), [""; 0]);
+    }
+
+    #[test]
+    fn a_leader_whose_replica_moves_is_not_told_of() {
+        let mut story = Story::new();
+        story.lead(1, 1);
+        let (topology, group) = (story.state.as_ref().unwrap(), GroupId(1));
+        let remove = topology.group(group).map(|info| info.preferred);
+        let op = MetaOp::Place { epoch: topology.epoch(), group, remove, add: None, why: String::new() };
+        apply_meta(&mut story.state, &op, Timestamp(0)).expect("applies");
         assert_eq!(story.pass(20), [""; 0]);
     }
 

@@ -227,10 +227,20 @@ impl Situation<'_> {
         self.topology.name_of(node)
     }
 
-    /// Leaders go first, and at once: that costs nothing.
+    /// A node that leaves goes on leading a group that is dissolved as it does, or that its successor is to lead. Else another node would lead two meanwhile,
+    /// which halves what a cluster of busy nodes can do, and clients would be sent elsewhere twice.
+    fn leads_to_the_end(&self, group: GroupId, info: &GroupInfo) -> bool {
+        let home = info.replicas[&info.preferred];
+        let Some(draining) = self.topology.draining(home).filter(|_| !self.is_lost(home)) else { return false };
+        let inherits = |new: NodeId| self.is_fit(new) && info.homes().all(|home| home != new);
+        self.topology.leaving_groups().contains(&group) || draining.successor.is_some_and(inherits)
+    }
+
+    /// Other leaders go first, and at once: that costs nothing.
     fn lead_away(&self) -> Option<MetaOp> {
         let leads = self.leads();
-        self.topology.groups().iter().find_map(|(group, info)| {
+        let mut groups = self.topology.groups().iter().filter(|(group, info)| !self.leads_to_the_end(**group, info));
+        groups.find_map(|(group, info)| {
             let home = info.replicas[&info.preferred];
             let why = match (self.topology.draining(home), self.is_lost(home)) {
                 (Some(_), _) => format!("{} leaves the cluster", self.name(home)),
@@ -306,9 +316,11 @@ impl Situation<'_> {
     }
 
     /// Whether a step is taken however much clients ask for. Who is to lead is said at once, or a node that leaves would hand over to one that has to do so
-    /// again; and a copy that is lacking comes before their throughput.
+    /// again; an empty group costs them nothing; and a copy that is lacking comes before their throughput.
     pub fn cannot_wait(&self, op: &MetaOp) -> bool {
-        let MetaOp::Place { group, remove, add, .. } = op else { return matches!(op, MetaOp::Prefer { .. }) };
+        let MetaOp::Place { group, remove, add, .. } = op else {
+            return matches!(op, MetaOp::Prefer { .. } | MetaOp::Dissolve { .. });
+        };
         let home = remove.and_then(|replica| self.topology.group(*group)?.home_of(replica));
         add.is_some() && home.is_none_or(|home| self.absent.contains(&home))
     }
@@ -388,7 +400,10 @@ impl Situation<'_> {
     fn evacuate(&self) -> Option<MetaOp> {
         // Those that are to be dissolved need no new home.
         let dissolving = self.topology.leaving_groups();
-        self.settled_groups().filter(|(group, _)| !dissolving.contains(group)).find_map(|(group, info)| {
+        let mut groups: Vec<_> = self.settled_groups().filter(|(group, _)| !dissolving.contains(group)).collect();
+        // A successor installs what it can before it has clients.
+        groups.sort_by_key(|(group, info)| self.leads_to_the_end(**group, info));
+        groups.into_iter().find_map(|(group, info)| {
             let leaves = |(_, home): &(&ReplicaId, &NodeId)| self.topology.draining(**home).is_some();
             let (replica, home) = info.replicas.iter().find(leaves)?;
             let new = self.new_home(info, Some(*home))?;
@@ -410,7 +425,8 @@ impl Situation<'_> {
     /// Only what has nowhere to go, since too few nodes are left.
     fn shrink(&self) -> Option<MetaOp> {
         let wished = self.wished();
-        self.settled_groups().filter(|(_, info)| info.replicas.len() > wished).find_map(|(group, info)| {
+        let large = self.settled_groups().filter(|(_, info)| info.replicas.len() > wished);
+        large.filter(|(group, info)| !self.leads_to_the_end(**group, info)).find_map(|(group, info)| {
             let leaves = |(_, home): &(&ReplicaId, &NodeId)| self.topology.draining(**home).is_some();
             let (replica, home) = info.replicas.iter().find(leaves)?;
             let why = format!("{} leaves the cluster, and no other node is without a replica", self.name(*home));

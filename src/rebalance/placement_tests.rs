@@ -399,7 +399,7 @@ fn the_group_that_is_to_be_dissolved_is_the_same_until_it_is() {
             finish(&mut topology);
         }
     }
-    drain(&mut topology, 2, None);
+    drain(&mut topology, 4, None);
     assert_eq!(topology.leaving_groups(), [GroupId(4)].into());
     finish(&mut topology);
     while let Some(op) = next_slots(&topology, &SlotWeights::equal(), &Unable::default(), UNEVEN) {
@@ -451,6 +451,41 @@ fn a_successor_gets_all_that_the_replaced_node_had() {
     let plan = whole_plan(&at_rest(&topology), &SlotWeights::equal());
     let to_successor = plan.iter().filter(|step| step.why.contains("7002 leaves") && step.what.ends_with("7005"));
     assert_eq!(to_successor.count(), had.len());
+}
+
+/// Those of a plan that give a group another leader, and all.
+fn hand_overs(topology: &Topology) -> (usize, Vec<String>) {
+    let plan = whole_plan(&at_rest(topology), &SlotWeights::equal());
+    let told: Vec<String> = plan.into_iter().map(|step| step.what).collect();
+    (told.iter().filter(|what| what.contains("is to be led by")).count(), told)
+}
+
+#[test]
+fn a_node_that_leaves_leads_its_group_until_that_is_dissolved() {
+    for (nodes, number) in [(4, 1), (4, 4), (5, 2), (2, 1)] {
+        let mut topology = fixture_topology(nodes, 0, 3);
+        drain(&mut topology, number, None);
+        let (count, told) = hand_overs(&topology);
+        assert!(count == 0 && told.contains(&format!("group {number} is dissolved")), "{told:?}");
+        // Not one that is lost meanwhile.
+        give_up(&mut topology, number);
+        assert!(matches!(next_placement(&at_rest(&topology)), Some(MetaOp::Prefer { .. })));
+    }
+    let mut fixed = fixture_topology(4, 4, 3);
+    drain(&mut fixed, 1, None);
+    assert!(matches!(next_placement(&at_rest(&fixed)), Some(MetaOp::Prefer { .. })), "no group is dissolved");
+}
+
+#[test]
+fn a_successor_gets_the_leadership_with_the_last_replica() {
+    let mut topology = fixture_topology(3, 0, 3);
+    join(&mut topology, 4);
+    drain(&mut topology, 1, Some(4));
+    let moved =
+        [2, 3, 1].map(|group| format!("a replica of group {group} moves from 127.0.0.1:7001 to 127.0.0.1:7004"));
+    assert_eq!(hand_overs(&topology), (0, moved.into()));
+    carry_out(&mut topology);
+    assert_eq!(topology.preferred_node(GroupId(1)), Some(node(4)));
 }
 
 #[test]

@@ -140,6 +140,8 @@ fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
     eventually(LIMIT, || "it joins".to_owned(), is_named);
     operate(&cluster.nodes[1], &["replace-node", &old, &new]).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(cluster.nodes[2].wait(LIMIT), Some(0));
+    let heir = cluster.nodes[index].log();
+    assert!(heir.contains("this node leads the group"), "it was handed the old one's leadership:\n{heir}");
     let left = [&cluster.nodes[1], &cluster.nodes[3], &cluster.nodes[index]];
     wait_spread(left[0], &left, &[3, 3, 3]);
     wait_even(left[0], 3);
@@ -152,6 +154,8 @@ fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
     ] {
         assert!(story.contains(part), "{part} is missing in\n{story}");
     }
+    let hands_over = |line: &str| line.contains("is to be led by") && line.ends_with("leaves the cluster");
+    assert!(!story.lines().any(hands_over), "no node had to lead two groups meanwhile:\n{story}");
     // Clients that were given only nodes that have left since find the others by those that they know.
     let survivors = [1, 3, index];
     cluster.nodes =
