@@ -97,7 +97,7 @@
 //! * The proposer has a timer after all: a small entry waits for the one in flight, and up to 1 ms for the clients that one answered
 //!   (`raft/cohort.rs`): 33 instead of 44 us per SET at P=1, and 5.2 instead of 6.1 at P=16.
 //! * A data group's append that carries only a commit index waits up to 5 ms for entries to travel with (`raft/transport/pace.rs`): 3 us less per SET at P=1.
-//! * Entries go at once to as many followers as make a quorum with the leader, the *front* (`raft/acks.rs`), and to the others some 6 ms later, several together
+//! * Entries go at once to as many followers as make a quorum with the leader, the *front* (`raft/acks.rs`), and to the others some 6 ms later (20 where the front is slow), several together
 //!   (`raft/transport/pace.rs`): 40.5 instead of 49 us per SET at P=1, 23.3 instead of 19.6 k/s (its first version, without LTO). When the front stops
 //!   acknowledging, two entries more are held back.
 //! * Segments of the log are prepared with zeros a mebibyte ahead, so that a small batch's fdatasync needs no journal commit.

@@ -113,6 +113,13 @@ impl Acks {
         state.front = turns;
     }
 
+    /// How long the slowest of the front usually takes to accept entries; zero if that is not known.
+    pub fn front_takes(&self) -> Duration {
+        let state = self.0.lock();
+        let took = state.front.iter().filter_map(|replica| state.followers.get(replica)?.took);
+        Duration::from_nanos(took.max().unwrap_or(0))
+    }
+
     #[cfg(test)]
     pub fn front(&self) -> Vec<ReplicaId> {
         self.0.lock().front.clone()

@@ -26,6 +26,8 @@ const COMMIT_HOLD_MAX: Duration = Duration::from_millis(5);
 /// How long entries may wait for others, and how often it is looked whether the front still commits.
 const ENTRIES_HOLD_STEPS: u32 = 2;
 const ENTRIES_HOLD_STEP: Duration = Duration::from_millis(3);
+/// A step is twice what the front usually takes, up to this. Where processors are short it would else seem to have stopped at each entry, and nothing be spared.
+const ENTRIES_HOLD_STEP_MAX: Duration = Duration::from_millis(10);
 /// What is as large as this has waited enough.
 const FULL_BYTES: u64 = 64 * 1024;
 
@@ -78,8 +80,9 @@ impl Pace {
         // A front that is ahead of all that this follower was sent says that it has to catch up.
         let acked = self.acks.acked_without(self.target, leader).filter(|acked| sent.contains(acked));
         let Some(mut acked) = acked else { return };
+        let step = self.acks.front_takes().saturating_mul(2).clamp(ENTRIES_HOLD_STEP, ENTRIES_HOLD_STEP_MAX);
         for _ in 0..ENTRIES_HOLD_STEPS {
-            tokio::time::sleep(ENTRIES_HOLD_STEP).await;
+            tokio::time::sleep(step).await;
             match self.acks.acked_without(self.target, leader) {
                 Some(now) if now > acked => acked = now,
                 Some(_) | None => return,
@@ -171,7 +174,7 @@ mod tests {
             for index in 1.. {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 appended.store(index + 1, Ordering::Relaxed);
-                acknowledged.record(FRONT, LEADER, Boottime(1), Some(index.min(front)));
+                acknowledged.record(FRONT, LEADER, Boottime::now(), Some(index.min(front)));
             }
         });
         let mut waits = [0; 8];
@@ -200,6 +203,15 @@ mod tests {
         let waits = waits(REAR, 12, 10).await;
         let held = waits.iter().filter(|wait| **wait > AT_ONCE).count();
         assert!(held >= 2 && waits[5..].iter().all(|wait| *wait <= AT_ONCE), "{waits:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_front_that_is_always_slow_is_given_longer_but_not_long() {
+        let acks = acks();
+        acks.record(FRONT, LEADER, Boottime(1), Some(1));
+        let (mut pace, began) = (Pace { acks, target: REAR, last: 2, held: Some((LEADER, 1..=2)) }, Instant::now());
+        pace.hold().await;
+        assert_eq!(began.elapsed(), ENTRIES_HOLD_STEP_MAX);
     }
 
     #[tokio::test(start_paused = true)]
