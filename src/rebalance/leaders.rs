@@ -36,8 +36,9 @@ impl Leaders {
                 return topology.is_in_use(*group).then_some((*group, None));
             }
             let leader = hints.leader(*group).filter(|_| hints.is_current(*group))?;
-            // It leads until its replica has moved, as was told.
-            if topology.group(*group)?.departing.contains_key(&leader.replica) {
+            // It leads until its replica has moved, as was told. News is that it has ended an outage.
+            let is_departing = topology.group(*group)?.departing.contains_key(&leader.replica);
+            if is_departing && self.told.get(group) != Some(&None) {
                 return None;
             }
             topology.node(leader.node).map(|_| (*group, Some(leader.node)))
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_whose_replica_moves_is_not_told_of() {
+    fn a_leader_whose_replica_moves_is_told_of_only_after_an_outage() {
         let mut story = Story::new();
         story.lead(1, 1);
         let (topology, group) = (story.state.as_ref().unwrap(), GroupId(1));
@@ -144,6 +145,10 @@ mod tests {
         let op = MetaOp::Place { epoch: topology.epoch(), group, remove, add: None, why: String::new() };
         apply_meta(&mut story.state, &op, Timestamp(0)).expect("applies");
         assert_eq!(story.pass(20), [""; 0]);
+        story.silent.insert(group);
+        assert_eq!(story.pass(20), ["group 1 is NOT SERVED"]);
+        story.silent.clear();
+        assert_eq!(story.pass(20), ["group 1 is led by 127.0.0.1:7001 for now"]);
     }
 
     #[test]
