@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::clock::Timestamp;
-use crate::cluster::{GroupId, GroupInfo, MetaRole, NodeId, ReplicaId, Topology};
+use crate::cluster::{GroupId, MetaRole, NodeId, ReplicaId, Topology};
 use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
 use crate::rebalance::plan::{Desired, Step, next_step, weakens};
 
@@ -32,7 +32,7 @@ const STEP_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Entries that a voter may lack when it is to lead: those under way, and those held back for some milliseconds (`raft/transport/pace.rs`).
 const CLOSE_ENTRIES: u64 = 64;
 
-/// How long a leader whose replica is to go waits for the preferred voter to be able to lead, before another will do.
+/// How long a leader that is to go waits for the preferred voter to be able to lead, before another will do.
 const HEIR_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A group that this node leads.
@@ -40,7 +40,7 @@ struct Led {
     since: Instant,
     /// Its next replica is added when this is there.
     awaited: Option<AwaitedSnapshot>,
-    /// It is to be handed over since then, as its replica here is to go.
+    /// It is to be handed over since then, as this node, or its replica, is to go.
     due: Option<Instant>,
 }
 
@@ -59,12 +59,7 @@ pub async fn drive(replication: Arc<Replication>) {
             let done = step_group(&replication, &group, known).await;
             busy |= !done;
             let topology = replication.topology();
-            // Not before the scheduler has said to whom: each hand-over sends all clients for the map. One whose replica is to go is handed over above.
-            let own = group.replica();
-            let has_heir = |info: &GroupInfo| info.preferred != own && info.replicas.contains_key(&own);
-            let leaves =
-                topology.group(group.id()).is_some_and(has_heir) && topology.draining(replication.node()).is_some();
-            if replication.space().is_short() || leaves {
+            if replication.space().is_short() {
                 leave(&replication, group).await;
             } else if done && known.since.elapsed() > PREFERENCE_DELAY {
                 let turn = turn_of(&topology, replication.node(), Timestamp::wall_now());
@@ -150,14 +145,20 @@ async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led
     let desired = Desired { voters: info.replicas.clone(), learners: BTreeMap::new() };
     let (status, reachable) = (replication.membership(group), replication.reachable());
     let step = step_for(group.replica(), Some(info.preferred), &desired, &status, &reachable, &replication.cuts());
-    let Some(step) = step else {
+    // Not before the scheduler has said to whom, and that one votes, unless it is away: each hand-over sends all clients for the map.
+    let has_heir = status.voters.contains(&info.preferred) || !reachable.contains(&info.replicas[&info.preferred]);
+    let leaves = topology.draining(replication.node()).is_some() && info.preferred != group.replica() && has_heir;
+    if step.is_none() || leaves {
         let any_will_do = led.due.get_or_insert_with(Instant::now).elapsed() > HEIR_WAIT_MAX;
-        let is_wanted = |heir: &Heir| heir.preferred || any_will_do && desired.voters.contains_key(&heir.replica);
-        let suits = |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && is_wanted(heir);
+        // While its own replica stays, not to another node that leaves: that one would only hand it on.
+        let stays = |heir: &Heir| step.is_none() || topology.draining(heir.node).is_none();
+        let will_do = |heir: &Heir| any_will_do && stays(heir) && desired.voters.contains_key(&heir.replica);
+        let suits = |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && (heir.preferred || will_do(heir));
         replication.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
-        return false;
-    };
-    led.due = None;
+    } else {
+        led.due = None;
+    }
+    let Some(step) = step.filter(|_| group.leads()) else { return false };
     if !matches!(step, Step::AddLearner(..)) {
         led.awaited = None;
     } else if !replication.prepare_for_replica(group, &mut led.awaited).await {
@@ -196,7 +197,7 @@ async fn change(replication: &Replication, group: GroupId, step: &Step) -> Resul
     }
 }
 
-/// From a node that is short of disk space, or is to leave the cluster, to one that is neither. A voter far behind would only hold writes up.
+/// From a node that is short of disk space to one that is not, and stays in the cluster. A voter far behind would only hold writes up.
 async fn leave(replication: &Replication, group: Arc<Group>) {
     let topology = replication.topology();
     let suits = |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && topology.draining(heir.node).is_none();
