@@ -28,6 +28,16 @@ pub struct Draining {
     pub successor: Option<NodeId>,
 }
 
+/// The node that is to lead a group; the first one's is dissolved first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum LeaderKind {
+    /// No leadership has to be handed over if its group goes with it.
+    Leaves,
+    Other,
+    /// It leaves, and its successor has no group yet.
+    HasHeir,
+}
+
 impl Topology {
     pub fn absence_of(&self, node: NodeId) -> Option<Absence> {
         self.absent.get(&node).copied()
@@ -273,9 +283,10 @@ impl Topology {
         self.wished_groups().map_or(0, |wished| wished.saturating_sub(lost + self.groups.len()))
     }
 
-    /// Groups that there are too many: those that have no slots, then those of nodes that leave, then the newest. Their slots go to the others.
+    /// Groups that there are too many, whose slots go to the others: first those with less than three quarters of an even number of slots, the smallest of them;
+    /// then by their `LeaderKind`; then the newest.
     ///
-    /// § One that is being emptied stays the one that leaves: without its last slot it comes before those that have some.
+    /// § One that is being emptied stays the one that leaves, whatever becomes of its leader once it has given a quarter: it only shrinks, and the others only grow.
     pub fn leaving_groups(&self) -> BTreeSet<GroupId> {
         let many = self.wished_groups().map_or(0, |wished| self.groups.len().saturating_sub(wished));
         if many == 0 {
@@ -283,11 +294,23 @@ impl Topology {
         }
         // What is still on its way to a group would have to leave it again; what is on its way from one, it has.
         let to = self.moves().filter(|(_, moved)| moved.is_open()).map(|(_, moved)| moved.to);
-        let filled: BTreeSet<GroupId> = self.slots.iter().copied().chain(to).collect();
+        let mut counts: BTreeMap<GroupId, usize> = BTreeMap::new();
+        self.slots.iter().copied().chain(to).for_each(|group| *counts.entry(group).or_default() += 1);
+        let plenty = (3 * SLOT_COUNT).div_ceil(4 * self.groups.len());
         let mut groups: Vec<GroupId> = self.groups.keys().rev().copied().collect();
-        let leaves = |node: NodeId| self.draining.contains_key(&node) && !self.is_given_up(node);
-        groups.sort_by_key(|group| (filled.contains(group), !self.preferred_node(*group).is_some_and(leaves)));
+        groups.sort_by_cached_key(|group| {
+            (counts.get(group).map_or(0, |count| plenty.min(*count)), self.leader_kind(*group))
+        });
         groups.into_iter().take(many).collect()
+    }
+
+    fn leader_kind(&self, group: GroupId) -> LeaderKind {
+        let leads = |node: NodeId| self.groups.keys().any(|group| self.preferred_node(*group) == Some(node));
+        match self.preferred_node(group).and_then(|node| self.draining(node).filter(|_| !self.is_given_up(node))) {
+            Some(Draining { successor: Some(new) }) if !leads(new) => LeaderKind::HasHeir,
+            Some(_) => LeaderKind::Leaves,
+            None => LeaderKind::Other,
+        }
     }
 
     /// Groups that an operator has moved slots to or from, with the slots that he has put there; until he has them evened out.

@@ -388,20 +388,22 @@ fn a_node_that_was_emptied_by_hand_takes_its_group_along_and_what_it_gave_away_s
 }
 
 #[test]
+fn slots_that_are_on_their_way_to_a_group_count_when_one_is_to_be_dissolved() {
+    let mut topology = fixture_topology(4, 0, 3);
+    let slots: BTreeSet<_> = topology.slots_of(GroupId(1)).collect();
+    for to in [2, 1].map(GroupId) {
+        finish(&mut topology);
+        let (first, slots) = (topology.next_move(), slots.clone());
+        apply(&mut topology, MetaOp::StartMoves { first, to, slots, why: String::new(), by_hand: true });
+    }
+    drain(&mut topology, 3, None);
+    assert_eq!(topology.leaving_groups(), [GroupId(3)].into());
+}
+
+#[test]
 fn the_group_that_is_to_be_dissolved_is_the_same_until_it_is() {
     let mut topology = fixture_topology(4, 0, 3);
-    // On its way to group 1, so that group is not empty.
-    let mine: BTreeSet<_> = topology.slots_of(GroupId(1)).collect();
-    for (to, slots) in [(2, mine.clone()), (1, mine.into_iter().take(1).collect())] {
-        let (first, to) = (topology.next_move(), GroupId(to));
-        apply(&mut topology, MetaOp::StartMoves { first, to, slots, why: String::new(), by_hand: true });
-        if to == GroupId(2) {
-            finish(&mut topology);
-        }
-    }
     drain(&mut topology, 4, None);
-    assert_eq!(topology.leaving_groups(), [GroupId(4)].into());
-    finish(&mut topology);
     while let Some(op) = next_slots(&topology, &SlotWeights::equal(), &Unable::default(), UNEVEN) {
         apply(&mut topology, op);
         let ids: Vec<_> = topology.moves().map(|(id, _)| id).collect();
@@ -474,6 +476,29 @@ fn a_node_that_leaves_leads_its_group_until_that_is_dissolved() {
     let mut fixed = fixture_topology(4, 4, 3);
     drain(&mut fixed, 1, None);
     assert!(matches!(next_placement(&at_rest(&fixed)), Some(MetaOp::Prefer { .. })), "no group is dissolved");
+}
+
+#[test]
+fn a_group_that_is_half_empty_is_dissolved_also_when_its_leader_is_lost() {
+    let mut topology = fixture_topology(4, 0, 3);
+    drain(&mut topology, 1, None);
+    while topology.slots_of(GroupId(1)).count() > 128 {
+        let op = next_slots(&topology, &SlotWeights::equal(), &Unable::default(), UNEVEN).expect("it is emptied");
+        apply(&mut topology, op);
+        finish(&mut topology);
+    }
+    give_up(&mut topology, 1);
+    carry_out(&mut topology);
+    assert!(topology.groups().keys().copied().eq([2, 3, 4].map(GroupId)));
+}
+
+#[test]
+fn a_group_that_a_successor_is_to_lead_is_not_the_one_to_be_dissolved() {
+    let mut topology = fixture_topology(4, 0, 3);
+    join(&mut topology, 5);
+    drain(&mut topology, 4, Some(5));
+    drain(&mut topology, 1, None);
+    assert_eq!(topology.leaving_groups(), [GroupId(1)].into());
 }
 
 #[test]
