@@ -193,17 +193,19 @@ impl Balance {
         left_alone.map(|(group, known)| (*group, known.space)).collect()
     }
 
+    /// No slot is on its way: if a batch was, the rest after it begins. To be told before the next step of any kind is taken.
+    pub fn note_moves_over(&mut self, topology: &Topology) {
+        let Some((to, slots, began)) = self.last.take() else { return };
+        self.rests.note_arrival(began.elapsed());
+        if slots.iter().any(|slot| topology.group_of(*slot) != to) && !topology.leaving_groups().contains(&to) {
+            (self.failed_at, self.failures) = (Some(Instant::now()), self.failures + 1);
+        } else {
+            self.failures = 0;
+        }
+    }
+
     /// Whether it is time to look at what slots cost; to be asked when no slot is on its way. What did not come to its end is not begun again at once.
     pub fn is_due(&mut self, topology: &Topology) -> bool {
-        let now = Instant::now();
-        if let Some((to, slots, began)) = self.last.take() {
-            self.rests.note_arrival(now - began);
-            if slots.iter().any(|slot| topology.group_of(*slot) != to) && !topology.leaving_groups().contains(&to) {
-                (self.failed_at, self.failures) = (Some(now), self.failures + 1);
-            } else {
-                self.failures = 0;
-            }
-        }
         self.wait_for_operator(topology);
         let asked = self.asked.replace(topology.evening_asked());
         if asked.is_some_and(|asked| asked != topology.evening_asked()) {
@@ -367,19 +369,23 @@ mod tests {
     async fn slots_that_did_not_arrive_are_not_sent_again_at_once() {
         let (mut balance, topology) = (Balance::new(), fixture_topology(3, 3, 3));
         let slot = topology.slots_of(GroupId(1)).next().expect("it has some");
-        balance.note_moves(GroupId(1), [slot].into());
+        let send = |balance: &mut Balance, to: u32| {
+            balance.note_moves(GroupId(to), [slot].into());
+            balance.note_moves_over(&topology);
+        };
+        send(&mut balance, 1);
         assert!(balance.is_due(&topology), "it is there");
         for (failures, seconds) in [5, 10, 20, 40, 60, 60].into_iter().enumerate() {
-            balance.note_moves(GroupId(2), [slot].into());
+            send(&mut balance, 2);
             assert!(!balance.is_due(&topology));
             tokio::time::advance(Duration::from_secs(seconds) - Duration::from_millis(1)).await;
             assert!(!balance.is_due(&topology), "after {failures} others");
             tokio::time::advance(Duration::from_millis(1)).await;
             assert!(balance.is_due(&topology), "after {failures} others");
         }
-        balance.note_moves(GroupId(1), [slot].into());
+        send(&mut balance, 1);
         assert!(balance.is_due(&topology));
-        balance.note_moves(GroupId(2), [slot].into());
+        send(&mut balance, 2);
         assert!(!balance.is_due(&topology));
         tokio::time::advance(QUIET_AFTER).await;
         assert!(balance.is_due(&topology), "one has come to its end in between");
@@ -491,7 +497,8 @@ mod tests {
         balance.rests.note_rate(100_000.0, 1.0);
         balance.note_moves(GroupId(1), topology.slots_of(GroupId(1)).take(1).collect());
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert!(!balance.is_due(&topology));
+        balance.note_moves_over(&topology);
+        assert!(balance.rests.is_resting() && !balance.is_due(&topology));
         tokio::time::advance(REST_MAX).await;
         assert!(balance.is_due(&topology));
         assert!(!balance.is_quiet(&topology) && !balance.is_due(&topology));

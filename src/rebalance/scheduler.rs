@@ -81,6 +81,11 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
     let mut now = situation(replication, &topology, &led);
     now.quiet = balance.is_quiet(&topology);
     balance.rests.note_placing(now.is_busy());
+    let (silent, crowded) = (silent_groups(&topology, &led), balance.rests.is_load_heavy());
+    let unable = Unable { silent, short: balance.short(), absent: now.absent.clone(), crowded };
+    if !waits_for_moves(&topology, &unable) {
+        balance.note_moves_over(&topology);
+    }
     let next = next_placement(&now);
     if balance.rests.is_resting() && !next.as_ref().is_some_and(|op| now.cannot_wait(op)) {
         return true;
@@ -90,9 +95,7 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
     }
     let placed = next.is_none() && !now.is_busy();
     // Groups that are to be dissolved are emptied beside the replicas that move, if clients leave room for it: nodes that leave wait for both.
-    if placed || !(topology.leaving_groups().is_empty() || balance.rests.is_load_heavy()) {
-        let (silent, crowded) = (silent_groups(&topology, &led), balance.rests.is_load_heavy());
-        let unable = Unable { silent, short: balance.short(), absent: now.absent, crowded };
+    if placed || !(topology.leaving_groups().is_empty() || crowded) {
         place_slots(replication, balance, &unable).await;
     }
     !placed || balance.has_batch()
@@ -101,7 +104,7 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
 /// Begins moves of slots if it is time for it.
 async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &Unable) {
     let topology = replication.newest_topology();
-    if waits_for_moves(&topology, unable) || !balance.is_due(&topology) {
+    if balance.has_batch() || waits_for_moves(&topology, unable) || !balance.is_due(&topology) {
         return;
     }
     let weights = match balance.look(replication).await {
