@@ -209,7 +209,8 @@ impl<'a> Plan<'a> {
     /// that is a part, and none of them would have more than it to give to a new one.
     fn leave_out_overloaded(&mut self) {
         while let Some(to) = self.lightest() {
-            let is_stuck = |group: GroupId| self.loads[&group] > self.share && self.offer(group, to).is_none();
+            let is_stuck =
+                |group: GroupId| self.loads[&group] > self.share && !self.still_slots(group).any(self.helps(group, to));
             let Some(group) = self.loads.keys().copied().find(|group| *group != to && is_stuck(*group)) else { return };
             self.shared -= self.loads.remove(&group).expect("it was found there");
             self.share_out();
@@ -236,7 +237,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Those that do not move.
-    fn still_slots(&self, group: GroupId) -> impl DoubleEndedIterator<Item = Slot> + '_ {
+    fn still_slots(&self, group: GroupId) -> impl Iterator<Item = Slot> + Clone + '_ {
         let slots = self.slots.get(&group).into_iter().flatten().copied();
         slots.filter(|slot| self.is_still(*slot))
     }
@@ -251,21 +252,25 @@ impl<'a> Plan<'a> {
         heavy.filter(move |slot| self.slots[&group].contains(slot) && self.is_still(*slot))
     }
 
-    /// The others. Ranges stay whole as far as they can: slots go from their ends.
-    fn light_slots(&self, group: GroupId) -> impl Iterator<Item = Slot> + '_ {
-        self.still_slots(group).rev().filter(|slot| !self.weights.is_heavy(*slot))
+    /// That of `slots` with which ranges stay few: one beside a range of `to`. Else it begins a range, as far as can be
+    /// from those of other groups that are to get slots, so that each has room to grow.
+    fn nearest(&self, slots: impl Iterator<Item = Slot> + Clone, to: GroupId) -> Option<Slot> {
+        slots.clone().find(|slot| distance(*slot, &self.slots[&to]) == Some(1)).or_else(|| {
+            let growing = self.loads.iter().filter(|(group, load)| **group != to && **load < self.share);
+            let theirs: BTreeSet<Slot> = growing.flat_map(|(group, _)| &self.slots[group]).copied().collect();
+            slots.max_by_key(|slot| distance(*slot, &theirs))
+        })
     }
 
     /// What the lightest group takes of one that is to have nothing: as much as makes it as heavy as its share, one slot at least.
     fn empty(&mut self, leaving: GroupId, batch: usize) -> Option<(GroupId, BTreeSet<Slot>)> {
         let to = self.lightest()?;
         let mut taken = BTreeSet::new();
-        let still: Vec<Slot> = self.still_slots(leaving).rev().take(batch).collect();
-        for slot in still {
+        while let Some(slot) = self.nearest(self.still_slots(leaving), to).filter(|_| taken.len() < batch) {
             if !taken.is_empty() && self.loads[&to] + self.weights.of(slot) > self.share {
                 break;
             }
-            *self.loads.get_mut(&to)? += self.weights.of(slot);
+            self.shift(slot, leaving, to);
             taken.insert(slot);
         }
         Some((to, taken))
@@ -301,14 +306,19 @@ impl<'a> Plan<'a> {
         givers.into_iter().find_map(|(group, _)| Some((group, self.offer(group, to)?)))
     }
 
-    /// A slot whose move makes the heavier of the two lighter.
-    fn offer(&self, from: GroupId, to: GroupId) -> Option<Slot> {
+    /// Whether a slot may move, and that makes the heavier of the two lighter.
+    fn helps(&self, from: GroupId, to: GroupId) -> impl Fn(Slot) -> bool + Copy + '_ {
         let room = self.loads[&from] - self.loads[&to] - ROUNDING;
-        let fits = |slot: &Slot| !self.topology.is_held(*slot) && self.weights.of(*slot) < room;
-        let heavy = || self.heavy_slots(from).filter(fits);
+        move |slot| !self.topology.is_held(slot) && self.weights.of(slot) < room
+    }
+
+    fn offer(&self, from: GroupId, to: GroupId) -> Option<Slot> {
+        let helps = self.helps(from, to);
+        let heavy = || self.heavy_slots(from).filter(|slot| helps(*slot));
+        let light = self.still_slots(from).filter(|slot| !self.weights.is_heavy(*slot) && helps(*slot));
         let brings_closer = self.weights.brings_closer(&self.slots[&from], &self.slots[&to]);
         let best = heavy().find(|slot| brings_closer(*slot));
-        best.or_else(|| self.light_slots(from).find(fits)).or_else(|| heavy().last())
+        best.or_else(|| self.nearest(light, to)).or_else(|| heavy().last())
     }
 
     fn shift(&mut self, slot: Slot, from: GroupId, to: GroupId) {
@@ -320,6 +330,12 @@ impl<'a> Plan<'a> {
         self.slots.entry(from).or_default().remove(&slot);
         self.slots.entry(to).or_default().insert(slot);
     }
+}
+
+/// To the next of `others`, on either side.
+fn distance(slot: Slot, others: &BTreeSet<Slot>) -> Option<usize> {
+    let next = others.range(..slot).next_back().into_iter().chain(others.range(slot..).next());
+    next.map(|other| other.index().abs_diff(slot.index())).min()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::cluster::{MoveEnd, fixture_node as node, fixture_topology};
+use crate::cluster::{MoveEnd, fixture_info, fixture_node as node, fixture_topology};
 
 fn apply(topology: &mut Topology, op: &MetaOp) {
     topology.apply(op).unwrap_or_else(|error| panic!("{op:?}: {error}"));
@@ -61,15 +61,40 @@ fn what_is_even_stays() {
 #[test]
 fn new_groups_get_their_share_from_all_others_in_few_ranges() {
     let mut topology = fixture_topology(3, 3, 3);
-    let new = [add_group(&mut topology), add_group(&mut topology)];
-    let weights = SlotWeights::equal();
-    carry_out(&mut topology, &weights);
+    add_group(&mut topology);
+    add_group(&mut topology);
+    carry_out(&mut topology, &SlotWeights::equal());
     for group in topology.groups().keys() {
         let count = topology.slots_of(*group).count();
         assert!((199..=211).contains(&count), "group {group} has {count} slots");
     }
-    let edges = topology.slots().windows(2).filter(|pair| pair[0] != pair[1]).count();
-    assert!(edges <= 96, "{edges} edges between ranges; {new:?}");
+    assert!(ranges(&topology) <= 9, "{} ranges", ranges(&topology));
+}
+
+fn ranges(topology: &Topology) -> usize {
+    topology.slots().chunk_by(PartialEq::eq).count()
+}
+
+#[test]
+fn ranges_stay_few_while_nodes_come_and_go_under_load() {
+    let (mut topology, crowded) = (fixture_topology(3, 0, 3), Unable { crowded: true, ..Unable::default() });
+    let weights = SlotWeights::equal();
+    for numbers in [[4, 5], [6, 7], [8, 9]] {
+        for number in numbers {
+            let settings = topology.settings().into();
+            apply(&mut topology, &MetaOp::Join { node: node(number), info: fixture_info(number), settings });
+            let (epoch, homes) = (topology.epoch(), vec![node(number)]);
+            apply(&mut topology, &MetaOp::MakeGroup { epoch, homes, why: String::new() });
+        }
+        carry_out_around(&crowded, &mut topology, &weights);
+        for number in [numbers[1], numbers[0] - 2] {
+            apply(&mut topology, &MetaOp::Drain { node: node(number), successor: None, gone: false });
+            carry_out_around(&crowded, &mut topology, &weights);
+            let (epoch, group) = (topology.epoch(), topology.leaving_groups().pop_first().unwrap());
+            apply(&mut topology, &MetaOp::Dissolve { epoch, group, why: String::new() });
+        }
+    }
+    assert!(ranges(&topology) <= 20, "{} ranges", ranges(&topology));
 }
 
 #[test]
