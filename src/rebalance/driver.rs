@@ -59,12 +59,14 @@ pub async fn drive(replication: Arc<Replication>) {
             let done = step_group(&replication, &group, known).await;
             busy |= !done;
             let topology = replication.topology();
+            let stays = |heir: &Heir| topology.draining(heir.node).is_none();
             if replication.space().is_short() {
-                leave(&replication, group).await;
+                hand_over(&replication, &group, stays).await;
             } else if done && known.since.elapsed() > PREFERENCE_DELAY {
                 let turn = turn_of(&topology, replication.node(), Timestamp::wall_now());
                 if turn.is_some() && turn != returned {
-                    return_leadership(&replication, group.clone()).await;
+                    // Spreads leaders: the topology prefers one node for each group.
+                    hand_over(&replication, &group, |heir| heir.preferred && stays(heir)).await;
                     returned = if group.leads() { returned } else { turn };
                 }
             }
@@ -153,8 +155,8 @@ async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led
         // While its own replica stays, not to another node that leaves: that one would only hand it on.
         let stays = |heir: &Heir| step.is_none() || topology.draining(heir.node).is_none();
         let will_do = |heir: &Heir| any_will_do && stays(heir) && desired.voters.contains_key(&heir.replica);
-        let suits = |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && (heir.preferred || will_do(heir));
-        replication.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
+        halts::before("heir", group.id().0).await;
+        hand_over(replication, group, |heir| heir.preferred || will_do(heir)).await;
     } else {
         led.due = None;
     }
@@ -197,20 +199,10 @@ async fn change(replication: &Replication, group: GroupId, step: &Step) -> Resul
     }
 }
 
-/// From a node that is short of disk space to one that is not, and stays in the cluster. A voter far behind would only hold writes up.
-async fn leave(replication: &Replication, group: Arc<Group>) {
-    let topology = replication.topology();
-    let suits = |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && topology.draining(heir.node).is_none();
-    replication.hand_over(group, Instant::now() + STEP_WAIT_MAX, suits).await;
-}
-
-/// Spreads leaders: the topology prefers one node per group, and this hands leadership back to it once it has caught up. Refused or late:
-/// the next round tries again.
-async fn return_leadership(replication: &Replication, group: Arc<Group>) {
-    let topology = replication.topology();
-    let is_wanted = |heir: &Heir| heir.preferred && topology.draining(heir.node).is_none();
-    let suits = |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && is_wanted(heir);
-    replication.hand_over(group, Instant::now() + STEP_WAIT_MAX, suits).await;
+/// To a voter that is `wanted`, has disk space and has caught up: one far behind would only hold writes up. Refused or late: the next round tries again.
+async fn hand_over(replication: &Replication, group: &Arc<Group>, wanted: impl Fn(&Heir) -> bool) {
+    let suits = |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && wanted(heir);
+    replication.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
 }
 
 #[cfg(test)]

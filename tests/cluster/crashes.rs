@@ -1,4 +1,4 @@
-//! Real nodes are killed before each step of a move, a join and a removal, at which they are made to wait (`src/raft/halts.rs`); and steps of older moves come late.
+//! Real nodes are killed before each step of a move, a join and a removal, and as a successor takes over, at which they are made to wait (`src/raft/halts.rs`); and steps of older moves come late.
 //!
 //! Who is killed takes turns: of the three that take part each one, each two and all. `KVORUM_CRASH_ROUNDS=7` gives every step all seven.
 #![cfg(debug_assertions)]
@@ -166,6 +166,12 @@ impl Trial {
         }
     }
 
+    fn wait_settled(&self) {
+        let nodes: Vec<&Node> = self.cluster.nodes.iter().collect();
+        wait_even(nodes[0], nodes.len());
+        wait_spread(nodes[0], &nodes, &vec![3; nodes.len()]);
+    }
+
     fn finish(self) {
         self.stop.store(true, Ordering::Relaxed);
         let written: Vec<Written> = self.clients.into_iter().map(|client| client.join().expect("no panic")).collect();
@@ -246,25 +252,48 @@ fn a_node_joins_and_leaves_whoever_is_killed_at_whichever_step() {
     let of_replica = ["place", "learner", "voters", "joint", "departed", "slots"];
     let mut trial = Trial::start(3);
     let members: Vec<String> = trial.cluster.nodes.iter().map(|node| node.address().to_string()).collect();
-    let wait_settled = |cluster: &Cluster| {
-        let nodes: Vec<&Node> = cluster.nodes.iter().collect();
-        wait_even(nodes[0], nodes.len());
-        wait_spread(nodes[0], &nodes, &vec![3; nodes.len()]);
-    };
     for round in 0..rounds() {
         let steps = [&["meta-learner", "group"], &of_replica[..]].concat();
         steps.iter().for_each(|step| trial.halt(step));
         let node = trial.cluster.add(&["--join", &members.join(",")]);
         trial.start_node(node);
         trial.crash_at_each(&steps, node, round);
-        wait_settled(&trial.cluster);
+        trial.wait_settled();
 
         let steps = [&of_replica[..], &["dissolve", "forget", "meta-members"]].concat();
         steps.iter().for_each(|step| trial.halt(step));
         trial.order(&["REMOVE", &trial.cluster.nodes[node].address().to_string()]);
         trial.crash_at_each(&steps, node, round);
         trial.cluster.nodes.remove(node).wait(LIMIT);
-        wait_settled(&trial.cluster);
+        trial.wait_settled();
+    }
+    trial.finish();
+}
+
+/// The group has four voters then.
+#[test]
+fn a_node_is_replaced_whoever_is_killed_as_it_is_to_hand_over_to_its_successor() {
+    let mut trial = Trial::start(3);
+    let address = |trial: &Trial, node: usize| trial.cluster.nodes[node].address().to_string();
+    for round in 0..rounds() {
+        let leaders = || BTreeSet::from(["1", "2", "3"].map(|group| trial.leader(group)));
+        trial.wait("each node leads a group", || (leaders().len() == 3).then_some(()));
+        // Or the successor might get a replica, or a group, of its own first.
+        ["place", "heir"].iter().for_each(|step| trial.halt(step));
+        let new = trial.cluster.add(&["--join", &address(&trial, 0)]);
+        trial.start_node(new);
+        trial.order(&["REPLACE", &address(&trial, 1), &address(&trial, new)]);
+        trial.release("place");
+        let group = trial.wait("the hand-over", || trial.reached("heir"));
+        let voters = |status: Value| {
+            let group = status["groups"].as_array()?.iter().find(|known| known["id"].as_u64() == group.parse().ok())?;
+            Some(group["replicas"].as_array()?.iter().filter(|replica| replica["voter"] == true).count())
+        };
+        trial.wait("four vote", || voters(trial.status(0)).filter(|count| *count == 4));
+        // Both of them first: the two others are no quorum.
+        trial.crash([1, new, trial.leader(META)], round + 2, &["heir".to_owned()]);
+        trial.cluster.nodes.remove(1).wait(LIMIT);
+        trial.wait_settled();
     }
     trial.finish();
 }
