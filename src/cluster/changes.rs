@@ -12,6 +12,9 @@ use super::{Epoch, GroupId, GroupInfo, MetaError, MetaOutcome, NodeId, ReplicaId
 use crate::planted::{self, Bug};
 use crate::slot::{SLOT_COUNT, Slot};
 
+/// A group with less than this of an even number of slots, in per cent, is small: it is dissolved before any other.
+const SMALL_PERCENT: usize = 75;
+
 /// How long a node has been seen to be away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absence {
@@ -283,7 +286,7 @@ impl Topology {
         self.wished_groups().map_or(0, |wished| wished.saturating_sub(lost + self.groups.len()))
     }
 
-    /// Groups that there are too many, whose slots go to the others: first those with less than three quarters of an even number of slots, the smallest of them;
+    /// Groups that there are too many, whose slots go to the others: first those that are small (`SMALL_PERCENT`), the smallest of them;
     /// then by their `LeaderKind`; then the newest.
     ///
     /// § One that is being emptied stays the one that leaves, whatever becomes of its leader once it has given a quarter: it only shrinks, and the others only grow.
@@ -296,7 +299,7 @@ impl Topology {
         let to = self.moves().filter(|(_, moved)| moved.is_open()).map(|(_, moved)| moved.to);
         let mut counts: BTreeMap<GroupId, usize> = BTreeMap::new();
         self.slots.iter().copied().chain(to).for_each(|group| *counts.entry(group).or_default() += 1);
-        let plenty = (3 * SLOT_COUNT).div_ceil(4 * self.groups.len());
+        let plenty = (SMALL_PERCENT * SLOT_COUNT).div_ceil(100 * self.groups.len());
         let mut groups: Vec<GroupId> = self.groups.keys().rev().copied().collect();
         groups.sort_by_cached_key(|group| {
             (counts.get(group).map_or(0, |count| plenty.min(*count)), self.leader_kind(*group))

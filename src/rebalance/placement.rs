@@ -228,7 +228,7 @@ impl Situation<'_> {
     }
 
     /// A node that leaves goes on leading a group that is dissolved as it does, or that its successor is to lead. Else another node would lead two meanwhile,
-    /// which halves what a cluster of busy nodes can do, and clients would be sent elsewhere twice.
+    /// with twice the requests of any other, and clients would be sent elsewhere twice.
     fn leads_to_the_end(&self, group: GroupId, info: &GroupInfo) -> bool {
         let home = info.replicas[&info.preferred];
         let Some(draining) = self.topology.draining(home).filter(|_| !self.is_lost(home)) else { return false };
