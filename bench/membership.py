@@ -35,6 +35,8 @@ THROUGHPUT_PART_MIN = 0.5
 # Far below an election timeout, and the time in which a host changes its speed.
 TURN_S = 0.05
 LOOK_S = 0.5
+# A node that stops answers for a second at least.
+COUNT_S = 1
 EVEN_S_MAX = 400
 CHECKERS = 4
 CHECKER_KEYS = 500
@@ -257,15 +259,22 @@ class Load(threading.Thread):
         """It takes MOVED for a request done, so the nodes count. It ends when a primary comes that it did not know, or one goes: then it is started again."""
         command = ["stdbuf", "-oL", "redis-benchmark", "--cluster", "-p", str(cluster.system.port), "-t", "set", "-d", "64", "-r", str(KEYS_PER_TAG),
                    "-P", str(self.options.pipeline), "-n", "100000000", "--csv"]
-        began, before, failed = time.monotonic(), cluster.sets_done(), 0
-        while (left := began + self.seconds - time.monotonic()) > 0:
-            try:
-                output = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=left).stdout
+        end, before, done, failed = time.monotonic() + self.seconds, cluster.sets_done(), {}, 0
+        while time.monotonic() < end:
+            with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+                while process.poll() is None and (left := end - time.monotonic()) > 0:
+                    # Of a node that leaves, nobody could ask at the end of the window.
+                    done.update(cluster.sets_done())
+                    with contextlib.suppress(subprocess.TimeoutExpired):
+                        process.communicate(timeout=min(left, COUNT_S))
+                has_ended = process.poll() is not None
+                process.kill()
+                output, _ = process.communicate()
+            if has_ended:
                 self.endings[re.sub(r"[0-9a-f]{40}", "...", output.decode().strip().rsplit("\n", 1)[-1])] += 1
-            except subprocess.TimeoutExpired as timeout:
-                output = timeout.stdout or b""
             failed += sum(b"Error from server" in line and b"MOVED" not in line for line in output.split(b"\n")[:-1])
-        requests = sum(count - before.get(port, 0) for port, count in cluster.sets_done().items())
+        done.update(cluster.sets_done())
+        requests = sum(count - before.get(port, 0) for port, count in done.items())
         return {"requests": requests, "failed": failed, "missing": 0}
 
 
