@@ -112,8 +112,11 @@ fn counted(what: &str) -> Option<(usize, &str)> {
     Some((what[..at].parse().ok()?, &what[at..]))
 }
 
-/// A reason without the figures in it.
+/// A reason without the figures in it. Which group is dissolved is none.
 fn kind(why: &str) -> &str {
+    if why.ends_with("dissolved") {
+        return why;
+    }
     why.split(|letter: char| letter.is_ascii_digit()).next().unwrap_or_default()
 }
 
@@ -167,13 +170,20 @@ impl Topology {
             MetaOp::Absent { node, counted_ms, given_up } => {
                 (self.absence_text(before, *node, *counted_ms, *given_up)?, "")
             }
-            MetaOp::Drain { node, successor, .. } => {
+            MetaOp::Drain { node, successor, gone } => {
                 let name = self.name_of(*node);
                 let what = match successor {
                     Some(new) => format!("{name} is to be replaced by {}", self.name_of(*new)),
                     None => format!("{name} is to leave the cluster"),
                 };
-                (what, "an operator asked for it")
+                (
+                    what,
+                    if *gone {
+                        "an operator asked for it, and said that it will not come back"
+                    } else {
+                        "an operator asked for it"
+                    },
+                )
             }
             MetaOp::Stay { node } => {
                 (format!("{} is to stay after all", self.name_of(*node)), "an operator asked for it")
@@ -363,6 +373,16 @@ mod tests {
             }
             assert_eq!(events.len(), 3, "{events:?}");
         }
+    }
+
+    #[test]
+    fn slots_of_two_groups_that_are_dissolved_are_not_told_as_one_job() {
+        let mut events = VecDeque::new();
+        for from in [2, 2, 4] {
+            let (what, why) = (begun(1, &[GroupId(from)].into(), 1), format!("group {from} is to be dissolved"));
+            note(&mut events, Event { at: Timestamp(0), epoch: Epoch(0), what, why });
+        }
+        assert_eq!(events.len(), 2, "{events:?}");
     }
 
     #[test]
