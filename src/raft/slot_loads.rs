@@ -63,6 +63,11 @@ impl SlotRequests {
 impl Replication {
     /// Of all slots; `None` while some leader does not answer, or a slot is on its way.
     pub async fn slot_loads(&self) -> Option<BTreeMap<Slot, SlotLoad>> {
+        self.owned_slot_loads().await.filter(|loads| loads.len() == SLOT_COUNT)
+    }
+
+    /// Without slots that change hands just now; `None` while some leader does not answer.
+    pub async fn owned_slot_loads(&self) -> Option<BTreeMap<Slot, SlotLoad>> {
         let (topology, hints) = (self.topology(), self.hints());
         let leaders: Option<BTreeSet<NodeId>> =
             topology.groups().keys().map(|group| hints.leader(*group).map(|leader| leader.node)).collect();
@@ -71,7 +76,7 @@ impl Replication {
         for answer in join_all(others.map(|node| self.ask_slot_loads(node))).await {
             loads.extend(answer?);
         }
-        (loads.len() == SLOT_COUNT).then_some(loads)
+        Some(loads)
     }
 
     pub(super) async fn encoded_slot_loads(&self) -> Vec<u8> {

@@ -21,6 +21,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const QUIET_AFTER: Duration = Duration::from_secs(5);
 /// A rest and an election are shorter.
 const BATCHES_APART_MAX: Duration = Duration::from_secs(10);
+/// For a plan that is shown, while some slot has no owner that tells of it.
+const SHOWN_LOOKS_MAX: usize = 10;
+const SHOWN_LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// A new leader counts requests for so long before its first step.
 const FIRST_COUNT: Duration = Duration::from_millis(100);
 /// How long a group may be short of disk space before moves that wait for it are given up: what is being sent may still arrive.
@@ -327,10 +330,23 @@ fn is_urgent(topology: &Topology, short: &BTreeMap<GroupId, DiskSpace>) -> bool 
 
 /// For a plan that is only shown: how often a slot is asked for is seen over time, by the meta leader.
 pub async fn slot_weights_now(replication: &Replication) -> SlotWeights {
-    let (loads, rates) = tokio::join!(replication.slot_loads(), replication.slot_rates());
-    let Some(loads) = loads else { return SlotWeights::equal() };
+    let (loads, rates) = tokio::join!(loads_while_moving(replication), replication.slot_rates());
     let bytes: Vec<u64> = Slot::all().map(|slot| loads.get(&slot).map_or(0, |load| load.bytes)).collect();
     SlotWeights::new(&bytes, &rates.unwrap_or_else(|| vec![0.0; SLOT_COUNT]))
+}
+
+/// A slot that changes hands is told of by nobody, and a moment later by its new group. Empty if some leader does not answer.
+async fn loads_while_moving(replication: &Replication) -> BTreeMap<Slot, SlotLoad> {
+    let mut loads = BTreeMap::new();
+    for _ in 0..SHOWN_LOOKS_MAX {
+        let Some(owned) = replication.owned_slot_loads().await else { break };
+        loads.extend(owned);
+        if loads.len() == SLOT_COUNT {
+            break;
+        }
+        tokio::time::sleep(SHOWN_LOOK_INTERVAL).await;
+    }
+    loads
 }
 
 #[cfg(test)]

@@ -248,6 +248,24 @@ fn a_freeze_after_the_abort_and_a_discard_after_the_slot_came_back_do_nothing() 
 }
 
 #[test]
+fn a_plan_that_is_shown_goes_by_what_slots_weigh_also_while_one_changes_hands() {
+    let trial = Trial::start(3);
+    trial.order(&["PAUSE"]);
+    let Journey { slot, to, .. } = trial.journey();
+    let mut client = trial.cluster.client();
+    let large = kept_keys().find(|key| place(&trial.cluster, 0, key).is_some_and(|(own, _)| own != slot));
+    client.call(&["SETRANGE", &(large.expect("some other slot") + "large"), "20000000", "x"]).expect("answers");
+    ["tell", &format!("settle-{to}")].iter().for_each(|step| trial.halt(step));
+    start_move(&trial.cluster, &slot, &to);
+    trial.wait("nobody has the slot", || trial.reached(&format!("settle-{to}")));
+    for node in &trial.cluster.nodes {
+        let plan = node.ask(&["CLUSTER", "KVORUM", "PLAN"]).text();
+        assert!(plan.contains("of its share"), "the large value is not weighed: {plan}");
+    }
+    trial.stop.store(true, Ordering::Relaxed);
+}
+
+#[test]
 fn a_node_joins_and_leaves_whoever_is_killed_at_whichever_step() {
     let of_replica = ["place", "learner", "voters", "joint", "departed", "slots"];
     let mut trial = Trial::start(3);
