@@ -59,7 +59,7 @@
 //! | search for peers that have moved (`raft/addresses.rs`) | node | a timer, nodes' client ports | transport |
 //! | membership driver (`rebalance/driver.rs`) | node | a timer | groups it leads |
 //! | scheduler (`rebalance/scheduler.rs`), acts where the meta group is led | node | a timer, groups' leaders | meta group |
-//! | membership watch (`raft/members.rs`) | node | a timer, peers' client ports | node main |
+//! | membership watch (`raft/standing.rs`) | node | a timer, peers' client ports | node main, the transport's peers |
 //! | driver of moves, one task per group at work (`rebalance/moves.rs`) | node | topologies, a timer | groups it leads, peers, meta group |
 //! | pushes of slots that move (`server/notifications.rs`) | node | topologies | connections that asked for them |
 //! | accept loops and connections (`server/listener.rs`) | `Listener` | sockets | groups |

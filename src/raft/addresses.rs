@@ -190,6 +190,7 @@ impl Replication {
     /// The node that answers at a client address, by whichever name, and the one that it announces.
     pub(super) async fn node_answering(&self, address: &Address) -> Option<(NodeId, Address)> {
         let found = call(&self.presence(), self.password().as_ref(), address).await?;
+        self.hear_presence(&found);
         Some((found.node, found.info.address()))
     }
 
@@ -203,14 +204,20 @@ impl Replication {
         let registered = missing.iter().chain([&own]).filter_map(|node| topology.node(*node));
         let known = registered.filter(|info| info.is_known()).map(NodeInfo::address);
         let mut places: BTreeSet<Address> = known.chain(listed.iter().cloned()).collect();
+        places.extend(self.hearsay.lock().addresses());
         places.remove(&self.announced().address());
         places
     }
 
     fn hear_presence(&self, presence: &Presence) {
         let Presence { cluster, node, info } = presence;
-        if *cluster == self.topology().cluster_id() && check_reachable(info).is_ok() {
-            self.hear_address(*node, info);
+        let topology = self.newest_topology();
+        if *cluster != topology.cluster_id() || check_reachable(info).is_err() {
+            return;
+        }
+        self.hear_address(*node, info);
+        if topology.node(*node).is_none() && !topology.was_forgotten(*node) {
+            self.hearsay.lock().stranger = Some(info.address());
         }
     }
 

@@ -1,22 +1,19 @@
-//! Nodes that come and go by an operator's word, asked of any member; and how a node hears that it is no member any more.
+//! Nodes that come and go by an operator's word, asked of any member.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::{Address, MetaOp, NodeId, NodeInfo, Probe, Topology, WantedSettings};
+use crate::cluster::{Address, MetaOp, NodeId, Probe, Topology, WantedSettings};
 use crate::config::Secret;
-use crate::raft::formation::{self, FormationConfig, JoinFailure, Newcomer, Reporter};
+use crate::raft::formation::{self, FormationConfig, JoinFailure, Newcomer};
 use crate::raft::node_file::{Membership, NodeRecord};
 use crate::raft::peers::check_given_up;
 use crate::raft::replication::Replication;
 use crate::raft::terms::{ASK_TERMS, check_terms};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
-/// Between two questions whether this node is still a member, while there is a peer that it does not reach.
-const DOUBT_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a node that was told to join asks for it before it gives up.
 const JOIN_ATTEMPTS: u32 = 20;
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
@@ -208,48 +205,6 @@ impl Replication {
                 "{} holds {keys} keys: it joins no other cluster until it is empty (FLUSHALL)",
                 self.address()
             )),
-        }
-    }
-
-    /// What this node knows of the membership of another, for that node: "member", "removed" or "unknown".
-    pub fn standing_of(&self, cluster: &[u8], node: &[u8]) -> &'static str {
-        let topology = self.newest_topology();
-        match NodeId::parse(node) {
-            Some(_) if cluster != topology.cluster_id().to_string().as_bytes() => "unknown",
-            Some(node) if topology.was_forgotten(node) => "removed",
-            Some(node) if topology.node(node).is_some() => "member",
-            Some(_) | None => "unknown",
-        }
-    }
-}
-
-/// A node that was removed while it was away gets no connection to the others, who do not know it any more. So it asks them at their client
-/// ports, one after the other, while there are some that it does not reach. Runs until aborted.
-pub async fn watch_membership(replication: Arc<Replication>) {
-    let (mut round, mut reporter) = (0, Reporter::default());
-    loop {
-        tokio::time::sleep(DOUBT_INTERVAL).await;
-        let topology = replication.topology();
-        let lost: Vec<&NodeInfo> = (replication.peers().iter())
-            .filter(|peer| peer.lost_for.is_some_and(|lost_for| lost_for > DOUBT_INTERVAL))
-            .filter_map(|peer| topology.node(peer.node))
-            .collect();
-        let Some(peer) = lost.get(round % lost.len().max(1)) else { continue };
-        round += 1;
-        let (cluster, own) = (topology.cluster_id().to_string(), replication.node().to_string());
-        let words: [&[u8]; 5] = [b"CLUSTER", b"KVORUM", b"STANDING", cluster.as_bytes(), own.as_bytes()];
-        let (address, password) = (peer.address(), replication.password());
-        let ask = formation::call(&address, password.as_ref(), &words);
-        match tokio::time::timeout(ANSWER_WAIT_MAX, ask).await {
-            Ok(Ok(Ok(answer))) if answer == b"removed" => {
-                replication.mark_removed();
-                return;
-            }
-            Ok(Ok(Err(text))) => {
-                reporter.note(&format!("{address} does not say whether this node is still a member: {text}"));
-            }
-            // No answer says nothing.
-            Ok(Ok(Ok(_)) | Err(_)) | Err(_) => (),
         }
     }
 }

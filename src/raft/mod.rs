@@ -43,6 +43,7 @@ mod snapshot_files;
 mod snapshot_io;
 mod snapshot_turns;
 mod space;
+mod standing;
 mod status;
 mod submissions;
 mod succession;
@@ -66,7 +67,7 @@ pub use lease::LeaseGuard;
 pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered};
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
-pub use members::{join_other, watch_membership};
+pub use members::join_other;
 pub use membership::{ChangeError, MembershipStatus};
 pub use meta::ProposeError;
 pub use move_calls::{CallMoveError, MoveAnswer, PART_BYTES, STEP_WAIT_MAX};
@@ -79,6 +80,7 @@ pub use slots::{Attempt, Held, MoveOp, Outcome, checksum_of};
 pub use snapshot_file::SnapshotFile;
 pub use snapshot_turns::SnapshotTurns;
 pub use space::{Space, watch_space};
+pub use standing::watch_membership;
 pub use status::LedGroup;
 pub use succession::Heir;
 pub use transport::{

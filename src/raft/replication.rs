@@ -30,6 +30,7 @@ use crate::raft::page_parts::PageParts;
 use crate::raft::slot_loads::SlotRequests;
 use crate::raft::slots::Held;
 use crate::raft::space::Space;
+use crate::raft::standing::Hearsay;
 use crate::raft::succession::{Late, Leaderships};
 use crate::raft::walls::Walls;
 use crate::raft::{PeerState, Transport};
@@ -79,6 +80,7 @@ pub struct Replication {
     pub(super) page_parts: PageParts,
     changes: watch::Sender<u64>,
     removed: watch::Sender<bool>,
+    pub(super) hearsay: Mutex<Hearsay>,
     space: Arc<Space>,
     walls: Arc<Walls>,
     leaderships: Arc<ArcSwap<Leaderships>>,

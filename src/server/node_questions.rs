@@ -111,6 +111,7 @@ pub async fn answer_node(args: &Args<'_>, replication: &Arc<Replication>, reply:
         (b"PROBE", []) => Ok(replication.probe()),
         (b"TERMS", []) => Ok(replication.terms()),
         (b"HERE", [caller]) => replication.exchange_presence(caller),
+        (b"MEMBERS", []) => Ok(replication.encoded_members()),
         (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
         (b"JOIN", [op, held @ ..]) if held.len() <= 2 => join(op, held, replication).await,
         _ => return false,

@@ -11,17 +11,17 @@ use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually
 use crate::host::VIOLATION;
 
 /// Steps that no machine is too slow for.
-const LIMIT: Duration = Duration::from_secs(240);
+pub const LIMIT: Duration = Duration::from_secs(240);
 /// Elections for want of processor time, where many nodes share two cores, are not what these tests are about.
-const AT_EASE: [&str; 6] =
+pub const AT_EASE: [&str; 6] =
     ["--heartbeat-ms", "200", "--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "2000"];
 
-fn address(node: &Node) -> String {
+pub fn address(node: &Node) -> String {
     format!("127.0.0.1:{}", node.port)
 }
 
 /// `kvorum cluster` with these words, asked of `member`: its output, or its error.
-fn operate(member: &Node, words: &[&str]) -> Result<String, String> {
+pub fn operate(member: &Node, words: &[&str]) -> Result<String, String> {
     let output = Command::new(env!("CARGO_BIN_EXE_kvorum"))
         .arg("cluster")
         .args(words)
@@ -161,115 +161,6 @@ fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
     cluster.nodes =
         cluster.nodes.into_iter().enumerate().filter(|(at, _)| survivors.contains(at)).map(|(_, node)| node).collect();
     finish(&cluster, &stop, clients);
-}
-
-#[test]
-fn a_node_that_stays_away_is_rebuilt_elsewhere_and_is_brought_up_to_date_when_it_is_back() {
-    let flags = [&["--node-down-after", "3"], &AT_EASE[..]].concat();
-    let mut cluster = Cluster::start(4, &flags);
-    let mut client = cluster.client();
-    let keys: Vec<String> = (0..100).map(|index| format!("k{index}")).collect();
-    for key in &keys {
-        let mut set = || client.call(&["SET", key, "v"]).is_ok_and(|reply| reply.text() == "OK");
-        eventually(LIMIT, || format!("{key} is written"), &mut set);
-    }
-    cluster.nodes[3].kill();
-    let rest: Vec<&Node> = cluster.nodes[..3].iter().collect();
-    wait_spread(rest[0], &rest, &[4, 4, 4]);
-    let story = operate(rest[0], &["events"]).expect("answers");
-    assert!(story.contains(" s: its replicas are rebuilt elsewhere"), "{story}");
-    assert!(operate(rest[0], &["status"]).expect("answers").contains("LOST"));
-    let nodes = rest[0].ask(&["CLUSTER", "NODES"]).text();
-    assert!(nodes.lines().any(|line| line.contains("master,fail")), "{nodes}");
-    cluster.nodes[3].start();
-    let all: Vec<&Node> = cluster.nodes.iter().collect();
-    wait_spread(all[0], &all, &[3, 3, 3, 3]);
-    assert!(operate(all[0], &["events"]).expect("answers").contains(&format!("{} is back", address(all[3]))));
-    let mut client = cluster.client();
-    keys.iter()
-        .for_each(|key| assert_eq!(client.call(&["GET", key]).expect("answers").text(), "v", "{VIOLATION}{key}"));
-}
-
-#[test]
-fn every_founder_is_lost_in_turn_and_the_nodes_that_join_meanwhile_get_their_votes() {
-    let flags = [&["--node-down-after", "3", "--groups", "1"], &AT_EASE[..]].concat();
-    let mut cluster = Cluster::start(3, &flags);
-    assert_eq!(cluster.client().call(&["SET", "k", "v"]).expect("answers").text(), "OK");
-    for lost in 0..3 {
-        cluster.nodes[lost].kill();
-        let member = address(&cluster.nodes[lost + 1]);
-        let joined = cluster.add(&[&["--join", &member], &flags[..]].concat());
-        cluster.nodes[joined].start();
-        let living = &cluster.nodes[lost + 1..];
-        let votes = |group| BTreeSet::from_iter(homes(&living[0], group, true)) == living.iter().map(address).collect();
-        let status = || operate(&living[0], &["status"]).unwrap_or_else(|error| error);
-        eventually(LIMIT, status, || votes(0) && votes(1));
-    }
-    let last = &cluster.nodes[5];
-    operate(last, &["remove-node", &address(&cluster.nodes[1]), "--force"]).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(ClusterClient::new(&[last.port]).call(&["GET", "k"]).expect("answers").text(), "v", "{VIOLATION}");
-}
-
-#[test]
-fn a_voter_leaves_also_when_only_a_lost_node_could_take_its_vote() {
-    let flags = [&["--node-down-after", "3", "--groups", "1", "--replicas", "1"], &AT_EASE[..]].concat();
-    let mut cluster = Cluster::start(4, &flags);
-    cluster.nodes[3].kill();
-    let member = &cluster.nodes[0];
-    assert_eq!(member.ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[2])]).text(), "OK");
-    assert_eq!(cluster.nodes[2].wait(LIMIT), Some(0));
-}
-
-#[test]
-fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
-    let mut cluster = Cluster::start(4, &AT_EASE);
-    cluster.nodes[2].kill();
-    let dead = address(&cluster.nodes[2]);
-    let refusal = |cluster: &Cluster| operate(&cluster.nodes[0], &["remove-node", &dead]).unwrap_err();
-    eventually(
-        LIMIT,
-        || "it is missed".to_owned(),
-        || refusal(&cluster).contains("use --force if it will not come back"),
-    );
-    let refusal = operate(&cluster.nodes[0], &["remove-node", &address(&cluster.nodes[1])]).unwrap_err();
-    let expected = format!("{dead} is not connected; 2 node(s) that are up would be left for 3 replicas");
-    assert!(refusal.contains(&expected), "{refusal}");
-    let told = operate(&cluster.nodes[0], &["remove-node", &dead, "--force"]).unwrap_or_else(|error| panic!("{error}"));
-    assert!(told.contains("has left the cluster"), "{told}");
-    cluster.nodes[2].start();
-    assert_eq!(cluster.nodes[2].wait(LIMIT), Some(0), "{}", cluster.nodes[2].log());
-    assert!(cluster.nodes[2].log().contains("this node was removed from its cluster and stops"));
-    // Its place is free again once its directory is.
-    cluster.nodes[2].wipe();
-    cluster.nodes[2].start();
-    let all: Vec<&Node> = cluster.nodes.iter().collect();
-    wait_spread(all[0], &all, &[3, 3, 3, 3]);
-}
-
-#[test]
-fn a_dead_node_that_its_groups_cannot_do_without_is_not_removed() {
-    for replicas in ["1", "2"] {
-        let mut cluster = Cluster::start(3, &[&["--replicas", replicas], &AT_EASE[..]].concat());
-        cluster.nodes[2].kill();
-        let dead = address(&cluster.nodes[2]);
-        let ask = |words: &[&str]| cluster.nodes[0].ask(&[&["CLUSTER", "KVORUM", "REMOVE", &dead], words].concat());
-        let story = || operate(&cluster.nodes[0], &["events"]).unwrap_or_else(|error| error);
-        eventually(LIMIT, story, || story().contains("NOT SERVED"));
-        let refusal = ask(&["force"]).text();
-        assert!(refusal.contains(&format!("no quorum without {dead}")), "{refusal}");
-        // Also by a node that has no replica of the group.
-        for node in &cluster.nodes[..2] {
-            let status = operate(node, &["status"]).expect("answers");
-            assert!(status.contains(&format!("{replicas} group(s) WITHOUT LEADER")), "{status}");
-        }
-        assert!(ask(&["cancel"]).text().contains("is not to leave"));
-        // As the refusal advises.
-        cluster.nodes[2].start();
-        cluster.wait_ready();
-        let respelt = dead.replace(':', ":0");
-        let told = operate(&cluster.nodes[0], &["remove-node", &respelt]).unwrap_or_else(|error| panic!("{error}"));
-        assert!(told.contains(&format!("{dead} has left the cluster")), "{told}");
-    }
 }
 
 #[test]
@@ -514,7 +405,7 @@ fn without_leases_a_node_joins_gets_its_share_and_leaves_too() {
 }
 
 /// Addresses of the nodes with a replica of a group (0 is meta), voters or not as asked.
-fn homes(member: &Node, group: usize, voters: bool) -> Vec<String> {
+pub fn homes(member: &Node, group: usize, voters: bool) -> Vec<String> {
     let text = member.ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
     let status: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let address = |id: &serde_json::Value| {

@@ -156,6 +156,7 @@ impl Coordinator {
             page_parts: PageParts::default(),
             changes: start.seed.changes.clone(),
             removed: watch::Sender::new(false),
+            hearsay: Mutex::default(),
             space: start.seed.space.clone(),
             walls: start.seed.walls.clone(),
             leaderships: start.seed.leaderships.clone(),

@@ -1,0 +1,142 @@
+//! How a node that was away hears what has become of its cluster: that it is no member any more, or who has joined meanwhile.
+//!
+//! The topology comes from the meta group's leader, by a connection that both make only to nodes that they know. So a node that misses a peer, or that leader,
+//! asks one node after the other at its client port: the members that it knows, and strangers of its cluster that it has met (`addresses.rs`).
+//! § What it hears is only whom else to connect to, until its own topology is as new. Who votes, and what clients are told, changes by the logs alone.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Address, Epoch, GroupId, NodeId, NodeInfo};
+use crate::raft::addresses::check_reachable;
+use crate::raft::formation::{self, Reporter};
+use crate::raft::replication::Replication;
+
+/// Between two questions.
+const DOUBT_INTERVAL: Duration = Duration::from_secs(2);
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Nodes that are connected to on another's word.
+const NEWCOMERS_MAX: usize = 1024;
+
+/// The answer to `CLUSTER KVORUM MEMBERS`, in postcard.
+#[derive(Debug, Serialize, Deserialize)]
+struct Members {
+    epoch: Epoch,
+    nodes: BTreeMap<NodeId, NodeInfo>,
+}
+
+/// What this node has heard of members that its topology lacks.
+#[derive(Debug, Default)]
+pub(super) struct Hearsay {
+    /// The client address of the last one that was met, until it is asked.
+    pub stranger: Option<Address>,
+    /// Those of a newer topology.
+    newcomers: Option<Members>,
+}
+
+impl Hearsay {
+    /// For clients.
+    pub fn addresses(&self) -> impl Iterator<Item = Address> + '_ {
+        self.newcomers.iter().flat_map(|members| members.nodes.values()).map(NodeInfo::address)
+    }
+}
+
+/// Runs until aborted, or until this node is known to have been removed.
+pub async fn watch_membership(replication: Arc<Replication>) {
+    let mut reporter = Reporter::default();
+    for round in 0.. {
+        tokio::time::sleep(DOUBT_INTERVAL).await;
+        replication.drop_old_hearsay();
+        let Some(address) = replication.whom_to_ask(round) else { continue };
+        let (cluster, own) = (replication.topology().cluster_id().to_string(), replication.node().to_string());
+        match ask(&replication, &address, &[b"STANDING", cluster.as_bytes(), own.as_bytes()]).await {
+            Some(Ok(answer)) if answer == b"removed" => return replication.mark_removed(),
+            Some(Ok(answer)) if answer == b"member" => {
+                // An older version does not tell them.
+                if let Some(Ok(answer)) = ask(&replication, &address, &[b"MEMBERS"]).await
+                    && let Ok(members) = postcard::from_bytes(&answer)
+                {
+                    replication.hear_members(members);
+                }
+            }
+            Some(Err(text)) => {
+                reporter.note(&format!("{address} does not say whether this node is still a member: {text}"));
+            }
+            // No answer says nothing.
+            Some(Ok(_)) | None => (),
+        }
+    }
+}
+
+async fn ask(replication: &Replication, address: &Address, question: &[&[u8]]) -> Option<Result<Vec<u8>, String>> {
+    let (words, password) = ([&[&b"CLUSTER"[..], b"KVORUM"], question].concat(), replication.password());
+    tokio::time::timeout(ANSWER_WAIT_MAX, formation::call(address, password.as_ref(), &words)).await.ok()?.ok()
+}
+
+impl Replication {
+    /// What this node knows of the membership of another, for that node: "member", "removed" or "unknown".
+    pub fn standing_of(&self, cluster: &[u8], node: &[u8]) -> &'static str {
+        let topology = self.newest_topology();
+        match NodeId::parse(node) {
+            Some(_) if cluster != topology.cluster_id().to_string().as_bytes() => "unknown",
+            Some(node) if topology.was_forgotten(node) => "removed",
+            Some(node) if topology.node(node).is_some() => "member",
+            Some(_) | None => "unknown",
+        }
+    }
+
+    /// The answer to a node that may have missed some of them.
+    pub fn encoded_members(&self) -> Vec<u8> {
+        let topology = self.newest_topology();
+        let members = Members { epoch: topology.epoch(), nodes: topology.nodes().clone() };
+        postcard::to_stdvec(&members).expect("addresses encode")
+    }
+
+    /// `None`: nothing is in doubt.
+    fn whom_to_ask(&self, round: usize) -> Option<Address> {
+        let stranger = self.hearsay.lock().stranger.take();
+        let (topology, peers) = (self.topology(), self.peers());
+        let misses_peer = peers.iter().any(|peer| peer.lost_for.is_some_and(|lost_for| lost_for > DOUBT_INTERVAL));
+        let hears_leader = self.hints().leader(GroupId::META).is_some_and(|hint| self.reachable().contains(&hint.node));
+        let known: Vec<&NodeInfo> = peers.iter().filter_map(|peer| topology.node(peer.node)).collect();
+        let next = known.get(round % known.len().max(1)).map(|info| info.address());
+        stranger.or(next).filter(|_| misses_peer || !hears_leader)
+    }
+
+    fn hear_members(&self, Members { epoch, nodes }: Members) {
+        let topology = self.newest_topology();
+        let heard = self.hearsay.lock().newcomers.as_ref().map(|members| members.epoch);
+        if epoch <= topology.epoch() || Some(epoch) <= heard {
+            return;
+        }
+        let sound = nodes.into_iter().filter(|(_, info)| check_reachable(info).is_ok());
+        let nodes: BTreeMap<NodeId, NodeInfo> =
+            sound.filter(|(node, _)| topology.node(*node).is_none()).take(NEWCOMERS_MAX).collect();
+        self.set_newcomers(Some(Members { epoch, nodes }));
+    }
+
+    fn drop_old_hearsay(&self) {
+        let heard = self.hearsay.lock().newcomers.as_ref().map(|members| members.epoch);
+        if heard.is_some_and(|heard| heard <= self.topology().epoch()) {
+            self.set_newcomers(None);
+        }
+    }
+
+    /// Of those heard of before, only members stay peers.
+    fn set_newcomers(&self, newcomers: Option<Members>) {
+        let (mut hearsay, topology) = (self.hearsay.lock(), self.newest_topology());
+        let before = std::mem::replace(&mut hearsay.newcomers, newcomers);
+        let now = hearsay.newcomers.as_ref().map(|members| &members.nodes);
+        for node in before.into_iter().flat_map(|members| members.nodes.into_keys()) {
+            if topology.node(node).is_none() && !now.is_some_and(|nodes| nodes.contains_key(&node)) {
+                self.transport.remove_peer(node);
+            }
+        }
+        for (node, info) in now.into_iter().flatten() {
+            self.transport.set_peer(*node, &info.host, info.peer_port);
+        }
+    }
+}

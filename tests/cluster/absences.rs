@@ -1,0 +1,156 @@
+//! Nodes that stay away: they are rebuilt elsewhere or removed, and hear of it when they are back.
+
+use std::collections::BTreeSet;
+
+use super::growing::{AT_EASE, LIMIT, address, homes, operate, wait_spread};
+use super::harness::{Cluster, ClusterClient, Node, eventually};
+use crate::host::VIOLATION;
+
+#[test]
+fn a_node_that_stays_away_is_rebuilt_elsewhere_and_is_brought_up_to_date_when_it_is_back() {
+    let flags = [&["--node-down-after", "3"], &AT_EASE[..]].concat();
+    let mut cluster = Cluster::start(4, &flags);
+    let mut client = cluster.client();
+    let keys: Vec<String> = (0..100).map(|index| format!("k{index}")).collect();
+    for key in &keys {
+        let mut set = || client.call(&["SET", key, "v"]).is_ok_and(|reply| reply.text() == "OK");
+        eventually(LIMIT, || format!("{key} is written"), &mut set);
+    }
+    cluster.nodes[3].kill();
+    let rest: Vec<&Node> = cluster.nodes[..3].iter().collect();
+    wait_spread(rest[0], &rest, &[4, 4, 4]);
+    let story = operate(rest[0], &["events"]).expect("answers");
+    assert!(story.contains(" s: its replicas are rebuilt elsewhere"), "{story}");
+    assert!(operate(rest[0], &["status"]).expect("answers").contains("LOST"));
+    let nodes = rest[0].ask(&["CLUSTER", "NODES"]).text();
+    assert!(nodes.lines().any(|line| line.contains("master,fail")), "{nodes}");
+    cluster.nodes[3].start();
+    let all: Vec<&Node> = cluster.nodes.iter().collect();
+    wait_spread(all[0], &all, &[3, 3, 3, 3]);
+    assert!(operate(all[0], &["events"]).expect("answers").contains(&format!("{} is back", address(all[3]))));
+    let mut client = cluster.client();
+    keys.iter()
+        .for_each(|key| assert_eq!(client.call(&["GET", key]).expect("answers").text(), "v", "{VIOLATION}{key}"));
+}
+
+#[test]
+fn every_founder_is_lost_in_turn_and_the_nodes_that_join_meanwhile_get_their_votes() {
+    let flags = [&["--node-down-after", "3", "--groups", "1"], &AT_EASE[..]].concat();
+    let mut cluster = Cluster::start(3, &flags);
+    assert_eq!(cluster.client().call(&["SET", "k", "v"]).expect("answers").text(), "OK");
+    for lost in 0..3 {
+        cluster.nodes[lost].kill();
+        let member = address(&cluster.nodes[lost + 1]);
+        let joined = cluster.add(&[&["--join", &member], &flags[..]].concat());
+        cluster.nodes[joined].start();
+        let living = &cluster.nodes[lost + 1..];
+        let votes = |group| BTreeSet::from_iter(homes(&living[0], group, true)) == living.iter().map(address).collect();
+        let status = || operate(&living[0], &["status"]).unwrap_or_else(|error| error);
+        eventually(LIMIT, status, || votes(0) && votes(1));
+    }
+    let last = &cluster.nodes[5];
+    operate(last, &["remove-node", &address(&cluster.nodes[1]), "--force"]).unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(ClusterClient::new(&[last.port]).call(&["GET", "k"]).expect("answers").text(), "v", "{VIOLATION}");
+}
+
+#[test]
+fn a_voter_leaves_also_when_only_a_lost_node_could_take_its_vote() {
+    let flags = [&["--node-down-after", "3", "--groups", "1", "--replicas", "1"], &AT_EASE[..]].concat();
+    let mut cluster = Cluster::start(4, &flags);
+    cluster.nodes[3].kill();
+    let member = &cluster.nodes[0];
+    assert_eq!(member.ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[2])]).text(), "OK");
+    assert_eq!(cluster.nodes[2].wait(LIMIT), Some(0));
+}
+
+#[test]
+fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
+    let mut cluster = Cluster::start(4, &AT_EASE);
+    cluster.nodes[2].kill();
+    let dead = address(&cluster.nodes[2]);
+    let refusal = |cluster: &Cluster| operate(&cluster.nodes[0], &["remove-node", &dead]).unwrap_err();
+    eventually(
+        LIMIT,
+        || "it is missed".to_owned(),
+        || refusal(&cluster).contains("use --force if it will not come back"),
+    );
+    let refusal = operate(&cluster.nodes[0], &["remove-node", &address(&cluster.nodes[1])]).unwrap_err();
+    let expected = format!("{dead} is not connected; 2 node(s) that are up would be left for 3 replicas");
+    assert!(refusal.contains(&expected), "{refusal}");
+    let told = operate(&cluster.nodes[0], &["remove-node", &dead, "--force"]).unwrap_or_else(|error| panic!("{error}"));
+    assert!(told.contains("has left the cluster"), "{told}");
+    cluster.nodes[2].start();
+    assert_eq!(cluster.nodes[2].wait(LIMIT), Some(0), "{}", cluster.nodes[2].log());
+    assert!(cluster.nodes[2].log().contains("this node was removed from its cluster and stops"));
+    // Its place is free again once its directory is.
+    cluster.nodes[2].wipe();
+    cluster.nodes[2].start();
+    let all: Vec<&Node> = cluster.nodes.iter().collect();
+    wait_spread(all[0], &all, &[3, 3, 3, 3]);
+}
+
+/// It knows none of the nodes that are there then.
+#[test]
+fn a_node_whose_peers_were_all_replaced_while_it_was_away_is_brought_up_to_date_or_told_that_it_was_removed() {
+    let flags = [&["--groups", "1", "--node-down-after", "2"], &AT_EASE[..]].concat();
+    let mut cluster = Cluster::start(5, &flags);
+    let set = || cluster.client().call(&["SET", "k", "v"]).is_ok_and(|reply| reply.text() == "OK");
+    eventually(LIMIT, || "k is written".to_owned(), set);
+    let voters = homes(&cluster.nodes[0], 1, true);
+    cluster.nodes.sort_by_key(|node| !voters.contains(&address(node)));
+    cluster.nodes[3..].iter_mut().for_each(Node::kill);
+    let join = address(&cluster.nodes[0]);
+    for _ in 0..3 {
+        let index = cluster.add(&[&["--join", &join], &flags[..]].concat());
+        cluster.nodes[index].start();
+        eventually(LIMIT, || "it joins".to_owned(), || cluster.nodes[index].log().contains("serving clients"));
+    }
+    let order = |cluster: &Cluster, words: &[&str]| {
+        let ask = || cluster.nodes[5].ask(&[&["CLUSTER", "KVORUM"], words].concat()).text();
+        eventually(LIMIT, || format!("{words:?}: {}", ask()), || ask() == "OK");
+    };
+    order(&cluster, &["REMOVE", &address(&cluster.nodes[4]), "force"]);
+    for old in 0..3 {
+        order(&cluster, &["REMOVE", &address(&cluster.nodes[old])]);
+    }
+    for old in 0..3 {
+        assert_eq!(cluster.nodes[old].wait(LIMIT), Some(0));
+    }
+
+    // The others ask for it where it was.
+    cluster.nodes[3].start();
+    let is_back = || operate(&cluster.nodes[3], &["status"]).is_ok_and(|text| text.contains("all well"));
+    eventually(LIMIT, || cluster.nodes[3].log(), is_back);
+    // Nobody asks for this one: it is given the address of a member.
+    let listed = [4, 5].map(|index| address(&cluster.nodes[index])).join(",");
+    cluster.nodes[4].replace_flag("--initial-cluster", &listed);
+    cluster.nodes[4].start();
+    assert_eq!(cluster.nodes[4].wait(LIMIT), Some(0), "{}", cluster.nodes[4].log());
+    assert!(cluster.nodes[4].log().contains("this node was removed from its cluster and stops"));
+}
+
+#[test]
+fn a_dead_node_that_its_groups_cannot_do_without_is_not_removed() {
+    for replicas in ["1", "2"] {
+        let mut cluster = Cluster::start(3, &[&["--replicas", replicas], &AT_EASE[..]].concat());
+        cluster.nodes[2].kill();
+        let dead = address(&cluster.nodes[2]);
+        let ask = |words: &[&str]| cluster.nodes[0].ask(&[&["CLUSTER", "KVORUM", "REMOVE", &dead], words].concat());
+        let story = || operate(&cluster.nodes[0], &["events"]).unwrap_or_else(|error| error);
+        eventually(LIMIT, story, || story().contains("NOT SERVED"));
+        let refusal = ask(&["force"]).text();
+        assert!(refusal.contains(&format!("no quorum without {dead}")), "{refusal}");
+        // Also by a node that has no replica of the group.
+        for node in &cluster.nodes[..2] {
+            let status = operate(node, &["status"]).expect("answers");
+            assert!(status.contains(&format!("{replicas} group(s) WITHOUT LEADER")), "{status}");
+        }
+        assert!(ask(&["cancel"]).text().contains("is not to leave"));
+        // As the refusal advises.
+        cluster.nodes[2].start();
+        cluster.wait_ready();
+        let respelt = dead.replace(':', ":0");
+        let told = operate(&cluster.nodes[0], &["remove-node", &respelt]).unwrap_or_else(|error| panic!("{error}"));
+        assert!(told.contains(&format!("{dead} has left the cluster")), "{told}");
+    }
+}
