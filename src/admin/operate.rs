@@ -169,6 +169,11 @@ fn plan_text(plan: &Plan) -> String {
     let numbered = plan.steps.iter().zip(1..);
     let mut text: String =
         numbered.map(|(step, number)| format!("{number:>4}. {}, because {}\n", step.what, step.why)).collect();
+    if plan.unweighed {
+        text.push_str(
+            "A group's leader does not answer, so slots were counted and not weighed: others may be moved, or none.\n",
+        );
+    }
     if plan.is_under_way() || !plan.absent.is_empty() {
         text.push_str(&format!("{} step(s) to come{}.\n", plan.steps.len(), under_way(plan)));
     }
@@ -383,6 +388,7 @@ mod tests {
         assert_eq!(plan_text(&plan).lines().last(), Some("   2. a replica moves, because it is dark"));
         let held_up = Plan { absent: vec!["a:1".to_owned()], ..plan.clone() };
         assert!(plan_text(&held_up).contains("2 step(s) to come; steps may wait for a:1 (not connected): start it"));
+        assert!(plan_text(&Plan { unweighed: true, ..plan.clone() }).contains("counted and not weighed"));
         let late = Plan { moving_slots: 7, ..plan.clone() };
         assert_eq!(plan_text(&late).lines().last(), Some("2 step(s) to come; 7 slot(s) are on their way."));
         let late = Plan { steps: vec![], moving_slots: 7, moving_groups: 1, ..plan };

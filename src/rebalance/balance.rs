@@ -328,25 +328,25 @@ fn is_urgent(topology: &Topology, short: &BTreeMap<GroupId, DiskSpace>) -> bool 
     topology.leaving_groups().iter().any(gives) || (some_free && topology.groups().keys().any(waits))
 }
 
-/// For a plan that is only shown: how often a slot is asked for is seen over time, by the meta leader.
-pub async fn slot_weights_now(replication: &Replication) -> SlotWeights {
+/// For a plan that is only shown: how often a slot is asked for is seen over time, by the meta leader. `None` if some leader does not answer.
+pub async fn slot_weights_now(replication: &Replication) -> Option<SlotWeights> {
     let (loads, rates) = tokio::join!(loads_while_moving(replication), replication.slot_rates());
+    let loads = loads?;
     let bytes: Vec<u64> = Slot::all().map(|slot| loads.get(&slot).map_or(0, |load| load.bytes)).collect();
-    SlotWeights::new(&bytes, &rates.unwrap_or_else(|| vec![0.0; SLOT_COUNT]))
+    Some(SlotWeights::new(&bytes, &rates.unwrap_or_else(|| vec![0.0; SLOT_COUNT])))
 }
 
-/// A slot that changes hands is told of by nobody, and a moment later by its new group. Empty if some leader does not answer.
-async fn loads_while_moving(replication: &Replication) -> BTreeMap<Slot, SlotLoad> {
+/// A slot that changes hands is told of by nobody, and a moment later by its new group.
+async fn loads_while_moving(replication: &Replication) -> Option<BTreeMap<Slot, SlotLoad>> {
     let mut loads = BTreeMap::new();
     for _ in 0..SHOWN_LOOKS_MAX {
-        let Some(owned) = replication.owned_slot_loads().await else { break };
-        loads.extend(owned);
+        loads.extend(replication.owned_slot_loads().await?);
         if loads.len() == SLOT_COUNT {
             break;
         }
         tokio::time::sleep(SHOWN_LOOK_INTERVAL).await;
     }
-    loads
+    Some(loads)
 }
 
 #[cfg(test)]

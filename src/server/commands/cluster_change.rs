@@ -239,7 +239,8 @@ async fn plan(replication: &Arc<Replication>) -> Result<Vec<u8>, String> {
             moving_slots: topology.moves().count(),
             moving_groups: situation.busy_groups(),
             absent: situation.absent.iter().map(|node| topology.name_of(*node)).collect(),
-            steps: rebalance::whole_plan(&situation, &weights),
+            unweighed: weights.is_none(),
+            steps: rebalance::whole_plan(&situation, &weights.unwrap_or_else(rebalance::SlotWeights::equal)),
         }
     });
     let plan = planned.await.map_err(|error| error.to_string())?;
