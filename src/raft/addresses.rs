@@ -216,7 +216,7 @@ impl Replication {
             return;
         }
         self.hear_address(*node, info);
-        if topology.node(*node).is_none() && !topology.was_forgotten(*node) {
+        if topology.node(*node) != Some(info) && *node != self.node() && !topology.was_forgotten(*node) {
             self.hearsay.lock().stranger = Some(info.address());
         }
     }

@@ -1,8 +1,9 @@
-//! How a node that was away hears what has become of its cluster: that it is no member any more, or who has joined meanwhile.
+//! How a node that was away hears what has become of its cluster: that it is no member any more, or who has joined or moved meanwhile.
 //!
 //! The topology comes from the meta group's leader, by a connection that both make only to nodes that they know. So a node that misses a peer, or that leader,
-//! asks one node after the other at its client port: the members that it knows, and strangers of its cluster that it has met (`addresses.rs`).
-//! § What it hears is only whom else to connect to, until its own topology is as new. Who votes, and what clients are told, changes by the logs alone.
+//! asks one node after the other at its client port: the members that it knows, and nodes of its cluster that it has met where its topology has none
+//! of them (`addresses.rs`).
+//! § What it hears is only whom else to connect to, and where, until its own topology is as new. Who votes, and what clients are told, changes by the logs alone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::raft::replication::Replication;
 const DOUBT_INTERVAL: Duration = Duration::from_secs(2);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Nodes that are connected to on another's word.
-const NEWCOMERS_MAX: usize = 1024;
+const HEARD_NODES_MAX: usize = 1024;
 
 /// The answer to `CLUSTER KVORUM MEMBERS`, in postcard.
 #[derive(Debug, Serialize, Deserialize)]
@@ -28,19 +29,19 @@ struct Members {
     nodes: BTreeMap<NodeId, NodeInfo>,
 }
 
-/// What this node has heard of members that its topology lacks.
+/// What this node has heard of members that its topology lacks, or has at another address.
 #[derive(Debug, Default)]
 pub(super) struct Hearsay {
     /// The client address of the last one that was met, until it is asked.
     pub stranger: Option<Address>,
     /// Those of a newer topology.
-    newcomers: Option<Members>,
+    news: Option<Members>,
 }
 
 impl Hearsay {
     /// For clients.
     pub fn addresses(&self) -> impl Iterator<Item = Address> + '_ {
-        self.newcomers.iter().flat_map(|members| members.nodes.values()).map(NodeInfo::address)
+        self.news.iter().flat_map(|members| members.nodes.values()).map(NodeInfo::address)
     }
 }
 
@@ -108,34 +109,34 @@ impl Replication {
 
     fn hear_members(&self, Members { epoch, nodes }: Members) {
         let topology = self.newest_topology();
-        let heard = self.hearsay.lock().newcomers.as_ref().map(|members| members.epoch);
+        let heard = self.hearsay.lock().news.as_ref().map(|members| members.epoch);
         if epoch <= topology.epoch() || Some(epoch) <= heard {
             return;
         }
         let sound = nodes.into_iter().filter(|(_, info)| check_reachable(info).is_ok());
-        let nodes: BTreeMap<NodeId, NodeInfo> =
-            sound.filter(|(node, _)| topology.node(*node).is_none()).take(NEWCOMERS_MAX).collect();
-        self.set_newcomers(Some(Members { epoch, nodes }));
+        let nodes = sound.filter(|(node, info)| topology.node(*node) != Some(info)).take(HEARD_NODES_MAX).collect();
+        self.set_news(Some(Members { epoch, nodes }));
     }
 
     fn drop_old_hearsay(&self) {
-        let heard = self.hearsay.lock().newcomers.as_ref().map(|members| members.epoch);
+        let heard = self.hearsay.lock().news.as_ref().map(|members| members.epoch);
         if heard.is_some_and(|heard| heard <= self.topology().epoch()) {
-            self.set_newcomers(None);
+            self.set_news(None);
         }
     }
 
     /// Of those heard of before, only members stay peers.
-    fn set_newcomers(&self, newcomers: Option<Members>) {
+    fn set_news(&self, news: Option<Members>) {
         let (mut hearsay, topology) = (self.hearsay.lock(), self.newest_topology());
-        let before = std::mem::replace(&mut hearsay.newcomers, newcomers);
-        let now = hearsay.newcomers.as_ref().map(|members| &members.nodes);
+        let before = std::mem::replace(&mut hearsay.news, news);
+        let now = hearsay.news.as_ref().map(|members| &members.nodes);
         for node in before.into_iter().flat_map(|members| members.nodes.into_keys()) {
             if topology.node(node).is_none() && !now.is_some_and(|nodes| nodes.contains_key(&node)) {
                 self.transport.remove_peer(node);
             }
         }
-        for (node, info) in now.into_iter().flatten() {
+        // One that is known says itself where it is, when it is asked there (`addresses.rs`).
+        for (node, info) in now.into_iter().flatten().filter(|(node, _)| topology.node(**node).is_none()) {
             self.transport.set_peer(*node, &info.host, info.peer_port);
         }
     }

@@ -115,6 +115,31 @@ fn a_stranger_joins_at_the_address_of_a_node_that_is_away(cluster: &mut Cluster)
     assert!(cluster.nodes[0].ask(&["CLUSTER", "NODES"]).text().contains(&away));
 }
 
+/// Of the meta group's leader it hears by the one that it is told of.
+#[test]
+fn a_node_that_has_moved_finds_those_that_moved_while_it_was_away_by_the_address_of_one() {
+    let mut cluster = Cluster::start(3, &[]);
+    let ids: Vec<String> = cluster.nodes.iter().map(id_of).collect();
+    let restart = |cluster: &mut Cluster, index: usize, told: usize| {
+        move_to(&mut cluster.nodes[index], free_ports(1)[0]);
+        let listed = [index, told].map(|index| cluster.nodes[index].address().to_string());
+        cluster.nodes[index].replace_flag("--initial-cluster", &listed.join(","));
+        cluster.nodes[index].start();
+        let is_registered = || cluster.nodes[told].ask(&["CLUSTER", "NODES"]).text().contains(&listed[0]);
+        eventually(FOUND_WAIT * 2, || cluster.nodes[index].log(), is_registered);
+    };
+    cluster.nodes[2].kill();
+    for (index, told) in [(0, 1), (1, 0)] {
+        cluster.nodes[index].kill();
+        restart(&mut cluster, index, told);
+    }
+    let status = cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
+    let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+    let follower = usize::from(status["groups"][0]["leader"] == ids[0].as_str());
+    restart(&mut cluster, 2, follower);
+    wait_found(&cluster, &ids);
+}
+
 #[test]
 fn nodes_that_exchange_addresses_or_all_move_at_once_find_each_other() {
     let mut cluster = Cluster::start(3, &[]);
