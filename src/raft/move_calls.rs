@@ -11,6 +11,7 @@
 //! A question that is lost, late or doubled does no harm: see `slots.rs`. The asker looks at the answer's state, and at nothing else.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use crate::slot::{SLOT_COUNT, Slot};
 /// A part of a page and what the question says of it fit one message.
 pub const PART_BYTES: usize = ASK_BYTES_MAX - 256;
 const START_TRIES_MAX: usize = 3;
+const CANCEL_LOOKS_MAX: usize = 5;
 /// A busy node hears of what others have started within this time.
 const START_SEEN_WAIT: Duration = Duration::from_secs(1);
 /// Two commits that follow the one by which a slot changes hands.
@@ -173,6 +175,33 @@ impl Replication {
             match tokio::time::timeout(START_SEEN_WAIT, topologies.changed()).await {
                 Ok(Ok(())) | Err(_) => (),
                 Ok(Err(_)) => return Err("the node stops".to_owned()),
+            }
+        }
+    }
+
+    /// For an operator, who may have begun them at another node a moment ago. A move that is begun anew just as it is cancelled is found by the next look.
+    pub async fn cancel_moves_of(&self, slots: &BTreeSet<Slot>) -> Result<(), String> {
+        let unwanted = |moved: &Move| slots.contains(&moved.slot);
+        for _ in 0..CANCEL_LOOKS_MAX {
+            if !self.with_all_moves().await?.moves().any(|(_, moved)| unwanted(moved) && moved.is_open()) {
+                return Ok(());
+            }
+            self.cancel_moves(unwanted).await?;
+        }
+        Err("these slots are moved again and again: first run `kvorum cluster pause-rebalance`".to_owned())
+    }
+
+    /// A topology that knows of every move begun before this call: the meta group agrees to begin none under the id that it takes for the next.
+    async fn with_all_moves(&self) -> Result<Arc<Topology>, String> {
+        let (deadline, mut topologies) = (Instant::now() + MOVE_SEEN_WAIT, self.newest_topologies());
+        loop {
+            let topology = self.newest_topology();
+            let (first, to) = (topology.next_move(), topology.slots()[0]);
+            let none = MetaOp::StartMoves { first, to, slots: BTreeSet::new(), why: String::new(), by_hand: true };
+            let Err(error) = self.propose_anywhere(&none).await else { return Ok(topology) };
+            let newer = topologies.wait_for(|now| now.as_ref().is_some_and(|now| now.epoch() > topology.epoch()));
+            if Instant::now() >= deadline || !matches!(tokio::time::timeout_at(deadline, newer).await, Ok(Ok(_))) {
+                return Err(error);
             }
         }
     }

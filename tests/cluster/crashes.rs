@@ -248,6 +248,30 @@ fn a_freeze_after_the_abort_and_a_discard_after_the_slot_came_back_do_nothing() 
 }
 
 #[test]
+fn a_move_is_cancelled_also_at_a_node_that_has_not_heard_of_it_yet() {
+    let trial = Trial::start(3);
+    let Journey { key, slot, from, to } = trial.journey();
+    trial.halt("begin");
+    // Which of its connections it reads first is chance.
+    for _ in 0..5 {
+        let meta = trial.leader(META);
+        let (leader, late) = (&trial.cluster.nodes[meta], &trial.cluster.nodes[(meta + 1) % 3]);
+        let mut operator = late.connect();
+        late.signal("STOP");
+        late.wait_stopped();
+        let start = || leader.ask(&["CLUSTER", "KVORUM", "MOVE", &slot, &to]).text() == "OK";
+        eventually(LIMIT, || "the move starts".to_owned(), start);
+        operator.send(&["CLUSTER", "KVORUM", "MOVE", &slot]).expect("sends");
+        late.signal("CONT");
+        if operator.receive().expect("answers").text() != "OK" {
+            trial.order(&["MOVE", &slot]);
+        }
+        trial.wait_over(&key, &from);
+    }
+    trial.finish();
+}
+
+#[test]
 fn a_plan_that_is_shown_goes_by_what_slots_weigh_also_while_one_changes_hands() {
     let trial = Trial::start(3);
     trial.order(&["PAUSE"]);

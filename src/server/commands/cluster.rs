@@ -114,7 +114,7 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
                     let why = format!("{SLOTS_NAMED}{}", WireError::echo(&args[3]));
                     replication.start_moves(to, slots, &why).await.map(drop)
                 }
-                (Some(Slots(slots)), None) => replication.cancel_moves(|moved| slots.contains(&moved.slot)).await,
+                (Some(Slots(slots)), None) => replication.cancel_moves_of(&slots).await,
                 _ => Err("slots are given as in 0-99,200, then the group's number".to_owned()),
             };
             match outcome {
