@@ -123,6 +123,21 @@ fn a_successor_gets_the_leadership_with_the_last_replica() {
     assert_eq!(topology.preferred_node(GroupId(1)), Some(node(4)));
 }
 
+/// The scheduler does not wait for `replace-node` when a node has joined.
+#[test]
+fn a_successor_that_has_got_a_replica_of_the_group_before_it_was_named_leads_it_at_once() {
+    let mut topology = fixture_topology(3, 0, 3);
+    join(&mut topology, 4);
+    let op = next_placement(&Situation { quiet: false, ..at_rest(&topology) }).expect("a replica moves to it");
+    let MetaOp::Place { group, .. } = op else { panic!("{op:?}") };
+    apply(&mut topology, op);
+    finish(&mut topology);
+    let old = (1..=3).find(|number| topology.preferred_node(group) == Some(node(*number))).expect("it leads as before");
+    drain(&mut topology, old, Some(4));
+    let (count, told) = hand_overs(&topology);
+    assert_eq!((count, told[0].as_str()), (1, format!("group {group} is to be led by 127.0.0.1:7004").as_str()));
+}
+
 #[test]
 fn a_cluster_too_small_for_its_replicas_may_shrink_and_one_that_is_not_may_not() {
     let mut small = fixture_topology(2, 2, 3);

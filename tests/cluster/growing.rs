@@ -154,7 +154,9 @@ fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
     ] {
         assert!(story.contains(part), "{part} is missing in\n{story}");
     }
-    let hands_over = |line: &str| line.contains("is to be led by") && line.ends_with("leaves the cluster");
+    // The successor may have got a replica of the old node's group before it was named, and then leads it at once.
+    let to_another = |line: &str| line.contains("is to be led by") && !line.contains(&format!("led by {new}"));
+    let hands_over = |line: &str| to_another(line) && line.ends_with("leaves the cluster");
     assert!(!story.lines().any(hands_over), "no node had to lead two groups meanwhile:\n{story}");
     // Clients that were given only nodes that have left since find the others by those that they know.
     let survivors = [1, 3, index];
