@@ -85,18 +85,9 @@ fn turn_of(topology: &Topology, own: NodeId, now: Timestamp) -> Option<i64> {
 
 /// True when the meta group has the membership it should have.
 async fn step_meta(replication: &Replication) -> bool {
-    let topology = replication.topology();
-    let (mut desired, status) = (Desired::default(), replication.meta_membership());
-    let one_leaves = topology.staying().count() < topology.nodes().len();
-    for (replica, (node, role)) in topology.meta_members() {
-        // A node that leaves would wait for ever for a lost one to take its vote.
-        let is_passed = one_leaves && topology.is_given_up(node) && !status.voters.contains(&replica);
-        match role {
-            MetaRole::Voter if !is_passed => desired.voters.insert(replica, node),
-            MetaRole::Voter | MetaRole::Learner => desired.learners.insert(replica, node),
-        };
-    }
-    let reachable = replication.reachable();
+    let (topology, status, reachable) =
+        (replication.topology(), replication.meta_membership(), replication.reachable());
+    let desired = desired_of_meta(&topology, &status, &reachable);
     let Some(own) = topology.meta_replica_on(replication.node()) else { return true };
     match step_for(own, None, &desired, &status, &reachable, &replication.cuts()) {
         Some(step) => take(replication, GroupId::META, step).await,
@@ -106,6 +97,34 @@ async fn step_meta(replication: &Replication) -> bool {
             false
         }
     }
+}
+
+/// The members that the topology wishes, with other votes where nodes are away.
+fn desired_of_meta(topology: &Topology, status: &MembershipStatus, reachable: &BTreeSet<NodeId>) -> Desired {
+    let mut desired = Desired::default();
+    let one_leaves = topology.staying().count() < topology.nodes().len();
+    for (replica, (node, role)) in topology.meta_members() {
+        // A node that leaves would wait for ever for a lost one to take its vote.
+        let is_passed = one_leaves && topology.is_given_up(node) && !status.voters.contains(&replica);
+        match role {
+            MetaRole::Voter if !is_passed => desired.voters.insert(replica, node),
+            MetaRole::Voter | MetaRole::Learner => desired.learners.insert(replica, node),
+        };
+    }
+    // § A voter that stays and is there keeps its vote in the place of one that is away. Of five voters with one away, three would be left with that one among
+    // them, and the next failure would stop the group. A restart alone moves no vote: nobody is to give one up then.
+    let keeps = |(replica, node): &(ReplicaId, NodeId)| {
+        status.voters.contains(replica) && reachable.contains(node) && topology.draining(*node).is_none()
+    };
+    let there: Vec<_> = desired.learners.clone().into_iter().filter(keeps).collect();
+    let away = desired.voters.clone().into_iter().rev().filter(|(_, node)| !reachable.contains(node));
+    for ((voter, home), (learner, other)) in there.into_iter().zip(away) {
+        desired.learners.remove(&voter);
+        desired.voters.insert(voter, home);
+        desired.voters.remove(&learner);
+        desired.learners.insert(learner, other);
+    }
+    desired
 }
 
 /// What the leader `own` changes next; `None` if it hands over first. `cuts`: see `Replication::cuts`.
@@ -208,7 +227,7 @@ async fn hand_over(replication: &Replication, group: &Arc<Group>, wanted: impl F
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{fixture_node, fixture_topology};
+    use crate::cluster::{MetaOp, fixture_node, fixture_topology};
 
     fn members(ids: &[u64]) -> BTreeMap<ReplicaId, NodeId> {
         ids.iter().map(|id| (ReplicaId(*id), NodeId([*id as u8; 20]))).collect()
@@ -257,6 +276,29 @@ mod tests {
         assert_eq!(step(Case { voters: &[1, 2, 3, 4], ..comes() }), None);
         assert_eq!(step(Case { lost: &[4], ..comes() }), None, "it does not come");
         assert_eq!(step(Case { cut: Some([2, 4]), ..comes() }), Some(Step::Wait), "it would weaken the group");
+    }
+
+    #[test]
+    fn votes_of_the_meta_group_stay_with_nodes_that_are_there() {
+        let voters_of = |nodes: u8, leaves: Option<u8>, voting: &[u8], away: &[u8]| {
+            let mut topology = fixture_topology(nodes.into(), 1, 1);
+            if let Some(node) = leaves.map(fixture_node) {
+                topology.apply(&MetaOp::Drain { node, successor: None, gone: false }).expect("applies");
+            }
+            let replica = |number: &u8| topology.meta_replica_on(fixture_node(*number)).expect("a member");
+            let status = MembershipStatus { voters: voting.iter().map(replica).collect(), ..Default::default() };
+            let reachable = (1..=nodes).filter(|number| !away.contains(number)).map(fixture_node).collect();
+            let desired = desired_of_meta(&topology, &status, &reachable);
+            assert_eq!(desired.voters.len() + desired.learners.len(), usize::from(nodes));
+            (1..=nodes).filter(|number| desired.voters.contains_key(&replica(number))).collect::<Vec<_>>()
+        };
+        let all = &[1, 2, 3, 4, 5];
+        assert_eq!(voters_of(5, Some(1), all, &[]), [2, 3, 4]);
+        assert_eq!(voters_of(5, Some(1), all, &[2]), [3, 4, 5]);
+        assert_eq!(voters_of(5, Some(1), &[3, 4, 5], &[2]), [3, 4, 5], "so it stays");
+        assert_eq!(voters_of(5, Some(1), &[3, 4, 5], &[]), [2, 3, 4], "until that one is back");
+        assert_eq!(voters_of(5, Some(1), all, &[2, 5]), [2, 3, 4], "there is no better one");
+        assert_eq!(voters_of(4, None, &[1, 2, 3], &[2]), [1, 2, 3], "a restart");
     }
 
     #[test]
