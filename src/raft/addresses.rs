@@ -20,6 +20,7 @@ use crate::raft::formation::{self, Reporter};
 use crate::raft::meta::ProposeError;
 use crate::raft::node_file::{Membership, NodeRecord};
 use crate::raft::replication::Replication;
+use crate::raft::standing::Witness;
 use crate::raft::transport::inquire;
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -145,7 +146,10 @@ async fn search(replication: &Replication, listed: &BTreeSet<Address>) {
         let places: Vec<Address> = replication.places_to_ask(&missing, listed).into_iter().collect();
         for some in places.chunks(CALLS_AT_ONCE) {
             let found = join_all(some.iter().map(|address| call(&own, password.as_ref(), address))).await;
-            found.iter().flatten().for_each(|presence| replication.hear_presence(presence));
+            for (address, presence) in some.iter().zip(found).filter_map(|(address, found)| Some((address, found?))) {
+                let is_named = listed.contains(address) || replication.newest_topology().node_at(address).is_some();
+                replication.hear_presence(&presence, is_named);
+            }
         }
     }
 }
@@ -190,7 +194,7 @@ impl Replication {
     /// The node that answers at a client address, by whichever name, and the one that it announces.
     pub(super) async fn node_answering(&self, address: &Address) -> Option<(NodeId, Address)> {
         let found = call(&self.presence(), self.password().as_ref(), address).await?;
-        self.hear_presence(&found);
+        self.hear_presence(&found, true);
         Some((found.node, found.info.address()))
     }
 
@@ -209,7 +213,8 @@ impl Replication {
         places
     }
 
-    fn hear_presence(&self, presence: &Presence) {
+    /// `is_named`: see [`Witness`].
+    fn hear_presence(&self, presence: &Presence, is_named: bool) {
         let Presence { cluster, node, info } = presence;
         let topology = self.newest_topology();
         if *cluster != topology.cluster_id() || check_reachable(info).is_err() {
@@ -217,14 +222,14 @@ impl Replication {
         }
         self.hear_address(*node, info);
         if topology.node(*node) != Some(info) && *node != self.node() && !topology.was_forgotten(*node) {
-            self.hearsay.lock().stranger = Some(info.address());
+            self.hearsay.lock().stranger = Some(Witness { address: info.address(), is_named });
         }
     }
 
     /// Takes note of where the caller is, and answers where this node is. Both are encoded.
     pub fn exchange_presence(&self, caller: &[u8]) -> Result<Vec<u8>, String> {
         let caller = postcard::from_bytes(caller).map_err(|error| error.to_string())?;
-        self.hear_presence(&caller);
+        self.hear_presence(&caller, false);
         Ok(postcard::to_stdvec(&self.presence()).expect("an address encodes"))
     }
 

@@ -13,7 +13,8 @@ use crate::raft::peers::check_given_up;
 use crate::raft::replication::Replication;
 use crate::raft::terms::{ASK_TERMS, check_terms};
 
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Of a node that is asked at its client port.
+pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
 /// How often a node that was told to join asks for it before it gives up.
 const JOIN_ATTEMPTS: u32 = 20;
 const JOIN_PAUSE: Duration = Duration::from_millis(500);

@@ -4,6 +4,7 @@
 //! asks one node after the other at its client port: the members that it knows, and nodes of its cluster that it has met where its topology has none
 //! of them (`addresses.rs`).
 //! § What it hears is only whom else to connect to, and where, until its own topology is as new. Who votes, and what clients are told, changes by the logs alone.
+//! § That it was removed it believes only of one that was found where the topology or the operator says: in protected mode anybody may call.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{Address, Epoch, GroupId, NodeId, NodeInfo};
 use crate::raft::addresses::check_reachable;
 use crate::raft::formation::{self, Reporter};
+use crate::raft::members::ANSWER_WAIT_MAX;
 use crate::raft::replication::Replication;
 
 /// Between two questions.
 const DOUBT_INTERVAL: Duration = Duration::from_secs(2);
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Nodes that are connected to on another's word.
 const HEARD_NODES_MAX: usize = 1024;
 
@@ -29,11 +30,20 @@ struct Members {
     nodes: BTreeMap<NodeId, NodeInfo>,
 }
 
+/// A node that may know more.
+#[derive(Debug)]
+pub(super) struct Witness {
+    /// For clients.
+    pub address: Address,
+    /// It was found at an address that the topology or the operator names, not on another's word or its own.
+    pub is_named: bool,
+}
+
 /// What this node has heard of members that its topology lacks, or has at another address.
 #[derive(Debug, Default)]
 pub(super) struct Hearsay {
-    /// The client address of the last one that was met, until it is asked.
-    pub stranger: Option<Address>,
+    /// The last one that was met, until it is asked.
+    pub stranger: Option<Witness>,
     /// Those of a newer topology.
     news: Option<Members>,
 }
@@ -51,10 +61,10 @@ pub async fn watch_membership(replication: Arc<Replication>) {
     for round in 0.. {
         tokio::time::sleep(DOUBT_INTERVAL).await;
         replication.drop_old_hearsay();
-        let Some(address) = replication.whom_to_ask(round) else { continue };
+        let Some(Witness { address, is_named }) = replication.whom_to_ask(round) else { continue };
         let (cluster, own) = (replication.topology().cluster_id().to_string(), replication.node().to_string());
         match ask(&replication, &address, &[b"STANDING", cluster.as_bytes(), own.as_bytes()]).await {
-            Some(Ok(answer)) if answer == b"removed" => return replication.mark_removed(),
+            Some(Ok(answer)) if answer == b"removed" && is_named => return replication.mark_removed(),
             Some(Ok(answer)) if answer == b"member" => {
                 // An older version does not tell them.
                 if let Some(Ok(answer)) = ask(&replication, &address, &[b"MEMBERS"]).await
@@ -97,13 +107,14 @@ impl Replication {
     }
 
     /// `None`: nothing is in doubt.
-    fn whom_to_ask(&self, round: usize) -> Option<Address> {
+    fn whom_to_ask(&self, round: usize) -> Option<Witness> {
         let stranger = self.hearsay.lock().stranger.take();
         let (topology, peers) = (self.topology(), self.peers());
         let misses_peer = peers.iter().any(|peer| peer.lost_for.is_some_and(|lost_for| lost_for > DOUBT_INTERVAL));
         let hears_leader = self.hints().leader(GroupId::META).is_some_and(|hint| self.reachable().contains(&hint.node));
         let known: Vec<&NodeInfo> = peers.iter().filter_map(|peer| topology.node(peer.node)).collect();
-        let next = known.get(round % known.len().max(1)).map(|info| info.address());
+        let next =
+            known.get(round % known.len().max(1)).map(|info| Witness { address: info.address(), is_named: true });
         stranger.or(next).filter(|_| misses_peer || !hears_leader)
     }
 

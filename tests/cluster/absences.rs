@@ -1,9 +1,12 @@
 //! Nodes that stay away: they are rebuilt elsewhere or removed, and hear of it when they are back.
 
 use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::time::Duration;
 
 use super::growing::{AT_EASE, LIMIT, address, homes, operate, wait_spread};
-use super::harness::{Cluster, ClusterClient, Node, eventually};
+use super::harness::{Cluster, ClusterClient, Node, Reply, eventually};
 use crate::host::VIOLATION;
 
 #[test]
@@ -64,6 +67,52 @@ fn a_voter_leaves_also_when_only_a_lost_node_could_take_its_vote() {
 }
 
 #[test]
+fn a_vote_that_is_one_too_many_is_taken_from_a_node_that_is_away_and_not_from_one_that_is_there() {
+    let mut cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let voters = |cluster: &Cluster| BTreeSet::from_iter(homes(&cluster.nodes[2], 0, true));
+    let status = |cluster: &Cluster| operate(&cluster.nodes[2], &["status"]).unwrap_or_else(|error| error);
+    eventually(LIMIT, || status(&cluster), || voters(&cluster).len() == 5 && status(&cluster).contains("all well"));
+    let wished: BTreeSet<String> = cluster.nodes[1..4].iter().map(address).collect();
+    let living: BTreeSet<String> = cluster.nodes[2..].iter().map(address).collect();
+    cluster.nodes[1].kill();
+    let ask = || cluster.nodes[2].ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[0])]).text();
+    eventually(LIMIT, || status(&cluster), || ask() == "OK");
+    assert_eq!(cluster.nodes[0].wait(LIMIT), Some(0), "{}", status(&cluster));
+    eventually(Duration::from_secs(30), || status(&cluster), || voters(&cluster) == living);
+    cluster.nodes[1].start();
+    eventually(LIMIT, || status(&cluster), || voters(&cluster) == wished && status(&cluster).contains("all well"));
+}
+
+/// In protected mode anybody may call.
+#[test]
+fn a_node_does_not_stop_on_the_word_of_one_that_has_only_called() {
+    let mut cluster = Cluster::start(3, &AT_EASE);
+    cluster.nodes[2].kill();
+    let stranger = TcpListener::bind("127.0.0.1:0").expect("a port");
+    stranger.set_nonblocking(true).expect("a socket");
+    let port = stranger.local_addr().expect("it is bound").port();
+    let mut caller = cluster.nodes[0].connect();
+    let mut here = |cluster: [u8; 16]| {
+        let presence = postcard::to_stdvec(&(cluster, [7_u8; 20], "127.0.0.1", [port; 3])).expect("encodes");
+        match caller.call(&[&b"CLUSTER"[..], b"KVORUM", b"HERE", &presence]) {
+            Ok(Reply::Bulk(own)) => own[..16].try_into().expect("the id of its cluster"),
+            other => panic!("it has stopped: {other:?}"),
+        }
+    };
+    let (id, mut answered) = (here([0; 16]), 0);
+    let is_asked_again = || {
+        here(id);
+        if let Ok((mut asker, _)) = stranger.accept() {
+            answered +=
+                usize::from(asker.read(&mut [0; 1024]).is_ok() && asker.write_all(b"$7\r\nremoved\r\n").is_ok());
+        }
+        answered == 2
+    };
+    eventually(LIMIT, || cluster.nodes[0].log(), is_asked_again);
+    assert!(!cluster.nodes[0].has_ended(), "{}", cluster.nodes[0].log());
+}
+
+#[test]
 fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
     let mut cluster = Cluster::start(4, &AT_EASE);
     cluster.nodes[2].kill();
@@ -79,6 +128,9 @@ fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
     assert!(refusal.contains(&expected), "{refusal}");
     let told = operate(&cluster.nodes[0], &["remove-node", &dead, "--force"]).unwrap_or_else(|error| panic!("{error}"));
     assert!(told.contains("has left the cluster"), "{told}");
+    let story = operate(&cluster.nodes[0], &["events"]).expect("answers");
+    let why = "because an operator asked for it, and said that it will not come back";
+    assert!(story.contains(&format!("{dead} is to leave the cluster, {why}")), "{story}");
     cluster.nodes[2].start();
     assert_eq!(cluster.nodes[2].wait(LIMIT), Some(0), "{}", cluster.nodes[2].log());
     assert!(cluster.nodes[2].log().contains("this node was removed from its cluster and stops"));
