@@ -192,7 +192,7 @@ impl Replication {
     }
 
     /// A topology that knows of every move begun before this call: the meta group agrees to begin none under the id that it takes for the next.
-    async fn with_all_moves(&self) -> Result<Arc<Topology>, String> {
+    pub async fn with_all_moves(&self) -> Result<Arc<Topology>, String> {
         let (deadline, mut topologies) = (Instant::now() + MOVE_SEEN_WAIT, self.newest_topologies());
         loop {
             let topology = self.newest_topology();

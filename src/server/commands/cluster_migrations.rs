@@ -229,6 +229,8 @@ fn look(shared: &Shared) -> Vec<Migration> {
 
 /// How many jobs were under way.
 async fn cancel(is_asked: impl Fn(&Migration) -> bool, shared: &Shared) -> Result<usize, String> {
+    // The other end may have begun one a moment ago.
+    shared.replication.with_all_moves().await?;
     let active = look(shared).into_iter().filter(|job| job.state == MigrationState::Active && is_asked(job));
     let active: Vec<Migration> = active.collect();
     shared.replication.cancel_moves(|moved| active.iter().any(|job| job.has_begun(moved))).await?;
