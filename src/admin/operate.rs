@@ -147,7 +147,7 @@ pub fn rebalance(members: &Members, dry_run: bool) -> Result<String, String> {
                 if plan.epoch != epoch {
                     (epoch, changed) = (plan.epoch, Instant::now());
                 } else if changed.elapsed() >= SETTLED_AFTER {
-                    return Ok("Done.\n".to_owned());
+                    return Ok(if plan.unweighed { plan_text(&plan) } else { "Done.\n".to_owned() });
                 }
             }
             Ok(plan) => progress.tell(&format!("{} step(s) left{}", plan.steps.len(), under_way(&plan))),
@@ -162,20 +162,19 @@ fn plan(members: &Members) -> Result<Plan, String> {
 }
 
 fn plan_text(plan: &Plan) -> String {
-    if plan.steps.is_empty() {
-        let more = if plan.is_under_way() { "Nothing more" } else { "Nothing" };
-        return format!("{more} is to be moved{}.\n", under_way(plan));
-    }
     let numbered = plan.steps.iter().zip(1..);
     let mut text: String =
         numbered.map(|(step, number)| format!("{number:>4}. {}, because {}\n", step.what, step.why)).collect();
+    if plan.steps.is_empty() {
+        let more = if plan.is_under_way() { "Nothing more" } else { "Nothing" };
+        text.push_str(&format!("{more} is to be moved{}.\n", under_way(plan)));
+    } else if plan.is_under_way() || !plan.absent.is_empty() {
+        text.push_str(&format!("{} step(s) to come{}.\n", plan.steps.len(), under_way(plan)));
+    }
     if plan.unweighed {
         text.push_str(
-            "A group's leader does not answer, so slots were counted and not weighed: others may be moved, or none.\n",
+            "Not all slots could be weighed, as a group's leader does not answer or they change hands: this plan may change.\n",
         );
-    }
-    if plan.is_under_way() || !plan.absent.is_empty() {
-        text.push_str(&format!("{} step(s) to come{}.\n", plan.steps.len(), under_way(plan)));
     }
     text
 }
@@ -388,7 +387,9 @@ mod tests {
         assert_eq!(plan_text(&plan).lines().last(), Some("   2. a replica moves, because it is dark"));
         let held_up = Plan { absent: vec!["a:1".to_owned()], ..plan.clone() };
         assert!(plan_text(&held_up).contains("2 step(s) to come; steps may wait for a:1 (not connected): start it"));
-        assert!(plan_text(&Plan { unweighed: true, ..plan.clone() }).contains("counted and not weighed"));
+        for steps in [plan.steps.clone(), vec![]] {
+            assert!(plan_text(&Plan { unweighed: true, steps, ..Plan::default() }).contains("Not all slots could be"));
+        }
         let late = Plan { moving_slots: 7, ..plan.clone() };
         assert_eq!(plan_text(&late).lines().last(), Some("2 step(s) to come; 7 slot(s) are on their way."));
         let late = Plan { steps: vec![], moving_slots: 7, moving_groups: 1, ..plan };

@@ -328,12 +328,13 @@ fn is_urgent(topology: &Topology, short: &BTreeMap<GroupId, DiskSpace>) -> bool 
     topology.leaving_groups().iter().any(gives) || (some_free && topology.groups().keys().any(waits))
 }
 
-/// For a plan that is only shown: how often a slot is asked for is seen over time, by the meta leader. `None` if some leader does not answer.
-pub async fn slot_weights_now(replication: &Replication) -> Option<SlotWeights> {
+/// For a plan that is only shown: how often a slot is asked for is seen over time, by the meta leader. False if not all were weighed: one that nobody tells
+/// of counts as empty, and all count the same while some leader does not answer.
+pub async fn slot_weights_now(replication: &Replication) -> (SlotWeights, bool) {
     let (loads, rates) = tokio::join!(loads_while_moving(replication), replication.slot_rates());
-    let loads = loads?;
+    let Some(loads) = loads else { return (SlotWeights::equal(), false) };
     let bytes: Vec<u64> = Slot::all().map(|slot| loads.get(&slot).map_or(0, |load| load.bytes)).collect();
-    Some(SlotWeights::new(&bytes, &rates.unwrap_or_else(|| vec![0.0; SLOT_COUNT])))
+    (SlotWeights::new(&bytes, &rates.unwrap_or_else(|| vec![0.0; SLOT_COUNT])), loads.len() == SLOT_COUNT)
 }
 
 /// A slot that changes hands is told of by nobody, and a moment later by its new group.

@@ -20,4 +20,3 @@ pub use moves::drive_moves;
 pub use placement::{Plan, PlannedStep, Situation, next_placement, whole_plan};
 pub use rests::REST_MAX;
 pub use scheduler::{schedule, situation};
-pub use slots::SlotWeights;

@@ -62,7 +62,7 @@ pub struct Plan {
     /// Addresses of the nodes that are not connected: steps may wait for them.
     #[serde(default)]
     pub absent: Vec<String>,
-    /// Some leader has not told what its slots hold: the steps go by their number alone.
+    /// Of some slots no leader has told what they hold: there may be other steps.
     #[serde(default)]
     pub unweighed: bool,
     pub steps: Vec<PlannedStep>,

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::failures::{Written, check_nothing_lost, write_at_ease};
-use super::growing::{wait_even, wait_spread};
+use super::growing::{operate, wait_even, wait_spread};
 use super::harness::{Cluster, Node, Reply, eventually};
 use super::moves::{check_each_once, place, start_move};
 use crate::host::VIOLATION;
@@ -272,6 +272,31 @@ fn a_move_is_cancelled_also_at_a_node_that_has_not_heard_of_it_yet() {
 }
 
 #[test]
+fn a_migration_is_cancelled_also_at_a_target_that_has_not_heard_of_it_yet() {
+    let trial = Trial::start(3);
+    trial.halt("begin");
+    let Journey { key, slot, from, to } = trial.journey();
+    for _ in 0..5 {
+        let (meta, target) = (trial.leader(META), trial.leader(&to));
+        let (source, late) = (&trial.cluster.nodes[(target + 1) % 3], &trial.cluster.nodes[target]);
+        let mut operator = late.connect();
+        late.signal("STOP");
+        late.wait_stopped();
+        let start = || source.ask(&["CLUSTER", "KVORUM", "MOVE", &slot, &to]).text() == "OK";
+        eventually(LIMIT, || "the move starts".to_owned(), start);
+        operator.send(&["CLUSTER", "MIGRATION", "CANCEL", "ALL"]).expect("sends");
+        late.signal("CONT");
+        let count = operator.receive().expect("answers").text();
+        // Not where it stood still for so long that others lead.
+        let is_same = (meta, target) == (trial.leader(META), trial.leader(&to));
+        assert!(count != "0" || !is_same, "it found none");
+        trial.order(&["MOVE", &slot]);
+        trial.wait_over(&key, &from);
+    }
+    trial.finish();
+}
+
+#[test]
 fn a_plan_that_is_shown_goes_by_what_slots_weigh_also_while_one_changes_hands() {
     let trial = Trial::start(3);
     trial.order(&["PAUSE"]);
@@ -285,6 +310,8 @@ fn a_plan_that_is_shown_goes_by_what_slots_weigh_also_while_one_changes_hands() 
     for node in &trial.cluster.nodes {
         let plan = node.ask(&["CLUSTER", "KVORUM", "PLAN"]).text();
         assert!(plan.contains("of its share"), "the large value is not weighed: {plan}");
+        let shown = operate(node, &["rebalance", "--dry-run"]).expect("answers");
+        assert!(shown.contains("Not all slots could be weighed"), "the one that nobody has was not: {shown}");
     }
     trial.stop.store(true, Ordering::Relaxed);
 }

@@ -226,7 +226,7 @@ async fn remove(replication: &Replication, node: &str, successor: Option<&str>, 
 /// What `kvorum cluster rebalance` would do, as JSON: whether it is paused, and what each step does and why.
 async fn plan(replication: &Arc<Replication>) -> Result<Vec<u8>, String> {
     let led = replication.led_everywhere().await;
-    let weights = rebalance::slot_weights_now(replication).await;
+    let (weights, is_weighed) = rebalance::slot_weights_now(replication).await;
     let (topology, replication) = (replication.newest_topology(), replication.clone());
     // A thousand steps of many groups take a while.
     let planned = tokio::task::spawn_blocking(move || {
@@ -239,8 +239,8 @@ async fn plan(replication: &Arc<Replication>) -> Result<Vec<u8>, String> {
             moving_slots: topology.moves().count(),
             moving_groups: situation.busy_groups(),
             absent: situation.absent.iter().map(|node| topology.name_of(*node)).collect(),
-            unweighed: weights.is_none(),
-            steps: rebalance::whole_plan(&situation, &weights.unwrap_or_else(rebalance::SlotWeights::equal)),
+            unweighed: !is_weighed,
+            steps: rebalance::whole_plan(&situation, &weights),
         }
     });
     let plan = planned.await.map_err(|error| error.to_string())?;
