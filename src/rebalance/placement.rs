@@ -156,9 +156,13 @@ fn settle(state: &mut Option<Topology>) {
 impl Situation<'_> {
     /// Stays, is up, and has space.
     fn is_fit(&self, node: NodeId) -> bool {
+        self.is_fit_when_there(node) && !self.absent.contains(&node)
+    }
+
+    fn is_fit_when_there(&self, node: NodeId) -> bool {
         let topology = self.topology;
         let stays = topology.node(node).is_some() && topology.draining(node).is_none();
-        stays && !topology.is_given_up(node) && !self.absent.contains(&node) && !self.full.contains(&node)
+        stays && !topology.is_given_up(node) && !self.full.contains(&node)
     }
 
     fn is_lost(&self, node: NodeId) -> bool {
@@ -235,7 +239,8 @@ impl Situation<'_> {
     fn leads_to_the_end(&self, group: GroupId, info: &GroupInfo) -> bool {
         let home = info.replicas[&info.preferred];
         let Some(draining) = self.topology.draining(home).filter(|_| !self.is_lost(home)) else { return false };
-        let inherits = |new: NodeId| self.is_fit(new) && info.homes().all(|home| home != new);
+        // One that has just joined may be connected to the node that was asked, and not yet to this one.
+        let inherits = |new: NodeId| self.is_fit_when_there(new) && info.homes().all(|home| home != new);
         self.topology.leaving_groups().contains(&group) || draining.successor.is_some_and(inherits)
     }
 

@@ -119,6 +119,8 @@ fn a_successor_gets_the_leadership_with_the_last_replica() {
     let moved =
         [2, 3, 1].map(|group| format!("a replica of group {group} moves from 127.0.0.1:7001 to 127.0.0.1:7004"));
     assert_eq!(hand_overs(&topology), (0, moved.into()));
+    let unconnected = Situation { absent: [node(4)].into(), ..at_rest(&topology) };
+    assert_eq!(next_placement(&unconnected), None, "no other node leads two groups for that moment");
     carry_out(&mut topology);
     assert_eq!(topology.preferred_node(GroupId(1)), Some(node(4)));
 }
