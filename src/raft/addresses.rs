@@ -148,7 +148,8 @@ async fn search(replication: &Replication, listed: &BTreeSet<Address>) {
             let found = join_all(some.iter().map(|address| call(&own, password.as_ref(), address))).await;
             for (address, presence) in some.iter().zip(found).filter_map(|(address, found)| Some((address, found?))) {
                 let is_named = listed.contains(address) || replication.newest_topology().node_at(address).is_some();
-                replication.hear_presence(&presence, is_named);
+                let is_trusted = is_named || replication.hearsay.lock().is_trusted;
+                replication.hear_presence(&presence, is_trusted);
             }
         }
     }
@@ -213,8 +214,8 @@ impl Replication {
         places
     }
 
-    /// `is_named`: see [`Witness`].
-    fn hear_presence(&self, presence: &Presence, is_named: bool) {
+    /// `is_trusted`: see [`Witness`].
+    fn hear_presence(&self, presence: &Presence, is_trusted: bool) {
         let Presence { cluster, node, info } = presence;
         let topology = self.newest_topology();
         if *cluster != topology.cluster_id() || check_reachable(info).is_err() {
@@ -222,14 +223,14 @@ impl Replication {
         }
         self.hear_address(*node, info);
         if topology.node(*node) != Some(info) && *node != self.node() && !topology.was_forgotten(*node) {
-            self.hearsay.lock().stranger = Some(Witness { address: info.address(), is_named });
+            self.hearsay.lock().stranger = Some(Witness { address: info.address(), is_trusted });
         }
     }
 
-    /// Takes note of where the caller is, and answers where this node is. Both are encoded.
-    pub fn exchange_presence(&self, caller: &[u8]) -> Result<Vec<u8>, String> {
+    /// Takes note of where the caller is, and answers where this node is. Both are encoded. `is_client`: the caller may send any command.
+    pub fn exchange_presence(&self, caller: &[u8], is_client: bool) -> Result<Vec<u8>, String> {
         let caller = postcard::from_bytes(caller).map_err(|error| error.to_string())?;
-        self.hear_presence(&caller, false);
+        self.hear_presence(&caller, is_client);
         Ok(postcard::to_stdvec(&self.presence()).expect("an address encodes"))
     }
 

@@ -4,7 +4,7 @@
 //! asks one node after the other at its client port: the members that it knows, and nodes of its cluster that it has met where its topology has none
 //! of them (`addresses.rs`).
 //! § What it hears is only whom else to connect to, and where, until its own topology is as new. Who votes, and what clients are told, changes by the logs alone.
-//! § That it was removed it believes only of one that was found where the topology or the operator says: in protected mode anybody may call.
+//! § That it was removed it does not believe of one that protected mode serves nothing else: anybody could stop it so.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,8 +35,8 @@ struct Members {
 pub(super) struct Witness {
     /// For clients.
     pub address: Address,
-    /// It was found at an address that the topology or the operator names, not on another's word or its own.
-    pub is_named: bool,
+    /// False: it is known of only by the call of one that protected mode keeps out.
+    pub is_trusted: bool,
 }
 
 /// What this node has heard of members that its topology lacks, or has at another address.
@@ -46,12 +46,19 @@ pub(super) struct Hearsay {
     pub stranger: Option<Witness>,
     /// Those of a newer topology.
     news: Option<Members>,
+    /// Of the witness that has told them.
+    pub is_trusted: bool,
 }
 
 impl Hearsay {
     /// For clients.
     pub fn addresses(&self) -> impl Iterator<Item = Address> + '_ {
         self.news.iter().flat_map(|members| members.nodes.values()).map(NodeInfo::address)
+    }
+
+    /// What is heard next takes the place of the news if it ranks higher. An outsider may claim any epoch.
+    fn rank(&self) -> Option<(bool, Epoch)> {
+        self.news.as_ref().map(|members| (self.is_trusted, members.epoch))
     }
 }
 
@@ -61,16 +68,19 @@ pub async fn watch_membership(replication: Arc<Replication>) {
     for round in 0.. {
         tokio::time::sleep(DOUBT_INTERVAL).await;
         replication.drop_old_hearsay();
-        let Some(Witness { address, is_named }) = replication.whom_to_ask(round) else { continue };
+        let Some(Witness { address, is_trusted }) = replication.whom_to_ask(round) else { continue };
         let (cluster, own) = (replication.topology().cluster_id().to_string(), replication.node().to_string());
         match ask(&replication, &address, &[b"STANDING", cluster.as_bytes(), own.as_bytes()]).await {
-            Some(Ok(answer)) if answer == b"removed" && is_named => return replication.mark_removed(),
+            Some(Ok(answer)) if answer == b"removed" && is_trusted => return replication.mark_removed(),
+            Some(Ok(answer)) if answer == b"removed" => reporter.note(&format!(
+                "{address} says that this node was removed, and is not believed in protected mode: if it is a member, name it in --join"
+            )),
             Some(Ok(answer)) if answer == b"member" => {
                 // An older version does not tell them.
                 if let Some(Ok(answer)) = ask(&replication, &address, &[b"MEMBERS"]).await
                     && let Ok(members) = postcard::from_bytes(&answer)
                 {
-                    replication.hear_members(members);
+                    replication.hear_members(members, is_trusted);
                 }
             }
             Some(Err(text)) => {
@@ -114,31 +124,31 @@ impl Replication {
         let hears_leader = self.hints().leader(GroupId::META).is_some_and(|hint| self.reachable().contains(&hint.node));
         let known: Vec<&NodeInfo> = peers.iter().filter_map(|peer| topology.node(peer.node)).collect();
         let next =
-            known.get(round % known.len().max(1)).map(|info| Witness { address: info.address(), is_named: true });
+            known.get(round % known.len().max(1)).map(|info| Witness { address: info.address(), is_trusted: true });
         stranger.or(next).filter(|_| misses_peer || !hears_leader)
     }
 
-    fn hear_members(&self, Members { epoch, nodes }: Members) {
+    fn hear_members(&self, Members { epoch, nodes }: Members, is_trusted: bool) {
         let topology = self.newest_topology();
-        let heard = self.hearsay.lock().news.as_ref().map(|members| members.epoch);
-        if epoch <= topology.epoch() || Some(epoch) <= heard {
+        if epoch <= topology.epoch() || Some((is_trusted, epoch)) <= self.hearsay.lock().rank() {
             return;
         }
         let sound = nodes.into_iter().filter(|(_, info)| check_reachable(info).is_ok());
         let nodes = sound.filter(|(node, info)| topology.node(*node) != Some(info)).take(HEARD_NODES_MAX).collect();
-        self.set_news(Some(Members { epoch, nodes }));
+        self.set_news(Some(Members { epoch, nodes }), is_trusted);
     }
 
     fn drop_old_hearsay(&self) {
         let heard = self.hearsay.lock().news.as_ref().map(|members| members.epoch);
         if heard.is_some_and(|heard| heard <= self.topology().epoch()) {
-            self.set_news(None);
+            self.set_news(None, false);
         }
     }
 
     /// Of those heard of before, only members stay peers.
-    fn set_news(&self, news: Option<Members>) {
+    fn set_news(&self, news: Option<Members>, is_trusted: bool) {
         let (mut hearsay, topology) = (self.hearsay.lock(), self.newest_topology());
+        hearsay.is_trusted = is_trusted;
         let before = std::mem::replace(&mut hearsay.news, news);
         let now = hearsay.news.as_ref().map(|members| &members.nodes);
         for node in before.into_iter().flat_map(|members| members.nodes.into_keys()) {

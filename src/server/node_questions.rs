@@ -93,7 +93,7 @@ async fn answer_stranger(args: &Args<'_>, from: IpAddr, replication: &Arc<Replic
             return false;
         }
     }
-    answer_node(args, replication, reply).await
+    answer_node(args, false, replication, reply).await
 }
 
 /// § A node joins, and takes the place of one that is away, from the address that it is to have and from no other.
@@ -103,14 +103,14 @@ async fn is_joiner(op: Option<&[u8]>, from: IpAddr) -> bool {
     own.is_ok_and(|mut addresses| addresses.any(|address| address.ip().to_canonical() == from.to_canonical()))
 }
 
-/// What nodes ask each other by CLUSTER KVORUM, beside an operator's MEET. False if it is none of that.
-pub async fn answer_node(args: &Args<'_>, replication: &Arc<Replication>, reply: &mut Reply) -> bool {
+/// What nodes ask each other by CLUSTER KVORUM, beside an operator's MEET. False if it is none of that. `is_client`: protected mode lets the asker in.
+pub async fn answer_node(args: &Args<'_>, is_client: bool, replication: &Arc<Replication>, reply: &mut Reply) -> bool {
     let words: Vec<&[u8]> = args.iter().skip(2).collect();
     let Some((question, rest)) = words.split_first() else { return false };
     let outcome = match (question.to_ascii_uppercase().as_slice(), rest) {
         (b"PROBE", []) => Ok(replication.probe()),
         (b"TERMS", []) => Ok(replication.terms()),
-        (b"HERE", [caller]) => replication.exchange_presence(caller),
+        (b"HERE", [caller]) => replication.exchange_presence(caller, is_client),
         (b"MEMBERS", []) => Ok(replication.encoded_members()),
         (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
         (b"JOIN", [op, held @ ..]) if held.len() <= 2 => join(op, held, replication).await,

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use super::growing::{AT_EASE, LIMIT, address, homes, operate, wait_spread};
-use super::harness::{Cluster, ClusterClient, Node, Reply, eventually};
+use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually};
 use crate::host::VIOLATION;
 
 #[test]
@@ -83,33 +83,60 @@ fn a_vote_that_is_one_too_many_is_taken_from_a_node_that_is_away_and_not_from_on
     eventually(LIMIT, || status(&cluster), || voters(&cluster) == wished && status(&cluster).contains("all well"));
 }
 
-/// In protected mode anybody may call.
 #[test]
-fn a_node_does_not_stop_on_the_word_of_one_that_has_only_called() {
-    let mut cluster = Cluster::start(3, &AT_EASE);
-    cluster.nodes[2].kill();
-    let stranger = TcpListener::bind("127.0.0.1:0").expect("a port");
-    stranger.set_nonblocking(true).expect("a socket");
-    let port = stranger.local_addr().expect("it is bound").port();
-    let mut caller = cluster.nodes[0].connect();
-    let mut here = |cluster: [u8; 16]| {
-        let presence = postcard::to_stdvec(&(cluster, [7_u8; 20], "127.0.0.1", [port; 3])).expect("encodes");
-        match caller.call(&[&b"CLUSTER"[..], b"KVORUM", b"HERE", &presence]) {
+fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
+    let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
+    let mut cluster = Cluster::start(3, &flags);
+    let status = |cluster: &Cluster| operate(&cluster.nodes[2], &["status"]).unwrap_or_else(|error| error);
+    let join = address(&cluster.nodes[2]);
+    // The first is the next to get a vote.
+    for is_killed in [true, false] {
+        let index = cluster.add(&[&["--join", &join], &flags[..]].concat());
+        cluster.nodes[index].start();
+        eventually(LIMIT, || status(&cluster), || cluster.nodes[index].is_ready());
+        if is_killed {
+            cluster.nodes[index].kill();
+        }
+    }
+    let (old, new) = (address(&cluster.nodes[0]), address(&cluster.nodes[4]));
+    let ask = || cluster.nodes[2].ask(&["CLUSTER", "KVORUM", "REPLACE", &old, &new]).text();
+    eventually(LIMIT, || status(&cluster), || ask() == "OK");
+    assert_eq!(cluster.nodes[0].wait(Duration::from_secs(60)), Some(0), "{}", status(&cluster));
+    let living = BTreeSet::from([1, 2, 4].map(|index| address(&cluster.nodes[index])));
+    eventually(LIMIT, || status(&cluster), || BTreeSet::from_iter(homes(&cluster.nodes[2], 0, true)) == living);
+}
+
+/// Calls a node that misses a peer, as a member would that it does not know, and answers its question that it was removed.
+pub fn call_and_say_removed(node: &Node) {
+    let host = TcpStream::connect(node.address()).and_then(|stream| stream.local_addr()).expect("it listens").ip();
+    let listener = TcpListener::bind((host, 0)).expect("a port");
+    listener.set_nonblocking(true).expect("a socket");
+    let port = listener.local_addr().expect("it is bound").port();
+    let here = |cluster: [u8; 16]| {
+        let presence = postcard::to_stdvec(&(cluster, [7_u8; 20], host.to_string(), [port; 3])).expect("encodes");
+        let words = [&b"CLUSTER"[..], b"KVORUM", b"HERE", &presence];
+        match Connection::open_at(node.address()).and_then(|mut connection| connection.call(&words)) {
             Ok(Reply::Bulk(own)) => own[..16].try_into().expect("the id of its cluster"),
-            other => panic!("it has stopped: {other:?}"),
+            other => panic!("{other:?}"),
         }
     };
-    let (id, mut answered) = (here([0; 16]), 0);
-    let is_asked_again = || {
-        here(id);
-        if let Ok((mut asker, _)) = stranger.accept() {
-            answered +=
-                usize::from(asker.read(&mut [0; 1024]).is_ok() && asker.write_all(b"$7\r\nremoved\r\n").is_ok());
-        }
-        answered == 2
+    let cluster = here([0; 16]);
+    let has_asked = || {
+        here(cluster);
+        listener.accept().is_ok_and(|(mut asker, _)| {
+            asker.read(&mut [0; 1024]).is_ok() && asker.write_all(b"$7\r\nremoved\r\n").is_ok()
+        })
     };
-    eventually(LIMIT, || cluster.nodes[0].log(), is_asked_again);
-    assert!(!cluster.nodes[0].has_ended(), "{}", cluster.nodes[0].log());
+    eventually(LIMIT, || node.log(), has_asked);
+}
+
+/// As when it is removed just as it has been found again.
+#[test]
+fn a_node_hears_of_its_removal_from_a_member_that_it_does_not_know() {
+    let mut cluster = Cluster::start(2, &AT_EASE);
+    cluster.nodes[1].kill();
+    call_and_say_removed(&cluster.nodes[0]);
+    assert_eq!(cluster.nodes[0].wait(LIMIT), Some(0), "{}", cluster.nodes[0].log());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Clusters of real nodes: formation, commands over real sockets, failures.
 
-mod absences;
+pub mod absences;
 mod addresses;
 mod clocks;
 mod commands;

@@ -1,9 +1,11 @@
 //! Nodes on machines of their own, in protected mode.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use super::net::Net;
+use crate::cluster::absences::call_and_say_removed;
 use crate::cluster::harness::{Node, eventually};
 
 const PORT: u16 = 6379;
@@ -16,17 +18,11 @@ fn wait_ready(nodes: &[&Node]) {
     }
 }
 
-#[test]
-fn a_wiped_node_comes_back_through_any_member() {
-    let Some(net) = Net::build(3) else {
-        println!("skipped: network namespaces need root and `ip`");
-        return;
-    };
-    let directory = tempfile::tempdir().expect("a directory");
-    let list: Vec<String> = (0..3).map(|node| SocketAddr::from((net.node(node), PORT)).to_string()).collect();
-    let mut nodes: Vec<Node> = (0..3)
+fn found(net: &Net, count: usize, directory: &Path) -> Vec<Node> {
+    let list: Vec<String> = (0..count).map(|node| SocketAddr::from((net.node(node), PORT)).to_string()).collect();
+    let nodes: Vec<Node> = (0..count)
         .map(|index| {
-            let (host, place) = (net.node(index), directory.path().join(format!("node-{index}")));
+            let (host, place) = (net.node(index), directory.join(format!("node-{index}")));
             let (bind, data) = (host.to_string(), place.display().to_string());
             let flags = ["--bind", &bind, "--initial-cluster", &list.join(","), "--data-dir", &data];
             let mut node = Node::new(PORT, place, flags.map(str::to_owned).to_vec());
@@ -37,6 +33,17 @@ fn a_wiped_node_comes_back_through_any_member() {
         })
         .collect();
     wait_ready(&nodes.iter().collect::<Vec<_>>());
+    nodes
+}
+
+#[test]
+fn a_wiped_node_comes_back_through_any_member() {
+    let Some(net) = Net::build(3) else {
+        println!("skipped: network namespaces need root and `ip`");
+        return;
+    };
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut nodes = found(&net, 3, directory.path());
     // The first founded the cluster and leads the meta group. Started again it does not, and it is the first that others ask.
     nodes[0].kill();
     wait_ready(&[&nodes[1], &nodes[2]]);
@@ -46,6 +53,21 @@ fn a_wiped_node_comes_back_through_any_member() {
     nodes[2].wipe();
     nodes[2].start();
     wait_ready(&nodes.iter().collect::<Vec<_>>());
+}
+
+#[test]
+fn a_node_does_not_stop_on_the_word_of_an_outsider() {
+    let Some(net) = Net::build(2) else {
+        println!("skipped: network namespaces need root and `ip`");
+        return;
+    };
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut nodes = found(&net, 2, directory.path());
+    nodes[1].kill();
+    call_and_say_removed(&nodes[0]);
+    eventually(READY_WAIT, || nodes[0].log(), || nodes[0].log().contains("is not believed in protected mode"));
+    nodes[1].start();
+    wait_ready(&[&nodes[0], &nodes[1]]);
 }
 
 #[test]

@@ -104,7 +104,7 @@ fn check_failover(args: &Args<'_>) -> Result<(), WireError> {
 
 async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let replication = context.shared.replication.clone();
-    if answer_node(args, &replication, context.reply).await {
+    if answer_node(args, true, &replication, context.reply).await {
         return;
     }
     match (args[2].to_ascii_uppercase().as_slice(), args.get(3)) {
