@@ -116,7 +116,11 @@ pub fn hindrance(status: &ClusterStatus, leaving: &str) -> Option<String> {
     // A group whose slots are on their way out may be dissolved, and needs no other home.
     let is_emptied = |group: &&GroupStatus| status.moves.iter().any(|slot_move| slot_move.from == group.id);
     let (mut nodes, mut waits) = (BTreeSet::new(), Vec::new());
-    for group in status.groups.iter().filter(|group| group.id != 0 && is_held(group) && !is_emptied(group)) {
+    // Its vote in the meta group goes last.
+    let has_data = status.groups.iter().any(|group| group.id != 0 && is_held(&group));
+    let votes = |group: &GroupStatus| group.replicas.iter().any(|replica| replica.node == leaving && replica.voter);
+    let counts = |group: &&GroupStatus| group.id != 0 || !has_data && votes(group);
+    for group in status.groups.iter().filter(|group| counts(group) && is_held(group) && !is_emptied(group)) {
         if group.leader.is_none() {
             waits.push(format!("for a leader of group {}", group.id));
         } else {
@@ -426,6 +430,11 @@ a move from group 1 is tried again: group 2 has no leader now
         assert_eq!(hindrance(&status, &id), None);
         status.groups[1].leader = None;
         assert_eq!(hindrance(&status, &id).as_deref(), Some("it waits for a leader of group 1"));
+        status.groups.truncate(1);
+        status.nodes[2].state = NodeState::Down;
+        assert_eq!(hindrance(&status, &id).as_deref(), Some(late), "it is to take the vote in the meta group");
+        status.groups[0].replicas[0].voter = false;
+        assert_eq!(hindrance(&status, &id), None);
     }
 
     #[test]

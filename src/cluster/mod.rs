@@ -43,6 +43,7 @@ pub use route::{Route, RouteTable};
 pub use settings::{Settings, SettingsMismatch, WantedSettings};
 pub use status::{ClusterStatus, GroupStatus, MoveProgress, MoveStatus, NodeState, NodeStatus, ReplicaStatus};
 pub use topology::{
-    Address, FIRST_LEVEL, GroupInfo, META_VOTER_COUNT_MAX, MetaRole, NODE_COUNT_MAX, NodeInfo, Topology, TopologyError,
+    Address, FIRST_LEVEL, GroupInfo, META_VOTER_COUNT_MAX, META_VOTER_COUNT_SAFE, MetaRole, NODE_COUNT_MAX, NodeInfo,
+    Topology, TopologyError,
 };
 pub use view::{Absent, ClusterShard, ClusterView, Leaderless, PeerTraffic, SlotRange};

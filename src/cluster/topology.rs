@@ -15,7 +15,7 @@ use crate::slot::{SLOT_COUNT, Slot};
 /// Voters of the meta group. More would slow its commits and protect nothing that five do not.
 pub const META_VOTER_COUNT_MAX: usize = 5;
 /// The fewest voters that outlast the loss of one.
-const META_VOTER_COUNT_SAFE: usize = 3;
+pub const META_VOTER_COUNT_SAFE: usize = 3;
 /// Nodes of one cluster. Every node holds the whole topology and talks to every other one.
 pub const NODE_COUNT_MAX: usize = 1024;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::clock::Timestamp;
-use crate::cluster::{GroupId, MetaRole, NodeId, ReplicaId, Topology};
+use crate::cluster::{GroupId, META_VOTER_COUNT_SAFE, MetaRole, NodeId, ReplicaId, Topology};
 use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
 use crate::rebalance::plan::{Desired, Step, next_step, weakens};
 
@@ -99,32 +99,39 @@ async fn step_meta(replication: &Replication) -> bool {
     }
 }
 
-/// The members that the topology wishes, with other votes where nodes are away.
+/// The members that the topology wishes, with other votes where nodes are away. A restart alone moves none: nobody is to get or give up one then.
 fn desired_of_meta(topology: &Topology, status: &MembershipStatus, reachable: &BTreeSet<NodeId>) -> Desired {
-    let mut desired = Desired::default();
+    let members = topology.meta_members();
+    let node_of = |replica: &ReplicaId| members[replica].0;
+    let is_there =
+        |replica: &ReplicaId| reachable.contains(&node_of(replica)) && !topology.is_given_up(node_of(replica));
+    let votes = |replica: &ReplicaId| status.voters.contains(replica);
+    let (mut voters, others): (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) =
+        members.keys().partition(|replica| members[*replica].1 == MetaRole::Voter);
+    let mut spare: Vec<ReplicaId> = others.into_iter().filter(is_there).collect();
+    spare.retain(|replica| topology.draining(node_of(replica)).is_none());
+    spare.sort_by_key(|replica| !votes(replica));
+    let mut away: Vec<ReplicaId> = voters.iter().copied().filter(|replica| !is_there(replica)).collect();
+    away.sort_by_key(|replica| !votes(replica));
     let one_leaves = topology.staying().count() < topology.nodes().len();
-    for (replica, (node, role)) in topology.meta_members() {
-        // A node that leaves would wait for ever for a lost one to take its vote.
-        let is_passed = one_leaves && topology.is_given_up(node) && !status.voters.contains(&replica);
-        match role {
-            MetaRole::Voter if !is_passed => desired.voters.insert(replica, node),
-            MetaRole::Voter | MetaRole::Learner => desired.learners.insert(replica, node),
-        };
+    for replica in away {
+        // § A voter that is there keeps its vote in the place of one that is away. Of five voters with one away, three would be left with that one among
+        // them, and the next failure would stop the group.
+        // § One that is away cannot get a vote, nor can any other in the same change: the dead would keep theirs beside living learners.
+        if spare.first().is_some_and(|other| votes(other) || !votes(&replica)) {
+            voters.remove(&replica);
+            voters.insert(spare.remove(0));
+        } else if !votes(&replica) {
+            let are_enough = voters.iter().filter(|voter| is_there(voter)).count() >= META_VOTER_COUNT_SAFE;
+            // Else a node that leaves keeps its vote, but not for ever.
+            if are_enough || one_leaves && topology.is_given_up(node_of(&replica)) {
+                voters.remove(&replica);
+            }
+        }
     }
-    // § A voter that stays and is there keeps its vote in the place of one that is away. Of five voters with one away, three would be left with that one among
-    // them, and the next failure would stop the group. A restart alone moves no vote: nobody is to give one up then.
-    let keeps = |(replica, node): &(ReplicaId, NodeId)| {
-        status.voters.contains(replica) && reachable.contains(node) && topology.draining(*node).is_none()
-    };
-    let there: Vec<_> = desired.learners.clone().into_iter().filter(keeps).collect();
-    let away = desired.voters.clone().into_iter().rev().filter(|(_, node)| !reachable.contains(node));
-    for ((voter, home), (learner, other)) in there.into_iter().zip(away) {
-        desired.learners.remove(&voter);
-        desired.voters.insert(voter, home);
-        desired.voters.remove(&learner);
-        desired.learners.insert(learner, other);
-    }
-    desired
+    let homes = members.keys().map(|replica| (*replica, node_of(replica)));
+    let (voters, learners) = homes.partition(|(replica, _)| voters.contains(replica));
+    Desired { voters, learners }
 }
 
 /// What the leader `own` changes next; `None` if it hands over first. `cuts`: see `Replication::cuts`.
@@ -299,6 +306,13 @@ mod tests {
         assert_eq!(voters_of(5, Some(1), &[3, 4, 5], &[]), [2, 3, 4], "until that one is back");
         assert_eq!(voters_of(5, Some(1), all, &[2, 5]), [2, 3, 4], "there is no better one");
         assert_eq!(voters_of(4, None, &[1, 2, 3], &[2]), [1, 2, 3], "a restart");
+        assert_eq!(
+            voters_of(5, Some(3), &[1, 3, 4], &[2]),
+            [1, 4, 5],
+            "a learner that is there instead of one that is not"
+        );
+        assert_eq!(voters_of(6, Some(1), all, &[6]), [2, 3, 4, 5], "no other is there, and these are enough");
+        assert_eq!(voters_of(4, Some(1), &[1, 2, 3], &[4]), [2, 3, 4], "two would be too few: it is waited for");
     }
 
     #[test]
