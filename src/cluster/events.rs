@@ -277,7 +277,7 @@ impl Topology {
         } else if self.leaving_groups().contains(to) {
             "that group is to be dissolved"
         } else {
-            "an operator's word came first, or the new group is short of disk space"
+            "an operator cancelled it or wants the slot moved otherwise; if none did, the new group is short of disk space"
         };
         Some((format!("1{MOVES_GIVEN_UP}group {from}: moving to group {to} is given up"), why))
     }
