@@ -34,8 +34,9 @@ pub enum Step {
 /// `reachable`: nodes that the leader is connected to, and its own.
 pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTreeSet<NodeId>) -> Step {
     let wanted = desired.voters.iter().chain(&desired.learners);
-    if let Some((replica, node)) = wanted.clone().find(|(replica, _)| !status.members.contains_key(replica)) {
+    if let Some((replica, node)) = wanted.clone().filter(|(replica, _)| !status.members.contains_key(replica)).min() {
         // § Ids are given out in order and never again: one below a member's was taken away, and is being deleted, by a topology newer than ours.
+        // So they are added in that order, whether they are to vote or not.
         let is_newest = status.members.last_key_value().is_none_or(|(newest, _)| replica > newest);
         return if is_newest { Step::AddLearner(*replica, *node) } else { Step::Wait };
     }
@@ -131,6 +132,13 @@ mod tests {
         let stale = Desired { voters: members(&[1, 2, 3]), learners: BTreeMap::new() };
         let moved = status(&[1, 2, 4], &[1, 2, 4], &[]);
         assert_eq!(next_step(&stale, &moved, &nodes(&[1, 2, 3, 4])), Step::Wait);
+    }
+
+    #[test]
+    fn a_learner_is_added_before_a_voter_that_came_after_it() {
+        let desired = Desired { voters: members(&[1, 3]), learners: members(&[2]) };
+        let step = next_step(&desired, &status(&[1], &[1], &[]), &nodes(&[1, 3]));
+        assert_eq!(step, Step::AddLearner(ReplicaId(2), NodeId([2; 20])));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::failures::{Written, check_nothing_lost, write_at_ease};
-use super::growing::{operate, wait_even, wait_spread};
+use super::growing::{homes, operate, wait_even, wait_spread};
 use super::harness::{Cluster, Node, Reply, eventually};
 use super::moves::{check_each_once, place, start_move};
 use crate::host::VIOLATION;
@@ -314,6 +314,33 @@ fn a_plan_that_is_shown_goes_by_what_slots_weigh_also_while_one_changes_hands() 
         assert!(shown.contains("Not all slots could be weighed"), "the one that nobody has was not: {shown}");
     }
     trial.stop.store(true, Ordering::Relaxed);
+}
+
+#[test]
+fn a_node_that_is_away_as_it_joins_is_not_passed_over_for_a_later_one() {
+    let mut trial = Trial::start(3);
+    trial.order(&["PAUSE"]);
+    trial.halt("meta-learner");
+    let join = trial.cluster.nodes[0].address().to_string();
+    for count in 4..=6 {
+        let index = trial.cluster.add(&["--join", &join]);
+        trial.start_node(index);
+        trial.wait("it serves", || trial.cluster.nodes[index].log().contains("serving clients").then_some(()));
+        trial.wait("it is a member", || (trial.status(0)["nodes"].as_array()?.len() == count).then_some(()));
+    }
+    trial.cluster.nodes[4].kill();
+    trial.release("meta-learner");
+    let is_up = |node: usize| {
+        let (status, address) = (trial.status(0), trial.cluster.nodes[node].address().to_string());
+        let known = status["nodes"].as_array()?.iter().find(|known| known["address"] == address.as_str())?;
+        (known["state"] == "up").then_some(())
+    };
+    trial.wait("the later one is in the meta group", || is_up(5));
+    trial.start_node(4);
+    trial.wait("all are in the meta group", || (homes(&trial.cluster.nodes[0], 0, true).len() == 5).then_some(()));
+    let learners = || homes(&trial.cluster.nodes[0], 0, false) == [trial.cluster.nodes[5].address().to_string()];
+    trial.wait("the last one has no vote", || learners().then_some(()));
+    trial.finish();
 }
 
 #[test]
