@@ -2,12 +2,17 @@
 //! consensus). Used for data groups and the meta group alike; what to change is decided in `rebalance/`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftStateMachine;
+use openraft::type_config::TypeConfigExt;
 
 use crate::cluster::{NodeId, ReplicaId};
 use crate::raft::types::{Member, StoredMembership, TypeConfig};
+
+/// For an answer to a heartbeat.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A group's membership and how far each member's log is.
 #[derive(Debug, Clone, Default)]
@@ -64,8 +69,29 @@ pub(super) async fn change_voters<SM: RaftStateMachine<TypeConfig>>(
     learners_stay: bool,
 ) -> Result<(), ChangeError> {
     let voters: BTreeSet<u64> = voters.iter().map(|replica| replica.0).collect();
+    hear_majority(raft, &voters).await?;
     let changed = raft.change_membership(voters, learners_stay).await;
     changed.map(|_| ()).map_err(|error| ChangeError(error.to_string()))
+}
+
+/// Returns when most of `voters` have answered what was sent after this call.
+///
+/// § A connection outlives a machine that loses power by seconds. A change to voters of which most are silent could be neither committed nor taken back,
+/// and the group would stand still that has a majority of its old ones.
+async fn hear_majority<SM: RaftStateMachine<TypeConfig>>(
+    raft: &openraft::Raft<TypeConfig, SM>,
+    voters: &BTreeSet<u64>,
+) -> Result<(), ChangeError> {
+    let asked = TypeConfig::now();
+    raft.trigger().heartbeat().await.map_err(|error| ChangeError(error.to_string()))?;
+    let have_answered = |metrics: &openraft::RaftMetrics<TypeConfig>| {
+        let answered = |voter| metrics.heartbeat.as_ref()?.get(voter)?.as_deref().copied();
+        let heard = voters.iter().filter(|voter| **voter == metrics.id || answered(*voter) >= Some(asked));
+        // One that leads no more is told so by the change.
+        metrics.heartbeat.is_none() || 2 * heard.count() > voters.len()
+    };
+    let heard = raft.wait(Some(ANSWER_WAIT_MAX)).metrics(have_answered, "a majority of the new voters").await;
+    heard.map(|_| ()).map_err(|_| ChangeError("most of those that are to vote do not answer".to_owned()))
 }
 
 pub(super) async fn remove_learners<SM: RaftStateMachine<TypeConfig>>(

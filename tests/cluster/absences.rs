@@ -83,6 +83,25 @@ fn a_vote_that_is_one_too_many_is_taken_from_a_node_that_is_away_and_not_from_on
     eventually(LIMIT, || status(&cluster), || voters(&cluster) == wished && status(&cluster).contains("all well"));
 }
 
+/// As when machines lose power: their connections are not reset.
+#[test]
+fn votes_are_not_left_to_nodes_that_are_silent_and_not_yet_missed() {
+    let mut cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
+    eventually(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
+    for node in &cluster.nodes[2..4] {
+        node.signal("STOP");
+        node.wait_stopped();
+    }
+    // Refused, if this machine is so slow that they are missed by now.
+    cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[1])]);
+    // The driver looks twice a second.
+    std::thread::sleep(Duration::from_secs(2));
+    cluster.nodes[2..4].iter_mut().for_each(Node::kill);
+    let decides = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "PAUSE"]).text() == "OK";
+    eventually(Duration::from_secs(30), || status(&cluster), decides);
+}
+
 #[test]
 fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
     let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
