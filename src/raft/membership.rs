@@ -4,15 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use openraft::Instant;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftStateMachine;
-use openraft::type_config::TypeConfigExt;
 
 use crate::cluster::{NodeId, ReplicaId};
 use crate::raft::types::{Member, StoredMembership, TypeConfig};
-
-/// For an answer to a heartbeat.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A group's membership and how far each member's log is.
 #[derive(Debug, Clone, Default)]
@@ -22,6 +19,8 @@ pub struct MembershipStatus {
     pub members: BTreeMap<ReplicaId, NodeId>,
     /// Highest log index known to be on the member; only the leader knows.
     pub matched: BTreeMap<ReplicaId, u64>,
+    /// How long ago the last request was sent that the member has answered; only the leader knows, and has just answered itself.
+    pub heard: BTreeMap<ReplicaId, Duration>,
     pub last_log_index: u64,
     /// A change is under way: two sets of voters must agree.
     pub joint: bool,
@@ -36,10 +35,12 @@ pub(super) fn status<SM: RaftStateMachine<TypeConfig>>(raft: &openraft::Raft<Typ
     let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
     let matched = metrics.replication.iter().flatten();
+    let heard = metrics.heartbeat.iter().flatten().filter_map(|(id, sent)| Some((*id, sent.as_ref()?.elapsed())));
     MembershipStatus {
         voters: membership.voter_ids().map(ReplicaId).collect(),
         members: membership.nodes().map(|(id, member)| (ReplicaId(*id), member.node)).collect(),
         matched: matched.filter_map(|(id, log_id)| Some((ReplicaId(*id), log_id.as_ref()?.index))).collect(),
+        heard: heard.chain([(metrics.id, Duration::ZERO)]).map(|(id, ago)| (ReplicaId(id), ago)).collect(),
         last_log_index: metrics.last_log_index.unwrap_or(0),
         joint: membership.get_joint_config().len() > 1,
     }
@@ -69,29 +70,8 @@ pub(super) async fn change_voters<SM: RaftStateMachine<TypeConfig>>(
     learners_stay: bool,
 ) -> Result<(), ChangeError> {
     let voters: BTreeSet<u64> = voters.iter().map(|replica| replica.0).collect();
-    hear_majority(raft, &voters).await?;
     let changed = raft.change_membership(voters, learners_stay).await;
     changed.map(|_| ()).map_err(|error| ChangeError(error.to_string()))
-}
-
-/// Returns when most of `voters` have answered what was sent after this call.
-///
-/// § A connection outlives a machine that loses power by seconds. A change to voters of which most are silent could be neither committed nor taken back,
-/// and the group would stand still that has a majority of its old ones.
-async fn hear_majority<SM: RaftStateMachine<TypeConfig>>(
-    raft: &openraft::Raft<TypeConfig, SM>,
-    voters: &BTreeSet<u64>,
-) -> Result<(), ChangeError> {
-    let asked = TypeConfig::now();
-    raft.trigger().heartbeat().await.map_err(|error| ChangeError(error.to_string()))?;
-    let have_answered = |metrics: &openraft::RaftMetrics<TypeConfig>| {
-        let answered = |voter| metrics.heartbeat.as_ref()?.get(voter)?.as_deref().copied();
-        let heard = voters.iter().filter(|voter| **voter == metrics.id || answered(*voter) >= Some(asked));
-        // One that leads no more is told so by the change.
-        metrics.heartbeat.is_none() || 2 * heard.count() > voters.len()
-    };
-    let heard = raft.wait(Some(ANSWER_WAIT_MAX)).metrics(have_answered, "a majority of the new voters").await;
-    heard.map(|_| ()).map_err(|_| ChangeError("most of those that are to vote do not answer".to_owned()))
 }
 
 pub(super) async fn remove_learners<SM: RaftStateMachine<TypeConfig>>(

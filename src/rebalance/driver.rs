@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, META_VOTER_COUNT_SAFE, MetaRole, NodeId, ReplicaId, Topology};
 use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
-use crate::rebalance::plan::{Desired, Step, next_step, weakens};
+use crate::rebalance::plan::{Desired, Step, have_answered, next_step, weakens};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// While a membership is being changed.
@@ -42,19 +42,44 @@ struct Led {
     awaited: Option<AwaitedSnapshot>,
     /// It is to be handed over since then, as this node, or its replica, is to go.
     due: Option<Instant>,
+    wish: Wish,
+}
+
+/// The voters that a group is to get next, and since when.
+#[derive(Default)]
+struct Wish(Option<(BTreeSet<ReplicaId>, Instant)>);
+
+impl Wish {
+    /// `step`, or `Wait` while it is a change to voters that have yet to answer. To be told each step.
+    ///
+    /// § Not by waiting for them: what is changed has to be what is wished at that moment. A node may be forgotten meanwhile, and would get a vote that it never casts.
+    fn check(&mut self, step: Option<Step>, status: &MembershipStatus, reachable: &BTreeSet<NodeId>) -> Option<Step> {
+        let before = self.0.take();
+        let Some(Step::ChangeVoters(voters)) = &step else { return step };
+        let since = before.filter(|(wished, _)| wished == voters).map_or_else(Instant::now, |(_, since)| since);
+        if have_answered(voters, status, reachable, since.elapsed()) {
+            return step;
+        }
+        self.0 = Some((voters.clone(), since));
+        Some(Step::Wait)
+    }
 }
 
 /// Runs until aborted.
 pub async fn drive(replication: Arc<Replication>) {
     let mut led: BTreeMap<GroupId, Led> = BTreeMap::new();
-    let (mut busy, mut returned) = (false, None);
+    let (mut busy, mut returned, mut meta_wish) = (false, None, Wish::default());
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { INTERVAL }).await;
-        busy = replication.leads_meta() && !step_meta(&replication).await;
+        if replication.leads_meta() {
+            busy = !step_meta(&replication, &mut meta_wish).await;
+        } else {
+            (busy, meta_wish) = (false, Wish::default());
+        }
         let groups = replication.led_groups();
         led.retain(|id, _| groups.iter().any(|group| group.id() == *id));
         for group in groups {
-            let begun = || Led { since: Instant::now(), awaited: None, due: None };
+            let begun = || Led { since: Instant::now(), awaited: None, due: None, wish: Wish::default() };
             let known = led.entry(group.id()).or_insert_with(begun);
             let done = step_group(&replication, &group, known).await;
             busy |= !done;
@@ -84,12 +109,17 @@ fn turn_of(topology: &Topology, own: NodeId, now: Timestamp) -> Option<i64> {
 }
 
 /// True when the meta group has the membership it should have.
-async fn step_meta(replication: &Replication) -> bool {
+async fn step_meta(replication: &Replication, wish: &mut Wish) -> bool {
     let (topology, status, reachable) =
         (replication.topology(), replication.meta_membership(), replication.reachable());
     let desired = desired_of_meta(&topology, &status, &reachable);
     let Some(own) = topology.meta_replica_on(replication.node()) else { return true };
-    match step_for(own, None, &desired, &status, &reachable, &replication.cuts()) {
+    // § The scheduler goes by the newest topology when it forgets a node that has no vote: that one must not get one by an older.
+    if desired.voters != desired_of_meta(&replication.newest_topology(), &status, &reachable).voters {
+        return false;
+    }
+    let step = step_for(own, None, &desired, &status, &reachable, &replication.cuts());
+    match wish.check(step, &status, &reachable) {
         Some(step) => take(replication, GroupId::META, step).await,
         None => {
             let stays = |replica| desired.voters.get(&replica).is_some_and(|node| reachable.contains(node));
@@ -173,6 +203,7 @@ async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led
     let desired = Desired { voters: info.replicas.clone(), learners: BTreeMap::new() };
     let (status, reachable) = (replication.membership(group), replication.reachable());
     let step = step_for(group.replica(), Some(info.preferred), &desired, &status, &reachable, &replication.cuts());
+    let step = led.wish.check(step, &status, &reachable);
     // Not before the scheduler has said to whom, and that one votes, unless it is away: each hand-over sends all clients for the map.
     let has_heir = status.voters.contains(&info.preferred) || !reachable.contains(&info.replicas[&info.preferred]);
     let leaves = topology.draining(replication.node()).is_some() && info.preferred != group.replica() && has_heir;

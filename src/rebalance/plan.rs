@@ -5,12 +5,16 @@
 //! hold the log than before.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::cluster::{NodeId, ReplicaId};
 use crate::raft::MembershipStatus;
 
 /// A learner this close to the leader's log is ready to vote.
 const PROMOTION_LAG_ENTRIES_MAX: u64 = 64;
+
+/// A connection outlives a silent node by less than this.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The membership the topology wants.
 #[derive(Debug, Clone, Default)]
@@ -59,6 +63,22 @@ pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTree
     if gone.is_empty() { Step::Done } else { Step::RemoveLearners(gone) }
 }
 
+/// § Whether those of `voters` that seem to be there have answered in the time for which the change to them has been `wished`. A connection outlives a machine
+/// that loses power by seconds: its replica would get or keep a vote instead of one that is there, and a change to voters of which most are silent could be
+/// neither committed nor taken back. One that stays connected and silent is not waited for for ever.
+pub fn have_answered(
+    voters: &BTreeSet<ReplicaId>,
+    status: &MembershipStatus,
+    reachable: &BTreeSet<NodeId>,
+    wished: Duration,
+) -> bool {
+    let has_answered = |voter: &ReplicaId| status.heard.get(voter).is_some_and(|ago| *ago <= wished);
+    let mut there =
+        voters.iter().filter(|voter| status.members.get(voter).is_some_and(|node| reachable.contains(node)));
+    2 * voters.iter().filter(|voter| has_answered(voter)).count() > voters.len()
+        && (wished > SILENCE_MAX || there.all(has_answered))
+}
+
 /// § Whether the change to the desired voters gives up one that is there for one that the leader reaches and another voter does not: the group would
 /// outlive no loss of its leader. One that is away anyway may go. `cuts`: see `Replication::cuts`.
 pub fn weakens(
@@ -90,7 +110,7 @@ mod tests {
             members: members(all),
             matched: matched.iter().map(|(id, index)| (ReplicaId(*id), *index)).collect(),
             last_log_index: 1000,
-            joint: false,
+            ..MembershipStatus::default()
         }
     }
 
@@ -112,6 +132,23 @@ mod tests {
         let fewer = Desired { voters: members(&[1, 2, 3]), learners: BTreeMap::new() };
         let five = status(&[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5], &[]);
         assert_eq!(next_step(&fewer, &five, &nodes(&[3, 4, 5])), Step::Wait);
+    }
+
+    #[test]
+    fn voters_are_changed_when_those_that_are_connected_have_answered_since_it_was_wished() {
+        let all = &[1, 2, 3][..];
+        for (seconds_ago, reachable, wished, expected) in [
+            ([0, 1, 1], all, 1, true),
+            ([0, 1, 2], all, 1, false),
+            ([0, 1, 2], &[1, 2], 1, true),
+            ([0, 1, 20], all, 11, true),
+            ([0, 20, 20], all, 11, false),
+        ] {
+            let heard = (1..).map(ReplicaId).zip(seconds_ago.map(Duration::from_secs)).collect();
+            let status = MembershipStatus { heard, ..status(&[1, 2, 3], &[1, 2, 3], &[]) };
+            let found = have_answered(&status.voters, &status, &nodes(reachable), Duration::from_secs(wished));
+            assert_eq!(found, expected, "{seconds_ago:?} {reachable:?}");
+        }
     }
 
     #[test]

@@ -103,6 +103,19 @@ fn votes_are_not_left_to_nodes_that_are_silent_and_not_yet_missed() {
 }
 
 #[test]
+fn a_voter_that_is_silent_and_not_yet_missed_does_not_keep_its_vote_instead_of_one_that_is_there() {
+    let cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let status = || operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
+    eventually(LIMIT, status, || status().contains("all well"));
+    cluster.nodes[1].signal("STOP");
+    cluster.nodes[1].wait_stopped();
+    let ask = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[4])]).text();
+    eventually(LIMIT, status, || ask() == "OK");
+    let living = BTreeSet::from([0, 2, 3].map(|index| address(&cluster.nodes[index])));
+    eventually(Duration::from_secs(60), status, || BTreeSet::from_iter(homes(&cluster.nodes[0], 0, true)) == living);
+}
+
+#[test]
 fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
     let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(3, &flags);

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use super::failures::{Written, check_nothing_lost, write_at_ease};
-use super::growing::{homes, operate, wait_even, wait_spread};
+use super::growing::{AT_EASE, homes, operate, wait_even, wait_spread};
 use super::harness::{Cluster, Node, Reply, eventually};
 use super::moves::{check_each_once, place, start_move};
 use crate::host::VIOLATION;
@@ -341,6 +341,34 @@ fn a_node_that_is_away_as_it_joins_is_not_passed_over_for_a_later_one() {
     let learners = || homes(&trial.cluster.nodes[0], 0, false) == [trial.cluster.nodes[5].address().to_string()];
     trial.wait("the last one has no vote", || learners().then_some(()));
     trial.finish();
+}
+
+#[test]
+fn a_node_that_is_forgotten_as_it_was_to_get_a_vote_gets_none() {
+    let mut cluster = Cluster::prepare(1, &[&["--replicas", "1"], &AT_EASE[..]].concat());
+    let join = cluster.nodes[0].address().to_string();
+    let joiner = cluster.add(&[&["--join", &join], &AT_EASE[..]].concat());
+    let mut trial = Trial { cluster, stop: Arc::default(), clients: Vec::new() };
+    trial.halt("meta-learner");
+    (0..2).for_each(|node| trial.start_node(node));
+    let late = &trial.cluster.nodes[joiner];
+    let is_connected = || !trial.cluster.nodes[0].ask(&["CLUSTER", "LINKS"]).items().is_empty();
+    trial.wait("it is to be a learner", || trial.reached("meta-learner").filter(|_| is_connected()));
+    trial.release("meta-learner");
+    let began = Instant::now();
+    while !trial.cluster.nodes[0].log().contains("AddLearner") && began.elapsed() < LIMIT {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    // It has the log by then, and the driver looks next in a tenth of a second.
+    std::thread::sleep(Duration::from_millis(40));
+    late.signal("STOP");
+    std::thread::sleep(Duration::from_millis(300));
+    let mut operator = trial.cluster.nodes[0].connect();
+    operator.send(&["CLUSTER", "KVORUM", "REMOVE", &late.address().to_string(), "force"]).expect("sends");
+    std::thread::sleep(Duration::from_secs(1));
+    late.signal("CONT");
+    assert_eq!(trial.cluster.nodes[joiner].wait(LIMIT), Some(0), "{:?}", operator.receive());
+    trial.order(&["PAUSE"]);
 }
 
 #[test]
