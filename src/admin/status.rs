@@ -142,7 +142,8 @@ fn hindering<'a>(status: &'a ClusterStatus, leaving: &str, group: &GroupStatus) 
         let taking = others.filter(|node| takes(&node.id));
         taking.partition::<Vec<_>, _>(|node| is_able(node.state))
     };
-    let (_, late) = of(&|id| replica_on(id).is_some_and(|replica| !replica.voter && !replica.leaving));
+    let is_awaited = |replica: &ReplicaStatus| group.id == 0 || !replica.voter && !replica.leaving;
+    let (_, late) = of(&|id| replica_on(id).is_some_and(is_awaited));
     let (able, unable) = of(&|id| replica_on(id).is_none());
     let has_heir = replica_on(leaving).is_some_and(|replica| replica.leaving);
     let alone = if able.is_empty() && !has_heir { unable } else { Vec::new() };

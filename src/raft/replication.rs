@@ -240,6 +240,16 @@ impl Replication {
         self.announce();
     }
 
+    /// As a candidate does of which no voter hears.
+    #[cfg(test)]
+    pub fn announce_election(&self, group: GroupId) {
+        let mut hints = Hints::clone(&self.hints.load());
+        let term = hints.leader(group).map_or(0, |leader| leader.term) + 1;
+        hints.learn_election(group, crate::cluster::Ballot { term, replica: ReplicaId(0) });
+        self.hints.store(Arc::new(hints));
+        self.announce();
+    }
+
     fn announce(&self) {
         let news = News {
             hints: Hints::clone(&self.hints.load()),

@@ -8,9 +8,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::clock::Timestamp;
-use crate::cluster::{GroupId, META_VOTER_COUNT_SAFE, MetaRole, NodeId, ReplicaId, Topology};
+use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
 use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
 use crate::rebalance::plan::{Desired, Step, have_answered, next_step, weakens};
+use crate::rebalance::votes::desired_of_meta;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// While a membership is being changed.
@@ -35,6 +36,9 @@ const CLOSE_ENTRIES: u64 = 64;
 /// How long a leader that is to go waits for the preferred voter to be able to lead, before another will do.
 const HEIR_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// An election that has not unseated the leader after this will not.
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// A group that this node leads.
 struct Led {
     since: Instant,
@@ -45,22 +49,28 @@ struct Led {
     wish: Wish,
 }
 
-/// The voters that a group is to get next, and since when.
+/// A change of voters that waits for their answers.
 #[derive(Default)]
-struct Wish(Option<(BTreeSet<ReplicaId>, Instant)>);
+struct Wish {
+    /// Each with whether it is connected. When one that was waited for is missed, what the others have answered meanwhile is old.
+    voters: BTreeMap<ReplicaId, bool>,
+    since: Option<Instant>,
+}
 
 impl Wish {
     /// `step`, or `Wait` while it is a change to voters that have yet to answer. To be told each step.
     ///
     /// § Not by waiting for them: what is changed has to be what is wished at that moment. A node may be forgotten meanwhile, and would get a vote that it never casts.
     fn check(&mut self, step: Option<Step>, status: &MembershipStatus, reachable: &BTreeSet<NodeId>) -> Option<Step> {
-        let before = self.0.take();
+        let before = std::mem::take(self);
         let Some(Step::ChangeVoters(voters)) = &step else { return step };
-        let since = before.filter(|(wished, _)| wished == voters).map_or_else(Instant::now, |(_, since)| since);
-        if have_answered(voters, status, reachable, since.elapsed()) {
+        let is_connected = |voter| status.members.get(voter).is_some_and(|node| reachable.contains(node));
+        let voters = voters.iter().map(|voter| (*voter, is_connected(voter))).collect();
+        let since = before.since.filter(|_| before.voters == voters).unwrap_or_else(Instant::now);
+        if have_answered(&voters, status, since.elapsed()) {
             return step;
         }
-        self.0 = Some((voters.clone(), since));
+        *self = Self { voters, since: Some(since) };
         Some(Step::Wait)
     }
 }
@@ -69,8 +79,10 @@ impl Wish {
 pub async fn drive(replication: Arc<Replication>) {
     let mut led: BTreeMap<GroupId, Led> = BTreeMap::new();
     let (mut busy, mut returned, mut meta_wish) = (false, None, Wish::default());
+    let mut contested = BTreeMap::new();
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { INTERVAL }).await;
+        end_elections(&replication, &mut contested).await;
         if replication.leads_meta() {
             busy = !step_meta(&replication, &mut meta_wish).await;
         } else {
@@ -96,6 +108,23 @@ pub async fn drive(replication: Arc<Replication>) {
                 }
             }
         }
+    }
+}
+
+/// `contested`: groups that are led here though a later election is heard of, and since when.
+///
+/// § A candidate may tell of its election and be lost before any voter hears of it. The leader goes on, and all other nodes would send nobody to it until they
+/// hear of one of a later term: a hand-over makes one.
+async fn end_elections(replication: &Replication, contested: &mut BTreeMap<GroupId, Instant>) {
+    let (hints, groups) = (replication.hints(), replication.led_groups());
+    let led = groups.iter().map(|group| group.id()).chain(replication.leads_meta().then_some(GroupId::META));
+    let since = |group| (group, contested.get(&group).copied().unwrap_or_else(Instant::now));
+    *contested = led.filter(|group| !hints.is_current(*group)).map(since).collect();
+    let Some((id, _)) = contested.extract_if(.., |_, since| since.elapsed() > ELECTION_WAIT_MAX).next() else { return };
+    tracing::info!(group = %id, "others wait for the end of an election that this leader has outlasted: it hands over");
+    match groups.iter().find(|group| group.id() == id) {
+        Some(group) => hand_over(replication, group, |_| true).await,
+        None => replication.hand_over_meta(|_| true).await,
     }
 }
 
@@ -127,41 +156,6 @@ async fn step_meta(replication: &Replication, wish: &mut Wish) -> bool {
             false
         }
     }
-}
-
-/// The members that the topology wishes, with other votes where nodes are away. A restart alone moves none: nobody is to get or give up one then.
-fn desired_of_meta(topology: &Topology, status: &MembershipStatus, reachable: &BTreeSet<NodeId>) -> Desired {
-    let members = topology.meta_members();
-    let node_of = |replica: &ReplicaId| members[replica].0;
-    let is_there =
-        |replica: &ReplicaId| reachable.contains(&node_of(replica)) && !topology.is_given_up(node_of(replica));
-    let votes = |replica: &ReplicaId| status.voters.contains(replica);
-    let (mut voters, others): (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) =
-        members.keys().partition(|replica| members[*replica].1 == MetaRole::Voter);
-    let mut spare: Vec<ReplicaId> = others.into_iter().filter(is_there).collect();
-    spare.retain(|replica| topology.draining(node_of(replica)).is_none());
-    spare.sort_by_key(|replica| !votes(replica));
-    let mut away: Vec<ReplicaId> = voters.iter().copied().filter(|replica| !is_there(replica)).collect();
-    away.sort_by_key(|replica| !votes(replica));
-    let one_leaves = topology.staying().count() < topology.nodes().len();
-    for replica in away {
-        // § A voter that is there keeps its vote in the place of one that is away. Of five voters with one away, three would be left with that one among
-        // them, and the next failure would stop the group.
-        // § One that is away cannot get a vote, nor can any other in the same change: the dead would keep theirs beside living learners.
-        if spare.first().is_some_and(|other| votes(other) || !votes(&replica)) {
-            voters.remove(&replica);
-            voters.insert(spare.remove(0));
-        } else if !votes(&replica) {
-            let are_enough = voters.iter().filter(|voter| is_there(voter)).count() >= META_VOTER_COUNT_SAFE;
-            // Else a node that leaves keeps its vote, but not for ever.
-            if are_enough || one_leaves && topology.is_given_up(node_of(&replica)) {
-                voters.remove(&replica);
-            }
-        }
-    }
-    let homes = members.keys().map(|replica| (*replica, node_of(replica)));
-    let (voters, learners) = homes.partition(|(replica, _)| voters.contains(replica));
-    Desired { voters, learners }
 }
 
 /// What the leader `own` changes next; `None` if it hands over first. `cuts`: see `Replication::cuts`.
@@ -265,7 +259,7 @@ async fn hand_over(replication: &Replication, group: &Arc<Group>, wanted: impl F
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{MetaOp, fixture_node, fixture_topology};
+    use crate::cluster::{fixture_node, fixture_topology};
 
     fn members(ids: &[u64]) -> BTreeMap<ReplicaId, NodeId> {
         ids.iter().map(|id| (ReplicaId(*id), NodeId([*id as u8; 20]))).collect()
@@ -316,34 +310,21 @@ mod tests {
         assert_eq!(step(Case { cut: Some([2, 4]), ..comes() }), Some(Step::Wait), "it would weaken the group");
     }
 
-    #[test]
-    fn votes_of_the_meta_group_stay_with_nodes_that_are_there() {
-        let voters_of = |nodes: u8, leaves: Option<u8>, voting: &[u8], away: &[u8]| {
-            let mut topology = fixture_topology(nodes.into(), 1, 1);
-            if let Some(node) = leaves.map(fixture_node) {
-                topology.apply(&MetaOp::Drain { node, successor: None, gone: false }).expect("applies");
-            }
-            let replica = |number: &u8| topology.meta_replica_on(fixture_node(*number)).expect("a member");
-            let status = MembershipStatus { voters: voting.iter().map(replica).collect(), ..Default::default() };
-            let reachable = (1..=nodes).filter(|number| !away.contains(number)).map(fixture_node).collect();
-            let desired = desired_of_meta(&topology, &status, &reachable);
-            assert_eq!(desired.voters.len() + desired.learners.len(), usize::from(nodes));
-            (1..=nodes).filter(|number| desired.voters.contains_key(&replica(number))).collect::<Vec<_>>()
+    #[tokio::test(start_paused = true)]
+    async fn voters_answer_anew_when_one_that_was_waited_for_is_missed() {
+        let second = Duration::from_secs(1);
+        let check = |wish: &mut Wish, ago: [u32; 3], reachable: &[u64]| {
+            let heard = (1..).map(ReplicaId).zip(ago.map(|ago| ago * second)).collect();
+            let status = MembershipStatus { members: members(&[1, 2, 3]), heard, ..MembershipStatus::default() };
+            wish.check(change_to(&[1, 2, 3]), &status, &members(reachable).into_values().collect()) != Some(Step::Wait)
         };
-        let all = &[1, 2, 3, 4, 5];
-        assert_eq!(voters_of(5, Some(1), all, &[]), [2, 3, 4]);
-        assert_eq!(voters_of(5, Some(1), all, &[2]), [3, 4, 5]);
-        assert_eq!(voters_of(5, Some(1), &[3, 4, 5], &[2]), [3, 4, 5], "so it stays");
-        assert_eq!(voters_of(5, Some(1), &[3, 4, 5], &[]), [2, 3, 4], "until that one is back");
-        assert_eq!(voters_of(5, Some(1), all, &[2, 5]), [2, 3, 4], "there is no better one");
-        assert_eq!(voters_of(4, None, &[1, 2, 3], &[2]), [1, 2, 3], "a restart");
-        assert_eq!(
-            voters_of(5, Some(3), &[1, 3, 4], &[2]),
-            [1, 4, 5],
-            "a learner that is there instead of one that is not"
-        );
-        assert_eq!(voters_of(6, Some(1), all, &[6]), [2, 3, 4, 5], "no other is there, and these are enough");
-        assert_eq!(voters_of(4, Some(1), &[1, 2, 3], &[4]), [2, 3, 4], "two would be too few: it is waited for");
+        let mut wish = Wish::default();
+        assert!(!check(&mut wish, [0, 1, 1], &[1, 2, 3]));
+        tokio::time::advance(2 * second).await;
+        assert!(!check(&mut wish, [0, 3, 1], &[1, 2, 3]));
+        assert!(!check(&mut wish, [0, 3, 1], &[1, 3]), "the third may have fallen silent since");
+        tokio::time::advance(second).await;
+        assert!(check(&mut wish, [0, 4, 1], &[1, 3]));
     }
 
     #[test]

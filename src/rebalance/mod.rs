@@ -13,6 +13,7 @@ mod scheduler;
 mod sending;
 mod slots;
 mod turns;
+mod votes;
 
 pub use balance::slot_weights_now;
 pub use driver::drive;

@@ -15,6 +15,8 @@ const PROMOTION_LAG_ENTRIES_MAX: u64 = 64;
 
 /// A connection outlives a silent node by less than this.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// Of the answers by which a change goes on after that.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The membership the topology wants.
 #[derive(Debug, Clone, Default)]
@@ -63,20 +65,15 @@ pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTree
     if gone.is_empty() { Step::Done } else { Step::RemoveLearners(gone) }
 }
 
-/// § Whether those of `voters` that seem to be there have answered in the time for which the change to them has been `wished`. A connection outlives a machine
+/// § Whether those of `voters` that are connected (true) have answered in the time for which the change to them has been `wished`. A connection outlives a machine
 /// that loses power by seconds: its replica would get or keep a vote instead of one that is there, and a change to voters of which most are silent could be
 /// neither committed nor taken back. One that stays connected and silent is not waited for for ever.
-pub fn have_answered(
-    voters: &BTreeSet<ReplicaId>,
-    status: &MembershipStatus,
-    reachable: &BTreeSet<NodeId>,
-    wished: Duration,
-) -> bool {
-    let has_answered = |voter: &ReplicaId| status.heard.get(voter).is_some_and(|ago| *ago <= wished);
-    let mut there =
-        voters.iter().filter(|voter| status.members.get(voter).is_some_and(|node| reachable.contains(node)));
-    2 * voters.iter().filter(|voter| has_answered(voter)).count() > voters.len()
-        && (wished > SILENCE_MAX || there.all(has_answered))
+pub fn have_answered(voters: &BTreeMap<ReplicaId, bool>, status: &MembershipStatus, wished: Duration) -> bool {
+    let is_late = wished > SILENCE_MAX;
+    let within = if is_late { ANSWER_AGE_MAX } else { wished };
+    let has_answered = |voter: &ReplicaId| status.heard.get(voter).is_some_and(|ago| *ago <= within);
+    2 * voters.keys().filter(|voter| has_answered(voter)).count() > voters.len()
+        && (is_late || voters.iter().all(|(voter, is_connected)| !is_connected || has_answered(voter)))
 }
 
 /// § Whether the change to the desired voters gives up one that is there for one that the leader reaches and another voter does not: the group would
@@ -142,11 +139,12 @@ mod tests {
             ([0, 1, 2], all, 1, false),
             ([0, 1, 2], &[1, 2], 1, true),
             ([0, 1, 20], all, 11, true),
-            ([0, 20, 20], all, 11, false),
+            ([0, 5, 20], all, 11, false),
         ] {
             let heard = (1..).map(ReplicaId).zip(seconds_ago.map(Duration::from_secs)).collect();
             let status = MembershipStatus { heard, ..status(&[1, 2, 3], &[1, 2, 3], &[]) };
-            let found = have_answered(&status.voters, &status, &nodes(reachable), Duration::from_secs(wished));
+            let voters = all.iter().map(|id| (ReplicaId(*id), reachable.contains(id))).collect();
+            let found = have_answered(&voters, &status, Duration::from_secs(wished));
             assert_eq!(found, expected, "{seconds_ago:?} {reachable:?}");
         }
     }

@@ -14,7 +14,7 @@ use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 26] = [
+pub const SCRIPTS: [Scenario; 27] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -29,6 +29,7 @@ pub const SCRIPTS: [Scenario; 26] = [
     DEPARTURES,
     CUT_LINK,
     LOST_QUORUM,
+    LOST_CANDIDATE,
     LOSS_OF_ALL,
     EVERY_SECOND,
     LOST_SENDER,
@@ -100,6 +101,8 @@ pub const DEPARTURES: Scenario = Scenario { name: "departures", disturb: departu
 pub const CUT_LINK: Scenario = Scenario { name: "cut-link", disturb: cut_link, ..Scenario::drawn() };
 /// Two of three nodes are gone, and nothing else happens for a while.
 pub const LOST_QUORUM: Scenario = Scenario { name: "lost-quorum", disturb: lost_quorum, ..Scenario::drawn() };
+/// All nodes hear of an election, but no voter does.
+pub const LOST_CANDIDATE: Scenario = Scenario { name: "lost-candidate", disturb: lost_candidate, ..Scenario::drawn() };
 /// All nodes lose power, and with it what they had acknowledged; the operator accepts that.
 pub const LOSS_OF_ALL: Scenario =
     Scenario { name: "loss-of-all", disturb: loss_of_all, fsync: Fsync::No, ..Scenario::drawn() };
@@ -408,6 +411,26 @@ fn lost_quorum(world: &mut World) -> Result<(), String> {
         let all_ready = |world: &World| all.iter().all(|node| world.machines[*node].readiness().is_ok());
         if !world.pass_until(LEADER_WAIT_MS_MAX, all_ready)? {
             return Err("nodes that are back are not ready".to_owned());
+        }
+    }
+    Ok(())
+}
+
+fn lost_candidate(world: &mut World) -> Result<(), String> {
+    world.pass(1000)?;
+    for group in [FIRST, GroupId::META] {
+        let leader = await_leader(world)?;
+        let candidate = others(world, &[leader])[0];
+        world.machines[candidate].shared().expect("it runs").replication.announce_election(group);
+        world.count("lost candidate");
+        let is_led = |world: &World| {
+            world.machines.iter().all(|machine| machine.shared().is_some_and(|it| it.replication.is_led(group)))
+        };
+        if !world.pass_until(PAUSE_MS, |world| !is_led(world))? {
+            return Err(format!("nobody has heard of the election in group {group}"));
+        }
+        if !world.pass_until(CUT_NOTICED_MS_MAX, is_led)? {
+            return Err(format!("group {group} is taken for leaderless, and its leader lives"));
         }
     }
     Ok(())
