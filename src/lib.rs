@@ -72,6 +72,7 @@
 //!   12 ns against 42 ns for a bulk string of 64 bytes.
 //! * A group's leader brings its own membership to what the topology wants (`rebalance/driver.rs`), instead of the meta leader asking it to: one
 //!   orchestrator per group all the same, and no message that could be lost.
+//! * Where votes of the meta group are to move, they go to nodes that are there rather than to those that the topology names (`rebalance/votes.rs`).
 //! * A removed or moved replica stays, as `departing`, until its group's leader has committed a membership without it (`cluster/changes.rs`): until then its
 //!   vote still counts.
 //! * Before a group gets a new replica, its leader makes a snapshot if that is much less to send (`raft/replication/new_replicas.rs`): openraft

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
 use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
-use crate::rebalance::plan::{Desired, Step, have_answered, next_step, weakens};
+use crate::rebalance::plan::{Desired, Step, answering, have_answered, next_step, weakens};
 use crate::rebalance::votes::desired_of_meta;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -124,7 +124,11 @@ async fn end_elections(replication: &Replication, contested: &mut BTreeMap<Group
     tracing::info!(group = %id, "others wait for the end of an election that this leader has outlasted: it hands over");
     match groups.iter().find(|group| group.id() == id) {
         Some(group) => hand_over(replication, group, |_| true).await,
-        None => replication.hand_over_meta(|_| true).await,
+        None => {
+            let status = replication.meta_membership();
+            let has_answered = |replica| status.heard.get(&replica).is_some_and(|ago| *ago < ELECTION_WAIT_MAX);
+            replication.hand_over_meta(has_answered).await;
+        }
     }
 }
 
@@ -139,8 +143,8 @@ fn turn_of(topology: &Topology, own: NodeId, now: Timestamp) -> Option<i64> {
 
 /// True when the meta group has the membership it should have.
 async fn step_meta(replication: &Replication, wish: &mut Wish) -> bool {
-    let (topology, status, reachable) =
-        (replication.topology(), replication.meta_membership(), replication.reachable());
+    let (topology, status) = (replication.topology(), replication.meta_membership());
+    let reachable = answering(&status, &replication.reachable());
     let desired = desired_of_meta(&topology, &status, &reachable);
     let Some(own) = topology.meta_replica_on(replication.node()) else { return true };
     // § The scheduler goes by the newest topology when it forgets a node that has no vote: that one must not get one by an older.

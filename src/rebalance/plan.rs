@@ -67,13 +67,20 @@ pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTree
 
 /// § Whether those of `voters` that are connected (true) have answered in the time for which the change to them has been `wished`. A connection outlives a machine
 /// that loses power by seconds: its replica would get or keep a vote instead of one that is there, and a change to voters of which most are silent could be
-/// neither committed nor taken back. One that stays connected and silent is not waited for for ever.
+/// neither committed nor taken back. One that stays connected and silent is not waited for for ever if it has a vote, and gets none.
 pub fn have_answered(voters: &BTreeMap<ReplicaId, bool>, status: &MembershipStatus, wished: Duration) -> bool {
     let is_late = wished > SILENCE_MAX;
     let within = if is_late { ANSWER_AGE_MAX } else { wished };
     let has_answered = |voter: &ReplicaId| status.heard.get(voter).is_some_and(|ago| *ago <= within);
+    let is_passed = |voter: &ReplicaId| !voters[voter] || is_late && status.voters.contains(voter);
     2 * voters.keys().filter(|voter| has_answered(voter)).count() > voters.len()
-        && (is_late || voters.iter().all(|(voter, is_connected)| !is_connected || has_answered(voter)))
+        && voters.keys().all(|voter| has_answered(voter) || is_passed(voter))
+}
+
+/// Those of `connected` but for nodes whose member has long been silent all the same, as with a disk that hangs.
+pub fn answering(status: &MembershipStatus, connected: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let silent = status.heard.iter().filter(|(_, ago)| **ago > SILENCE_MAX);
+    connected - &silent.filter_map(|(replica, _)| status.members.get(replica).copied()).collect()
 }
 
 /// § Whether the change to the desired voters gives up one that is there for one that the leader reaches and another voter does not: the group would
@@ -147,6 +154,15 @@ mod tests {
             let found = have_answered(&voters, &status, Duration::from_secs(wished));
             assert_eq!(found, expected, "{seconds_ago:?} {reachable:?}");
         }
+    }
+
+    #[test]
+    fn a_member_that_is_connected_and_has_long_been_silent_gets_no_vote() {
+        let heard = (1..).map(ReplicaId).zip([0, 1, 20].map(Duration::from_secs)).collect();
+        let status = MembershipStatus { heard, ..status(&[1, 2], &[1, 2, 3, 4], &[]) };
+        let voters = [1, 2, 3].map(|id| (ReplicaId(id), true)).into();
+        assert!(!have_answered(&voters, &status, Duration::from_secs(11)));
+        assert_eq!(answering(&status, &nodes(&[1, 2, 3, 4])), nodes(&[1, 2, 4]), "the last has only just been added");
     }
 
     #[test]
