@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::growing::{AT_EASE, LIMIT, address, homes, operate, wait_spread};
 use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually};
+use super::shim::Shim;
 use crate::host::VIOLATION;
 
 #[test]
@@ -113,6 +114,29 @@ fn a_voter_that_is_silent_and_not_yet_missed_does_not_keep_its_vote_instead_of_o
     eventually(LIMIT, status, || ask() == "OK");
     let living = BTreeSet::from([0, 2, 3].map(|index| address(&cluster.nodes[index])));
     eventually(Duration::from_secs(60), status, || BTreeSet::from_iter(homes(&cluster.nodes[0], 0, true)) == living);
+}
+
+#[test]
+fn a_learner_whose_disk_hangs_gets_no_vote() {
+    let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
+    let mut cluster = Cluster::start(3, &flags);
+    let Some(shim) = Shim::build(cluster.directory(), "control") else {
+        println!("skipped: no C compiler here");
+        return;
+    };
+    let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
+    let hung = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &flags[..]].concat());
+    shim.load_into(&mut cluster.nodes[hung]);
+    cluster.nodes[hung].start();
+    eventually(LIMIT, || status(&cluster), || cluster.nodes[hung].is_ready() && status(&cluster).contains("all well"));
+    shim.slow_syncs(LIMIT);
+    let ask = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[2])]).text();
+    eventually(LIMIT, || status(&cluster), || ask() == "OK");
+    // A voter that is connected and silent is waited for for ten seconds.
+    std::thread::sleep(Duration::from_secs(13));
+    cluster.nodes[1].kill();
+    let decides = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "PAUSE"]).text() == "OK";
+    eventually(Duration::from_secs(30), || status(&cluster), decides);
 }
 
 #[test]

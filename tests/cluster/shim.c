@@ -22,7 +22,7 @@ struct control {
     volatile int64_t operations_left;
     /* Or the operation fails. */
     volatile int64_t kills;
-    /* That each sync takes longer, below 1000. */
+    /* That each sync takes longer. */
     volatile int64_t sync_ms;
 };
 
@@ -176,8 +176,9 @@ static int sync_file(long call, int file) {
     if (fails())
         return -1;
     /* Before the disk has anything: who is killed meanwhile has not synced. */
-    struct timespec pause = {0, control()->sync_ms * 1000000};
-    if (pause.tv_nsec > 0)
+    int64_t sync_ms = control()->sync_ms;
+    struct timespec pause = {sync_ms / 1000, sync_ms % 1000 * 1000000};
+    if (sync_ms > 0)
         nanosleep(&pause, NULL);
     return sync_and_forget(call, file);
 }

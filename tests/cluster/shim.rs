@@ -97,9 +97,9 @@ impl Shim {
         self.set(0, i64::from(fail));
     }
 
-    /// Each takes so much longer, less than a second.
+    /// Each takes so much longer.
     pub fn slow_syncs(&self, by: Duration) {
-        self.set(32, i64::from(by.subsec_millis()));
+        self.set(32, i64::try_from(by.as_millis()).expect("a test ends before"));
     }
 
     /// To so much ahead of the machine's.
