@@ -157,6 +157,13 @@ impl Acks {
         acked.min()
     }
 
+    /// For each follower that has acknowledged `leader`: how long ago the last request was sent that it has accepted.
+    pub fn ages(&self, leader: LeaderId) -> BTreeMap<ReplicaId, Duration> {
+        let (state, now) = (self.0.lock(), Boottime::now());
+        let acked = state.followers.iter().filter(|(_, acked)| acked.leader == leader);
+        acked.map(|(replica, acked)| (*replica, now.saturating_since(acked.sent))).collect()
+    }
+
     /// A time at or after which a quorum of every voter set has acknowledged `leader`, who is `own`.
     pub fn quorum(&self, leader: LeaderId, own: ReplicaId, membership: &StoredMembership) -> Option<Boottime> {
         let state = self.0.lock();
@@ -255,6 +262,7 @@ mod tests {
         let acks = acks(&[(2, 40), (2, 30)]);
         assert_eq!(acks.quorum(leader(3), OWN, &three), Some(Boottime(40)));
         assert_eq!(acks.quorum(leader(4), OWN, &three), None);
+        assert_eq!([3, 4].map(|term| acks.ages(leader(term)).len()), [1, 0]);
         acks.record(ReplicaId(2), leader(4), Boottime(35), None);
         assert_eq!(acks.quorum(leader(4), OWN, &three), Some(Boottime(35)));
     }

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use openraft::Instant;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftStateMachine;
 
 use crate::cluster::{NodeId, ReplicaId};
+use crate::raft::acks::Acks;
 use crate::raft::types::{Member, StoredMembership, TypeConfig};
 
 /// A group's membership and how far each member's log is.
@@ -30,20 +30,33 @@ pub struct MembershipStatus {
 #[error("the membership was not changed: {0}")]
 pub struct ChangeError(pub String);
 
+/// Without the others' answers.
 pub(super) fn status<SM: RaftStateMachine<TypeConfig>>(raft: &openraft::Raft<TypeConfig, SM>) -> MembershipStatus {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
     let matched = metrics.replication.iter().flatten();
-    let heard = metrics.heartbeat.iter().flatten().filter_map(|(id, sent)| Some((*id, sent.as_ref()?.elapsed())));
     MembershipStatus {
         voters: membership.voter_ids().map(ReplicaId).collect(),
         members: membership.nodes().map(|(id, member)| (ReplicaId(*id), member.node)).collect(),
         matched: matched.filter_map(|(id, log_id)| Some((ReplicaId(*id), log_id.as_ref()?.index))).collect(),
-        heard: heard.chain([(metrics.id, Duration::ZERO)]).map(|(id, ago)| (ReplicaId(id), ago)).collect(),
+        heard: [(ReplicaId(metrics.id), Duration::ZERO)].into(),
         last_log_index: metrics.last_log_index.unwrap_or(0),
         joint: membership.get_joint_config().len() > 1,
     }
+}
+
+/// § Not by openraft's times, which can be later than a member's last answer: see `acks.rs`.
+pub(super) fn status_with_answers<SM: RaftStateMachine<TypeConfig>>(
+    raft: &openraft::Raft<TypeConfig, SM>,
+    acks: &Acks,
+) -> MembershipStatus {
+    let mut status = status(raft);
+    if let Ok(leader) = raft.as_leader() {
+        let heard = acks.ages(leader.to_committed_leader_id());
+        status.heard.extend(heard.into_iter().filter(|(replica, _)| status.members.contains_key(replica)));
+    }
+    status
 }
 
 /// The voters, if there is nobody else and no change under way.

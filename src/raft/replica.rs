@@ -354,7 +354,7 @@ async fn report_meta_leader(raft: MetaRaft, state: Arc<MetaState>, sightings: mp
 #[derive(Debug)]
 pub struct MetaReplica {
     pub raft: MetaRaft,
-    acks: Arc<Acks>,
+    pub acks: Arc<Acks>,
     pub state: Arc<MetaState>,
     tasks: JoinSet<()>,
 }

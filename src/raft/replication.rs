@@ -22,6 +22,7 @@ use crate::cluster::{
     RouteTable, Topology,
 };
 use crate::config::{ConfigTable, Secret};
+use crate::raft::acks::Acks;
 use crate::raft::batch::known_level;
 use crate::raft::group::Group;
 use crate::raft::membership::{self, ChangeError, MembershipStatus};
@@ -61,6 +62,7 @@ pub struct Replication {
     /// Where this node is; the topology may not say so yet.
     announced: NodeInfo,
     meta_raft: MetaRaft,
+    meta_acks: Arc<Acks>,
     meta: Arc<MetaState>,
     pub(super) transport: Transport,
     parameters: Arc<ConfigTable>,
@@ -385,11 +387,11 @@ impl Replication {
     }
 
     pub fn meta_membership(&self) -> MembershipStatus {
-        membership::status(&self.meta_raft)
+        membership::status_with_answers(&self.meta_raft, &self.meta_acks)
     }
 
     pub fn membership(&self, group: &Group) -> MembershipStatus {
-        membership::status(group.raft())
+        membership::status_with_answers(group.raft(), &group.acks)
     }
 
     /// `group` of META changes the meta group; the caller leads it.

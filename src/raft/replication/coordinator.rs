@@ -133,14 +133,14 @@ impl Coordinator {
         set_peers(&start.transport, &topology);
         // § The founder alone begins the meta group, and does so after a crash in between if its log is still empty.
         let plan = start.file.plan().cloned();
-        let founding =
-            plan.as_ref().filter(|plan| plan.founder() == node).map(|_| founding_of_meta(&topology, replica));
+        let founding = plan.iter().find(|plan| plan.founder() == node).map(|_| founding_of_meta(&topology, replica));
         let meta = MetaReplica::start(&start.seed, &start.runtimes[0], replica, topology.clone(), founding).await?;
         let leaderless: BTreeMap<_, _> = all_groups(&topology).map(|group| (group, Instant::now())).collect();
         let replication = Arc::new(Replication {
             node,
             announced: start.announced,
             meta_raft: meta.raft.clone(),
+            meta_acks: meta.acks.clone(),
             meta: meta.state.clone(),
             transport: start.transport,
             parameters: start.parameters,
