@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
 use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
-use crate::rebalance::plan::{Desired, Step, answering, have_answered, next_step, weakens};
+use crate::rebalance::plan::{Desired, Step, Unheard, have_answered, next_step, weakens};
 use crate::rebalance::votes::desired_of_meta;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -49,6 +49,13 @@ struct Led {
     wish: Wish,
 }
 
+/// The meta group, while this node leads it.
+#[derive(Default)]
+struct LedMeta {
+    unheard: Unheard,
+    wish: Wish,
+}
+
 /// A change of voters that waits for their answers.
 #[derive(Default)]
 struct Wish {
@@ -78,15 +85,15 @@ impl Wish {
 /// Runs until aborted.
 pub async fn drive(replication: Arc<Replication>) {
     let mut led: BTreeMap<GroupId, Led> = BTreeMap::new();
-    let (mut busy, mut returned, mut meta_wish) = (false, None, Wish::default());
+    let (mut busy, mut returned, mut meta) = (false, None, LedMeta::default());
     let mut contested = BTreeMap::new();
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { INTERVAL }).await;
         end_elections(&replication, &mut contested).await;
         if replication.leads_meta() {
-            busy = !step_meta(&replication, &mut meta_wish).await;
+            busy = !step_meta(&replication, &mut meta).await;
         } else {
-            (busy, meta_wish) = (false, Wish::default());
+            (busy, meta) = (false, LedMeta::default());
         }
         let groups = replication.led_groups();
         led.retain(|id, _| groups.iter().any(|group| group.id() == *id));
@@ -142,9 +149,9 @@ fn turn_of(topology: &Topology, own: NodeId, now: Timestamp) -> Option<i64> {
 }
 
 /// True when the meta group has the membership it should have.
-async fn step_meta(replication: &Replication, wish: &mut Wish) -> bool {
+async fn step_meta(replication: &Replication, led: &mut LedMeta) -> bool {
     let (topology, status) = (replication.topology(), replication.meta_membership());
-    let reachable = answering(&status, &replication.reachable());
+    let reachable = led.unheard.answering(&status, &replication.reachable(), Instant::now());
     let desired = desired_of_meta(&topology, &status, &reachable);
     let Some(own) = topology.meta_replica_on(replication.node()) else { return true };
     // § The scheduler goes by the newest topology when it forgets a node that has no vote: that one must not get one by an older.
@@ -152,7 +159,7 @@ async fn step_meta(replication: &Replication, wish: &mut Wish) -> bool {
         return false;
     }
     let step = step_for(own, None, &desired, &status, &reachable, &replication.cuts());
-    match wish.check(step, &status, &reachable) {
+    match led.wish.check(step, &status, &reachable) {
         Some(step) => take(replication, GroupId::META, step).await,
         None => {
             let stays = |replica| desired.voters.get(&replica).is_some_and(|node| reachable.contains(node));

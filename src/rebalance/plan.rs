@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::cluster::{NodeId, ReplicaId};
 use crate::raft::MembershipStatus;
 
@@ -15,6 +17,8 @@ const PROMOTION_LAG_ENTRIES_MAX: u64 = 64;
 
 /// A connection outlives a silent node by less than this.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// For a voter that is connected and silent. § Longer: where another can have its vote, that is wished before.
+const ANSWER_WAIT_MAX: Duration = SILENCE_MAX.saturating_add(Duration::from_secs(1));
 /// Of the answers by which a change goes on after that.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -69,7 +73,7 @@ pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTree
 /// that loses power by seconds: its replica would get or keep a vote instead of one that is there, and a change to voters of which most are silent could be
 /// neither committed nor taken back. One that stays connected and silent is not waited for for ever if it has a vote, and gets none.
 pub fn have_answered(voters: &BTreeMap<ReplicaId, bool>, status: &MembershipStatus, wished: Duration) -> bool {
-    let is_late = wished > SILENCE_MAX;
+    let is_late = wished > ANSWER_WAIT_MAX;
     let within = if is_late { ANSWER_AGE_MAX } else { wished };
     let has_answered = |voter: &ReplicaId| status.heard.get(voter).is_some_and(|ago| *ago <= within);
     let is_passed = |voter: &ReplicaId| !voters[voter] || is_late && status.voters.contains(voter);
@@ -77,10 +81,25 @@ pub fn have_answered(voters: &BTreeMap<ReplicaId, bool>, status: &MembershipStat
         && voters.keys().all(|voter| has_answered(voter) || is_passed(voter))
 }
 
-/// Those of `connected` but for nodes whose member has long been silent all the same, as with a disk that hangs.
-pub fn answering(status: &MembershipStatus, connected: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let silent = status.heard.iter().filter(|(_, ago)| **ago > SILENCE_MAX);
-    connected - &silent.filter_map(|(replica, _)| status.members.get(replica).copied()).collect()
+/// Members that have never answered this leader, and since when it has seen that.
+#[derive(Debug, Default)]
+pub struct Unheard(BTreeMap<ReplicaId, Instant>);
+
+impl Unheard {
+    /// Those of `connected` but for nodes whose member has long been silent all the same, as with a disk that hangs: since its last answer, or, if it fell
+    /// silent under another leader, since this one looks. To be asked again and again.
+    pub fn answering(
+        &mut self,
+        status: &MembershipStatus,
+        connected: &BTreeSet<NodeId>,
+        now: Instant,
+    ) -> BTreeSet<NodeId> {
+        let unheard = status.members.keys().filter(|replica| !status.heard.contains_key(replica));
+        self.0 = unheard.map(|replica| (*replica, self.0.get(replica).copied().unwrap_or(now))).collect();
+        let silence = |replica| status.heard.get(replica).copied().unwrap_or_else(|| now - self.0[replica]);
+        let silent = status.members.iter().filter(|(replica, _)| silence(*replica) > SILENCE_MAX);
+        connected - &silent.map(|(_, node)| *node).collect()
+    }
 }
 
 /// § Whether the change to the desired voters gives up one that is there for one that the leader reaches and another voter does not: the group would
@@ -145,8 +164,9 @@ mod tests {
             ([0, 1, 1], all, 1, true),
             ([0, 1, 2], all, 1, false),
             ([0, 1, 2], &[1, 2], 1, true),
-            ([0, 1, 20], all, 11, true),
-            ([0, 5, 20], all, 11, false),
+            ([0, 1, 20], all, 11, false),
+            ([0, 1, 20], all, 12, true),
+            ([0, 5, 20], all, 12, false),
         ] {
             let heard = (1..).map(ReplicaId).zip(seconds_ago.map(Duration::from_secs)).collect();
             let status = MembershipStatus { heard, ..status(&[1, 2, 3], &[1, 2, 3], &[]) };
@@ -161,8 +181,10 @@ mod tests {
         let heard = (1..).map(ReplicaId).zip([0, 1, 20].map(Duration::from_secs)).collect();
         let status = MembershipStatus { heard, ..status(&[1, 2], &[1, 2, 3, 4], &[]) };
         let voters = [1, 2, 3].map(|id| (ReplicaId(id), true)).into();
-        assert!(!have_answered(&voters, &status, Duration::from_secs(11)));
-        assert_eq!(answering(&status, &nodes(&[1, 2, 3, 4])), nodes(&[1, 2, 4]), "the last has only just been added");
+        assert!(!have_answered(&voters, &status, Duration::from_secs(12)));
+        let (mut unheard, all, now) = (Unheard::default(), nodes(&[1, 2, 3, 4]), Instant::now());
+        assert_eq!(unheard.answering(&status, &all, now), nodes(&[1, 2, 4]), "the last has only just been asked");
+        assert_eq!(unheard.answering(&status, &all, now + ANSWER_WAIT_MAX), nodes(&[1, 2]));
     }
 
     #[test]

@@ -132,11 +132,31 @@ fn a_learner_whose_disk_hangs_gets_no_vote() {
     shim.slow_syncs(LIMIT);
     let ask = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[2])]).text();
     eventually(LIMIT, || status(&cluster), || ask() == "OK");
-    // A voter that is connected and silent is waited for for ten seconds.
+    // A voter that is connected and silent is waited for for eleven seconds.
     std::thread::sleep(Duration::from_secs(13));
     cluster.nodes[1].kill();
     let decides = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "PAUSE"]).text() == "OK";
     eventually(Duration::from_secs(30), || status(&cluster), decides);
+}
+
+/// The leader leaves, and the next one has never had an answer of that voter.
+#[test]
+fn a_voter_whose_disk_hangs_does_not_keep_its_vote_instead_of_one_that_answers() {
+    let mut cluster = Cluster::prepare(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let Some(shim) = Shim::build(cluster.directory(), "control") else {
+        println!("skipped: no C compiler here");
+        return;
+    };
+    shim.load_into(&mut cluster.nodes[3]);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    let status = || operate(&cluster.nodes[1], &["status"]).unwrap_or_else(|error| error);
+    eventually(LIMIT, status, || status().contains("all well"));
+    shim.slow_syncs(LIMIT);
+    let ask = || cluster.nodes[1].ask(&["CLUSTER", "KVORUM", "REMOVE", &address(&cluster.nodes[0])]).text();
+    eventually(LIMIT, status, || ask() == "OK");
+    let well = BTreeSet::from([1, 2, 4].map(|index| address(&cluster.nodes[index])));
+    eventually(Duration::from_secs(60), status, || BTreeSet::from_iter(homes(&cluster.nodes[1], 0, true)) == well);
 }
 
 #[test]
