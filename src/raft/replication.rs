@@ -53,6 +53,8 @@ pub enum Route {
     Moved(Arc<str>),
     /// No leader is known at this moment: wait for one, within bounds.
     Park,
+    /// The slot changes hands between a group that is led here and another: wait for the outcome.
+    Frozen,
     /// The topology has no place for the slot to go.
     Down,
 }
@@ -189,13 +191,14 @@ impl Replication {
                 return Route::Local(group.clone());
             }
             if matches!(group.held(slot), Some(Held::Adopted { .. })) {
-                return Route::Park;
+                return Route::Frozen;
             }
         }
         match route {
             cluster::Route::Moved(address) => Route::Moved(address.clone()),
-            // The slot is frozen, or has left and the topology is behind.
-            cluster::Route::Local(_) | cluster::Route::Park(_) => Route::Park,
+            // Or it has left, and the topology is behind.
+            cluster::Route::Local(_) => Route::Frozen,
+            cluster::Route::Park(_) => Route::Park,
             cluster::Route::Down => Route::Down,
         }
     }

@@ -1,4 +1,4 @@
-//! Bounds on requests that wait for a group's leader: how many bytes wait on this node, and how long the worst waited.
+//! Bounds on requests that wait for a group's leader or a slot's move: how many bytes wait on this node, and how long the worst waited.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -7,8 +7,8 @@ use crate::metrics::NodeMetrics;
 
 #[derive(Debug)]
 pub struct Parking {
-    /// Bytes of requests that may wait at once, all connections together, or of one that waits alone. Beyond it requests get CLUSTERDOWN
-    /// at once.
+    /// Bytes of requests that may wait at once, all connections together, or of one that waits alone. Beyond it those that would wait for
+    /// a leader get CLUSTERDOWN at once.
     bytes_max: usize,
     bytes: AtomicUsize,
     requests: AtomicUsize,
@@ -28,9 +28,10 @@ impl Parking {
         Self { bytes_max, bytes: AtomicUsize::new(0), requests: AtomicUsize::new(0), worst_ms: AtomicU64::new(0) }
     }
 
-    /// `None` when too much waits already.
-    pub fn enter<'a>(&'a self, bytes: usize, metrics: &'a NodeMetrics) -> Option<Parked<'a>> {
-        let fits = |held: usize| held.checked_add(bytes).filter(|total| held == 0 || *total <= self.bytes_max);
+    /// `None` when too much waits already, and the request `is_bounded` by that.
+    pub fn enter<'a>(&'a self, bytes: usize, is_bounded: bool, metrics: &'a NodeMetrics) -> Option<Parked<'a>> {
+        let fits =
+            |held: usize| held.checked_add(bytes).filter(|total| !is_bounded || held == 0 || *total <= self.bytes_max);
         self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
         self.requests.fetch_add(1, Ordering::Relaxed);
         metrics.parked_requests.increment(1.0);
@@ -70,15 +71,16 @@ mod tests {
     fn parking_is_bounded_in_bytes_and_freed_by_leaving() {
         let parking = Parking::new(1000);
         let metrics = NodeMetrics::new();
-        let parked = parking.enter(1000, &metrics).expect("fits");
-        assert!(parking.enter(1, &metrics).is_none());
+        let parked = parking.enter(1000, true, &metrics).expect("fits");
+        assert!(parking.enter(1, true, &metrics).is_none());
         drop(parked);
-        assert!(parking.enter(1, &metrics).is_some());
-        let large = parking.enter(1_000_000, &metrics).expect("nothing else waits");
-        assert!(parking.enter(1, &metrics).is_none());
+        assert!(parking.enter(1, true, &metrics).is_some());
+        let large = parking.enter(1_000_000, true, &metrics).expect("nothing else waits");
+        assert!(parking.enter(1, true, &metrics).is_none());
         drop(large);
-        let small = parking.enter(1, &metrics).expect("fits");
-        assert!(parking.enter(1000, &metrics).is_none());
+        let small = parking.enter(1, true, &metrics).expect("fits");
+        assert!(parking.enter(1000, true, &metrics).is_none());
+        assert!(parking.enter(1000, false, &metrics).is_some());
         drop(small);
         assert_eq!(parking.figures().0, 0);
     }

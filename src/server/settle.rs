@@ -254,14 +254,16 @@ pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, gi
     let mut changes = shared.replication.changes();
     let mut parked = None;
     let routed = loop {
-        match shared.replication.route(key_slot) {
+        let is_bounded = match shared.replication.route(key_slot) {
             Route::Local(group) => break Routed::Local(group),
             Route::Moved(address) => break Routed::Elsewhere(moved(key_slot, &address)),
             Route::Down => break Routed::Down,
-            Route::Park => (),
-        }
+            Route::Park => true,
+            // § A move is at most a pause, however much is written to the slot. These bytes have been read, and no more are while they wait.
+            Route::Frozen => false,
+        };
         if parked.is_none() {
-            parked = shared.parking.enter(bytes, &shared.stats.node);
+            parked = shared.parking.enter(bytes, is_bounded, &shared.stats.node);
             if parked.is_none() {
                 break Routed::Down;
             }

@@ -344,6 +344,28 @@ fn a_node_that_is_away_as_it_joins_is_not_passed_over_for_a_later_one() {
 }
 
 #[test]
+fn requests_for_a_slot_that_moves_wait_however_large_they_are() {
+    let cluster = Cluster::prepare(3, &[&["--park-bytes-max", "64kb"], &AT_EASE[..]].concat());
+    let mut trial = Trial { cluster, stop: Arc::default(), clients: Vec::new() };
+    (0..3).for_each(|node| trial.start_node(node));
+    trial.cluster.wait_ready();
+    let Journey { key, slot, from, to } = trial.journey();
+    let source = &trial.cluster.nodes[trial.leader(&from)];
+    trial.halt("commit");
+    trial.order(&["MOVE", &slot, &to]);
+    trial.wait("the slot is frozen", || trial.reached("commit"));
+    let mut clients = [source.connect(), source.connect()];
+    let value = "v".repeat(100_000);
+    clients.iter_mut().for_each(|client| client.send(&["SET", &key, &value]).expect("sends"));
+    trial.wait("both wait", || source.ask(&["INFO", "everything"]).text().contains("parked_requests:2").then_some(()));
+    trial.release("commit");
+    for client in &mut clients {
+        let reply = client.receive().expect("answers").text();
+        assert!(reply.starts_with("MOVED "), "{reply}");
+    }
+}
+
+#[test]
 fn a_node_that_is_forgotten_as_it_was_to_get_a_vote_gets_none() {
     let mut cluster = Cluster::prepare(1, &[&["--replicas", "1"], &AT_EASE[..]].concat());
     let join = cluster.nodes[0].address().to_string();
