@@ -405,10 +405,14 @@ impl Situation<'_> {
         Some(MetaOp::MakeGroup { epoch: self.topology.epoch(), homes, why })
     }
 
-    fn evacuate(&self) -> Option<MetaOp> {
-        // Those that are to be dissolved need no new home.
+    /// Those that are settled, and not to be dissolved: such need no new home.
+    fn lasting_groups(&self) -> impl Iterator<Item = (&GroupId, &GroupInfo)> {
         let dissolving = self.topology.leaving_groups();
-        let mut groups: Vec<_> = self.settled_groups().filter(|(group, _)| !dissolving.contains(group)).collect();
+        self.settled_groups().filter(move |(group, _)| !dissolving.contains(group))
+    }
+
+    fn evacuate(&self) -> Option<MetaOp> {
+        let mut groups: Vec<_> = self.lasting_groups().collect();
         // A successor installs what it can before it has clients.
         groups.sort_by_key(|(group, info)| self.leads_to_the_end(**group, info));
         groups.into_iter().find_map(|(group, info)| {
@@ -451,7 +455,7 @@ impl Situation<'_> {
         if most < least + 2 {
             return None;
         }
-        let movable = self.settled_groups().filter_map(|(group, info)| {
+        let movable = self.lasting_groups().filter_map(|(group, info)| {
             let replica = info.replicas.iter().find(|(_, home)| **home == fullest).map(|(replica, _)| *replica)?;
             let is_free = info.homes().all(|home| home != emptiest);
             is_free.then_some((info.preferred == replica, self.weight(*group), *group, replica))

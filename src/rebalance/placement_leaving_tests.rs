@@ -54,6 +54,22 @@ fn the_group_that_is_to_be_dissolved_is_the_same_until_it_is() {
 }
 
 #[test]
+fn a_group_that_is_to_be_dissolved_is_not_copied_for_evenness() {
+    for (one, other) in (1..=6).flat_map(|one| (1..one).map(move |other| (one, other))) {
+        let mut topology = fixture_topology(6, 0, 3);
+        drain(&mut topology, one, None);
+        drain(&mut topology, other, None);
+        while let Some(op) = next_placement(&at_rest(&topology)) {
+            if let MetaOp::Place { group, add: Some(_), .. } = &op {
+                assert!(!topology.leaving_groups().contains(group), "{one} and {other} leave: {op:?}");
+            }
+            apply(&mut topology, op);
+            finish(&mut topology);
+        }
+    }
+}
+
+#[test]
 fn a_successor_gets_all_that_the_replaced_node_had() {
     let mut topology = fixture_topology(3, 3, 3);
     join(&mut topology, 4);
