@@ -216,6 +216,18 @@ fn a_node_hears_of_its_removal_from_a_member_that_it_does_not_know() {
 }
 
 #[test]
+fn a_node_that_has_only_just_died_is_forgotten_at_the_first_asking() {
+    let mut cluster = Cluster::start(4, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
+    eventually(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
+    let id = cluster.nodes[3].ask(&["CLUSTER", "MYID"]).text();
+    cluster.nodes[3].kill();
+    let is_linked = || cluster.nodes[0].ask(&["CLUSTER", "LINKS"]).text().contains(&id);
+    eventually(LIMIT, || status(&cluster), || !is_linked());
+    assert_eq!(cluster.nodes[0].ask(&["CLUSTER", "FORGET", &id]).text(), "OK");
+}
+
+#[test]
 fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
     let mut cluster = Cluster::start(4, &AT_EASE);
     cluster.nodes[2].kill();

@@ -94,8 +94,14 @@ async fn forget(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(),
         return Err(WireError::ForgetMyself);
     }
     // Whoever forgets a node that is not there means that it will not be back.
-    let gone = replication.absent().failed.contains(&node);
-    answer(replication.drain(node, None, gone).await, context);
+    let is_gone = || replication.absent().failed.contains(&node);
+    let was_gone = is_gone();
+    let outcome = match replication.drain(node, None, was_gone).await {
+        // It had only just been lost, and was waited for.
+        Err(_) if !was_gone && is_gone() => replication.drain(node, None, true).await,
+        outcome => outcome,
+    };
+    answer(outcome, context);
     Ok(())
 }
 
