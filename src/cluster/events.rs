@@ -231,6 +231,9 @@ impl Topology {
         let (was, now) = (before.name_of(node), info.address());
         match before.node_at(&now).filter(|holder| *holder != node) {
             Some(holder) => format!("{was} is now at {now}, where node {holder} was, of which no address is known"),
+            None if was == now.to_string() => {
+                format!("{was} now has peer port {} and HTTP port {}", info.peer_port, info.http_port)
+            }
             None => format!("{was} is now at {now}"),
         }
     }

@@ -147,7 +147,7 @@ pub enum WireError {
     SlotsStayOwned,
     /// Our own: slots belong to groups.
     #[error(
-        "ERR node {0} leads no group now, so it cannot be given slots: see kvorum cluster status; CLUSTER FAILOVER sent to it makes it lead"
+        "ERR node {0} leads no group now, so it cannot be given slots: see kvorum cluster status; if it has a replica, CLUSTER FAILOVER sent to it makes it lead, and a new node gets one unless rebalancing is paused"
     )]
     LeadsNothing(NodeId),
     /// Valkey's, in the words that its tests look for; the next eight as well.
