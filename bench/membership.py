@@ -37,6 +37,7 @@ TURN_S = 0.05
 LOOK_S = 0.5
 # A node that stops answers for a second at least.
 COUNT_S = 1
+PRIMARIES_LOOK_S = 0.2
 EVEN_S_MAX = 400
 CHECKERS = 4
 CHECKER_KEYS = 500
@@ -93,6 +94,11 @@ class Cluster:
         """Without a process of its own, which would start on the cores that are measured."""
         [[status]] = ask_each_node([self.system.port], [(b"CLUSTER", b"KVORUM", b"STATUS")])
         return json.loads(status)
+
+    def primaries(self):
+        """How many nodes serve slots."""
+        [[info]] = ask_each_node([self.system.port], [(b"CLUSTER", b"INFO")])
+        return int(re.search(rb"cluster_size:(\d+)", info)[1])
 
     def sets_done(self):
         """By each node that runs."""
@@ -256,17 +262,24 @@ class Load(threading.Thread):
         return json.loads(run_load(cluster.system, flags).stdout)
 
     def of_redis_benchmark(self, cluster):
-        """It takes MOVED for a request done, so the nodes count. It ends when a primary comes that it did not know, or one goes: then it is started again."""
+        """It takes MOVED for a request done, so the nodes count. It cannot follow a change of primaries, and is started again then: when one comes that it did
+        not know it ends; of one that has no slots left it keeps the last, and its only thread does little but fetch the map for each MOVED until that node ends, and it too."""
         command = ["stdbuf", "-oL", "redis-benchmark", "--cluster", "-p", str(cluster.system.port), "-t", "set", "-d", "64", "-r", str(KEYS_PER_TAG),
                    "-P", str(self.options.pipeline), "-n", "100000000", "--csv"]
         end, before, done, failed = time.monotonic() + self.seconds, cluster.sets_done(), {}, 0
         while time.monotonic() < end:
+            primaries, counted = cluster.primaries(), 0
             with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
                 while process.poll() is None and (left := end - time.monotonic()) > 0:
-                    # Of a node that leaves, nobody could ask at the end of the window.
-                    done.update(cluster.sets_done())
+                    if time.monotonic() - counted >= COUNT_S - PRIMARIES_LOOK_S:
+                        # Of a node that leaves, nobody could ask at the end of the window.
+                        done.update(cluster.sets_done())
+                        counted = time.monotonic()
+                    if not self.options.keep_stale and cluster.primaries() < primaries:
+                        self.endings["a node has ceased to serve slots"] += 1
+                        break
                     with contextlib.suppress(subprocess.TimeoutExpired):
-                        process.communicate(timeout=min(left, COUNT_S))
+                        process.communicate(timeout=min(left, PRIMARIES_LOOK_S))
                 has_ended = process.poll() is not None
                 process.kill()
                 output, _ = process.communicate()
@@ -390,6 +403,7 @@ def main():
     parser.add_argument("--tool", choices=["redis-benchmark", "load"], default="redis-benchmark", help="what makes the load (redis-benchmark)")
     parser.add_argument("--pipeline", type=int, default=16, help="requests under way for each of 50 clients (16)")
     parser.add_argument("--control", action="store_true", help="compare with a cluster that stays as it was, in turns with it")
+    parser.add_argument("--keep-stale", action="store_true", help="let redis-benchmark go on asking a node that has no slots left, to the end of the window")
     parser.add_argument("--verbose", action="store_true", help="print each window")
     parser.add_argument("--awake", action="store_true", help=AWAKE_HELP)
     options = parser.parse_args()
