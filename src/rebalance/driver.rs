@@ -131,11 +131,7 @@ async fn end_elections(replication: &Replication, contested: &mut BTreeMap<Group
     tracing::info!(group = %id, "others wait for the end of an election that this leader has outlasted: it hands over");
     match groups.iter().find(|group| group.id() == id) {
         Some(group) => hand_over(replication, group, |_| true).await,
-        None => {
-            let status = replication.meta_membership();
-            let has_answered = |replica| status.heard.get(&replica).is_some_and(|ago| *ago < ELECTION_WAIT_MAX);
-            replication.hand_over_meta(has_answered).await;
-        }
+        None => replication.hand_over_meta(|_| true).await,
     }
 }
 

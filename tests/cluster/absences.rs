@@ -160,6 +160,33 @@ fn a_voter_whose_disk_hangs_does_not_keep_its_vote_instead_of_one_that_answers()
 }
 
 #[test]
+fn the_meta_group_is_not_handed_to_a_voter_whose_disk_hangs() {
+    let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
+    let mut cluster = Cluster::prepare(3, &flags);
+    let Some(shim) = Shim::build(cluster.directory(), "control") else {
+        println!("skipped: no C compiler here");
+        return;
+    };
+    shim.load_into(&mut cluster.nodes[1]);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    let status = |cluster: &Cluster| operate(&cluster.nodes[3], &["status"]).unwrap_or_else(|error| error);
+    // With the fifth node two would get a vote, if the second answered.
+    for hangs in [Duration::ZERO, LIMIT] {
+        shim.slow_syncs(hangs);
+        let index = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &flags[..]].concat());
+        cluster.nodes[index].start();
+        eventually(LIMIT, || status(&cluster), || cluster.nodes[index].is_ready());
+    }
+    for leaving in [0, 2].map(|index| address(&cluster.nodes[index])) {
+        let ask = || cluster.nodes[3].ask(&["CLUSTER", "KVORUM", "REMOVE", &leaving]).text();
+        eventually(LIMIT, || status(&cluster), || ask() == "OK");
+    }
+    let votes = |index: usize| homes(&cluster.nodes[3], 0, true).contains(&address(&cluster.nodes[index]));
+    eventually(Duration::from_secs(60), || status(&cluster), || votes(3) && votes(4));
+}
+
+#[test]
 fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
     let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::start(3, &flags);

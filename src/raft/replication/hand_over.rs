@@ -38,10 +38,14 @@ impl Replication {
     }
 
     /// Hands leadership of the meta group, if it is here, to the best of the voters that suit.
+    ///
+    /// § Not to one that is silent: there would be an election instead, whose winner knows nothing of that silence and tries the same.
     pub async fn hand_over_meta(&self, suits: impl Fn(ReplicaId) -> bool) {
         let Some(leader) = self.meta.leadership(&self.meta_raft) else { return };
-        let mut heirs = self.heirs(GroupId::META, ReplicaId(leader.node_id), &self.meta_membership());
-        heirs.retain(|heir| suits(heir.replica));
+        let status = self.meta_membership();
+        let has_answered = |replica| status.heard.get(&replica).is_some_and(|ago| *ago < self.election_timeout);
+        let mut heirs = self.heirs(GroupId::META, ReplicaId(leader.node_id), &status);
+        heirs.retain(|heir| has_answered(heir.replica) && suits(heir.replica));
         succession::rank(&mut heirs, &Leaderships::new());
         if let Some(heir) = heirs.first() {
             // Nothing is served under a lease of the meta group, so there is none to revoke.
