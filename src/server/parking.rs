@@ -8,7 +8,7 @@ use crate::metrics::NodeMetrics;
 #[derive(Debug)]
 pub struct Parking {
     /// Bytes of requests that may wait at once, all connections together, or of one that waits alone. Beyond it those that would wait for
-    /// a leader get CLUSTERDOWN at once.
+    /// a leader get CLUSTERDOWN after half the time.
     bytes_max: usize,
     bytes: AtomicUsize,
     requests: AtomicUsize,

@@ -264,11 +264,10 @@ pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, gi
         };
         if parked.is_none() {
             parked = shared.parking.enter(bytes, is_bounded, &shared.stats.node);
-            if parked.is_none() {
-                break Routed::Down;
-            }
         }
-        if !matches!(tokio::time::timeout_at(give_up, changes.changed()).await, Ok(Ok(()))) {
+        // One that finds no room outlasts a hand-over all the same: a planned change is no reason for an error.
+        let until = if parked.is_some() { give_up } else { give_up - shared.config.park_time_max() / 2 };
+        if !matches!(tokio::time::timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
             break Routed::Down;
         }
     };

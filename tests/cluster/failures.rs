@@ -190,6 +190,24 @@ fn a_stopping_leader_redirects_its_clients_and_closes_quiet_connections() {
 }
 
 #[test]
+fn a_request_that_finds_no_room_to_wait_for_a_leader_waits_half_as_long() {
+    let mut cluster = Cluster::start(3, &["--park-bytes-max", "64kb", "--park-ms-max", "6000"]);
+    let leader = cluster.leader_of("k");
+    [leader, (leader + 1) % 3].into_iter().for_each(|node| cluster.nodes[node].kill());
+    let left = &cluster.nodes[(leader + 2) % 3];
+    let info = || left.ask(&["CLUSTER", "INFO"]).text();
+    eventually(Duration::from_secs(30), info, || info().contains("cluster_slots_ok:0"));
+    let (mut first, mut second, value) = (left.connect(), left.connect(), "v".repeat(100_000));
+    let parked = || left.ask(&["INFO", "everything"]).text();
+    first.send(&["SET", "k", &value]).expect("sends");
+    eventually(Duration::from_secs(30), parked, || parked().contains("parked_requests:1"));
+    let began = Instant::now();
+    let reply = second.call(&["SET", "k", &value]).expect("answers").text();
+    assert!(reply.starts_with("CLUSTERDOWN") && began.elapsed() >= Duration::from_secs(3), "{reply}");
+    assert!(parked().contains("parked_requests:1"), "the first still waits");
+}
+
+#[test]
 fn a_client_that_reads_nothing_does_not_hold_a_stop_up() {
     let mut cluster = Cluster::start(1, &["--client-output-limit", "1mb"]);
     let node = &mut cluster.nodes[0];
