@@ -33,7 +33,7 @@ pub struct Heir {
     pub lag: u64,
     /// The topology wants it to lead.
     pub preferred: bool,
-    /// Its node is connected and has space on its disk, and it has applied its log.
+    /// Its node is connected and has space on its disk, and it answers and has applied its log.
     pub able: bool,
 }
 

@@ -116,6 +116,32 @@ fn a_voter_that_is_silent_and_not_yet_missed_does_not_keep_its_vote_instead_of_o
     eventually(Duration::from_secs(60), status, || BTreeSet::from_iter(homes(&cluster.nodes[0], 0, true)) == living);
 }
 
+/// What makes that node's disk hang.
+fn start_with_disk_of(node: usize, cluster: &mut Cluster) -> Option<Shim> {
+    let Some(shim) = Shim::build(cluster.directory(), "control") else {
+        println!("skipped: no C compiler here");
+        return None;
+    };
+    shim.load_into(&mut cluster.nodes[node]);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    Some(shim)
+}
+
+#[test]
+fn writes_do_not_wait_for_a_preferred_leader_whose_disk_hangs() {
+    let mut cluster = Cluster::prepare(3, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let Some(shim) = start_with_disk_of(0, &mut cluster) else { return };
+    let leader = &cluster.nodes[1];
+    let set = || leader.ask(&["SET", "k", "v"]).text() == "OK";
+    eventually(LIMIT, || leader.log(), || leader.ask(&["CLUSTER", "FAILOVER"]).text() == "OK" && set());
+    shim.slow_syncs(LIMIT);
+    eventually(LIMIT, || leader.log(), set);
+    // It would be handed back after twelve seconds, in a turn that comes every three.
+    std::thread::sleep(Duration::from_secs(16));
+    assert!(!leader.log().contains("did not catch up"), "{}", leader.log());
+}
+
 #[test]
 fn a_learner_whose_disk_hangs_gets_no_vote() {
     let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
@@ -143,13 +169,7 @@ fn a_learner_whose_disk_hangs_gets_no_vote() {
 #[test]
 fn a_voter_whose_disk_hangs_does_not_keep_its_vote_instead_of_one_that_answers() {
     let mut cluster = Cluster::prepare(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
-    let Some(shim) = Shim::build(cluster.directory(), "control") else {
-        println!("skipped: no C compiler here");
-        return;
-    };
-    shim.load_into(&mut cluster.nodes[3]);
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
+    let Some(shim) = start_with_disk_of(3, &mut cluster) else { return };
     let status = || operate(&cluster.nodes[1], &["status"]).unwrap_or_else(|error| error);
     eventually(LIMIT, status, || status().contains("all well"));
     shim.slow_syncs(LIMIT);
@@ -163,13 +183,7 @@ fn a_voter_whose_disk_hangs_does_not_keep_its_vote_instead_of_one_that_answers()
 fn the_meta_group_is_not_handed_to_a_voter_whose_disk_hangs() {
     let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
     let mut cluster = Cluster::prepare(3, &flags);
-    let Some(shim) = Shim::build(cluster.directory(), "control") else {
-        println!("skipped: no C compiler here");
-        return;
-    };
-    shim.load_into(&mut cluster.nodes[1]);
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
+    let Some(shim) = start_with_disk_of(1, &mut cluster) else { return };
     let status = |cluster: &Cluster| operate(&cluster.nodes[3], &["status"]).unwrap_or_else(|error| error);
     // With the fifth node two would get a vote, if the second answered.
     for hangs in [Duration::ZERO, LIMIT] {
