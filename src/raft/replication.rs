@@ -51,10 +51,8 @@ pub enum Route {
     Local(Arc<Group>),
     /// Another node leads it: its client address, `host:port`.
     Moved(Arc<str>),
-    /// No leader is known at this moment: wait for one, within bounds.
+    /// No leader is known at this moment, or the slot changes hands: wait, within bounds.
     Park,
-    /// The slot changes hands between a group that is led here and another: wait for the outcome.
-    Frozen,
     /// The topology has no place for the slot to go.
     Down,
 }
@@ -191,14 +189,13 @@ impl Replication {
                 return Route::Local(group.clone());
             }
             if matches!(group.held(slot), Some(Held::Adopted { .. })) {
-                return Route::Frozen;
+                return Route::Park;
             }
         }
         match route {
             cluster::Route::Moved(address) => Route::Moved(address.clone()),
-            // Or it has left, and the topology is behind.
-            cluster::Route::Local(_) => Route::Frozen,
-            cluster::Route::Park(_) => Route::Park,
+            // The slot is frozen, or has left and the topology is behind.
+            cluster::Route::Local(_) | cluster::Route::Park(_) => Route::Park,
             cluster::Route::Down => Route::Down,
         }
     }
@@ -335,6 +332,12 @@ impl Replication {
     /// Whether the group has a leader, as far as this node can tell.
     pub fn is_led(&self, group: GroupId) -> bool {
         !self.leaderless.load().contains_key(&group)
+    }
+
+    /// Whether the key slot's group has had no leader for longer than a hand-over may take.
+    pub fn is_out(&self, key_slot: KeySlot) -> bool {
+        let since = self.routes.load().group_of(key_slot).and_then(|group| self.leaderless.load().get(&group).copied());
+        since.is_some_and(|since| since.elapsed() > self.election_timeout)
     }
 
     /// True while this node leads the meta group.

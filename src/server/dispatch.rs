@@ -149,7 +149,7 @@ fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispat
             Route::Local(group) if finds_no_space(row, args, &group, shared) => refused(WireError::DiskFull),
             Route::Local(group) => Dispatch::Keyed(Keyed { row, key_slot, group }),
             Route::Moved(address) => refused(moved(key_slot, &address)),
-            Route::Park | Route::Frozen => Dispatch::Park(key_slot),
+            Route::Park => Dispatch::Park(key_slot),
             Route::Down => refused(WireError::ClusterDown),
         },
     }

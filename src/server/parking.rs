@@ -7,8 +7,8 @@ use crate::metrics::NodeMetrics;
 
 #[derive(Debug)]
 pub struct Parking {
-    /// Bytes of requests that may wait at once, all connections together, or of one that waits alone. Beyond it those that would wait for
-    /// a leader get CLUSTERDOWN after half the time.
+    /// Bytes of requests that may wait at once, all connections together, or of one that waits alone. Beyond it those for a group
+    /// that is out get CLUSTERDOWN at once.
     bytes_max: usize,
     bytes: AtomicUsize,
     requests: AtomicUsize,

@@ -254,20 +254,21 @@ pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, gi
     let mut changes = shared.replication.changes();
     let mut parked = None;
     let routed = loop {
-        let is_bounded = match shared.replication.route(key_slot) {
+        match shared.replication.route(key_slot) {
             Route::Local(group) => break Routed::Local(group),
             Route::Moved(address) => break Routed::Elsewhere(moved(key_slot, &address)),
             Route::Down => break Routed::Down,
-            Route::Park => true,
-            // § A move is at most a pause, however much is written to the slot. These bytes have been read, and no more are while they wait.
-            Route::Frozen => false,
-        };
-        if parked.is_none() {
-            parked = shared.parking.enter(bytes, is_bounded, &shared.stats.node);
+            Route::Park => (),
         }
-        // One that finds no room outlasts a hand-over all the same: a planned change is no reason for an error.
-        let until = if parked.is_some() { give_up } else { give_up - shared.config.park_time_max() / 2 };
-        if !matches!(tokio::time::timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
+        if parked.is_none() {
+            // § A move or a hand-over is at most a pause, however much is written meanwhile.
+            let is_bounded = shared.replication.is_out(key_slot);
+            parked = shared.parking.enter(bytes, is_bounded, &shared.stats.node);
+            if parked.is_none() {
+                break Routed::Down;
+            }
+        }
+        if !matches!(tokio::time::timeout_at(give_up, changes.changed()).await, Ok(Ok(()))) {
             break Routed::Down;
         }
     };

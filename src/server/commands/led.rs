@@ -112,7 +112,7 @@ async fn led_until(id: GroupId, shared: &Shared, give_up: Instant) -> Result<Opt
             Route::Local(group) if group.slot_version().is_some() => return Ok(Some(group)),
             // A group that the topology has let go of has no keys.
             Route::Moved(_) | Route::Down => return Ok(None),
-            Route::Local(_) | Route::Park | Route::Frozen => (),
+            Route::Local(_) | Route::Park => (),
         }
         if !matches!(tokio::time::timeout_at(give_up, changes.changed()).await, Ok(Ok(()))) {
             return Err(WireError::ClusterDown);
