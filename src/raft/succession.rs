@@ -33,15 +33,20 @@ pub struct Heir {
     pub lag: u64,
     /// The topology wants it to lead.
     pub preferred: bool,
-    /// Its node is connected and has space on its disk, and it answers and has applied its log.
+    /// Its node is connected and has space on its disk, and it has applied its log.
     pub able: bool,
+    /// It has just answered this leader. § Nothing is handed to another without need: in a quiet group one whose disk hangs lacks few entries. Writes would wait
+    /// for it at each try; in the meta group an election would follow, whose winner knows nothing of that silence and tries the same.
+    pub answers: bool,
 }
 
 /// The best first: one that could serve at once, then the one that would be given the leadership anyway, then on the node that leads the fewest
 /// groups. Leaders on one node alone are to be avoided: some clients know only of nodes that lead, and have nobody to ask when it dies.
 pub fn rank(heirs: &mut [Heir], leaderships: &Leaderships) {
     let led_by = |node: &NodeId| leaderships.get(node).copied().unwrap_or(0);
-    heirs.sort_by_key(|heir| (!heir.able, heir.lag > LAG_ENTRIES_MAX, !heir.preferred, led_by(&heir.node), heir.lag));
+    heirs.sort_by_key(|heir| {
+        (!heir.able, !heir.answers, heir.lag > LAG_ENTRIES_MAX, !heir.preferred, led_by(&heir.node), heir.lag)
+    });
 }
 
 /// How many groups each node leads, of the nodes that are there.
@@ -130,7 +135,7 @@ mod tests {
         let node = |number: u8| NodeId([number; 20]);
         let heir = |number: u8, lag, preferred| {
             let replica = ReplicaId(number.into());
-            Heir { replica, node: node(number), lag, preferred, able: true }
+            Heir { replica, node: node(number), lag, preferred, able: true, answers: true }
         };
         let leaderships = [(node(1), 2), (node(2), 1)].into();
         let first = |mut heirs: Vec<Heir>| {

@@ -131,7 +131,7 @@ async fn end_elections(replication: &Replication, contested: &mut BTreeMap<Group
     tracing::info!(group = %id, "others wait for the end of an election that this leader has outlasted: it hands over");
     match groups.iter().find(|group| group.id() == id) {
         Some(group) => hand_over(replication, group, |_| true).await,
-        None => replication.hand_over_meta(|_| true).await,
+        None => replication.hand_over_meta(|heir| heir.answers).await,
     }
 }
 
@@ -158,8 +158,8 @@ async fn step_meta(replication: &Replication, led: &mut LedMeta) -> bool {
     match led.wish.check(step, &status, &reachable) {
         Some(step) => take(replication, GroupId::META, step).await,
         None => {
-            let stays = |replica| desired.voters.get(&replica).is_some_and(|node| reachable.contains(node));
-            replication.hand_over_meta(stays).await;
+            let stays = |heir: &Heir| desired.voters.contains_key(&heir.replica) && reachable.contains(&heir.node);
+            replication.hand_over_meta(|heir| heir.answers && stays(heir)).await;
             false
         }
     }
@@ -259,7 +259,7 @@ async fn change(replication: &Replication, group: GroupId, step: &Step) -> Resul
 
 /// To a voter that is `wanted`, has disk space and has caught up: one far behind would only hold writes up. Refused or late: the next round tries again.
 async fn hand_over(replication: &Replication, group: &Arc<Group>, wanted: impl Fn(&Heir) -> bool) {
-    let suits = |heir: &Heir| heir.able && heir.lag <= CLOSE_ENTRIES && wanted(heir);
+    let suits = |heir: &Heir| heir.able && heir.answers && heir.lag <= CLOSE_ENTRIES && wanted(heir);
     replication.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
 }
 

@@ -38,22 +38,15 @@ impl Replication {
     }
 
     /// Hands leadership of the meta group, if it is here, to the best of the voters that suit.
-    ///
-    /// § Not to one that is silent: there would be an election instead, whose winner knows nothing of that silence and tries the same.
-    pub async fn hand_over_meta(&self, suits: impl Fn(ReplicaId) -> bool) {
+    pub async fn hand_over_meta(&self, suits: impl Fn(&Heir) -> bool) {
         let Some(leader) = self.meta.leadership(&self.meta_raft) else { return };
-        let status = self.meta_membership();
-        let mut heirs = self.heirs(GroupId::META, ReplicaId(leader.node_id), &status);
-        heirs.retain(|heir| self.has_answered(heir.replica, &status) && suits(heir.replica));
+        let mut heirs = self.heirs(GroupId::META, ReplicaId(leader.node_id), &self.meta_membership());
+        heirs.retain(suits);
         succession::rank(&mut heirs, &Leaderships::new());
         if let Some(heir) = heirs.first() {
             // Nothing is served under a lease of the meta group, so there is none to revoke.
             let _ = self.meta_raft.trigger().transfer_leader(heir.replica.0).await;
         }
-    }
-
-    fn has_answered(&self, replica: ReplicaId, status: &MembershipStatus) -> bool {
-        status.heard.get(&replica).is_some_and(|ago| *ago < self.election_timeout)
     }
 
     fn heirs(&self, group: GroupId, own: ReplicaId, status: &MembershipStatus) -> Vec<Heir> {
@@ -65,9 +58,8 @@ impl Replication {
             let node = *status.members.get(voter)?;
             // § Of a node that is back, nothing is known before its first news: its replicas may be late.
             let able = self.transport.is_connected(node) && self.space.is_at(node) && !late.contains(&(node, group));
-            // In a quiet group one whose disk hangs lacks few entries, and writes would wait for it at each try.
-            let able = able && self.has_answered(*voter, status);
-            Some(Heir { replica: *voter, node, lag, preferred: preferred == Some(*voter), able })
+            let answers = status.heard.get(voter).is_some_and(|ago| *ago < self.election_timeout);
+            Some(Heir { replica: *voter, node, lag, preferred: preferred == Some(*voter), able, answers })
         };
         let heirs = status.voters.iter().filter(|voter| **voter != own).filter_map(heir);
         heirs.filter(|heir| !leaving.contains(&heir.node)).collect()
