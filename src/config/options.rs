@@ -140,7 +140,7 @@ pub struct Config {
     #[arg(long, default_value_t = 0, value_name = "MS", value_parser = value_parser!(u64).range(0..=600_000),
           help_heading = "Cluster")]
     pub park_ms_max: u64,
-    /// Bytes of requests that may wait on this node once a group has had no leader for election-timeout-max-ms.
+    /// Bytes of requests that may wait on this node; more only for the first half of park-ms-max of an outage or a move.
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Cluster")]
     pub park_bytes_max: ByteSize,
 

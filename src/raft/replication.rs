@@ -334,12 +334,6 @@ impl Replication {
         !self.leaderless.load().contains_key(&group)
     }
 
-    /// Whether the key slot's group has had no leader for longer than a hand-over may take.
-    pub fn is_out(&self, key_slot: KeySlot) -> bool {
-        let since = self.routes.load().group_of(key_slot).and_then(|group| self.leaderless.load().get(&group).copied());
-        since.is_some_and(|since| since.elapsed() > self.election_timeout)
-    }
-
     /// True while this node leads the meta group.
     pub fn leads_meta(&self) -> bool {
         self.meta.leadership(&self.meta_raft).is_some()

@@ -1,18 +1,23 @@
 //! Bounds on requests that wait for a group's leader or a slot's move: how many bytes wait on this node, and how long the worst waited.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::clock::Boottime;
 use crate::metrics::NodeMetrics;
 
 #[derive(Debug)]
 pub struct Parking {
-    /// Bytes of requests that may wait at once, all connections together, or of one that waits alone. Beyond it those for a group
-    /// that is out get CLUSTERDOWN at once.
+    /// Bytes of requests that may wait at once, all connections together, or of one that waits alone.
     bytes_max: usize,
     bytes: AtomicUsize,
     requests: AtomicUsize,
     worst_ms: AtomicU64,
+    /// Since when requests wait, and none has got its route.
+    stalled: Mutex<Instant>,
 }
 
 /// A request that waits; leaving is dropping it.
@@ -21,22 +26,27 @@ pub struct Parked<'a> {
     metrics: &'a NodeMetrics,
     bytes: usize,
     since: Boottime,
+    is_excess: bool,
 }
 
 impl Parking {
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, bytes: AtomicUsize::new(0), requests: AtomicUsize::new(0), worst_ms: AtomicU64::new(0) }
+        let (bytes, requests) = Default::default();
+        Self { bytes_max, bytes, requests, worst_ms: AtomicU64::new(0), stalled: Mutex::new(Instant::now()) }
     }
 
-    /// `None` when too much waits already, and the request `is_bounded` by that.
-    pub fn enter<'a>(&'a self, bytes: usize, is_bounded: bool, metrics: &'a NodeMetrics) -> Option<Parked<'a>> {
-        let fits =
-            |held: usize| held.checked_add(bytes).filter(|total| !is_bounded || held == 0 || *total <= self.bytes_max);
-        self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
+    pub fn enter<'a>(&'a self, bytes: usize, metrics: &'a NodeMetrics) -> Parked<'a> {
+        let mut stalled = self.stalled.lock();
+        let held = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        if held == 0 {
+            *stalled = Instant::now();
+        }
+        drop(stalled);
         self.requests.fetch_add(1, Ordering::Relaxed);
         metrics.parked_requests.increment(1.0);
         metrics.parked_requests_total.increment(1);
-        Some(Parked { parking: self, metrics, bytes, since: Boottime::now() })
+        let is_excess = held > 0 && held + bytes > self.bytes_max;
+        Parked { parking: self, metrics, bytes, since: Boottime::now(), is_excess }
     }
 
     /// (connections with a parked request, bytes, worst wait in ms), for INFO.
@@ -47,6 +57,18 @@ impl Parking {
 }
 
 impl Parked<'_> {
+    /// When it gets CLUSTERDOWN for being beyond the bound; `None` if it is within.
+    ///
+    /// § Not at once: a move or a hand-over is at most a pause, however much is written meanwhile. But at once when all have waited for half of their
+    /// `patience`: in an outage, or behind a move that is stuck, what clients send again and again must not pile up.
+    pub fn shed_at(&self, patience: Duration) -> Option<Instant> {
+        self.is_excess.then(|| *self.parking.stalled.lock() + patience / 2)
+    }
+
+    pub fn note_routed(&self) {
+        *self.parking.stalled.lock() = Instant::now();
+    }
+
     pub fn waited_ms(&self) -> u64 {
         u64::try_from(Boottime::now().saturating_since(self.since).as_millis()).unwrap_or(u64::MAX)
     }
@@ -67,21 +89,30 @@ impl Drop for Parked<'_> {
 mod tests {
     use super::*;
 
+    const PATIENCE: Duration = Duration::from_secs(4);
+
     #[test]
     fn parking_is_bounded_in_bytes_and_freed_by_leaving() {
-        let parking = Parking::new(1000);
-        let metrics = NodeMetrics::new();
-        let parked = parking.enter(1000, true, &metrics).expect("fits");
-        assert!(parking.enter(1, true, &metrics).is_none());
-        drop(parked);
-        assert!(parking.enter(1, true, &metrics).is_some());
-        let large = parking.enter(1_000_000, true, &metrics).expect("nothing else waits");
-        assert!(parking.enter(1, true, &metrics).is_none());
-        drop(large);
-        let small = parking.enter(1, true, &metrics).expect("fits");
-        assert!(parking.enter(1000, true, &metrics).is_none());
-        assert!(parking.enter(1000, false, &metrics).is_some());
+        let (parking, metrics) = (Parking::new(1000), NodeMetrics::new());
+        let fits = |bytes| parking.enter(bytes, &metrics).shed_at(PATIENCE).is_none();
+        assert!(fits(1_000_000), "nothing else waits");
+        let small = parking.enter(1, &metrics);
+        assert!(fits(999) && !fits(1000));
         drop(small);
+        assert!(fits(1000));
         assert_eq!(parking.figures().0, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_beyond_the_bound_waits_until_nothing_has_got_on_for_half_the_time() {
+        let (parking, metrics) = (Parking::new(1000), NodeMetrics::new());
+        let left = || parking.enter(1, &metrics).shed_at(PATIENCE).map(|shed| shed - Instant::now());
+        tokio::time::advance(PATIENCE).await;
+        let first = parking.enter(1000, &metrics);
+        assert_eq!(left(), Some(PATIENCE / 2));
+        tokio::time::advance(PATIENCE / 2).await;
+        assert_eq!(left(), Some(Duration::ZERO));
+        first.note_routed();
+        assert_eq!(left(), Some(PATIENCE / 2), "as when one slot moves after the other");
     }
 }

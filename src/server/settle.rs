@@ -260,19 +260,16 @@ pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, gi
             Route::Down => break Routed::Down,
             Route::Park => (),
         }
-        if parked.is_none() {
-            // § A move or a hand-over is at most a pause, however much is written meanwhile.
-            let is_bounded = shared.replication.is_out(key_slot);
-            parked = shared.parking.enter(bytes, is_bounded, &shared.stats.node);
-            if parked.is_none() {
-                break Routed::Down;
-            }
-        }
-        if !matches!(tokio::time::timeout_at(give_up, changes.changed()).await, Ok(Ok(()))) {
+        let parked = parked.get_or_insert_with(|| shared.parking.enter(bytes, &shared.stats.node));
+        let until = parked.shed_at(shared.config.park_time_max()).map_or(give_up, |shed| shed.min(give_up));
+        if !matches!(tokio::time::timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
             break Routed::Down;
         }
     };
     if let Some(parked) = parked {
+        if !matches!(routed, Routed::Down) {
+            parked.note_routed();
+        }
         shared.note_latency(LatencyEvent::Parked, parked.waited_ms());
     }
     routed

@@ -191,25 +191,21 @@ fn a_stopping_leader_redirects_its_clients_and_closes_quiet_connections() {
 
 #[test]
 fn parked_requests_are_bounded_in_bytes_once_a_hand_over_would_be_over() {
-    let timers = ["--election-timeout-min-ms", "2000", "--election-timeout-max-ms", "4000"];
-    let mut cluster =
-        Cluster::start(3, &[&["--park-bytes-max", "64kb", "--park-ms-max", "60000"], &timers[..]].concat());
+    let mut cluster = Cluster::start(3, &["--park-bytes-max", "64kb", "--park-ms-max", "8000"]);
     let leader = cluster.leader_of("k");
     [leader, (leader + 1) % 3].into_iter().for_each(|node| cluster.nodes[node].kill());
     let left = &cluster.nodes[(leader + 2) % 3];
-    let info = || left.ask(&["INFO", "everything"]).text();
-    let (value, mut waiting) = ("v".repeat(100_000), Vec::new());
-    // MOVED until the leader is missed.
-    let mut one_more = || {
-        let mut client = left.connect();
-        client.set_timeout(Duration::from_millis(200));
-        let reply = client.call(&["SET", "k", &value]);
-        waiting.extend(reply.is_err().then_some(client));
-        reply.is_ok_and(|reply| reply.text().starts_with("CLUSTERDOWN"))
-    };
-    eventually(Duration::from_secs(30), info, &mut one_more);
-    let parked = info().lines().find_map(|line| line.strip_prefix("parked_requests:")?.parse::<usize>().ok());
-    assert!(parked > Some(1), "{}", info());
+    let info = || left.ask(&["CLUSTER", "INFO"]).text();
+    eventually(Duration::from_secs(30), info, || info().contains("cluster_slots_ok:0"));
+    let (mut first, mut second, value) = (left.connect(), left.connect(), "v".repeat(100_000));
+    let (parked, began) = (|| left.ask(&["INFO", "everything"]).text(), Instant::now());
+    first.send(&["SET", "k", &value]).expect("sends");
+    eventually(Duration::from_secs(30), parked, || parked().contains("parked_requests:1"));
+    for _ in 0..2 {
+        let reply = second.call(&["SET", "k", &value]).expect("answers").text();
+        assert!(reply.starts_with("CLUSTERDOWN") && began.elapsed() >= Duration::from_secs(4), "{reply}");
+    }
+    assert!(parked().contains("parked_requests:1"), "the first still waits");
 }
 
 #[test]
