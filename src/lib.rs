@@ -81,6 +81,8 @@
 //!   node free the group would wait for one that never comes.
 //! * A node that leaves leads until its group is dissolved, or its successor votes in it (`rebalance/placement.rs`, `rebalance/driver.rs`): handed over first, the
 //!   group would double another node's work for the whole drain. For a moment such a group has one voter more.
+//! * Parked requests may exceed their bound in bytes until none has been routed for half of their time (`server/parking.rs`): refused at once, writers of large
+//!   values got CLUSTERDOWN from a move or a hand-over.
 //! * How long a node has been away is counted, not dated (`rebalance/absence.rs`): no clock of another node shortens the wait.
 //! * A slot that moves is sent as deltas between exports (`keyspace/delta.rs`), not as data and then a stream of ops: no write is in two logs, and a pass
 //!   that fails is made again. `raft/slots.rs` says why it is as safe. Adopt names the count and checksum of the pages, not of the keys: the latter cannot
