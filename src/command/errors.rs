@@ -212,6 +212,12 @@ pub enum WireError {
     /// Our own: a command over all keys of the groups led here lost one of them on the way.
     #[error("ERR the groups led by this node changed meanwhile, start again")]
     LeadershipMoved,
+    /// Our own: some node still runs a release that could not apply the command's op.
+    #[error(
+        "ERR this command needs feature level {needed}, but the cluster is at level {current}: upgrade every node, and \
+         the level rises by itself"
+    )]
+    FeatureLevel { needed: u16, current: u16 },
     #[error("TRYAGAIN Multiple keys request during rehashing of slot")]
     TryAgain,
     #[error("LOADING Redis is loading the dataset in memory")]

@@ -85,6 +85,11 @@ impl OpCode {
     /// One more than the highest code.
     pub const COUNT: usize = 31;
 
+    /// The lowest feature level at which the op may be logged. § Release 0.1 knows codes 1 to 30 and stops at any other.
+    pub fn level(self) -> u16 {
+        if self.0 <= Self::MOVE.0 { 1 } else { 2 }
+    }
+
     /// Ops that the group carries out itself, over all its buckets.
     pub fn is_group_wide(self) -> bool {
         self == Self::FLUSH || self == Self::FOUND || self == Self::MOVE
