@@ -4,4 +4,5 @@ mod cluster;
 mod command_line;
 mod faults;
 mod host;
+mod public_paths;
 mod tidy;
