@@ -16,11 +16,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Address, ClusterId, MetaError, MetaOp, NodeId, NodeInfo, Topology};
 use crate::config::Secret;
+use crate::raft::discovered::Witness;
 use crate::raft::formation::{self, Reporter};
 use crate::raft::meta::ProposeError;
 use crate::raft::node_file::{Membership, NodeRecord};
 use crate::raft::replication::Replication;
-use crate::raft::standing::Witness;
 use crate::raft::transport::inquire;
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);

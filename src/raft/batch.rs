@@ -18,6 +18,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::clock::Timestamp;
 use crate::raft::Batch;
 
+/// A batch is full when it holds this many bytes; one larger chunk makes a larger entry.
+pub const BATCH_BYTES_MAX: usize = 128 * 1024;
+/// A connection closes its chunks of a turn when they hold this many bytes; one larger command makes a larger chunk.
+pub const CHUNK_BYTES_MAX: usize = 1 << 20;
+
 const FEATURE_LEVEL: u16 = 1;
 
 /// The highest feature level that this version knows. § What an op means is selected by the level in its entry, which is the topology's: raised when every

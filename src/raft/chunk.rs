@@ -9,8 +9,6 @@ use crate::protocol::{OwnedArgs, Protocol, Replies};
 use crate::raft::batch;
 use crate::slot::KeySlot;
 
-/// A connection closes its chunks of a turn when they hold this many bytes; one larger command makes a larger chunk.
-pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// A chunk whose first command is at least this long is made for an entry of its own.
 const ENTRY_BYTES_MIN: usize = 32 << 10;
 /// What an op may have beside what the request had: its header and times. The words' lengths take less than in the request.

@@ -1,8 +1,10 @@
-//! Directories and small files that are there after a power loss.
+//! Directories and small files that are there after a power loss, and which I/O errors mean a shortage that may pass.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
+
+use rustix::io::Errno;
 
 /// Creates the directory and those above it that are missing; returns when all that were created are durable.
 pub fn create_directory(directory: &Path) -> io::Result<()> {
@@ -43,6 +45,16 @@ fn write_synced(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
 /// The operator has to know which path is meant.
 pub fn named(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+/// True if the disk is full or file descriptors have run out. Callers wait and retry in both cases.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) || is_crowded(error)
+}
+
+/// The process, or the machine, has no file descriptor left: that passes.
+pub fn is_crowded(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 #[cfg(test)]

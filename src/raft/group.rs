@@ -16,19 +16,20 @@ use crate::protocol::Protocol;
 use crate::raft::GroupLog;
 use crate::raft::acks::Acks;
 use crate::raft::chunk::{Chunk, ChunkOutcome};
+use crate::raft::election::won;
 use crate::raft::group_state::GroupState;
 #[cfg(test)]
 use crate::raft::group_state::Witnessed;
-use crate::raft::leadership::won;
 use crate::raft::lease::LeaseGuard;
 use crate::raft::machine::GroupRaft;
 use crate::raft::submissions::Submissions;
-use crate::raft::succession::LAG_ENTRIES_MAX;
 use crate::slot::KeySlot;
 
 const STAMP_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Between looks for answers to heartbeats, which are on their way.
 const CONFIRMATION_POLL: Duration = Duration::from_millis(1);
+/// A replica this close to its leader's log catches up in no time.
+pub const LAG_ENTRIES_MAX: u64 = 64;
 /// The longest a client waits for an outcome; then its connection is closed (rule (e)).
 pub const OUTCOME_WAIT_MAX: Duration = Duration::from_secs(5);
 

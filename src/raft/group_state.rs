@@ -1,10 +1,13 @@
 //! What one replica of a data group has applied, and what its state machine, its tasks and its handle (`raft/group.rs`) share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use crate::clock::{Boottime, GroupClock, LastStamp, Timestamp};
 use crate::cluster::{DiskSpace, FIRST_LEVEL, GroupId, ReplicaId};
@@ -13,10 +16,10 @@ use crate::metrics::GroupMetrics;
 use crate::planted::{self, Bug};
 use crate::raft::batch::Origin;
 use crate::raft::lease::LeaseCell;
-use crate::raft::move_op::Moved;
 use crate::raft::pending::Pending;
 use crate::raft::slots::SlotTable;
 use crate::raft::types::{LeaderId, LogId, StoredMembership};
+use crate::slot::Slot;
 
 pub struct GroupState {
     pub id: GroupId,
@@ -245,6 +248,29 @@ impl GroupState {
             self.lease.extend(leader, None);
         }
         sole
+    }
+}
+
+/// What a leader has sent to other groups.
+#[derive(Debug, Default)]
+pub struct Moved {
+    pub keys: AtomicU64,
+    pub bytes: AtomicU64,
+    /// Why its last step failed; none since then if none has.
+    pub trouble: Mutex<Option<String>>,
+    /// When the next page may go.
+    pub next: Mutex<Option<Instant>>,
+    /// How long each slot was frozen when it last left.
+    pub frozen: Mutex<BTreeMap<Slot, Duration>>,
+}
+
+impl Moved {
+    /// When a page may go that takes so long at the greatest rate. Slots that are sent beside each other share it, and one alone has all of it.
+    pub fn turn(&self, now: Instant, takes: Duration) -> Instant {
+        let mut next = self.next.lock();
+        let turn = next.map_or(now, |next| next.max(now));
+        *next = Some(turn + takes);
+        turn
     }
 }
 

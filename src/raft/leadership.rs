@@ -8,23 +8,23 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::storage::RaftStateMachine;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::clock::{Boottime, Timestamp, alarm_unless_near};
-use crate::cluster::{GroupId, ReplicaId};
+use crate::cluster::ReplicaId;
 use crate::planted::{self, Bug};
 use crate::raft::acks::Acks;
+use crate::raft::election::{LeaderSighting, led_before, sighted, won};
 use crate::raft::group::{TransferError, TransferRequest};
 use crate::raft::group_state::GroupState;
 use crate::raft::lease::lease_of;
 use crate::raft::machine::GroupRaft;
 use crate::raft::proposer::{Intake, Leadership};
-use crate::raft::replica::Reads;
+use crate::raft::settings::Reads;
 use crate::raft::space::Space;
 use crate::raft::succession::{self, Late, Leaderships};
-use crate::raft::types::{LeaderId, StoredMembership, TypeConfig};
+use crate::raft::types::{LeaderId, StoredMembership};
 use crate::raft::walls::Walls;
 
 /// How often the lease is prolonged and the group clock slewed. A fraction of the lease (200 ms by default).
@@ -35,56 +35,6 @@ const CLOCK_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a leadership waits for the wall clocks of all voters' nodes once those of a quorum are known.
 const WALLS_WAIT_MAX: Duration = Duration::from_secs(1);
 const CATCH_UP_POLL: Duration = Duration::from_millis(1);
-
-/// The leadership that this replica has won since its process started. `found_term`: of the vote that the log had then, 0 if none.
-///
-/// § openraft's `as_leader` looks at the stored vote alone, and after a restart that is the one of a leadership before: of a term whose entries the snapshot
-/// may well end with, and of a time when this replica may have been the only voter. It must win an election, in a term above, before it leads.
-pub fn won<SM: RaftStateMachine<TypeConfig>>(
-    raft: &openraft::Raft<TypeConfig, SM>,
-    found_term: u64,
-) -> Option<LeaderId> {
-    let leader = raft.as_leader().ok()?.to_committed_leader_id();
-    (leader.term > found_term || planted::is(Bug::FormerLeadershipOpens)).then_some(leader)
-}
-
-/// The term, and who leads in it as far as this replica has seen. Leaderships that were before it was started are none: when all nodes are started at once
-/// there is no leader, and commands over all keys must not take groups for led elsewhere. Of one that lives its node tells (`News`).
-pub fn sighted<SM: RaftStateMachine<TypeConfig>>(
-    raft: &openraft::Raft<TypeConfig, SM>,
-    found_term: u64,
-) -> (u64, Option<ReplicaId>) {
-    let metrics = raft.server_metrics();
-    let metrics = metrics.borrow_watched();
-    let term = metrics.vote.leader_id.term;
-    (term, metrics.current_leader.map(ReplicaId).filter(|_| term > found_term))
-}
-
-/// Whether the term is still the one found at the start, and this replica led in it.
-pub fn led_before<SM: RaftStateMachine<TypeConfig>>(
-    raft: &openraft::Raft<TypeConfig, SM>,
-    own: ReplicaId,
-    found_term: u64,
-) -> bool {
-    let metrics = raft.server_metrics();
-    let metrics = metrics.borrow_watched();
-    metrics.vote.leader_id.term == found_term && metrics.current_leader == Some(own.0)
-}
-
-/// What this replica knows of its group's leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LeaderSighting {
-    pub group: GroupId,
-    /// Who saw it.
-    pub replica: ReplicaId,
-    pub term: u64,
-    /// `None` while an election is on.
-    pub leader: Option<ReplicaId>,
-    /// The vote that the log had at the start is this replica's own: whoever still names it as the leader of that term is wrong.
-    pub led_before: bool,
-    /// This replica leads, with its first entry applied.
-    pub leads_here: bool,
-}
 
 pub struct LeadershipTask {
     pub state: Arc<GroupState>,

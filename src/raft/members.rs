@@ -11,7 +11,7 @@ use crate::raft::formation::{self, FormationConfig, JoinFailure, Newcomer};
 use crate::raft::node_file::{Membership, NodeRecord};
 use crate::raft::peers::check_given_up;
 use crate::raft::replication::Replication;
-use crate::raft::terms::{ASK_TERMS, check_terms};
+use crate::raft::terms::{ASK_TERMS, Terms, check_terms};
 
 /// Of a node that is asked at its client port.
 pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -25,6 +25,17 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 const ID_PREFIX_MIN: usize = 4;
 
 impl Replication {
+    /// The answer to [`ASK_TERMS`].
+    pub fn terms(&self) -> Vec<u8> {
+        let topology = self.newest_topology();
+        let terms = Terms {
+            level: topology.level(),
+            settings: topology.settings(),
+            election_timeouts: self.transport.election_timeouts(),
+        };
+        postcard::to_stdvec(&terms).expect("numbers encode")
+    }
+
     /// The member that an operator means by its id, the beginning of it, or its address.
     pub fn member_named(&self, name: &str) -> Result<NodeId, String> {
         let topology = self.newest_topology();

@@ -21,14 +21,13 @@ use tokio::sync::{oneshot, watch};
 use crate::clock::Timestamp;
 use crate::cluster::{Event, MetaError, MetaOp, MetaOutcome, ReplicaId, Topology, apply_meta};
 use crate::raft::batch::{self, BatchHeader, BatchKind, Origin};
-use crate::raft::blocking;
-use crate::raft::leadership::{led_before, sighted, won};
+use crate::raft::directory::is_full;
+use crate::raft::election::{led_before, sighted, won};
 use crate::raft::log::Disk;
-use crate::raft::snapshot_files::{PublishError, SnapshotFiles};
+use crate::raft::snapshot_files::{PublishError, SnapshotFiles, wait_for_more};
 use crate::raft::snapshot_io::{SnapshotReader, SnapshotWriter};
-use crate::raft::space::{is_full, wait_for_more};
 use crate::raft::types::{Batch, Completion, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::raft::{GroupLog, SnapshotFile};
+use crate::raft::{GroupLog, SnapshotFile, blocking};
 
 pub type MetaRaft = openraft::Raft<TypeConfig, MetaMachine>;
 

@@ -2,13 +2,18 @@
 
 use bytes::{Bytes, BytesMut};
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use super::*;
 use crate::clock::Timestamp;
-use crate::cluster::{GroupId, ReplicaId};
+use crate::cluster::{GroupId, MoveId, ReplicaId};
 use crate::command::op;
 use crate::keyspace::{Delta, HashSecret, Keyspace, Value};
-use crate::protocol::Reply;
+use crate::protocol::{Protocol, Reply};
 use crate::raft::group_op;
+use crate::raft::group_state::Moved;
 use crate::raft::slots::{Attempt, SlotTable, checksum_of};
 use crate::random::simulated::Chance;
 use crate::slot::KeySlot;

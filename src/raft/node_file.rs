@@ -18,6 +18,8 @@ const MAGIC: &[u8; 8] = b"KVNODE01";
 pub(super) const FILE_NAME: &str = "node.kvn";
 const NEXT_FILE_NAME: &str = "node.kvn.next";
 
+/// What the node had before it became a new member, in its data directory.
+pub const SET_ASIDE: &str = "set-aside";
 /// What an operator can do whose node has lost something. § Without --join or --initial-cluster an empty directory is a new cluster, at an address
 /// that clients of the old one know.
 pub const JOIN_ANEW: &str =

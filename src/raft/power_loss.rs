@@ -34,10 +34,10 @@ use crate::raft::formation::{
 use crate::raft::log::Recovered;
 use crate::raft::node_file::{self, Membership, NodeFile, NodeRecord};
 
+pub use crate::raft::node_file::SET_ASIDE;
+
 const REPORT_FILE: &str = "power-loss.txt";
 const MARKER_FILE: &str = "accept-loss";
-/// What the node had before it became a new member, in its data directory.
-pub const SET_ASIDE: &str = "set-aside";
 pub const LOG_DIRECTORY: &str = "log";
 /// All that a node has.
 const MOVED: [&str; 3] = ["groups", LOG_DIRECTORY, node_file::FILE_NAME];

@@ -9,8 +9,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::raft::directory::{named, replace_file};
-use crate::raft::space::is_full;
+use crate::raft::directory::{is_full, named, replace_file};
 
 const FILE_NAME: &str = "election-timeout-ms";
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::clock::{Boottime, Timestamp};
 use crate::planted::{self, Bug};
-use crate::raft::batch::{self, BatchHeader, BatchKind};
+use crate::raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
 use crate::raft::chunk::ChunkOutcome;
 use crate::raft::cohort::Cohorts;
 use crate::raft::group_state::GroupState;
@@ -31,9 +31,8 @@ const WINDOW_ENTRIES: usize = 4;
 /// Bytes in flight beyond which no other entry follows. § openraft answers a heartbeat only when what came before it is on the disk: with more of large values
 /// under way leases end, and reads of a healthy group wait.
 const WINDOW_BYTES: usize = 4 << 20;
-/// A batch is full when it holds this many ops or bytes; one larger chunk makes a larger entry.
+/// A batch is full when it holds this many ops, or `BATCH_BYTES_MAX`; one larger chunk makes a larger entry.
 const BATCH_OPS_MAX: u32 = 1024;
-pub const BATCH_BYTES_MAX: usize = 128 * 1024;
 /// Smaller chunks are proposed also when the disks are short of space: what the log keeps in reserve is enough for them.
 const LARGE_BYTES_MIN: usize = 64 << 10;
 /// How long an entry waits for the clients that the one before has answered.

@@ -23,24 +23,24 @@ use crate::keyspace::{HashSecret, Keyspace};
 use crate::planted::{self, Bug};
 use crate::raft::acks::Acks;
 use crate::raft::blocking::blocking;
+use crate::raft::election::{LeaderSighting, won};
 use crate::raft::group::Group;
 use crate::raft::group_state::GroupState;
-use crate::raft::leadership::{LeaderSighting, LeadershipTask, won};
+use crate::raft::leadership::LeadershipTask;
 use crate::raft::log::Disk;
 use crate::raft::machine::{GroupMachine, GroupRaft};
 use crate::raft::meta::{MetaMachine, MetaRaft, MetaState};
-use crate::raft::power_loss::SET_ASIDE;
-use crate::raft::promise;
+use crate::raft::node_file::SET_ASIDE;
 use crate::raft::proposer::{Intake, Proposer};
 use crate::raft::retention::replica_directory;
+use crate::raft::settings::{Reads, Timers};
 use crate::raft::snapshot::SnapshotStore;
 use crate::raft::space::Space;
-use crate::raft::submissions;
 use crate::raft::succession::{Late, Leaderships};
 use crate::raft::types::{Entry, LeaderId, LogId, Member};
 use crate::raft::upkeep::{FoundingSlots, Upkeep};
 use crate::raft::walls::Walls;
-use crate::raft::{GroupLog, NodeLog, ReplicaPlace, SnapshotTurns, Transport};
+use crate::raft::{GroupLog, NodeLog, ReplicaPlace, SnapshotTurns, Transport, promise, submissions};
 
 const TRANSFERS_MAX: usize = 8;
 
@@ -76,55 +76,11 @@ pub struct ReplicaSeed {
     pub failed: mpsc::Sender<String>,
 }
 
-/// How a leader may know that it may answer a read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reads {
-    /// By its lease, which assumes that clocks of different nodes run at nearly the same speed.
-    ByLease,
-    /// By a quorum round for each turn; assumes nothing about clocks.
-    ByReadIndex,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub struct Timers {
-    pub heartbeat: Duration,
-    pub election_min: Duration,
-    pub election_max: Duration,
-}
-
 /// Who founds a group, and with whom.
 #[derive(Debug, Clone)]
 pub struct Founding {
     pub initializer: ReplicaId,
     pub members: BTreeMap<ReplicaId, NodeId>,
-}
-
-impl Timers {
-    /// openraft's configuration; see DESIGN "Timers". Errors name the value that does not fit.
-    ///
-    /// § `may_lose`: a machine that loses power takes acknowledged entries along, which the operator may accept. A leader that went on would else offer that
-    /// replica only what comes behind them, for ever.
-    pub fn raft_config(&self, may_lose: bool) -> Result<openraft::Config, openraft::ConfigError> {
-        let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        openraft::Config {
-            cluster_name: "kvorum".to_owned(),
-            heartbeat_interval: ms(self.heartbeat),
-            heartbeat_min_interval: Some(ms(self.heartbeat)),
-            election_timeout_min: ms(self.election_min),
-            election_timeout_max: ms(self.election_max),
-            max_payload_entries: 64,
-            enable_pre_vote: Some(true),
-            allow_log_reversion: Some(may_lose),
-            // A restarted leader must win an election: it could otherwise serve what it had not applied.
-            enable_leader_restore: Some(false),
-            // Snapshots and purges go by bytes: see `raft/upkeep.rs`.
-            snapshot_policy: openraft::SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: u64::MAX,
-            removed_leader_step_down: openraft::StepDownPolicy::Never,
-            ..Default::default()
-        }
-        .validate()
-    }
 }
 
 impl ReplicaSeed {

@@ -24,14 +24,14 @@ use crate::cluster::{
 use crate::config::{ConfigTable, Secret};
 use crate::raft::acks::Acks;
 use crate::raft::batch::known_level;
+use crate::raft::discovered::Hearsay;
 use crate::raft::group::Group;
 use crate::raft::membership::{self, ChangeError, MembershipStatus};
 use crate::raft::meta::{self, MetaRaft, MetaState, ProposeError};
 use crate::raft::page_parts::PageParts;
-use crate::raft::slot_loads::SlotRequests;
+use crate::raft::slot_requests::SlotRequests;
 use crate::raft::slots::Held;
 use crate::raft::space::Space;
-use crate::raft::standing::Hearsay;
 use crate::raft::succession::{Late, Leaderships};
 use crate::raft::walls::Walls;
 use crate::raft::{PeerState, Transport};

@@ -3,17 +3,14 @@
 //! Requests are sampled: a stretch of requests counts as so many for the slot of one of them, which costs one addition and is right on average.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{GroupId, NodeId};
 use crate::raft::peers::{ASK_SLOT_LOADS, ASK_SLOT_RATES};
 use crate::raft::replication::Replication;
-use crate::random;
 use crate::slot::{SLOT_COUNT, Slot};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -28,36 +25,6 @@ pub struct SlotLoad {
     pub requests: u64,
     /// Who has counted: drawn anew at every start of a process.
     pub counter: u64,
-}
-
-/// Requests for each slot that this node has served.
-#[derive(Debug)]
-pub struct SlotRequests {
-    counter: u64,
-    counts: Box<[AtomicU64]>,
-    /// Of all nodes, per second, as the scheduler has seen them over time, here or where the meta group is led.
-    rates: Mutex<Option<Vec<f64>>>,
-}
-
-impl Default for SlotRequests {
-    fn default() -> Self {
-        let counts = (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect();
-        Self { counter: random::draw_u64(), counts, rates: Mutex::default() }
-    }
-}
-
-impl SlotRequests {
-    pub fn note(&self, slot: Slot, count: usize) {
-        self.counts[slot.index()].fetch_add(count as u64, Relaxed);
-    }
-
-    fn of(&self, slot: Slot) -> u64 {
-        self.counts[slot.index()].load(Relaxed)
-    }
-
-    pub fn note_rates(&self, rates: &[f64]) {
-        *self.rates.lock() = Some(rates.to_vec());
-    }
 }
 
 impl Replication {

@@ -12,12 +12,15 @@ use std::time::Duration;
 use openraft::alias::SnapshotOf;
 use parking_lot::Mutex;
 
-use crate::raft::SnapshotFile;
-use crate::raft::blocking;
-use crate::raft::directory::named;
-use crate::raft::log::{Disk, is_crowded};
-use crate::raft::space::is_full;
+use crate::raft::directory::{is_crowded, is_full, named};
+use crate::raft::log::Disk;
 use crate::raft::types::{SnapshotMeta, TypeConfig};
+use crate::raft::{SnapshotFile, blocking};
+
+/// How often a snapshot that found no space checks for more.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// What a snapshot that found no space needs more than it got, at least, before it is written again.
+const RETRY_BYTES_MIN: u64 = 64 << 10;
 
 /// Between two tries on a full disk.
 const FULL_PAUSE: Duration = Duration::from_millis(200);
@@ -161,5 +164,28 @@ impl SnapshotFiles {
             let _ = self.disk.remove(&old.path);
         }
         Ok(Some(GroupSnapshot { meta: meta.clone(), snapshot }))
+    }
+}
+
+/// After a file could not be written for want of space: removes it and waits until there is more than it found, or it is not wanted.
+pub async fn wait_for_more(files: &SnapshotFiles, path: &Path, wanted: impl Fn() -> bool) {
+    let found = files.disk().open(path).and_then(|file| file.length()).unwrap_or(0);
+    let remove = || match files.disk().remove(path) {
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+        Ok(()) => true,
+    };
+    let mut removed = remove();
+    let needed = found.saturating_add((found / 8).max(RETRY_BYTES_MIN));
+    let directory = path.parent().expect("a file in a directory").to_owned();
+    tracing::warn!(path = %path.display(), needed, "a snapshot waits for space on the disk");
+    while wanted() {
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        // § What is left of it would make the next try fail for good. A full disk may refuse this, too.
+        removed = removed || remove();
+        let (files, looked) = (files.clone(), directory.clone());
+        let free = blocking(move || files.disk().free_bytes(&looked)).await.flatten();
+        if removed && free.is_ok_and(|free| free >= needed) {
+            break;
+        }
     }
 }

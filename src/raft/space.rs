@@ -8,8 +8,7 @@
 //! nobody could be told what became of it. Reads, votes and heartbeats go on, and all of it ends with the shortage.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,15 +19,12 @@ use crate::cluster::{DiskSpace, GroupId, NodeId, ReplicaId};
 use crate::metrics::NodeMetrics;
 use crate::raft::CHUNK_BYTES_MAX;
 use crate::raft::blocking::blocking;
-use crate::raft::log::{Disk, RealDisk, Room, is_crowded};
-use crate::raft::snapshot_files::SnapshotFiles;
+use crate::raft::log::{Disk, RealDisk, Room};
 use crate::raft::types::StoredMembership;
 
 /// A smaller request is small beside the log's reserve.
 const LARGE_BYTES_MIN: u64 = 1 << 20;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// What a snapshot that found no space needs more than it got, at least, before it is written again.
-const RETRY_BYTES_MIN: u64 = 64 << 10;
 /// A snapshot that did not fit is sent again twice a second.
 const REFUSAL_SAID_INTERVAL: Duration = Duration::from_secs(60);
 /// One that is not sent any more is looked for elsewhere; after this long a smaller one may be tried.
@@ -233,34 +229,6 @@ pub async fn watch_space(space: Arc<Space>, directory: PathBuf, least: u64) {
         }
         gauge.set(f64::from(u8::from(space.is_crammed())));
         tokio::time::sleep(LOOK_INTERVAL).await;
-    }
-}
-
-/// Or no file can be opened now: what waits for space is as well off waiting for that.
-pub fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) || is_crowded(error)
-}
-
-/// After a file could not be written for want of space: removes it and waits until there is more than it found, or it is not wanted.
-pub async fn wait_for_more(files: &SnapshotFiles, path: &Path, wanted: impl Fn() -> bool) {
-    let found = files.disk().open(path).and_then(|file| file.length()).unwrap_or(0);
-    let remove = || match files.disk().remove(path) {
-        Err(error) => error.kind() == io::ErrorKind::NotFound,
-        Ok(()) => true,
-    };
-    let mut removed = remove();
-    let needed = found.saturating_add((found / 8).max(RETRY_BYTES_MIN));
-    let directory = path.parent().expect("a file in a directory").to_owned();
-    tracing::warn!(path = %path.display(), needed, "a snapshot waits for space on the disk");
-    while wanted() {
-        tokio::time::sleep(LOOK_INTERVAL).await;
-        // § What is left of it would make the next try fail for good. A full disk may refuse this, too.
-        removed = removed || remove();
-        let (files, looked) = (files.clone(), directory.clone());
-        let free = blocking(move || files.disk().free_bytes(&looked)).await.flatten();
-        if removed && free.is_ok_and(|free| free >= needed) {
-            break;
-        }
     }
 }
 

@@ -6,14 +6,12 @@
 //! § What it hears is only whom else to connect to, and where, until its own topology is as new. Who votes, and what clients are told, changes by the logs alone.
 //! § That it was removed it does not believe of one that protected mode serves nothing else: anybody could stop it so.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use crate::cluster::{Address, Epoch, GroupId, NodeId, NodeInfo};
+use crate::cluster::{Address, GroupId, NodeId, NodeInfo};
 use crate::raft::addresses::check_reachable;
+use crate::raft::discovered::{Members, Witness};
 use crate::raft::formation::{self, Reporter};
 use crate::raft::members::ANSWER_WAIT_MAX;
 use crate::raft::replication::Replication;
@@ -22,45 +20,6 @@ use crate::raft::replication::Replication;
 const DOUBT_INTERVAL: Duration = Duration::from_secs(2);
 /// Nodes that are connected to on another's word.
 const HEARD_NODES_MAX: usize = 1024;
-
-/// The answer to `CLUSTER KVORUM MEMBERS`, in postcard.
-#[derive(Debug, Serialize, Deserialize)]
-struct Members {
-    epoch: Epoch,
-    nodes: BTreeMap<NodeId, NodeInfo>,
-}
-
-/// A node that may know more.
-#[derive(Debug)]
-pub(super) struct Witness {
-    /// For clients.
-    pub address: Address,
-    /// False: it is known of only by the call of one that protected mode keeps out.
-    pub is_trusted: bool,
-}
-
-/// What this node has heard of members that its topology lacks, or has at another address.
-#[derive(Debug, Default)]
-pub(super) struct Hearsay {
-    /// The last one that was met, until it is asked.
-    pub stranger: Option<Witness>,
-    /// Those of a newer topology.
-    news: Option<Members>,
-    /// Of the witness that has told them.
-    pub is_trusted: bool,
-}
-
-impl Hearsay {
-    /// For clients.
-    pub fn addresses(&self) -> impl Iterator<Item = Address> + '_ {
-        self.news.iter().flat_map(|members| members.nodes.values()).map(NodeInfo::address)
-    }
-
-    /// What is heard next takes the place of the news if it ranks higher. An outsider may claim any epoch.
-    fn rank(&self) -> Option<(bool, Epoch)> {
-        self.news.as_ref().map(|members| (self.is_trusted, members.epoch))
-    }
-}
 
 /// Runs until aborted, or until this node is known to have been removed.
 pub async fn watch_membership(replication: Arc<Replication>) {

@@ -250,7 +250,7 @@ fn runs(slots: impl Iterator<Item = u16>) -> Vec<(u16, u16)> {
 mod tests {
     use super::*;
     use crate::cluster::{MetaOp, fixture_topology};
-    use crate::raft::move_op::TROUBLE_BYTES_MAX;
+    use crate::raft::moves::TROUBLE_BYTES_MAX;
 
     #[test]
     fn neighbouring_slots_are_one_run() {

@@ -15,14 +15,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::cluster::{GroupId, NodeId, ReplicaId};
-use crate::raft::group::Group;
-use crate::raft::leadership::sighted;
+use crate::raft::election::sighted;
+use crate::raft::group::{Group, LAG_ENTRIES_MAX};
 use crate::raft::machine::GroupRaft;
 use crate::raft::membership;
-use crate::raft::replica::Timers;
-
-/// A replica this close to its leader's log catches up in no time.
-pub const LAG_ENTRIES_MAX: u64 = 64;
+use crate::raft::settings::Timers;
 
 /// A voter that a group may be handed over to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Settings, WantedSettings};
 use crate::raft::batch::check_level;
-use crate::raft::replication::Replication;
 use crate::raft::transport::lease_objection;
 
 /// Asked of any member, at its client port.
@@ -16,24 +15,11 @@ pub const ASK_TERMS: [&[u8]; 3] = [b"CLUSTER", b"KVORUM", b"TERMS"];
 
 /// A later version may append to it, and changes nothing else: it is those who are too old that have to read it.
 #[derive(Debug, Serialize, Deserialize)]
-struct Terms {
-    level: u16,
-    settings: Settings,
+pub struct Terms {
+    pub level: u16,
+    pub settings: Settings,
     /// The greatest of each member that is up, in milliseconds.
-    election_timeouts: BTreeSet<u32>,
-}
-
-impl Replication {
-    /// The answer to [`ASK_TERMS`].
-    pub fn terms(&self) -> Vec<u8> {
-        let topology = self.newest_topology();
-        let terms = Terms {
-            level: topology.level(),
-            settings: topology.settings(),
-            election_timeouts: self.transport.election_timeouts(),
-        };
-        postcard::to_stdvec(&terms).expect("numbers encode")
-    }
+    pub election_timeouts: BTreeSet<u32>,
 }
 
 /// Err says why a node of this version, with these settings and this greatest election timeout, cannot be a member where the answer was `terms`.

@@ -3,8 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::io::Errno;
-
+use crate::raft::directory::is_crowded;
 use crate::raft::log::format::VERSION;
 use crate::raft::node_file::JOIN_ANEW;
 
@@ -89,9 +88,4 @@ impl LogError {
         };
         io::Error::new(kind, self.to_string())
     }
-}
-
-/// The process, or the machine, has no file descriptor left: that passes.
-pub fn is_crowded(error: &io::Error) -> bool {
-    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }

@@ -50,7 +50,7 @@ mod tests_moved;
 mod writer;
 
 pub use disk::{Disk, DiskFile, RealDisk};
-pub use error::{LogError, is_crowded};
+pub use error::LogError;
 pub use format::entries_of;
 #[cfg(test)]
 pub use memory_disk::{Fault, MemoryDisk};

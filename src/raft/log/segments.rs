@@ -17,11 +17,12 @@ use crate::clock::Boottime;
 use crate::metrics::LogMetrics;
 use crate::planted::{self, Bug};
 use crate::raft::blocking::rest;
+use crate::raft::directory::is_crowded;
 use crate::raft::log::background_sync::{BackgroundSync, Synced};
 use crate::raft::log::direct::BLOCK_BYTES;
 use crate::raft::log::disk::{Disk, DiskFile};
 use crate::raft::log::durable_lsn::DurableLsn;
-use crate::raft::log::error::{LogError, is_crowded};
+use crate::raft::log::error::LogError;
 use crate::raft::log::failed_sync;
 use crate::raft::log::format::{
     BATCH_HEADER_BYTES, BatchHeader, LogKey, Record, Salt, StartMark, put_record, seal, segment_header,

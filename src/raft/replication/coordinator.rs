@@ -21,17 +21,15 @@ use super::Replication;
 use crate::cluster::{self, FoundingPlan, GroupId, Hints, MetaOp, NodeId, NodeInfo, ReplicaId, RouteTable, Topology};
 use crate::config::ConfigTable;
 use crate::keyspace::HashSecret;
-use crate::raft::Transport;
 use crate::raft::blocking::blocking;
-use crate::raft::leadership::LeaderSighting;
+use crate::raft::directory::is_full;
+use crate::raft::election::LeaderSighting;
 use crate::raft::log::{WRITTEN_AGAIN_MAX, remove_directory};
 use crate::raft::node_file::{JOIN_ANEW, NodeFile};
 use crate::raft::page_parts::PageParts;
 use crate::raft::replica::{Founding, MetaReplica, Replica, ReplicaSeed};
-use crate::raft::retention;
-use crate::raft::slot_loads::SlotRequests;
-use crate::raft::space::is_full;
-use crate::raft::succession;
+use crate::raft::slot_requests::SlotRequests;
+use crate::raft::{Transport, retention, succession};
 
 /// Hints are sent at every change, and this often for peers that missed one.
 const HINT_INTERVAL: Duration = Duration::from_millis(500);

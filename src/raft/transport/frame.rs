@@ -23,8 +23,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::errors::LinkError;
 use crate::cluster::{GroupId, ReplicaId};
 use crate::command::op::BODY_BYTES_MAX;
-use crate::raft::chunk::CHUNK_BYTES_MAX;
-use crate::raft::proposer::BATCH_BYTES_MAX;
+use crate::raft::batch::{BATCH_BYTES_MAX, CHUNK_BYTES_MAX};
 
 /// Largest body of one frame; larger messages are cut.
 pub const FRAGMENT_BYTES_MAX: usize = 256 * 1024;

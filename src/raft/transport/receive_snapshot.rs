@@ -16,10 +16,9 @@ use super::registry::Registered;
 use super::tasks::Tasks;
 use crate::raft::SnapshotFile;
 use crate::raft::blocking::blocking;
-use crate::raft::log::is_crowded;
+use crate::raft::directory::{is_crowded, is_full};
 use crate::raft::log::{Disk, DiskFile};
 use crate::raft::snapshot_io::{verify, write_in_steps};
-use crate::raft::space::is_full;
 
 /// Steps that wait for the disk; twice what a sender may have in flight.
 const STEPS_WAITING_MAX: usize = 2 * super::send_snapshot::CHUNKS_IN_FLIGHT_MAX;

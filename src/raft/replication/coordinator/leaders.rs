@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{Coordinator, all_groups};
 use crate::cluster::{Ballot, GroupId, Hints, LeaderHint, News, NodeId, ReplicaId, RouteTable, Topology};
-use crate::raft::leadership::LeaderSighting;
+use crate::raft::election::LeaderSighting;
 use crate::raft::membership;
 use crate::raft::replica::Replica;
 use crate::raft::succession::{self, Leaderships};
