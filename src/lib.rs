@@ -5,7 +5,7 @@
 //! *key slot*: what clients compute, CRC-16 of the hash tag or key, mod 16384. *slot*: one of the 1024 hash slots, the unit of ownership.
 //! *group*: a Raft group that owns a range of slots. *replica*: one node's member of a group, with an id never reused. *node*: a process.
 //! *topology*: the replicated map slot -> group -> replicas with its *epoch*. *meta group*: the Raft group that holds it. *command*: what a
-//! client sends. *op*: what enters the log. *move*: transferring a slot between groups (`raft/slots.rs`). *entry*: one Raft log entry, a batch of ops. *position*: (log index, op number in the
+//! client sends. *op*: what enters the log. *move*: transferring a slot between groups (`raft/state_machine/slots.rs`). *entry*: one Raft log entry, a batch of ops. *position*: (log index, op number in the
 //! entry). *chunk*: a run of one connection's commands for one group, with one completion. *turn*: what one read of a connection
 //! completed. *keyspace*: one group's data. *bucket*: one key slot's data.
 //!
@@ -28,18 +28,18 @@
 //! # Life of a SET
 //!
 //! 1. `server/connection.rs` reads what has arrived; `protocol/request.rs` (`RequestReader::decode`) finds the complete requests.
-//! 2. `server/turn.rs` walks them; `server/dispatch.rs` finds the row (`command/table.rs`) and the route (`raft/replication.rs`, `Replication::route`):
+//! 2. `server/turn.rs` walks them; `server/dispatch.rs` finds the row (`command/table.rs`) and the route (`raft/replication/handle.rs`, `Replication::route`):
 //!    here, MOVED, wait, or down.
-//! 3. `server/stretch.rs` calls the row's `plan` (`command/set.rs`), which writes an op into the group's chunk (`raft/chunk.rs`).
-//! 4. `server/settle.rs` submits the chunk: `Group::submit` (`raft/group.rs`) queues it for the proposer, within bounds (`raft/submissions.rs`).
-//! 5. `raft/proposer.rs` packs what waits into one entry (`raft/batch.rs`), notes it in `raft/pending.rs` and proposes it.
+//! 3. `server/stretch.rs` calls the row's `plan` (`command/set.rs`), which writes an op into the group's chunk (`raft/proposal/chunk.rs`).
+//! 4. `server/settle.rs` submits the chunk: `Group::submit` (`raft/group/handle.rs`) queues it for the proposer, within bounds (`raft/proposal/submissions.rs`).
+//! 5. `raft/group/proposer.rs` packs what waits into one entry (`raft/batch.rs`), notes it in `raft/proposal/pending.rs` and proposes it.
 //! 6. openraft appends it: `raft/log/store.rs` to memory, `raft/log/writer.rs` to disk, with one fdatasync for all groups; `raft/transport/` carries
 //!    the same bytes to the followers, which do the same.
-//! 7. On a quorum, `raft/apply.rs` applies it on every replica: `op::apply` calls the row's `apply` under the bucket's lock
+//! 7. On a quorum, `raft/state_machine/apply.rs` applies it on every replica: `op::apply` calls the row's `apply` under the bucket's lock
 //!    (`keyspace/store.rs`), which sets the bucket's position. On the proposing node the reply is written and the chunk completed.
 //! 8. `server/places.rs` puts the turn's replies in order, `server/output.rs` writes them.
 //!
-//! A GET ends at 3: it runs on the connection's own task under the group's lease (`raft/lease.rs`), which is checked before and after.
+//! A GET ends at 3: it runs on the connection's own task under the group's lease (`raft/lease/cell.rs`), which is checked before and after.
 //!
 //! # Tasks that live long
 //!
@@ -51,19 +51,19 @@
 //! | log sync (`raft/log/background_sync.rs`, a thread, everysec only) | `Segments` | files to sync | log writer |
 //! | removal of large files (`raft/log/removal.rs`, a thread) | process | files without a name | |
 //! | coordinator (`raft/replication/coordinator.rs`) | node | leader sightings, peers' hints, connections, topologies, started replicas | route table, hints, replicas |
-//! | per group: proposer, leadership, upkeep, failure watch (`raft/replica.rs`) | `Replica` | chunks; openraft's metrics and transfers; a timer | openraft; lease, intake, sightings; snapshots, due keys |
+//! | per group: proposer, leadership, upkeep, failure watch (`raft/group/replica.rs`) | `Replica` | chunks; openraft's metrics and transfers; a timer | openraft; lease, intake, sightings; snapshots, due keys |
 //! | openraft's own, per group | `openraft::Raft` | | |
 //! | transport: accept, dial, one per connection, appends (`raft/transport/tasks.rs`) | `Transport` | frames | replicas, `PeerInbox` |
-//! | questions of peers (`raft/peers.rs`) | node | `PeerInbox` | groups, meta group |
-//! | address announcer (`raft/addresses.rs`) | node | topologies | meta group |
-//! | search for peers that have moved (`raft/addresses.rs`) | node | a timer, nodes' client ports | transport |
+//! | questions of peers (`raft/replication/peers.rs`) | node | `PeerInbox` | groups, meta group |
+//! | address announcer (`raft/replication/addresses.rs`) | node | topologies | meta group |
+//! | search for peers that have moved (`raft/replication/addresses.rs`) | node | a timer, nodes' client ports | transport |
 //! | membership driver (`rebalance/driver.rs`) | node | a timer | groups it leads |
 //! | scheduler (`rebalance/scheduler.rs`), acts where the meta group is led | node | a timer, groups' leaders | meta group |
-//! | membership watch (`raft/standing.rs`) | node | a timer, peers' client ports | node main, the transport's peers |
+//! | membership watch (`raft/replication/membership_discovery.rs`) | node | a timer, peers' client ports | node main, the transport's peers |
 //! | driver of moves, one task per group at work (`rebalance/moves.rs`) | node | topologies, a timer | groups it leads, peers, meta group |
 //! | pushes of slots that move (`server/notifications.rs`) | node | topologies | connections that asked for them |
 //! | accept loops and connections (`server/listener.rs`) | `Listener` | sockets | groups |
-//! | health, metrics (`node/pages.rs`), log level (`node.rs`), free space (`raft/space.rs`), HTTP (`admin/http.rs`) | node | timers, sockets | leadership tasks, driver |
+//! | health, metrics (`node/pages.rs`), log level (`node.rs`), free space (`raft/log/space.rs`), HTTP (`admin/http.rs`) | node | timers, sockets | leadership tasks, driver |
 //!
 //! # Departures from the design
 //!
@@ -85,22 +85,22 @@
 //!   values got CLUSTERDOWN from a move or a hand-over.
 //! * How long a node has been away is counted, not dated (`rebalance/absence.rs`): no clock of another node shortens the wait.
 //! * A slot that moves is sent as deltas between exports (`keyspace/delta.rs`), not as data and then a stream of ops: no write is in two logs, and a pass
-//!   that fails is made again. `raft/slots.rs` says why it is as safe. Adopt names the count and checksum of the pages, not of the keys: the latter cannot
+//!   that fails is made again. `raft/state_machine/slots.rs` says why it is as safe. Adopt names the count and checksum of the pages, not of the keys: the latter cannot
 //!   be checked at apply, since replay meets buckets that a snapshot has at a later position. The source's leader compares the keys before it commits.
 //! * Slots weigh by number, bytes and sampled requests in equal parts, heavy ones go first (`rebalance/slots.rs`), and they move for evenness only when it has been wanting for a minute, or at
 //!   once for a new group: requests come in waves.
 //! * The feature level selects nothing yet, as there is one (`raft/batch.rs`); nor is there a second protocol version (`raft/transport/handshake.rs`). No upgrade between two releases was tried: there is none yet, and
 //!   peers speak version 6 alone. `tests/clients/run --previous BINARY` tries one; `tests/cluster/growing.rs` upgrades to a build that pretends to know a second level.
 //! * Sub-tables are vectors sorted by hash, not hash tables (`keyspace/table.rs`): SCAN and splits need the order.
-//! * Forming nodes pull: the founding plan travels in the answers to probes on the client port (`raft/formation.rs`).
-//! * The lease counts acknowledgements where requests are sent (`raft/acks.rs`), since openraft's own count can be later than a follower's last contact; so does a
+//! * Forming nodes pull: the founding plan travels in the answers to probes on the client port (`raft/bootstrap/formation.rs`).
+//! * The lease counts acknowledgements where requests are sent (`raft/lease/acks.rs`), since openraft's own count can be later than a follower's last contact; so does a
 //!   read by ReadIndex.
 //! * Half of the leader's own election timeout is a lease only if followers have about the same: the handshake compares them, and a restarted node keeps to the
-//!   longest that it was run with (`raft/promise.rs`).
+//!   longest that it was run with (`raft/lease/restart_vote_delay.rs`).
 //! * The proposer has a timer after all: a small entry waits for the one in flight, and up to 1 ms for the clients that one answered
-//!   (`raft/cohort.rs`): 33 instead of 44 us per SET at P=1, and 5.2 instead of 6.1 at P=16.
+//!   (`raft/proposal/group_commit.rs`): 33 instead of 44 us per SET at P=1, and 5.2 instead of 6.1 at P=16.
 //! * A data group's append that carries only a commit index waits up to 5 ms for entries to travel with (`raft/transport/pace.rs`): 3 us less per SET at P=1.
-//! * Entries go at once to as many followers as make a quorum with the leader, the *front* (`raft/acks.rs`), and to the others some 6 ms later (20 where the front is slow), several together
+//! * Entries go at once to as many followers as make a quorum with the leader, the *front* (`raft/lease/acks.rs`), and to the others some 6 ms later (20 where the front is slow), several together
 //!   (`raft/transport/pace.rs`): 40.5 instead of 49 us per SET at P=1, 23.3 instead of 19.6 k/s (its first version, without LTO). When the front stops
 //!   acknowledging, two entries more are held back.
 //! * Segments of the log are prepared with zeros a mebibyte ahead, so that a small batch's fdatasync needs no journal commit.
@@ -111,14 +111,14 @@
 //! * Of a group's log only the newest 8 MiB are in memory, or the newest 16 entries if those are large, beside what is tiny; older entries are read back from its
 //!   files (`raft/log/place.rs`). A node's memory no longer grows by the log (950 to 155 MB after 8 M SETs), and reused memory is faster than new: 4.1 instead of 5.2 us
 //!   per SET at P=16.
-//! * A snapshot is written at a quarter of a core and synced every 256 KiB (`raft/snapshot.rs`, `raft/snapshot_io.rs`): with steps of 1 MiB SETs beside it at P=1 had a p99.9 2 ms
+//! * A snapshot is written at a quarter of a core and synced every 256 KiB (`raft/state_machine/snapshot.rs`, `raft/snapshot/io.rs`): with steps of 1 MiB SETs beside it at P=1 had a p99.9 2 ms
 //!   above that without snapshots, before it 7 ms (each pair measured in one run, the two runs apart). At P=16 it was 26 ms against 30 without
 //!   in seven rounds on a quiet host, 98 against 85 on a starved one. A node writes
-//!   one at a time (`raft/snapshot_turns.rs`). Neither holds for a group whose log is full.
+//!   one at a time (`raft/snapshot/permits.rs`). Neither holds for a group whose log is full.
 //! * A snapshot is sent with all entries that its sender has applied since (`GroupMachine::with_entries`), so nobody has a state that is ahead of its log: after
-//!   an accepted loss (`raft/power_loss.rs`) new entries could come under indexes that such a state would skip.
+//!   an accepted loss (`raft/bootstrap/power_loss.rs`) new entries could come under indexes that such a state would skip.
 //! * A full disk does not stop the node: the log holds space in reserve (`raft/log/segments.rs`), leaderships go to nodes that have space, and without a
-//!   majority that has, writes are refused and reads go on (`raft/space.rs`). Slots can leave such a group, and none come to it: what waits for its space
+//!   majority that has, writes are refused and reads go on (`raft/log/space.rs`). Slots can leave such a group, and none come to it: what waits for its space
 //!   holds up no other move (`rebalance/slots.rs`).
 
 pub mod admin;

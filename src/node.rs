@@ -290,7 +290,7 @@ async fn find_cluster(
     Ok((log, file, formed.topology))
 }
 
-/// § See `raft/power_loss.rs`. Returns what the node goes on with.
+/// § See `raft/bootstrap/power_loss.rs`. Returns what the node goes on with.
 async fn settle_power_loss(
     config: &Config,
     (log, file, recovered): (NodeLog, NodeFile, Recovered),

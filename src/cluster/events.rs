@@ -1,4 +1,4 @@
-//! What was decided about the cluster, when, and why: the newest in the topology, older ones beside it in the meta group's state (`raft/meta.rs`),
+//! What was decided about the cluster, when, and why: the newest in the topology, older ones beside it in the meta group's state (`raft/group/meta.rs`),
 //! so that every node can tell the story.
 //!
 //! An event is written as an entry of the meta group is applied, from what the entry says and what it did. Its time is the entry's, so all

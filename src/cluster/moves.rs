@@ -1,4 +1,4 @@
-//! Moves of slots between groups, as the meta group keeps them. How the groups carry one out is in `raft/slots.rs` and
+//! Moves of slots between groups, as the meta group keeps them. How the groups carry one out is in `raft/state_machine/slots.rs` and
 //! `rebalance/moves.rs`.
 //!
 //! ```text
@@ -86,7 +86,7 @@ impl Move {
         }
     }
 
-    /// The group for want of whose disk space the move does not go on, or is not cleaned up. `space_of`: what the groups' leaders say, see `raft/space.rs`.
+    /// The group for want of whose disk space the move does not go on, or is not cleaned up. `space_of`: what the groups' leaders say, see `raft/log/space.rs`.
     pub fn held_up_by(&self, space_of: impl Fn(GroupId) -> DiskSpace) -> Option<GroupId> {
         let is_short = |end: &MoveEnd| match space_of(self.group(*end)) {
             DiskSpace::Enough | DiskSpace::Tight => false,

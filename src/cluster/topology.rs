@@ -43,7 +43,7 @@ pub struct NodeInfo {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupInfo {
     /// The replica that creates the group, with `founding` as its members. Moves to another founding replica if its node is
-    /// away or replaced, which is safe at any time: of two first entries with the same members one wins; see `begin` in `raft/replica.rs`.
+    /// away or replaced, which is safe at any time: of two first entries with the same members one wins; see `begin` in `raft/group/replica.rs`.
     pub initializer: ReplicaId,
     /// The group's first members. Never changes.
     pub founding: BTreeMap<ReplicaId, NodeId>,

@@ -16,7 +16,7 @@ use std::sync::LazyLock;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::clock::Timestamp;
-use crate::raft::Batch;
+use crate::raft::types::Batch;
 
 /// A batch is full when it holds this many bytes; one larger chunk makes a larger entry.
 pub const BATCH_BYTES_MAX: usize = 128 * 1024;

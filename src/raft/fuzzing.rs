@@ -4,11 +4,11 @@ use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 
-use super::log::RealDisk;
-use super::snapshot;
-use super::snapshot_io::{SnapshotWriter, put_block, put_end, verify};
 use crate::clock::Timestamp;
 use crate::keyspace::{HashSecret, Keyspace};
+use crate::raft::log::RealDisk;
+use crate::raft::snapshot::{SnapshotWriter, put_block, put_end, verify};
+use crate::raft::state_machine::{empty_head, load as load_snapshot};
 use crate::slot::KeySlot;
 
 pub use super::log::fuzzing::log;
@@ -25,7 +25,7 @@ pub fn snapshot(input: &[u8], directory: &Path) {
     let path = directory.join("snapshot");
     std::fs::write(&path, input).expect("writes");
     LOADED.with(|[loaded, _]| load(&path, loaded));
-    let (mut header, (mut pieces, entries)) = (snapshot::empty_head(), blocks(input));
+    let (mut header, (mut pieces, entries)) = (empty_head(), blocks(input));
     // An empty one is none: what comes next would be taken for it.
     if let Some([0xff, first @ ..]) = pieces.first().copied().filter(|first| first.len() > 1) {
         header = first.to_vec();
@@ -70,7 +70,7 @@ fn write<'a>(path: &Path, blocks: impl Iterator<Item = &'a [u8]>) {
 
 fn load(path: &Path, keyspace: &Keyspace) -> bool {
     keyspace.clear_for_import();
-    snapshot::load(&RealDisk, path, keyspace).and_then(|loaded| loaded.read_entries(|_| Ok(()))).is_ok()
+    load_snapshot(&RealDisk, path, keyspace).and_then(|loaded| loaded.read_entries(|_| Ok(()))).is_ok()
 }
 
 /// The input's blocks: each a length of two bytes, then that many; and what is left behind them.

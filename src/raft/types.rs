@@ -37,7 +37,7 @@ impl fmt::Display for Member {
     }
 }
 
-/// Called once with what openraft knows of a proposal; replies do not travel through it (see `raft/proposer.rs`).
+/// Called once with what openraft knows of a proposal; replies do not travel through it (see `raft/group/proposer.rs`).
 pub struct Completion<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> Completion<T> {

@@ -1,4 +1,4 @@
-//! Carries out moves of slots; what a move is and why it is safe is told in `raft/slots.rs`. Runs on every node and acts for the groups it leads, so a move
+//! Carries out moves of slots; what a move is and why it is safe is told in `raft/state_machine/slots.rs`. Runs on every node and acts for the groups it leads, so a move
 //! has one driver at its source and one that cleans up at its target, whichever nodes lead.
 //!
 //! Nothing is remembered but in the logs: a driver looks at the moves in the topology and at what its group holds, and takes the next step. Steps that

@@ -1,5 +1,5 @@
-//! A machine whose node belongs to no cluster yet, or whose copies may lack what it acknowledged: founds or joins as `raft/formation.rs` and
-//! `raft/power_loss.rs` do, with the questions to its peers carried by hand.
+//! A machine whose node belongs to no cluster yet, or whose copies may lack what it acknowledged: founds or joins as `raft/bootstrap/formation.rs` and
+//! `raft/bootstrap/power_loss.rs` do, with the questions to its peers carried by hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

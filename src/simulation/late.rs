@@ -1,6 +1,6 @@
 //! Steps of moves that are decided, logged and proposed once more: as by a leader that was away meanwhile, or by a question that was delivered late.
 //!
-//! § None of them may count: `raft/slots.rs` and `cluster/moves.rs` say why. What would be a lie is never said: an outcome that was not the move's, or
+//! § None of them may count: `raft/state_machine/slots.rs` and `cluster/moves.rs` say why. What would be a lie is never said: an outcome that was not the move's, or
 //! that a group has cleaned up before it has.
 
 use std::collections::BTreeMap;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rustix::fs::FallocateFlags;
 use rustix::io::{Errno, retry_on_intr};
 
-use crate::raft::directory::{create_directory, sync_directory};
+use crate::raft::disk::{create_directory, sync_directory};
 use crate::raft::log::direct::DirectFile;
 use crate::raft::log::removal::{self, mark_open};
 

@@ -3,9 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::raft::directory::is_crowded;
+use crate::raft::disk::{JOIN_ANEW, is_crowded};
 use crate::raft::log::format::VERSION;
-use crate::raft::node_file::JOIN_ANEW;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {

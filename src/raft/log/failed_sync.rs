@@ -1,7 +1,7 @@
 //! The mark of a failed sync: a file beside the segments, left where what was acknowledged was not synced (`appendfsync` everysec or no).
 //!
 //! § What the kernel could not write it drops, and the next start finds the log as it was before, with no sign that there was more. So a start that
-//! finds the mark suspects a loss, as after a power failure (`raft/power_loss.rs`), until the loss is accepted or the log is set aside, and the mark with it.
+//! finds the mark suspects a loss, as after a power failure (`raft/bootstrap/power_loss.rs`), until the loss is accepted or the log is set aside, and the mark with it.
 
 use std::io;
 use std::path::{Path, PathBuf};

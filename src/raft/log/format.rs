@@ -385,7 +385,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::NodeId;
-    use crate::raft::Member;
+    use crate::raft::types::Member;
 
     const SALT: Salt = Salt(77);
     const KEY: LogKey = (GroupId(3), ReplicaId(9));

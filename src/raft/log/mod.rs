@@ -39,6 +39,7 @@ mod search;
 mod segments;
 #[cfg(test)]
 mod simulated;
+mod space;
 mod store;
 pub mod tail;
 #[cfg(test)]
@@ -59,4 +60,5 @@ pub use removal::remove_directory;
 pub use room::Room;
 #[cfg(test)]
 pub use simulated::{SimulatedLog, SimulatedWriter};
+pub use space::{Space, watch_space};
 pub use store::{GroupLog, WRITTEN_AGAIN_MAX};

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::cluster::{GroupId, ReplicaId};
 use crate::planted::{self, Bug};
-use crate::raft::directory::create_directory;
+use crate::raft::disk::create_directory;
 use crate::raft::log::disk::{Disk, RealDisk};
 use crate::raft::log::error::LogError;
 use crate::raft::log::failed_sync;

@@ -17,7 +17,7 @@ use crate::clock::Boottime;
 use crate::metrics::LogMetrics;
 use crate::planted::{self, Bug};
 use crate::raft::blocking::rest;
-use crate::raft::directory::is_crowded;
+use crate::raft::disk::is_crowded;
 use crate::raft::log::background_sync::{BackgroundSync, Synced};
 use crate::raft::log::direct::BLOCK_BYTES;
 use crate::raft::log::disk::{Disk, DiskFile};

@@ -17,13 +17,13 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::raft::blocking::blocking;
+use crate::raft::disk::JOIN_ANEW;
 use crate::raft::lease::LeaseCell;
 use crate::raft::log::format::{LogKey, Record, put_entry};
 use crate::raft::log::place::Found;
 use crate::raft::log::queue::{Item, Queue, Waiter};
 use crate::raft::log::segments::RESERVE_BYTES;
 use crate::raft::log::tail::{Gap, Tail, found_bytes};
-use crate::raft::node_file::JOIN_ANEW;
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes of one read for replication, so that a lagging follower does not make us clone the whole log.

@@ -15,12 +15,10 @@ use super::writer::BATCH_BYTES;
 use super::*;
 use crate::cluster::{GroupId, ReplicaId};
 use crate::keyspace::{HashSecret, Keyspace};
-use crate::raft::group_state::GroupState;
-use crate::raft::machine::GroupMachine;
-use crate::raft::meta::{MetaMachine, MetaState};
-use crate::raft::snapshot::SnapshotStore;
-use crate::raft::types::{Batch, Entry, LeaderId, LogId, Vote};
-use crate::raft::{SnapshotTurns, TypeConfig};
+use crate::raft::group::{MetaMachine, MetaState};
+use crate::raft::snapshot::SnapshotTurns;
+use crate::raft::state_machine::{GroupMachine, GroupState, SnapshotStore};
+use crate::raft::types::{Batch, Entry, LeaderId, LogId, TypeConfig, Vote};
 
 const OPTIONS: LogOptions =
     LogOptions { fsync: Fsync::Always, segment_bytes: 64 << 20, accept_loss: false, memory_bytes: 3000 };

@@ -26,8 +26,7 @@ use super::recover::replay;
 use super::writer::PART_BYTES;
 use super::*;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
-use crate::raft::types::{Batch, Entry, LeaderId, LogId, Vote};
-use crate::raft::{Member, TypeConfig};
+use crate::raft::types::{Batch, Entry, LeaderId, LogId, Member, TypeConfig, Vote};
 use crate::random::simulated::Chance;
 
 const DIRECTORY: &str = "/log";

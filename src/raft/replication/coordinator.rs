@@ -17,19 +17,17 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::Replication;
 use crate::cluster::{self, FoundingPlan, GroupId, Hints, MetaOp, NodeId, NodeInfo, ReplicaId, RouteTable, Topology};
 use crate::config::ConfigTable;
 use crate::keyspace::HashSecret;
 use crate::raft::blocking::blocking;
-use crate::raft::directory::is_full;
-use crate::raft::election::LeaderSighting;
+use crate::raft::disk::{JOIN_ANEW, NodeFile, is_full};
+use crate::raft::group::{Founding, LeaderSighting, MetaReplica, Replica, ReplicaSeed, leader_transfer, retention};
 use crate::raft::log::{WRITTEN_AGAIN_MAX, remove_directory};
-use crate::raft::node_file::{JOIN_ANEW, NodeFile};
-use crate::raft::page_parts::PageParts;
-use crate::raft::replica::{Founding, MetaReplica, Replica, ReplicaSeed};
-use crate::raft::slot_requests::SlotRequests;
-use crate::raft::{Transport, retention, succession};
+use crate::raft::replication::handle::Replication;
+use crate::raft::replication::page_parts::PageParts;
+use crate::raft::replication::slot_requests::SlotRequests;
+use crate::raft::transport::Transport;
 
 /// Hints are sent at every change, and this often for peers that missed one.
 const HINT_INTERVAL: Duration = Duration::from_millis(500);
@@ -479,7 +477,7 @@ impl Coordinator {
                 let handle = replica.group.clone();
                 let preferred = self.replication.topology.load().group(group).is_some_and(|info| info.preferred == id);
                 if preferred && handle.state().found_term > 0 {
-                    self.proposals.spawn(succession::stand_first(handle, self.start.seed.timers));
+                    self.proposals.spawn(leader_transfer::stand_first(handle, self.start.seed.timers));
                 }
                 self.replicas.insert(group, (id, replica));
                 self.publish_groups();

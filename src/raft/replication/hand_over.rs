@@ -5,18 +5,16 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::Replication;
 use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::group::{Group, TransferError};
-use crate::raft::membership::MembershipStatus;
-use crate::raft::succession::{self, Heir, Leaderships};
+use crate::raft::group::{Group, Heir, Leaderships, MembershipStatus, TransferError, leader_transfer};
+use crate::raft::replication::handle::Replication;
 
 impl Replication {
     /// Tries one voter elsewhere after the other, the best first, on nodes that suit.
     pub async fn hand_over(&self, group: Arc<Group>, deadline: Instant, suits: impl Fn(&Heir) -> bool) {
         let mut heirs = self.heirs(group.id(), group.replica(), &self.membership(&group));
         heirs.retain(suits);
-        succession::rank(&mut heirs, &self.leaderships.load());
+        leader_transfer::rank(&mut heirs, &self.leaderships.load());
         hand_over(group, heirs, deadline).await;
     }
 
@@ -27,7 +25,7 @@ impl Replication {
         let mut handed_over = Vec::new();
         for group in self.led_groups() {
             let mut heirs = self.heirs(group.id(), group.replica(), &self.membership(&group));
-            succession::rank(&mut heirs, &leaderships);
+            leader_transfer::rank(&mut heirs, &leaderships);
             if let Some(heir) = heirs.first() {
                 *leaderships.entry(heir.node).or_default() += 1;
             }
@@ -42,7 +40,7 @@ impl Replication {
         let Some(leader) = self.meta.leadership(&self.meta_raft) else { return };
         let mut heirs = self.heirs(GroupId::META, ReplicaId(leader.node_id), &self.meta_membership());
         heirs.retain(suits);
-        succession::rank(&mut heirs, &Leaderships::new());
+        leader_transfer::rank(&mut heirs, &Leaderships::new());
         if let Some(heir) = heirs.first() {
             // Nothing is served under a lease of the meta group, so there is none to revoke.
             let _ = self.meta_raft.trigger().transfer_leader(heir.replica.0).await;

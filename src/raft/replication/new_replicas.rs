@@ -2,7 +2,7 @@
 //!
 //! openraft sends a new replica the whole log, and a snapshot only if something of the log is purged. Where values are written again and again that is several
 //! times the data, and the new node applies all of it beside the clients that it serves. So the first entry is purged before the replica is added, which then
-//! gets the newest snapshot and what was logged since. Of the other entries as many stay as ever behind a snapshot (`raft/upkeep.rs`), for followers that were
+//! gets the newest snapshot and what was logged since. Of the other entries as many stay as ever behind a snapshot (`raft/group/maintenance.rs`), for followers that were
 //! away.
 
 use std::time::Duration;
@@ -10,8 +10,8 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
-use super::Replication;
 use crate::raft::group::Group;
+use crate::raft::replication::handle::Replication;
 
 /// Writing a snapshot costs about this part of what it costs to send and install as many bytes...
 const WRITING_PART: u64 = 2;

@@ -16,7 +16,7 @@ use super::errors::Refusal;
 use super::link::Link;
 use super::registry::Registered;
 use super::tasks::Tasks;
-use crate::raft::{LogId, Vote};
+use crate::raft::types::{LogId, Vote};
 
 /// Requests that wait for the core. A sender keeps at most 64 in flight, but may start over.
 const APPENDS_WAITING_MAX: usize = 256;
@@ -128,8 +128,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::raft::types::LeaderId;
-    use crate::raft::{Batch, Entry};
+    use crate::raft::types::{Batch, Entry, LeaderId};
 
     #[test]
     fn a_commit_counts_as_far_as_its_entries_are_here() {

@@ -27,7 +27,7 @@ use serde::de::DeserializeOwned;
 
 use super::errors::{LinkError, Refusal};
 use super::lanes::Body;
-use crate::raft::{Batch, Entry, LogId, Member, TypeConfig, Vote};
+use crate::raft::types::{Batch, Entry, LogId, Member, TypeConfig, Vote};
 
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 pub type AppendResult = StreamAppendResult<TypeConfig>;
@@ -178,7 +178,7 @@ pub struct SnapshotBegin {
     /// About how many bytes there will be.
     pub len: u64,
     pub vote: Vote,
-    pub meta: crate::raft::SnapshotMeta,
+    pub meta: crate::raft::types::SnapshotMeta,
 }
 
 impl SnapshotBegin {
@@ -335,8 +335,8 @@ mod tests {
 
     use super::*;
     use crate::cluster::NodeId;
-    use crate::raft::SnapshotMeta;
     use crate::raft::transport::lanes::{Lanes, Outgoing};
+    use crate::raft::types::SnapshotMeta;
 
     fn bytes_of(body: Body) -> Bytes {
         let (mut lanes, mut out) = (Lanes::default(), Outgoing::default());

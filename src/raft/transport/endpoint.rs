@@ -28,9 +28,10 @@ use super::wire::Wire;
 use crate::cluster::{ClusterId, GroupId, NodeId, ReplicaId};
 use crate::config::ConfigTable;
 use crate::keyspace::HashSecret;
-use crate::raft::acks::Acks;
+use crate::raft::lease::Acks;
 use crate::raft::log::{Disk, Room};
-use crate::raft::{SnapshotFile, TypeConfig};
+use crate::raft::snapshot::SnapshotFile;
+use crate::raft::types::TypeConfig;
 
 /// Largest body of `ask`, its answer, and a hint: they travel in one frame each.
 pub const ASK_BYTES_MAX: usize = FRAGMENT_BYTES_MAX - 64;

@@ -10,7 +10,8 @@ use super::codec::{
 use super::frame::{Frame, FrameReader};
 use super::lanes::Body;
 use crate::cluster::{FoundingPlan, MetaOp, News, Topology};
-use crate::raft::{Batch, Member, TypeConfig, Vote, batch};
+use crate::raft::batch;
+use crate::raft::types::{Batch, Member, TypeConfig, Vote};
 
 /// A stream is cut into the same messages wherever its packets end; every decoder reads a body or refuses it, and what it read, its
 /// encoder writes as it was.

@@ -23,8 +23,8 @@ use super::peer::Peer;
 use super::receive_snapshot::{Step, Transfer};
 use super::registry::Registered;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
-use crate::raft::node_file::JOIN_ANEW;
-use crate::raft::{Entry, LogId, Vote};
+use crate::raft::disk::JOIN_ANEW;
+use crate::raft::types::{Entry, LogId, Vote};
 
 /// Votes, transfers and asks of one peer being served at once.
 const CALLS_MAX: usize = 256;
@@ -193,7 +193,7 @@ impl<'a> Inbound<'a> {
     }
 
     /// § Raft never replaces what is committed, and openraft relies on it: a replica would take others in place of what it has applied for known, acknowledge
-    /// them, and pass them over. They come all the same when the operator has accepted a loss, and a quorum went on without this node (`raft/power_loss.rs`).
+    /// them, and pass them over. They come all the same when the operator has accepted a loss, and a quorum went on without this node (`raft/bootstrap/power_loss.rs`).
     fn is_of_other_history(&self, to: &Registered, vote: &Vote, mut named: impl Iterator<Item = LogId>) -> bool {
         let Some(applied) = to.port.applied(vote) else { return false };
         let is_other = named.any(|entry| !fit_one_log(entry, applied));

@@ -28,9 +28,10 @@ use super::{pace, send_snapshot};
 use crate::clock::Boottime;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
 use crate::planted::{self, Bug};
-use crate::raft::acks::{Acks, Hold};
+use crate::raft::lease::{Acks, Hold};
 use crate::raft::log::Disk;
-use crate::raft::{Member, SnapshotFile, TypeConfig, Vote};
+use crate::raft::snapshot::SnapshotFile;
+use crate::raft::types::{Member, TypeConfig, Vote};
 
 /// Appends in flight to one replica; openraft's receiving side pipelines as many.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;

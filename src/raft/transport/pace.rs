@@ -1,7 +1,7 @@
 //! Hot path. When appends to one replica go: what can wait goes with what comes next, so that it takes one message, one sync and one answer together.
 //!
 //! A commit index waits for entries. And entries wait on the way to a follower whom nobody waits for: the leader and the *front*
-//! (`raft/acks.rs`) commit without it. What an entry costs a node is little for its bytes and much for being one.
+//! (`raft/lease/acks.rs`) commit without it. What an entry costs a node is little for its bytes and much for being one.
 //!
 //! § Such a follower is some milliseconds behind and no more: it is sent everything, and at once as soon as the front does not acknowledge
 //! entries that this follower has itself. A front that dies or waits for its disk delays one entry by at most `ENTRIES_HOLD_STEPS` steps, and one more
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::codec::AppendRequest;
 use crate::cluster::ReplicaId;
-use crate::raft::acks::Acks;
+use crate::raft::lease::Acks;
 use crate::raft::log::tail::entry_bytes;
 use crate::raft::types::LeaderId;
 

@@ -14,11 +14,10 @@ use super::errors::Refusal;
 use super::link::Link;
 use super::registry::Registered;
 use super::tasks::Tasks;
-use crate::raft::SnapshotFile;
 use crate::raft::blocking::blocking;
-use crate::raft::directory::{is_crowded, is_full};
+use crate::raft::disk::{is_crowded, is_full};
 use crate::raft::log::{Disk, DiskFile};
-use crate::raft::snapshot_io::{verify, write_in_steps};
+use crate::raft::snapshot::{SnapshotFile, verify, write_in_steps};
 
 /// Steps that wait for the disk; twice what a sender may have in flight.
 const STEPS_WAITING_MAX: usize = 2 * super::send_snapshot::CHUNKS_IN_FLIGHT_MAX;
@@ -184,7 +183,7 @@ impl Incoming {
 }
 
 /// What can be deleted to make room. § A node is taken in anew only when each group that it had a copy of has committed an entry without it
-/// (`raft/peers.rs`), so the others have all that was acknowledged before.
+/// (`raft/replication/peers.rs`), so the others have all that was acknowledged before.
 fn advice(set_aside: &Path) -> String {
     if !set_aside.is_dir() {
         return String::new();

@@ -20,9 +20,9 @@ use tokio::sync::{mpsc, watch};
 
 use super::codec::{AppendRequest, AppendResult};
 use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::log::Disk;
-use crate::raft::space::Space;
-use crate::raft::{LogId, SnapshotFile, SnapshotMeta, TypeConfig, Vote};
+use crate::raft::log::{Disk, Space};
+use crate::raft::snapshot::SnapshotFile;
+use crate::raft::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 
 /// What the transport asks of a Raft instance, whatever its state machine is.
 pub trait RaftPort: Send + Sync + 'static {

@@ -21,11 +21,10 @@ use super::frame::{FRAGMENT_BYTES_MAX, Kind};
 use super::lanes::Body;
 use super::network::PeerNetwork;
 use crate::raft::blocking::blocking;
-use crate::raft::directory::is_crowded;
+use crate::raft::disk::is_crowded;
 use crate::raft::log::DiskFile;
-use crate::raft::snapshot_file::EntriesBehind;
-use crate::raft::snapshot_io::verify;
-use crate::raft::{SnapshotFile, TypeConfig, Vote};
+use crate::raft::snapshot::{EntriesBehind, SnapshotFile, verify};
+use crate::raft::types::{TypeConfig, Vote};
 use crate::random;
 
 /// Together 2 MiB: enough for a fast link, and what entries of the same group wait behind at most.

@@ -49,7 +49,7 @@ impl World {
         self.count("node left");
     }
 
-    /// What a node does by the others' client ports (`raft/members.rs`): one that missed its removal hears of it.
+    /// What a node does by the others' client ports (`raft/replication/members.rs`): one that missed its removal hears of it.
     pub(super) fn ask_standing(&mut self, node: usize) {
         let Some(id) = self.machines[node].shared().map(|shared| shared.replication.node()) else { return };
         let knows = |seen: &Seen| seen.replication.newest_topology().was_forgotten(id);

@@ -9,10 +9,7 @@ use tokio::time::Instant;
 
 use super::{Coordinator, all_groups};
 use crate::cluster::{Ballot, GroupId, Hints, LeaderHint, News, NodeId, ReplicaId, RouteTable, Topology};
-use crate::raft::election::LeaderSighting;
-use crate::raft::membership;
-use crate::raft::replica::Replica;
-use crate::raft::succession::{self, Leaderships};
+use crate::raft::group::{LeaderSighting, Leaderships, Replica, leader_transfer, membership};
 use crate::slot::Slot;
 
 /// How long a leader whose connection was lost is not named. Elections take less, also on a busy machine.
@@ -85,7 +82,14 @@ impl Coordinator {
         for (group, (own, replica)) in &self.replicas {
             if let Some(leader) = self.hints.leader(*group).filter(|leader| leader.node == lost) {
                 let (raft, timers) = (replica.group.raft().clone(), self.start.seed.timers);
-                self.proposals.spawn(succession::succeed(raft, *group, *own, leader.replica, known.clone(), timers));
+                self.proposals.spawn(leader_transfer::succeed(
+                    raft,
+                    *group,
+                    *own,
+                    leader.replica,
+                    known.clone(),
+                    timers,
+                ));
             }
         }
     }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::nodes::*;
 use super::store::{MemoryLog, MemoryMachine};
 use crate::cluster::{GroupId, ReplicaId};
-use crate::raft::{Batch, Member, TypeConfig};
+use crate::raft::types::{Batch, Member, TypeConfig};
 
 const GROUP: GroupId = GroupId(3);
 

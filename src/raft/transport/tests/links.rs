@@ -14,14 +14,15 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::nodes::*;
 use crate::cluster::{GroupId, ReplicaId};
 use crate::raft::log::Room;
+use crate::raft::snapshot::SnapshotFile;
 use crate::raft::transport::codec::{AppendRequest, AppendResult, SnapshotBegin, SnapshotChunk, SnapshotEnd};
 use crate::raft::transport::frame::Kind;
 use crate::raft::transport::handshake::{self, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION};
 use crate::raft::transport::network::PeerNetwork;
 use crate::raft::transport::registry::RaftPort;
 use crate::raft::transport::wire::{Listener, Stream, Tcp, Wire};
-use crate::raft::transport::{CallError, Refusal};
-use crate::raft::{Batch, Entry, LogId, Member, ReplicaPlace, SnapshotFile, SnapshotMeta, TypeConfig, Vote};
+use crate::raft::transport::{CallError, Refusal, ReplicaPlace};
+use crate::raft::types::{Batch, Entry, LogId, Member, SnapshotMeta, TypeConfig, Vote};
 
 const GROUP: GroupId = GroupId(1);
 const REPLICA: ReplicaId = ReplicaId(11);
@@ -257,7 +258,7 @@ async fn asks_are_answered_or_refused() {
         let refused = nodes[from].transport.ask(nodes[to].id, 0, b"", DEADLINE).await;
         assert_eq!(refused, Err(CallError::Refused(Refusal::Stopped)));
     }
-    let large = vec![0; crate::raft::ASK_BYTES_MAX + 1];
+    let large = vec![0; crate::raft::transport::ASK_BYTES_MAX + 1];
     assert_eq!(nodes[0].transport.ask(nodes[1].id, 5, &large, DEADLINE).await, Err(CallError::TooLarge));
     assert_eq!(nodes[0].transport.ask(node_id(9), 5, b"", DEADLINE).await, Err(CallError::NotConnected));
 }

@@ -10,8 +10,9 @@ pub(super) use parking_lot::Mutex;
 pub(super) use crate::cluster::{ClusterId, NodeId};
 use crate::config::{Config, ConfigTable};
 use crate::keyspace::HashSecret;
+use crate::raft::log::{RealDisk, Space};
+use crate::raft::transport::ReplicaPlace;
 pub(super) use crate::raft::transport::{AskReply, Receiver, Transport, TransportConfig};
-use crate::raft::{RealDisk, ReplicaPlace, Space};
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(20);
 

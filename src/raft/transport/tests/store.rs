@@ -13,8 +13,9 @@ use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMach
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, RaftSnapshotBuilder, Snapshot};
 use parking_lot::Mutex;
 
-use crate::raft::snapshot_io::{SnapshotReader, SnapshotWriter};
-use crate::raft::{Entry, LogId, RealDisk, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use crate::raft::log::RealDisk;
+use crate::raft::snapshot::{SnapshotFile, SnapshotReader, SnapshotWriter};
+use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 
 #[derive(Default)]
 struct Log {

@@ -1,0 +1,10 @@
+//! The data directory's small files, and how to change files and directories durably.
+//!
+//! `directory` creates, syncs and replaces them; `node_file` stores this node's identity. The Raft log and snapshots
+//! have their own folders.
+
+mod directory;
+pub mod node_file;
+
+pub use directory::{create_directory, is_crowded, is_full, named, replace_file, sync_directory};
+pub use node_file::{JOIN_ANEW, Membership, NodeFile, NodeRecord, SET_ASIDE};

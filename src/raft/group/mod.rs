@@ -1,0 +1,32 @@
+//! One running replica of a Raft group: its handle and the tasks that serve it.
+//!
+//! `handle` is what the rest of the node calls, and `moves` adds the calls that slot moves need. `replica` starts a
+//! replica with the given `settings`. Its tasks are `proposer` (packs writes into entries), `leadership` (opens and
+//! closes the lease and the proposer's intake) and `maintenance` (expiry, snapshots, log purging). `election` reports
+//! who leads, `leader_transfer` picks the next leader, `membership` changes voters and learners, and `retention` frees
+//! log segments and directories. `meta` is the group that holds the topology.
+
+mod election;
+mod handle;
+pub mod leader_transfer;
+mod leadership;
+mod maintenance;
+pub mod membership;
+pub mod meta;
+mod moves;
+mod proposer;
+mod replica;
+pub mod retention;
+mod settings;
+
+pub use election::LeaderSighting;
+pub use handle::{Group, NoLeader, OUTCOME_WAIT_MAX, TransferError};
+pub use leader_transfer::{Heir, Late, Leaderships};
+pub use membership::{ChangeError, MembershipStatus};
+#[cfg(test)]
+pub use meta::MetaMachine;
+pub use meta::{MetaRaft, MetaState, ProposeError};
+#[cfg(test)]
+pub use moves::TROUBLE_BYTES_MAX;
+pub use replica::{Founding, MetaReplica, Replica, ReplicaSeed};
+pub use settings::{Reads, Timers};

@@ -1,0 +1,47 @@
+//! The settings that every replica of a node runs with: Raft's timers and the read mode.
+
+use std::time::Duration;
+
+/// How a leader may know that it may answer a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reads {
+    /// By its lease, which assumes that clocks of different nodes run at nearly the same speed.
+    ByLease,
+    /// By a quorum round for each turn; assumes nothing about clocks.
+    ByReadIndex,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Timers {
+    pub heartbeat: Duration,
+    pub election_min: Duration,
+    pub election_max: Duration,
+}
+
+impl Timers {
+    /// openraft's configuration; see DESIGN "Timers". Errors name the value that does not fit.
+    ///
+    /// § `may_lose`: a machine that loses power takes acknowledged entries along, which the operator may accept. A leader that went on would else offer that
+    /// replica only what comes behind them, for ever.
+    pub fn raft_config(&self, may_lose: bool) -> Result<openraft::Config, openraft::ConfigError> {
+        let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        openraft::Config {
+            cluster_name: "kvorum".to_owned(),
+            heartbeat_interval: ms(self.heartbeat),
+            heartbeat_min_interval: Some(ms(self.heartbeat)),
+            election_timeout_min: ms(self.election_min),
+            election_timeout_max: ms(self.election_max),
+            max_payload_entries: 64,
+            enable_pre_vote: Some(true),
+            allow_log_reversion: Some(may_lose),
+            // A restarted leader must win an election: it could otherwise serve what it had not applied.
+            enable_leader_restore: Some(false),
+            // Snapshots and purges go by bytes: see `raft/group/maintenance.rs`.
+            snapshot_policy: openraft::SnapshotPolicy::Never,
+            max_in_snapshot_log_to_keep: u64::MAX,
+            removed_leader_step_down: openraft::StepDownPolicy::Never,
+            ..Default::default()
+        }
+        .validate()
+    }
+}

@@ -1,0 +1,17 @@
+//! A write on its way from a connection into the log: the queues and limits that the proposer works with.
+//!
+//! A `chunk` holds one connection's commands for one group. It waits in `submissions` until it is proposed, then in
+//! `pending` until its outcome is known. `inflights` limits the entries in flight, and `group_commit` decides which
+//! clients the next entry waits for.
+
+mod chunk;
+mod group_commit;
+mod inflights;
+mod pending;
+pub mod submissions;
+
+pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item};
+pub use group_commit::Cohorts;
+pub use inflights::Window;
+pub use pending::{Pending, PendingEntry};
+pub use submissions::{Submission, Submissions};

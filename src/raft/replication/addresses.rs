@@ -1,0 +1,250 @@
+//! Nodes that run at other addresses than the topology says: how they are found again, and how it gets to know.
+//!
+//! While a node lacks the connection to a peer it tells nodes at their client ports who and where it is, and hears the same of them: where
+//! the topology says that its peers are, where it says that this node itself is (who took its place), and where the operator's list says.
+//! Either of the two then dials by its own rules. § What is told so is only where else to dial: the peers' handshake checks who is there,
+//! and the topology stays the only truth for clients and changes by the meta group alone.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Address, ClusterId, MetaError, MetaOp, NodeId, NodeInfo, Topology};
+use crate::config::Secret;
+use crate::raft::bootstrap::{Reporter, formation};
+use crate::raft::disk::{Membership, NodeRecord};
+use crate::raft::group::ProposeError;
+use crate::raft::replication::discovered_peers::Witness;
+use crate::raft::replication::handle::Replication;
+use crate::raft::transport::inquire;
+
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
+/// A connection that was lost for less is most likely made again by itself.
+const MISSING_AFTER: Duration = Duration::from_millis(500);
+const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(500);
+/// While the same peers stay away. One that starts tells of itself at once.
+const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(5);
+const LISTED_WAIT_MAX: Duration = Duration::from_secs(600);
+const CALL_WAIT_MAX: Duration = Duration::from_secs(1);
+const CALLS_AT_ONCE: usize = 64;
+/// Longest host name of the DNS, and then some.
+const HOST_BYTES_MAX: usize = 255;
+
+/// What a node says of itself: the argument and the answer of `CLUSTER KVORUM HERE`, in postcard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Presence {
+    cluster: ClusterId,
+    node: NodeId,
+    /// As announced, whatever the topology says.
+    info: NodeInfo,
+}
+
+/// What every node will print and dial from now on.
+pub(super) fn check_reachable(info: &NodeInfo) -> Result<(), String> {
+    let host = &info.host;
+    let is_host = (1..=HOST_BYTES_MAX).contains(&host.len()) && host.bytes().all(|byte| byte.is_ascii_graphic());
+    // § `.invalid` is the place of members that are nowhere: see `NodeInfo::unknown`.
+    let is_reserved = host.to_ascii_lowercase().ends_with(".invalid");
+    if !is_host || is_reserved || host.contains([',', '@', '"']) || info.port == 0 || info.peer_port == 0 {
+        return Err("refused: the address is none that clients and peers could connect to".to_owned());
+    }
+    Ok(())
+}
+
+/// 127.0.0.1 is another machine for each that hears it, so of two nodes both announce it, or none.
+pub(super) fn check_same_side(newcomer: &NodeInfo, own: &NodeInfo) -> Result<(), String> {
+    let is_loopback = |info: &NodeInfo| info.host.parse::<IpAddr>().ok().map(|ip| ip.is_loopback());
+    let (Some(new), Some(known)) = (is_loopback(newcomer), is_loopback(own)) else { return Ok(()) };
+    if new == known {
+        return Ok(());
+    }
+    let (far, near) = if new { (own, newcomer) } else { (newcomer, own) };
+    Err(format!(
+        "refused: {} could not reach {}: start the node there with --announce-host and the address at which the others reach it",
+        far.address(),
+        near.address()
+    ))
+}
+
+/// A name that is none would be dialled by half of the peers only, and sent to all clients. It may be one in a moment, as a new pod's.
+pub async fn check_name(info: &NodeInfo) -> Result<(), String> {
+    check_reachable(info)?;
+    let found = tokio::net::lookup_host((info.host.as_str(), info.port)).await;
+    found.map(drop).map_err(|error| format!("{} does not resolve ({error}): check --announce-host", info.host))
+}
+
+/// Err if this node runs already: where this directory says that it is registered, or where a peer does. To be asked before it listens itself.
+///
+/// § A copy of a directory has its node's id, and so has what was left behind when a node moved. Beside the node it would vote and acknowledge as the same
+/// replicas, and each of the two lack what the other has promised. While that does not answer, a copy cannot be told from a node that has moved.
+pub async fn check_no_copy(record: &NodeRecord) -> Result<(), String> {
+    let (Membership::Member { topology, .. }, Some(info)) = (&record.membership, record.info()) else { return Ok(()) };
+    let (cluster, own) = (topology.cluster_id(), record.node);
+    let peer_address = |info: &NodeInfo| Address { host: info.host.clone(), port: info.peer_port };
+    let ask = |at: Address| async move { tokio::time::timeout(CALL_WAIT_MAX, inquire(&at, cluster, own)).await.ok()? };
+    let peers = topology.nodes().iter().filter(|(node, peer)| **node != own && peer.is_known());
+    let asked: FuturesUnordered<_> = peers.take(CALLS_AT_ONCE).map(|(_, peer)| ask(peer_address(peer))).collect();
+    // The first answer: no start is to wait for a peer that hangs.
+    let told = asked.filter_map(|answer| std::future::ready(answer.and_then(|(_, told)| told))).next().await;
+    for address in told.into_iter().chain([peer_address(info)]).collect::<BTreeSet<_>>() {
+        if ask(address.clone()).await.is_some_and(|(found, _)| found == own) {
+            return Err(format!(
+                "node {own} runs already, at peer address {address}, and this data directory is a copy of its own: start a further node with an empty directory and --join"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Tells the cluster this node's present address while another one is registered. Runs until aborted: another node may still take the
+/// registered one.
+pub async fn announce_address(replication: Arc<Replication>) {
+    let mut topologies = replication.newest_topologies();
+    let (node, info) = (replication.node(), replication.announced().clone());
+    let op = MetaOp::UpdateAddress { node, info: info.clone() };
+    let mut reporter = Reporter::default();
+    loop {
+        let differs = |topology: &Topology| topology.node(node).is_some_and(|known| *known != info);
+        // The sender is gone when the node stops.
+        if topologies.wait_for(|topology| topology.as_deref().is_some_and(differs)).await.is_err() {
+            return;
+        }
+        let registered = async {
+            check_name(&info).await?;
+            replication.propose_anywhere(&op).await
+        };
+        if let Err(error) = registered.await {
+            reporter.note(&format!("this node's new address {} is not registered yet: {error}", info.address()));
+        }
+        tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+    }
+}
+
+/// Exchanges addresses with other nodes while there are peers without a connection. `listed` are client addresses that the operator has named.
+/// Runs until aborted.
+pub async fn find_peers(replication: Arc<Replication>, listed: BTreeSet<Address>) {
+    tokio::join!(warn_of_other_clusters(&replication, &listed), search(&replication, &listed));
+}
+
+async fn search(replication: &Replication, listed: &BTreeSet<Address>) {
+    let (mut missing, mut pause) = (BTreeSet::new(), SEARCH_PAUSE_MIN);
+    loop {
+        tokio::time::sleep(pause).await;
+        let now = replication.missing_peers();
+        pause = if now == missing { (pause * 2).min(SEARCH_PAUSE_MAX) } else { SEARCH_PAUSE_MIN };
+        missing = now;
+        if missing.is_empty() {
+            pause = SEARCH_PAUSE_MIN;
+            continue;
+        }
+        let (own, password) = (replication.presence(), replication.password());
+        let places: Vec<Address> = replication.places_to_ask(&missing, listed).into_iter().collect();
+        for some in places.chunks(CALLS_AT_ONCE) {
+            let found = join_all(some.iter().map(|address| call(&own, password.as_ref(), address))).await;
+            for (address, presence) in some.iter().zip(found).filter_map(|(address, found)| Some((address, found?))) {
+                let is_named = listed.contains(address) || replication.newest_topology().node_at(address).is_some();
+                let is_trusted = is_named || replication.hearsay.lock().is_trusted;
+                replication.hear_presence(&presence, is_trusted);
+            }
+        }
+    }
+}
+
+/// A node that was started without its directory and without a list is a cluster of its own. The list alone does not bring it back.
+/// Asks until each that is no member has answered: it may start later. Not for ever: it may have been removed.
+async fn warn_of_other_clusters(replication: &Replication, listed: &BTreeSet<Address>) {
+    let (mut unheard, mut pause) = (Vec::from_iter(listed), SEARCH_PAUSE_MIN);
+    let began = tokio::time::Instant::now();
+    while !unheard.is_empty() && began.elapsed() < LISTED_WAIT_MAX {
+        let (own, password) = (replication.presence(), replication.password());
+        let topology = replication.newest_topology();
+        for address in std::mem::take(&mut unheard).into_iter().filter(|address| topology.node_at(address).is_none()) {
+            match call(&own, password.as_ref(), address).await {
+                Some(found) if found.cluster != own.cluster => tracing::error!(
+                    "{address}, which this node was started with, is in another cluster than this node. What clients write here does not \
+                     reach it. If this node belongs there, stop it, move its data directory away and start it with the same flags"
+                ),
+                Some(_) => (),
+                None => unheard.push(address),
+            }
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(SEARCH_PAUSE_MAX);
+    }
+}
+
+/// Who is at `address`, if it is a member of a cluster and answers.
+async fn call(own: &Presence, password: Option<&Secret>, address: &Address) -> Option<Presence> {
+    let own = postcard::to_stdvec(own).expect("an address encodes");
+    let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", b"HERE", &own];
+    let answer = tokio::time::timeout(CALL_WAIT_MAX, formation::call(address, password, &words)).await;
+    postcard::from_bytes(&answer.ok()?.ok()?.ok()?).ok()
+}
+
+impl Replication {
+    fn presence(&self) -> Presence {
+        let (cluster, node) = (self.topology().cluster_id(), self.node());
+        Presence { cluster, node, info: self.announced().clone() }
+    }
+
+    /// The node that answers at a client address, by whichever name, and the one that it announces.
+    pub(super) async fn node_answering(&self, address: &Address) -> Option<(NodeId, Address)> {
+        let found = call(&self.presence(), self.password().as_ref(), address).await?;
+        self.hear_presence(&found, true);
+        Some((found.node, found.info.address()))
+    }
+
+    fn missing_peers(&self) -> BTreeSet<NodeId> {
+        let peers = self.peers().into_iter();
+        peers.filter(|peer| peer.lost_for.is_some_and(|lost| lost > MISSING_AFTER)).map(|peer| peer.node).collect()
+    }
+
+    fn places_to_ask(&self, missing: &BTreeSet<NodeId>, listed: &BTreeSet<Address>) -> BTreeSet<Address> {
+        let (topology, own) = (self.newest_topology(), self.node());
+        let registered = missing.iter().chain([&own]).filter_map(|node| topology.node(*node));
+        let known = registered.filter(|info| info.is_known()).map(NodeInfo::address);
+        let mut places: BTreeSet<Address> = known.chain(listed.iter().cloned()).collect();
+        places.extend(self.hearsay.lock().addresses());
+        places.remove(&self.announced().address());
+        places
+    }
+
+    /// `is_trusted`: see [`Witness`].
+    fn hear_presence(&self, presence: &Presence, is_trusted: bool) {
+        let Presence { cluster, node, info } = presence;
+        let topology = self.newest_topology();
+        if *cluster != topology.cluster_id() || check_reachable(info).is_err() {
+            return;
+        }
+        self.hear_address(*node, info);
+        if topology.node(*node) != Some(info) && *node != self.node() && !topology.was_forgotten(*node) {
+            self.hearsay.lock().stranger = Some(Witness { address: info.address(), is_trusted });
+        }
+    }
+
+    /// Takes note of where the caller is, and answers where this node is. Both are encoded. `is_client`: the caller may send any command.
+    pub fn exchange_presence(&self, caller: &[u8], is_client: bool) -> Result<Vec<u8>, String> {
+        let caller = postcard::from_bytes(caller).map_err(|error| error.to_string())?;
+        self.hear_presence(&caller, is_client);
+        Ok(postcard::to_stdvec(&self.presence()).expect("an address encodes"))
+    }
+
+    /// § Two nodes may announce one address, because one of them is wrong about its own: only that one gets it that answers there.
+    pub(super) async fn check_address(&self, op: &MetaOp) -> Result<(), ProposeError> {
+        let MetaOp::UpdateAddress { node, info } = op else { return Ok(()) };
+        let address = info.address();
+        let Some(holder) = self.newest_topology().node_at(&address).filter(|holder| holder != node) else {
+            return Ok(());
+        };
+        let found = call(&self.presence(), self.password().as_ref(), &address).await;
+        match found.filter(|found| found.node == *node && found.cluster == self.topology().cluster_id()) {
+            Some(_) => Ok(()),
+            None => Err(MetaError::AddressTaken { address, holder }.into()),
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! Nodes that come and go by an operator's word, asked of any member.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::cluster::{Address, MetaOp, NodeId, Probe, Topology, WantedSettings};
+use crate::config::Secret;
+use crate::raft::bootstrap::{ASK_TERMS, FormationConfig, JoinFailure, Newcomer, Terms, check_terms, formation};
+use crate::raft::disk::{Membership, NodeRecord};
+use crate::raft::replication::handle::Replication;
+use crate::raft::replication::peers::check_given_up;
+
+/// Of a node that is asked at its client port.
+pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
+/// How often a node that was told to join asks for it before it gives up.
+const JOIN_ATTEMPTS: u32 = 20;
+const JOIN_PAUSE: Duration = Duration::from_millis(500);
+/// How long an operator's word waits for members that are not connected before it is refused.
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_PAUSE: Duration = Duration::from_millis(100);
+/// Hex digits by which a node may be named.
+const ID_PREFIX_MIN: usize = 4;
+
+impl Replication {
+    /// The answer to [`ASK_TERMS`].
+    pub fn terms(&self) -> Vec<u8> {
+        let topology = self.newest_topology();
+        let terms = Terms {
+            level: topology.level(),
+            settings: topology.settings(),
+            election_timeouts: self.transport.election_timeouts(),
+        };
+        postcard::to_stdvec(&terms).expect("numbers encode")
+    }
+
+    /// The member that an operator means by its id, the beginning of it, or its address.
+    pub fn member_named(&self, name: &str) -> Result<NodeId, String> {
+        let topology = self.newest_topology();
+        if let Some(node) = Address::parse(name).and_then(|address| topology.node_at(&address)) {
+            return Ok(node);
+        }
+        let matches = |node: &&NodeId| name.len() >= ID_PREFIX_MIN && node.to_string().starts_with(name);
+        let found: Vec<&NodeId> = topology.nodes().keys().filter(matches).collect();
+        match found[..] {
+            [node] => Ok(*node),
+            [] => Err(format!(
+                "no node of this cluster is named {name}: give its id, the beginning of it, or its HOST:PORT"
+            )),
+            _ => Err(format!("{} nodes of this cluster have ids that begin with {name}", found.len())),
+        }
+    }
+
+    /// Proposes that the node leaves, which it then does step by step. `gone`: it is not up and will not come back.
+    pub async fn drain(&self, node: NodeId, successor: Option<NodeId>, gone: bool) -> Result<(), String> {
+        if self.newest_topology().is_paused() {
+            return Err("rebalancing is paused: first run `kvorum cluster resume-rebalance`".to_owned());
+        }
+        let asked = Instant::now();
+        while let Err(refusal) = self.check_leaving(node, successor, gone) {
+            // A node that has just joined, or is back, is a member before it is connected.
+            let all_connected = self.newest_topology().nodes().keys().all(|member| self.reachable().contains(member));
+            if all_connected || asked.elapsed() >= CONNECT_WAIT_MAX {
+                return Err(refusal);
+            }
+            tokio::time::sleep(CONNECT_PAUSE).await;
+        }
+        let gone = gone && !self.reachable().contains(&node);
+        if gone {
+            self.check_groups_go_on(node).await?;
+        }
+        self.propose_anywhere(&MetaOp::Drain { node, successor, gone }).await
+    }
+
+    /// A group changes its replicas by a quorum of those that it has. Without one, a removal would wait for nodes that are said not to come back.
+    async fn check_groups_go_on(&self, dead: NodeId) -> Result<(), String> {
+        let (led, topology, reachable) = (self.led_everywhere().await, self.newest_topology(), self.reachable());
+        for (group, _) in topology.replicas_on(dead).filter(|(group, _)| topology.is_in_use(*group)) {
+            // Only a leader knows which of them vote.
+            let voters = led.get(&group).map(|led| &led.voters);
+            let replicas =
+                topology.group(group).into_iter().flat_map(|info| info.replicas.iter().chain(&info.departing));
+            let voting = replicas.filter(|(replica, _)| voters.is_none_or(|voters| voters.contains(replica)));
+            let homes = voting.map(|(_, home)| *home);
+            let (there, away): (Vec<NodeId>, Vec<NodeId>) = homes.partition(|home| reachable.contains(home));
+            if !away.is_empty() && away.len() >= there.len() {
+                let names: Vec<String> = away.into_iter().map(|node| topology.name_of(node)).collect();
+                return Err(format!(
+                    "group {group} has no quorum without {}, and cannot be rebuilt without one: first start a node again with its data directory, at any address",
+                    names.join(" and ")
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_leaving(&self, node: NodeId, successor: Option<NodeId>, gone: bool) -> Result<(), String> {
+        let (topology, reachable) = (self.newest_topology(), self.reachable());
+        let name = topology.name_of(node);
+        if !reachable.contains(&node) && !gone {
+            return Err(format!("{name} is not connected: start it, or use --force if it will not come back"));
+        }
+        if let Some(new) = successor.filter(|new| !reachable.contains(new)) {
+            return Err(format!("{} is not connected: it cannot take over", topology.name_of(new)));
+        }
+        self.check_places_without(&topology, node, &reachable)?;
+        let (left, replicas) =
+            (topology.staying().filter(|other| *other != node).count(), topology.settings().replicas);
+        let loses_copies = left < replicas as usize && topology.counting_on(node).next().is_some();
+        if loses_copies && !gone && topology.draining(node).is_none() {
+            return Err(format!(
+                "{left} node(s) would be left for {replicas} replicas of each group: `kvorum cluster remove-node --force` gives up a copy all the same"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Proposes that a node stays that is to leave. Err if it is not to.
+    pub async fn stay(&self, node: NodeId) -> Result<(), String> {
+        let topology = self.newest_topology();
+        if topology.draining(node).is_none() {
+            return Err(format!("{} is not to leave", topology.name_of(node)));
+        }
+        self.propose_anywhere(&MetaOp::Stay { node }).await
+    }
+
+    /// A node whose replicas find no place would wait for others to come back without anybody having been told.
+    fn check_places_without(
+        &self,
+        topology: &Topology,
+        node: NodeId,
+        reachable: &BTreeSet<NodeId>,
+    ) -> Result<(), String> {
+        let trouble = |other: NodeId| {
+            let own = other == self.node();
+            let full = if own { self.space().is_crammed() } else { self.space().is_crammed_at(other) };
+            match (reachable.contains(&other), topology.is_given_up(other), full) {
+                (false, ..) => Some("is not connected"),
+                (true, true, _) => Some("has only just come back"),
+                (true, false, true) => Some("has no disk space left"),
+                (true, false, false) => None,
+            }
+        };
+        topology.check_places_without(node, |other| trouble(other).is_none()).map_err(|error| {
+            let others = topology.staying().filter(|other| *other != node);
+            let reasons = others.filter_map(|other| Some(format!("{} {}", topology.name_of(other), trouble(other)?)));
+            let leaving = topology.counting_on(node).filter(|other| *other != node);
+            let leaving = leaving.map(|other| leaves_already(&topology.name_of(other)));
+            let reasons: Vec<String> = reasons.chain(leaving).chain([error.to_string()]).collect();
+            reasons.join("; ")
+        })
+    }
+
+    /// Has the node at `address` join this cluster, unless it is a member. It must be alone and empty. Its id, if it has said it: it may be registered by
+    /// another name.
+    pub async fn take_in(&self, address: &Address) -> Result<Option<NodeId>, String> {
+        // Not the one that is registered there: another may have come in its place.
+        let (found, topology) = (self.node_answering(address).await, self.newest_topology());
+        match &found {
+            Some((node, _)) if topology.draining(*node).is_some() => {
+                return Err(leaves_already(&topology.name_of(*node)));
+            }
+            Some((node, _)) if topology.node(*node).is_some() => return Ok(Some(*node)),
+            // It would ask for a few seconds, and then serve as a cluster of its own again.
+            Some((node, announced)) => check_given_up(&topology, announced, *node).map_err(|error| {
+                format!("{error}. Start the new node with an empty directory and --join: it then waits for that")
+            })?,
+            None => (),
+        }
+        let own = self.address().to_string();
+        let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", b"MEET", own.as_bytes()];
+        ask_at(address, self.password().as_ref(), &words).await.map(|_| found.map(|(node, _)| node))
+    }
+
+    /// Whether this node may leave its own cluster, of which it is the only node, for the one at `address`.
+    pub async fn check_meeting(&self, address: &Address) -> Result<(), String> {
+        self.check_alone()?;
+        let words: [&[u8]; 3] = [b"CLUSTER", b"KVORUM", b"PROBE"];
+        let answer = ask_at(address, self.password().as_ref(), &words).await?;
+        match postcard::from_bytes(&answer) {
+            Ok(Probe::Member { cluster }) if cluster == self.topology().cluster_id() => {
+                Err(format!("{address} is this node itself"))
+            }
+            Ok(Probe::Member { .. }) => Ok(()),
+            Ok(_) | Err(_) => Err(format!("{address} is not in a cluster")),
+        }
+    }
+
+    /// Whether the cluster at `address` would have this node, which was started with these `groups` and `replicas`.
+    pub async fn check_terms_at(
+        &self,
+        address: &Address,
+        groups: Option<u32>,
+        replicas: Option<u32>,
+    ) -> Result<(), String> {
+        let wanted = WantedSettings { groups, replicas, hash_check: self.topology().settings().hash_check };
+        // One that does not tell them refuses the join itself, if it has to.
+        let Ok(terms) = ask_at(address, self.password().as_ref(), &ASK_TERMS).await else { return Ok(()) };
+        check_terms(&terms, wanted, self.election_timeout)
+    }
+
+    /// § A node that has others, or a key, has something to lose.
+    pub fn check_alone(&self) -> Result<(), String> {
+        let topology = self.newest_topology();
+        if topology.nodes().len() > 1 {
+            return Err(format!("{} is in a cluster of {} nodes", self.address(), topology.nodes().len()));
+        }
+        let groups = self.groups();
+        if groups.len() < topology.groups().len() {
+            return Err(format!("{} is starting", self.address()));
+        }
+        match groups.iter().map(|group| group.keyspace().counters().keys).sum::<u64>() {
+            0 => Ok(()),
+            keys => Err(format!(
+                "{} holds {keys} keys: it joins no other cluster until it is empty (FLUSHALL)",
+                self.address()
+            )),
+        }
+    }
+}
+
+fn leaves_already(name: &str) -> String {
+    format!("{name} is leaving already (`kvorum cluster remove-node {name} --cancel` keeps it)")
+}
+
+async fn ask_at(address: &Address, password: Option<&Secret>, words: &[&[u8]]) -> Result<Vec<u8>, String> {
+    let answer = tokio::time::timeout(ANSWER_WAIT_MAX, formation::call(address, password, words)).await;
+    let answer = answer.map_err(|_| format!("{address} does not answer"))?;
+    let answer = answer.map_err(|error| format!("{address} cannot be reached: {error}"))?;
+    answer.map_err(|text| format!("{address} answers: {}", text.strip_prefix("ERR ").unwrap_or(&text)))
+}
+
+/// Makes this node, which has given up the cluster that it was alone in, a member of the one at `address`. `replicas` as far as they were asked for:
+/// the next start compares them.
+///
+/// It keeps its id, as in Redis, where tools count on that. § Not one that the cluster knows: a copy of this directory has joined before, and its votes and
+/// entries are not here.
+pub async fn join_other(
+    config: &FormationConfig,
+    own: NodeId,
+    replicas: Option<u32>,
+    address: &Address,
+) -> Result<NodeRecord, String> {
+    if is_unknown_at(address, config.password.as_ref(), own).await {
+        let topology = join_as(own, config, replicas, address).await?;
+        // Two copies may ask at once.
+        if topology.node(own) == Some(&config.info) {
+            return Ok(record_of(own, topology));
+        }
+    }
+    let node = NodeId::random();
+    Ok(record_of(node, join_as(node, config, replicas, address).await?))
+}
+
+/// Whether a member there says that its cluster has never had this node.
+async fn is_unknown_at(address: &Address, password: Option<&Secret>, node: NodeId) -> bool {
+    let probe = ask_at(address, password, &[b"CLUSTER", b"KVORUM", b"PROBE"]).await.unwrap_or_default();
+    let Ok(Probe::Member { cluster }) = postcard::from_bytes(&probe) else { return false };
+    let (cluster, node) = (cluster.to_string(), node.to_string());
+    let words: [&[u8]; 5] = [b"CLUSTER", b"KVORUM", b"STANDING", cluster.as_bytes(), node.as_bytes()];
+    ask_at(address, password, &words).await.is_ok_and(|standing| standing == b"unknown")
+}
+
+async fn join_as(
+    node: NodeId,
+    config: &FormationConfig,
+    replicas: Option<u32>,
+    address: &Address,
+) -> Result<Topology, String> {
+    let settings = WantedSettings { replicas, ..config.intent.settings };
+    let op = MetaOp::Join { node, info: config.info.clone(), settings };
+    let mut last = String::new();
+    for _ in 0..JOIN_ATTEMPTS {
+        match formation::join(&op, Newcomer::Stranger, &BTreeSet::new(), config, address).await {
+            Ok(topology) => return Ok(topology),
+            Err(JoinFailure::Refused(reason)) => return Err(reason),
+            Err(JoinFailure::Later(reason)) => last = reason,
+        }
+        tokio::time::sleep(JOIN_PAUSE).await;
+    }
+    Err(last)
+}
+
+fn record_of(node: NodeId, topology: Topology) -> NodeRecord {
+    NodeRecord { node, membership: Membership::Member { topology: Box::new(topology), plan: None } }
+}

@@ -1,0 +1,37 @@
+//! Replication for a whole node: all its replicas, the topology, routing, and calls between nodes.
+//!
+//! `handle` defines [`Replication`], which the other files extend, and `coordinator` is the task that updates it.
+//!
+//! | subject | files |
+//! |---|---|
+//! | requests between nodes, other than Raft's | `peers` |
+//! | nodes that join, leave or change address | `members`, `addresses`, `membership_discovery`, `discovered_peers` |
+//! | moving leaders and replicas | `hand_over`, `new_replicas` |
+//! | moving slots | `move_calls`, `page_parts` |
+//! | figures for operators and the scheduler | `status`, `slot_loads`, `slot_requests` |
+
+mod addresses;
+mod coordinator;
+mod discovered_peers;
+mod hand_over;
+mod handle;
+mod members;
+mod membership_discovery;
+mod move_calls;
+mod new_replicas;
+mod page_parts;
+mod peers;
+mod slot_loads;
+mod slot_requests;
+mod status;
+
+pub use addresses::{announce_address, check_name, check_no_copy, find_peers};
+pub use coordinator::{Coordinator, Start};
+pub use handle::{Replication, Route};
+pub use members::join_other;
+pub use membership_discovery::watch_membership;
+pub use move_calls::{CallMoveError, MoveAnswer, PART_BYTES, STEP_WAIT_MAX};
+pub use new_replicas::AwaitedSnapshot;
+pub use peers::{PeerInbox, Question, answer_questions};
+pub use slot_loads::SlotLoad;
+pub use status::LedGroup;

@@ -1,0 +1,376 @@
+//! What one replica of a data group has applied, and what its state machine, its tasks and its handle (`raft/group/handle.rs`) share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use crate::clock::{Boottime, GroupClock, LastStamp, Timestamp};
+use crate::cluster::{DiskSpace, FIRST_LEVEL, GroupId, ReplicaId};
+use crate::keyspace::Keyspace;
+use crate::metrics::GroupMetrics;
+use crate::planted::{self, Bug};
+use crate::raft::batch::Origin;
+use crate::raft::lease::LeaseCell;
+use crate::raft::proposal::Pending;
+use crate::raft::state_machine::slots::SlotTable;
+use crate::raft::types::{LeaderId, LogId, StoredMembership};
+use crate::slot::Slot;
+
+pub struct GroupState {
+    pub id: GroupId,
+    pub replica: ReplicaId,
+    pub origin: Origin,
+    pub keyspace: Keyspace,
+    pub clock: GroupClock,
+    pub lease: Arc<LeaseCell>,
+    pub pending: Pending,
+    /// Woken when an entry of a new leader id is applied: a new leader's lease may start.
+    pub leader_applied: Notify,
+    pub metrics: GroupMetrics,
+    /// The last entry that a leader has called committed, whether it is here or not.
+    pub heard_commit: Arc<Mutex<Option<LogId>>>,
+    stamp: AtomicI64,
+    /// Boot time at which `stamp` was applied; 0 when it was given at an unknown time before.
+    stamp_seen: AtomicU64,
+    /// The log's last entry when this process started.
+    found_last: Option<LogId>,
+    /// Index of the last entry that came with a snapshot.
+    restored_last: AtomicU64,
+    /// The term of the log's vote then: see `leadership::won`.
+    pub found_term: u64,
+    /// The feature level that entries are written with, of the whole node.
+    pub level: Arc<AtomicU16>,
+    applied: Mutex<Applied>,
+    slots: Mutex<SlotTable>,
+    /// Slots that wait for a move's outcome.
+    unsettled: AtomicUsize,
+    /// Rises whenever some slot begins or ends to be served.
+    slot_changes: AtomicU64,
+    pub moved: Moved,
+    /// Wakes requests that wait for a slot to be served.
+    pub changes: watch::Sender<u64>,
+    /// A `DiskSpace`.
+    space: AtomicU8,
+    #[cfg(test)]
+    pub witnessed: Mutex<Vec<Witnessed>>,
+}
+
+/// An entry as this replica applied it, for the simulation's invariants.
+#[cfg(test)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Witnessed {
+    pub log_id: LogId,
+    pub crc32: u32,
+    /// The last stamp after it.
+    pub stamp: Timestamp,
+}
+
+/// How far this replica's state machine is.
+#[derive(Debug, Clone, Default)]
+pub struct Applied {
+    pub log_id: Option<LogId>,
+    pub membership: StoredMembership,
+    /// The group has been given its founding slots.
+    pub founded: bool,
+}
+
+impl Applied {
+    /// In a joint membership, both sets of voters count.
+    fn sole_voter_is(&self, replica: ReplicaId) -> bool {
+        self.membership.voter_ids().eq([replica.0])
+    }
+}
+
+impl std::fmt::Debug for GroupState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "GroupState({}, {})", self.id, self.replica)
+    }
+}
+
+impl GroupState {
+    /// `found_last` is the log's last entry, found at start.
+    pub fn new(id: GroupId, replica: ReplicaId, nonce: u64, keyspace: Keyspace, found_last: Option<LogId>) -> Self {
+        let nonce = if planted::is(Bug::PendingKeyWithoutNonce) { 0 } else { nonce };
+        Self {
+            id,
+            replica,
+            origin: Origin { replica: replica.0, nonce },
+            keyspace,
+            clock: GroupClock::default(),
+            lease: Arc::default(),
+            pending: Pending::default(),
+            leader_applied: Notify::new(),
+            metrics: GroupMetrics::new(id.0),
+            heard_commit: Arc::default(),
+            stamp: AtomicI64::new(i64::MIN),
+            stamp_seen: AtomicU64::new(0),
+            found_last,
+            restored_last: AtomicU64::new(0),
+            found_term: 0,
+            level: Arc::new(AtomicU16::new(FIRST_LEVEL)),
+            applied: Mutex::default(),
+            slots: Mutex::default(),
+            unsettled: AtomicUsize::new(0),
+            slot_changes: AtomicU64::new(0),
+            moved: Moved::default(),
+            changes: watch::Sender::new(0),
+            space: AtomicU8::new(DiskSpace::Enough as u8),
+            #[cfg(test)]
+            witnessed: Mutex::default(),
+        }
+    }
+
+    /// The last stamp applied.
+    pub fn stamp(&self) -> Timestamp {
+        Timestamp(self.stamp.load(Ordering::Acquire))
+    }
+
+    pub fn last_stamp(&self) -> LastStamp {
+        let seen = self.stamp_seen.load(Ordering::Acquire);
+        LastStamp { stamp: self.stamp(), seen: (seen != 0).then_some(Boottime(seen)) }
+    }
+
+    /// Advances the last stamp to that of entry `index`, also for ops that replay skips; the stamp that counts is returned.
+    ///
+    /// § An entry found in the log at start was stamped before the node went down, and one that came with a snapshot at any time. Taken as seen now, it would
+    /// hold the group's clock back by that time: after a restart of the whole group, keys would live on for as long as the nodes were down.
+    pub fn advance_stamp(&self, index: u64, stamp: Timestamp) -> Timestamp {
+        let last = self.stamp.fetch_max(stamp.0, Ordering::AcqRel);
+        let stamp = last.max(stamp.0);
+        let known_last = self.found_last.map_or(0, |found| found.index).max(self.restored_last.load(Ordering::Relaxed));
+        if known_last < index || self.stamp_seen.load(Ordering::Acquire) != 0 {
+            self.see_stamp(stamp.saturating_sub(last));
+        }
+        Timestamp(stamp)
+    }
+
+    /// To be called before an entry that came with a snapshot is applied.
+    pub fn note_restored(&self, index: u64) {
+        self.restored_last.store(index, Ordering::Relaxed);
+    }
+
+    /// § An entry that comes late, to a replica that was away, was not stamped when it is applied. An earlier one that came in time says when:
+    /// the stamp is seen as long after it as it was stamped after it, and at the latest now.
+    fn see_stamp(&self, advanced_ms: i64) {
+        let now = Boottime::now().0;
+        let before = self.stamp_seen.load(Ordering::Acquire);
+        // Back, where a snapshot with entries behind it is installed.
+        let seen = before.saturating_add_signed(advanced_ms.saturating_mul(1_000_000)).max(1);
+        let seen = if before == 0 { now } else { now.min(seen) };
+        self.stamp_seen.store(seen, Ordering::Release);
+    }
+
+    /// § From a snapshot, which may have lain on a disk for days: nobody knows when the stamp was given, unless an earlier one was seen in time.
+    pub fn restore_stamp(&self, stamp: Timestamp) {
+        let last = self.stamp.swap(stamp.0, Ordering::AcqRel);
+        if self.stamp_seen.load(Ordering::Acquire) != 0 {
+            self.see_stamp(stamp.0.saturating_sub(last));
+        }
+    }
+
+    /// What the log held when this process started is applied, or a newer leader has replaced it: the keyspace is not of an earlier time than that.
+    pub fn has_replayed(&self) -> bool {
+        self.applied_id() >= self.found_last
+    }
+
+    pub fn is_short_of_space(&self) -> bool {
+        self.space.load(Ordering::Acquire) != DiskSpace::Enough as u8
+    }
+
+    pub fn has_no_space(&self) -> bool {
+        self.space.load(Ordering::Acquire) == DiskSpace::Ended as u8
+    }
+
+    pub fn take_note_of_space(&self, space: DiskSpace) {
+        self.space.store(space as u8, Ordering::Release);
+    }
+
+    pub fn applied(&self) -> Applied {
+        self.applied.lock().clone()
+    }
+
+    pub fn applied_id(&self) -> Option<LogId> {
+        self.applied.lock().log_id
+    }
+
+    pub fn is_founded(&self) -> bool {
+        self.applied.lock().founded
+    }
+
+    pub fn update_applied(&self, update: impl FnOnce(&mut Applied)) {
+        update(&mut self.applied.lock());
+    }
+
+    pub fn read_slots<R>(&self, read: impl FnOnce(&SlotTable) -> R) -> R {
+        read(&self.slots.lock())
+    }
+
+    /// Followed by `note_slots` once the keyspace agrees; before it has to, when a slot is not served any more.
+    pub fn update_slots<R>(&self, update: impl FnOnce(&mut SlotTable) -> R) -> R {
+        update(&mut self.slots.lock())
+    }
+
+    /// Tells whoever waits, or reads many slots at once, that what is served has changed.
+    pub fn note_slots(&self) {
+        let unsettled = self.slots.lock().unsettled_count();
+        self.unsettled.store(unsettled, Ordering::Release);
+        self.slot_changes.fetch_add(1, Ordering::AcqRel);
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    /// See `Group::slot_version`.
+    pub fn slot_version(&self) -> Option<u64> {
+        let version = self.slot_changes.load(Ordering::Acquire);
+        (self.unsettled.load(Ordering::Acquire) == 0).then_some(version)
+    }
+
+    /// § A sole voter's endless lease ends as the entry that names other voters is applied: openraft proposes the change that lets
+    /// them elect a leader by themselves only after this (the joint one) is applied here.
+    pub fn apply_membership(&self, membership: StoredMembership) {
+        let mut applied = self.applied.lock();
+        applied.membership = membership;
+        if !applied.sole_voter_is(self.replica) {
+            self.lease.end_endless();
+        }
+    }
+
+    /// Gives a sole voter its lease. False if it is not the sole voter now; under the lock of `apply_membership`, so that
+    /// neither undoes the other.
+    pub fn extend_endless_lease(&self, leader: LeaderId) -> bool {
+        let applied = self.applied.lock();
+        let sole = applied.sole_voter_is(self.replica);
+        if sole {
+            self.lease.extend(leader, None);
+        }
+        sole
+    }
+}
+
+/// What a leader has sent to other groups.
+#[derive(Debug, Default)]
+pub struct Moved {
+    pub keys: AtomicU64,
+    pub bytes: AtomicU64,
+    /// Why its last step failed; none since then if none has.
+    pub trouble: Mutex<Option<String>>,
+    /// When the next page may go.
+    pub next: Mutex<Option<Instant>>,
+    /// How long each slot was frozen when it last left.
+    pub frozen: Mutex<BTreeMap<Slot, Duration>>,
+}
+
+impl Moved {
+    /// When a page may go that takes so long at the greatest rate. Slots that are sent beside each other share it, and one alone has all of it.
+    pub fn turn(&self, now: Instant, takes: Duration) -> Instant {
+        let mut next = self.next.lock();
+        let turn = next.map_or(now, |next| next.max(now));
+        *next = Some(turn + takes);
+        turn
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keyspace::HashSecret;
+    use crate::raft::types::tests::membership;
+
+    #[test]
+    fn an_endless_lease_ends_as_the_joint_membership_is_applied() {
+        let state = GroupState::new(GroupId(1), ReplicaId(7), 0, Keyspace::new(HashSecret([0; 4])), None);
+        let leader = LeaderId { term: 1, node_id: 7 };
+        state.apply_membership(membership(&[&[7]]));
+        assert!(state.extend_endless_lease(leader));
+        let guard = state.lease.get().expect("a sole voter's lease holds");
+        state.apply_membership(membership(&[&[7], &[7, 8, 9]]));
+        assert!(!guard.confirm(), "the others may elect a leader from here on");
+        assert!(!state.extend_endless_lease(leader));
+        assert!(state.lease.get().is_none());
+    }
+
+    const HOUR_MS: i64 = 3_600_000;
+
+    fn state(found_last: Option<u64>) -> GroupState {
+        let found_last = found_last.map(|index| LogId::new(LeaderId { term: 1, node_id: 1 }, index));
+        GroupState::new(GroupId(1), ReplicaId(1), 7, Keyspace::new(HashSecret([1; 4])), found_last)
+    }
+
+    /// What the group's clock says if this replica becomes the leader now.
+    fn clock_at_election(state: &GroupState, wall: Timestamp) -> Timestamp {
+        let now = Boottime::now();
+        state.clock.start(state.last_stamp(), wall, now);
+        state.clock.now(now)
+    }
+
+    #[test]
+    fn after_a_restart_the_clock_is_not_behind_by_the_time_the_nodes_were_down() {
+        let wall = Timestamp(100 * HOUR_MS);
+        let replayed = state(Some(9));
+        replayed.advance_stamp(8, Timestamp(wall.0 - HOUR_MS));
+        replayed.advance_stamp(9, Timestamp(wall.0 - HOUR_MS));
+        assert_eq!(clock_at_election(&replayed, wall), wall);
+        // The wall clock may be behind the log as well.
+        assert_eq!(clock_at_election(&replayed, Timestamp(0)), replayed.stamp());
+    }
+
+    #[test]
+    fn after_an_entry_of_this_life_a_jump_of_the_wall_clock_is_held_back() {
+        for found_last in [None, Some(9)] {
+            let state = state(found_last);
+            state.advance_stamp(10, Timestamp(HOUR_MS));
+            let clock = clock_at_election(&state, Timestamp(100 * HOUR_MS));
+            assert!(clock.0 < HOUR_MS + 60_000, "{clock:?}");
+        }
+    }
+
+    #[test]
+    fn a_log_found_at_the_start_is_replayed_once_its_last_entry_or_a_newer_leaders_is_applied() {
+        let applied = |term, index| {
+            let state = state(Some(9));
+            let log_id = LogId::new(LeaderId { term, node_id: 1 }, index);
+            state.update_applied(|applied| applied.log_id = Some(log_id));
+            state.has_replayed()
+        };
+        assert!(!state(Some(9)).has_replayed() && !applied(1, 8));
+        assert!(applied(1, 9) && applied(2, 8) && state(None).has_replayed());
+    }
+
+    #[test]
+    fn entries_that_come_late_do_not_hold_the_clock_back_once_one_came_in_time() {
+        let wall = Timestamp(100 * HOUR_MS);
+        let away = state(Some(9));
+        // What it missed, all at once, and then the present.
+        away.advance_stamp(10, Timestamp(wall.0 - HOUR_MS));
+        away.advance_stamp(11, Timestamp(wall.0 - HOUR_MS + 5));
+        away.advance_stamp(12, wall);
+        // The first of a burst that was held up by an hour less a minute.
+        assert_eq!(clock_at_election(&away, wall), wall);
+        let held_up = state(None);
+        held_up.advance_stamp(1, Timestamp(0));
+        held_up.stamp_seen.store(Boottime::now().0.saturating_sub(60_000_000_000), Ordering::Release);
+        held_up.advance_stamp(2, Timestamp(1000));
+        assert_eq!(
+            clock_at_election(&held_up, Timestamp(59_000)),
+            Timestamp(59_000),
+            "59 s have passed since the stamp"
+        );
+    }
+
+    #[test]
+    fn an_installed_snapshot_may_be_of_any_age() {
+        let wall = Timestamp(100 * HOUR_MS);
+        let fresh = state(None);
+        fresh.restore_stamp(Timestamp(2 * HOUR_MS));
+        assert_eq!(clock_at_election(&fresh, wall), wall);
+        // One that has been there since knows better than its wall clock.
+        let running = state(None);
+        running.advance_stamp(10, Timestamp(HOUR_MS));
+        running.restore_stamp(Timestamp(HOUR_MS + 5));
+        assert!(clock_at_election(&running, wall).0 < HOUR_MS + 60_000);
+    }
+}

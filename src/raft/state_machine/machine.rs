@@ -1,0 +1,102 @@
+//! The state machine of a data group, as openraft has it: applies entries (`raft/state_machine/apply.rs`), makes, sends and installs snapshots. Hot path.
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::{Stream, StreamExt};
+use openraft::EntryPayload;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+
+use crate::planted::{self, Bug};
+use crate::raft::failpoints;
+use crate::raft::log::GroupLog;
+use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, SnapshotFile};
+use crate::raft::state_machine::apply::apply_entry;
+use crate::raft::state_machine::group_state::{Applied, GroupState};
+use crate::raft::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
+use crate::raft::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
+
+/// Ops applied before others on this thread get a turn: a replica that catches up has millions of them at hand, and leaders beside it have heartbeats to send
+/// and clients to serve.
+const APPLIED_AT_ONCE: usize = 1000;
+pub type GroupRaft = openraft::Raft<TypeConfig, GroupMachine>;
+
+#[derive(Debug)]
+pub struct GroupMachine {
+    pub state: Arc<GroupState>,
+    pub log: GroupLog,
+    pub snapshots: SnapshotStore,
+}
+
+impl GroupMachine {
+    /// § A snapshot's buckets may be newer than its end. Whoever makes it has the entries in between; whoever is sent it would skip what a later leader, that
+    /// never had them, writes under the same indexes. So it is sent with all entries that are applied here, and ends with them.
+    fn with_entries(&self, snapshot: GroupSnapshot) -> GroupSnapshot {
+        let GroupSnapshot { mut meta, mut snapshot } = snapshot;
+        let Applied { log_id, membership, .. } = self.state.applied();
+        if let Some(last) = log_id.filter(|_| log_id > meta.last_log_id && !planted::is(Bug::SnapshotSentAlone)) {
+            snapshot.behind = Some(EntriesBehind::new(self.log.clone(), meta.last_log_id, last));
+            meta = SnapshotMeta { last_log_id: log_id, last_membership: membership };
+        }
+        GroupSnapshot { meta, snapshot }
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for GroupMachine {
+    type SnapshotData = SnapshotFile;
+    type SnapshotBuilder = GroupSnapshotBuilder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let applied = self.state.applied();
+        Ok((applied.log_id, applied.membership))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + openraft::OptionalSend,
+    {
+        let mut applied = 0;
+        while let Some(entry) = entries.next().await {
+            let (entry, responder) = entry?;
+            if applied >= APPLIED_AT_ONCE {
+                tokio::task::yield_now().await;
+                applied = 0;
+            }
+            if matches!(&entry.payload, EntryPayload::Membership(membership) if membership.get_joint_config().len() > 1)
+                && self.state.lease.get().is_some()
+            {
+                failpoints::before("joint", self.state.id.0).await;
+            }
+            applied += apply_entry(&self.state, &entry)?;
+            if let Some(responder) = responder {
+                responder.send(());
+            }
+        }
+        Ok(())
+    }
+
+    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<GroupSnapshotBuilder> {
+        Some(self.get_snapshot_builder().await)
+    }
+
+    async fn get_snapshot_builder(&mut self) -> GroupSnapshotBuilder {
+        // § The snapshot's index S is the one at its start: group-wide state is captured here, between two entries.
+        self.snapshots.builder(self.state.clone(), self.log.clone())
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
+        // Rule (e). Before it is loaded: an entry that comes with it may be one that was proposed here.
+        if let Some(log_id) = meta.last_log_id {
+            self.state.pending.unknown_through(log_id.leader_id);
+        }
+        self.snapshots.install(&self.state, &self.log, meta, snapshot).await?;
+        self.state.leader_applied.notify_one();
+        Ok(())
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<openraft::alias::SnapshotOf<TypeConfig, SnapshotFile>>> {
+        Ok(self.snapshots.current().map(|current| self.with_entries(current)))
+    }
+}

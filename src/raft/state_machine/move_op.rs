@@ -1,0 +1,70 @@
+//! Logging the steps of a slot's move, and applying them. What counts is decided by `slots.rs`; here is what it does to the data.
+//!
+//! An op of a move names its slot by the slot's first key slot. Its body is two byte strings: the postcard [`MoveOp`], and the page.
+
+use crate::command::OpCode;
+use crate::command::op::{DamagedBody, Op, OpReader};
+use crate::keyspace::{Position, SlotState};
+use crate::planted::{self, Bug};
+use crate::raft::proposal::Chunk;
+use crate::raft::state_machine::group_state::GroupState;
+use crate::raft::state_machine::slots::{Effect, Held, MoveOp, Outcome};
+use crate::slot::Slot;
+
+impl Chunk {
+    pub(in crate::raft) fn push_move(&mut self, slot: Slot, op: &MoveOp, page: &[u8]) {
+        let step = postcard::to_stdvec(op).expect("numbers encode");
+        self.push_silent(OpCode::MOVE, slot.key_slot_bounds().0, |writer| {
+            writer.bytes(&step);
+            writer.bytes(page);
+        });
+        // Pages count with the Adopt behind them; a Begin that is lost is begun again.
+        self.durable |= match op {
+            MoveOp::Freeze { .. } | MoveOp::Adopt { .. } | MoveOp::Settle { .. } => true,
+            MoveOp::Begin { .. } | MoveOp::Stage { .. } => false,
+        };
+    }
+}
+
+/// § Replay over a snapshot: the table is as it was at the op's place, so the same ops count; buckets that hold the effect skip it.
+pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), DamagedBody> {
+    let mut body = OpReader::new(&op.body);
+    let step: MoveOp = postcard::from_bytes(body.bytes()?).map_err(|_| DamagedBody)?;
+    let (slot, page) = (op.key_slot.slot(), body.bytes()?);
+    let effect = state.update_slots(|slots| slots.apply(slot, &step, page));
+    let keyspace = &state.keyspace;
+    if effect == Effect::Stop {
+        // § Before any bucket is out of reach: whoever reads the whole group meanwhile must notice that some were.
+        state.note_slots();
+    }
+    match effect {
+        Effect::Nothing => (),
+        Effect::Stop if planted::is(Bug::FreezeStopsNothing) => (),
+        Effect::Stop => keyspace.set_state(slot, SlotState::Absent),
+        Effect::Serve => keyspace.set_state(slot, SlotState::Owned),
+        Effect::Clear => keyspace.clear_slot(slot, position),
+        Effect::Take => keyspace.stage(slot, position, page).map_err(|_| DamagedBody)?,
+        Effect::TakeLast(stamp) => {
+            keyspace.stage(slot, position, page).map_err(|_| DamagedBody)?;
+            // § What the source has seen expired stays so.
+            state.advance_stamp(position.index, stamp);
+        }
+    }
+    if matches!(step, MoveOp::Adopt { .. }) && planted::is(Bug::ServeBeforeCommitted) && effect != Effect::Nothing {
+        state.update_slots(|slots| {
+            let Some(Held::Adopted { id }) = slots.held(slot) else { return };
+            slots.apply(slot, &MoveOp::Settle { id, outcome: Outcome::Committed }, b"");
+        });
+        keyspace.set_state(slot, SlotState::Owned);
+    }
+    match effect {
+        // Each page would wake every request that waits on this node, and have whole groups read again.
+        Effect::Nothing | Effect::Take | Effect::Stop => (),
+        Effect::Serve | Effect::Clear | Effect::TakeLast(_) => state.note_slots(),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[path = "move_op_tests.rs"]
+mod tests;

@@ -1,0 +1,342 @@
+//! Snapshots of a data group: without fork, copy or pause.
+//!
+//! Bucket by bucket, the Arcs of the sub-tables and the position are cloned under the read lock and serialized outside it; writers copy only
+//! what they touch meanwhile. So a bucket may be newer than the snapshot's index S, and replay skips by position.
+//!
+//! Blocks (see `raft/snapshot/io.rs`): the postcard [`Head`], then the pieces of `keyspace::BucketExport`. Further parts, of a file that was received, have
+//! the entries behind S; such a snapshot ends with the last of them, and no bucket is newer.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::storage::RaftSnapshotBuilder;
+use serde::{Deserialize, Serialize};
+
+use crate::clock::Timestamp;
+use crate::keyspace::{Bucket, Keyspace, SlotState};
+use crate::planted::{self, Bug};
+use crate::raft::blocking::{blocking, rest};
+use crate::raft::disk::{JOIN_ANEW, is_full};
+use crate::raft::log::{Disk, GroupLog, entries_of};
+use crate::raft::snapshot::{
+    GroupSnapshot, PublishError, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotTurns, SnapshotWriter,
+    wait_for_more,
+};
+use crate::raft::state_machine::apply::apply_entry;
+use crate::raft::state_machine::group_state::{Applied, GroupState};
+use crate::raft::state_machine::slots::SlotTable;
+use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::slot::{KeySlot, Slot};
+
+/// A snapshot takes a quarter of a core: the replicas of a group may make theirs at the same time, and where nodes share cores, or have one
+/// each, clients would wait behind them. § Not while the log is full: what it grows by meanwhile has no other bound.
+const WORK_AT_ONCE: Duration = Duration::from_millis(1);
+const REST_FACTOR: u32 = 3;
+
+/// § Group-wide state, captured at S between two entries, and replayed from S without skipping.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Head {
+    last_log_id: Option<LogId>,
+    membership: StoredMembership,
+    stamp: Timestamp,
+    founded: bool,
+    slots: SlotTable,
+}
+
+impl Head {
+    fn capture(state: &GroupState) -> Self {
+        let applied = state.applied();
+        Self {
+            last_log_id: applied.log_id,
+            membership: applied.membership,
+            stamp: state.stamp(),
+            founded: applied.founded,
+            slots: state.read_slots(SlotTable::clone),
+        }
+    }
+
+    fn restore(self, state: &GroupState) {
+        state.restore_stamp(self.stamp);
+        state.update_applied(|applied| {
+            applied.log_id = self.last_log_id;
+            applied.membership = self.membership;
+            applied.founded = self.founded;
+        });
+        // § Last: reads are refused until everything else is in place.
+        for slot in Slot::all() {
+            let owned = self.slots.owns(slot);
+            state.keyspace.set_state(slot, if owned { SlotState::Owned } else { SlotState::Absent });
+        }
+        state.update_slots(|slots| *slots = self.slots);
+        state.note_slots();
+    }
+
+    fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta { last_log_id: self.last_log_id, last_membership: self.membership.clone() }
+    }
+}
+
+/// A replica's snapshots, and how its state is made from them.
+#[derive(Debug)]
+pub struct SnapshotStore {
+    files: SnapshotFiles,
+    turns: SnapshotTurns,
+}
+
+impl SnapshotStore {
+    /// Loads the newest snapshot into the empty `state`, if there is one. An error if `log` does not continue it.
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        directory: PathBuf,
+        turns: SnapshotTurns,
+        state: &GroupState,
+        log: &GroupLog,
+    ) -> io::Result<Self> {
+        let mut files = SnapshotFiles::open(disk, directory)?;
+        if let Some(path) = files.newest() {
+            load(files.disk(), &path, &state.keyspace)?.restore(state)?;
+            let Applied { log_id, membership, .. } = state.applied();
+            files.adopt(SnapshotMeta { last_log_id: log_id, last_membership: membership }, path)?;
+        }
+        log.check_covered(state.applied_id(), files.directory())?;
+        apply_through_buckets(state, log, files.directory())?;
+        Ok(Self { files, turns })
+    }
+
+    pub fn current(&self) -> Option<GroupSnapshot> {
+        self.files.current()
+    }
+
+    pub fn directory(&self) -> &Path {
+        self.files.directory()
+    }
+
+    pub fn builder(&self, state: Arc<GroupState>, log: GroupLog) -> GroupSnapshotBuilder {
+        let (files, turns) = (self.files.clone(), self.turns.clone());
+        GroupSnapshotBuilder { head: Head::capture(&state), state, log, files, turns }
+    }
+
+    /// § Installing cancels a running build: its buckets are about to be replaced under it, and what it must give way to is published
+    /// before. Afterwards `applied_state` is that of `meta`. The transport has read `received` to its end.
+    pub async fn install(
+        &self,
+        state: &Arc<GroupState>,
+        log: &GroupLog,
+        meta: &SnapshotMeta,
+        received: SnapshotFile,
+    ) -> io::Result<()> {
+        // § What openraft truncated for it, entries of a deposed leader, must not be in a log that a crash leaves beside the snapshot: a replica
+        // that had both would start with other entries than it has applied, or not at all.
+        log.flush().await?;
+        match self.files.publish(meta.clone(), &received.path).await {
+            Ok(snapshot) => {
+                let (bytes, files) = (snapshot.snapshot.len, self.files.clone());
+                let loaded = state.clone();
+                let load_it = move || {
+                    loaded.keyspace.clear_for_import();
+                    load(files.disk(), &snapshot.snapshot.path, &loaded.keyspace)?.restore(&loaded)
+                };
+                blocking(load_it).await??;
+                tracing::info!(group = %state.id, bytes, "installed a snapshot");
+            }
+            Err(PublishError::Older(_)) => (),
+            Err(PublishError::Io(error)) => return Err(error),
+        }
+        if let Some(log_id) = meta.last_log_id {
+            log.snapshot_saved(log_id);
+            // § It is about to be acknowledged. After a power failure nothing else may tell that this replica had entries; see `power_loss::held`.
+            log.flush().await?;
+        }
+        Ok(())
+    }
+}
+
+/// § What some bucket holds of later entries is committed: it is applied before anybody asks how far this replica is. The log has it, and had it on disk before
+/// the snapshot was published.
+fn apply_through_buckets(state: &GroupState, log: &GroupLog, directory: &Path) -> io::Result<()> {
+    let newest =
+        KeySlot::all().map(|key_slot| state.keyspace.read(key_slot, Bucket::position).index).max().unwrap_or(0);
+    loop {
+        let applied = state.applied_id().map(|applied| applied.index);
+        if applied.unwrap_or(0) >= newest {
+            return Ok(());
+        }
+        let next = applied.map_or(0, |applied| applied + 1);
+        let entries = log.read_entries(next, newest + 1)?;
+        if entries.is_empty() {
+            let text = format!(
+                "the snapshot in {} has data of entries up to {newest}, and the log ends before {next}: restore the log, or, {JOIN_ANEW}",
+                directory.display()
+            );
+            return Err(io::Error::new(io::ErrorKind::NotFound, text));
+        }
+        entries.iter().try_for_each(|entry| apply_entry(state, entry).map(drop))?;
+    }
+}
+
+/// A snapshot whose buckets are loaded.
+pub(super) struct Loaded {
+    head: Head,
+    /// At the end of the first part.
+    reader: SnapshotReader,
+}
+
+impl Loaded {
+    /// Gives the state all that is not in buckets, and applies the entries that came with the snapshot.
+    fn restore(self, state: &GroupState) -> io::Result<()> {
+        self.head.clone().restore(state);
+        self.read_entries(|entry| {
+            state.note_restored(entry.log_id.index);
+            apply_entry(state, entry).map(drop)
+        })
+    }
+
+    pub(in crate::raft) fn read_entries(mut self, mut take: impl FnMut(&Entry) -> io::Result<()>) -> io::Result<()> {
+        let (mut block, mut last) = (Vec::new(), self.head.last_log_id.map(|last| last.index));
+        while self.reader.next_part()? {
+            while self.reader.next(&mut block)? {
+                for entry in entries_of(&block) {
+                    let entry = entry.map_err(|_| self.reader.damaged("an entry does not decode"))?;
+                    if last.replace(entry.log_id.index) != entry.log_id.index.checked_sub(1) {
+                        return Err(self.reader.damaged("its entries do not follow each other"));
+                    }
+                    take(&entry)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(in crate::raft) fn load(disk: &dyn Disk, path: &Path, keyspace: &Keyspace) -> io::Result<Loaded> {
+    let mut reader = SnapshotReader::open(disk, path)?;
+    let mut block = Vec::new();
+    if !reader.next(&mut block)? {
+        return Err(reader.damaged("it has no header"));
+    }
+    let head: Head = postcard::from_bytes(&block).map_err(|_| reader.damaged("its header does not decode"))?;
+    while reader.next(&mut block)? {
+        keyspace.import(&block).map_err(|error| reader.damaged(&error.to_string()))?;
+    }
+    Ok(Loaded { head, reader })
+}
+
+#[cfg(fuzzing)]
+pub(in crate::raft) fn empty_head() -> Vec<u8> {
+    let (last_log_id, membership, slots) = (None, StoredMembership::default(), SlotTable::default());
+    let head = Head { last_log_id, membership, stamp: Timestamp(0), founded: true, slots };
+    postcard::to_stdvec(&head).expect("a head encodes")
+}
+
+#[derive(Debug)]
+pub struct GroupSnapshotBuilder {
+    head: Head,
+    state: Arc<GroupState>,
+    log: GroupLog,
+    files: SnapshotFiles,
+    turns: SnapshotTurns,
+}
+
+impl GroupSnapshotBuilder {
+    /// The turn is for the file alone: a snapshot that waits for space on the disk must not hold up one that needs less. § One that has found none waits for
+    /// its turn however full the log is: side by side, those that fit one after the other would find none for ever.
+    async fn write(&self, path: &Path, found_no_space: bool) -> io::Result<()> {
+        let (head, state, files) = (self.head.clone(), self.state.clone(), self.files.clone());
+        let (target, meta) = (path.to_owned(), self.head.meta());
+        let wanted = move || files.newer_than(&meta).is_none();
+        let log_bytes = || if found_no_space { 0 } else { self.log.bytes() };
+        let turn = self.turns.take(log_bytes, &wanted).await;
+        let (files, log, turns) = (self.files.clone(), self.log.clone(), self.turns.clone());
+        let rest_after = move |worked: Duration| {
+            if !turns.is_full(log.bytes_since_snapshot()) {
+                rest(worked * REST_FACTOR);
+            }
+        };
+        blocking(move || {
+            // Work that blocks goes on when nobody waits for it any more, and so does its turn.
+            let _turn = turn;
+            write(files.disk(), &head, &state.keyspace, &target, wanted, rest_after)
+        })
+        .await?
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> io::Result<GroupSnapshot> {
+        let started = Instant::now();
+        let meta = self.head.meta();
+        let path = self.files.temporary();
+        // § An error would stop the node. The state was captured at S and may be written at any time: its log stays until then.
+        let mut found_no_space = false;
+        while let Err(error) = self.write(&path, found_no_space).await {
+            if !is_full(&error) {
+                return Err(error);
+            }
+            found_no_space = true;
+            wait_for_more(&self.files, &path, || self.files.newer_than(&meta).is_none()).await;
+            if self.files.newer_than(&meta).is_some() {
+                break;
+            }
+        }
+        if let Some(newer) = self.files.newer_than(&meta) {
+            let _ = self.files.disk().remove(&path);
+            return Ok(newer);
+        }
+        // § Buckets may hold ops past S: the log must be durable through the highest of them, in every fsync mode, or a power
+        // loss could leave a snapshot ahead of the log it continues. All of them were appended before this.
+        if !planted::is(Bug::SnapshotAheadOfLog) {
+            self.log.flush().await?;
+        }
+        match self.files.publish(meta, &path).await {
+            Ok(snapshot) => {
+                if let Some(log_id) = snapshot.meta.last_log_id {
+                    self.log.snapshot_saved(log_id);
+                }
+                self.state.metrics.snapshots.increment(1);
+                let seconds = started.elapsed().as_secs_f64();
+                tracing::info!(group = %self.state.id, bytes = snapshot.snapshot.len, seconds, "wrote a snapshot");
+                Ok(snapshot)
+            }
+            Err(PublishError::Older(newer)) => Ok(*newer),
+            Err(PublishError::Io(error)) => Err(error),
+        }
+    }
+}
+
+/// Writes and fsyncs the file; stops half-way when it is not wanted any more.
+fn write(
+    disk: &dyn Disk,
+    head: &Head,
+    keyspace: &Keyspace,
+    path: &Path,
+    wanted: impl Fn() -> bool,
+    rest_after: impl Fn(Duration),
+) -> io::Result<()> {
+    let mut writer = SnapshotWriter::create(disk, path)?;
+    writer.block(&postcard::to_stdvec(head).map_err(io::Error::other)?)?;
+    let (mut piece, mut began) = (Vec::new(), Instant::now());
+    for key_slot in KeySlot::all() {
+        if !wanted() {
+            return Ok(());
+        }
+        let worked = began.elapsed();
+        if worked >= WORK_AT_ONCE {
+            rest_after(worked);
+            began = Instant::now();
+        }
+        let mut export = keyspace.export(key_slot);
+        while export.encode_into(&mut piece) {
+            writer.block(&piece)?;
+            piece.clear();
+        }
+    }
+    writer.finish().map(|_| ())
+}
+
+#[cfg(test)]
+#[path = "snapshot_tests.rs"]
+mod tests;
