@@ -36,23 +36,22 @@ mod types;
 
 pub use batch::{CHUNK_BYTES_MAX, check_level};
 pub use blocking::blocking;
-pub use bootstrap::power_loss;
-pub use bootstrap::{FormationConfig, FormationError, Formed, Newcomer, form};
+pub use bootstrap::{FormationConfig, FormationError, Formed, Newcomer, form, power_loss};
 pub use disk::{JOIN_ANEW, Membership, NodeFile, NodeRecord, replace_file};
 pub use failpoints as halts;
-pub use group::{ChangeError, Heir, MembershipStatus, ProposeError, Reads, ReplicaSeed, Timers};
-pub use group::{Group, NoLeader, OUTCOME_WAIT_MAX, TransferError};
-pub use lease::LeaseGuard;
-pub use lease::restart_vote_delay as promise;
-pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered};
+pub use group::{
+    ChangeError, Group, Heir, MembershipStatus, NoLeader, OUTCOME_WAIT_MAX, ProposeError, Reads, ReplicaSeed, Timers,
+    TransferError,
+};
+pub use lease::{LeaseGuard, restart_vote_delay as promise};
+pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, watch_space};
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
-pub use log::{Space, watch_space};
 pub use proposal::{Chunk, ChunkJob, ChunkOutcome};
-pub use replication::{AwaitedSnapshot, Coordinator, Replication, Route, Start};
 pub use replication::{
-    CallMoveError, LedGroup, MoveAnswer, PART_BYTES, PeerInbox, Question, STEP_WAIT_MAX, SlotLoad, announce_address,
-    answer_questions, check_name, check_no_copy, find_peers, join_other, watch_membership,
+    AwaitedSnapshot, CallMoveError, Coordinator, LedGroup, MoveAnswer, PART_BYTES, PeerInbox, Question, Replication,
+    Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions, check_name, check_no_copy, find_peers,
+    join_other, watch_membership,
 };
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! A replica that begins from a snapshot, whose buckets may be newer than its head, comes to the same state as one that applied everything.
 
-use bytes::{Bytes, BytesMut};
-
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use super::*;
