@@ -1,6 +1,6 @@
 //! Who is connected: the registry behind CLIENT LIST, CLIENT KILL, maxclients and the idle sweep.
 //!
-//! A connection's own task owns its state ([`Session`](crate::server::Session)); what others may see of it is copied here
+//! A connection's own task owns its state (`Session`); what others may see of it is copied here
 //! into relaxed atomics. Bounded: at most maxclients entries, and every string in one has a length limit.
 
 use std::collections::{BTreeSet, HashMap};

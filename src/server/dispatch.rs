@@ -9,6 +9,7 @@ use crate::protocol::Args;
 use crate::raft::{Group, Route};
 use crate::server::commands;
 use crate::server::pause::Paused;
+use crate::server::route::moved;
 use crate::server::session::Session;
 use crate::server::shared::Shared;
 use crate::slot::KeySlot;
@@ -152,13 +153,5 @@ fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispat
             Route::Park => Dispatch::Park(key_slot),
             Route::Down => refused(WireError::ClusterDown),
         },
-    }
-}
-
-/// `address` is `host:port`.
-pub fn moved(key_slot: KeySlot, address: &str) -> WireError {
-    match address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?))) {
-        Some((host, port)) => WireError::Moved { key_slot: key_slot.get(), host: host.to_string(), port },
-        None => WireError::ClusterDown,
     }
 }

@@ -18,6 +18,7 @@ mod pause;
 mod places;
 mod process;
 mod rates;
+mod route;
 mod session;
 mod settle;
 mod shared;

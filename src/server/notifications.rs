@@ -24,8 +24,6 @@ use crate::protocol::{Protocol, Reply};
 use crate::server::shared::Shared;
 use crate::slot::Slot;
 
-/// For clients that are slow to read; they miss the oldest of more.
-pub const NOTIFICATIONS_KEPT: usize = 64;
 const TOLD_TOGETHER: Duration = Duration::from_millis(500);
 
 /// Runs until aborted.

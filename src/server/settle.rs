@@ -11,21 +11,17 @@ use tokio::time::Instant;
 use crate::cluster::GroupId;
 use crate::command::WireError;
 use crate::protocol::{Replies, Reply};
-use crate::raft::{self, ChunkJob, ChunkOutcome, Group, Route};
-use crate::server::dispatch::{finds_no_space, moved};
-use crate::server::latency::LatencyEvent;
+use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
+use crate::server::dispatch::finds_no_space;
 use crate::server::places::Place;
+use crate::server::route::{Routed, wait_for_route};
 use crate::server::session::Session;
 use crate::server::shared::Shared;
 use crate::server::stretch::{Job, Pass, Stretch, Task, Trust, is_of_load};
-use crate::slot::KeySlot;
 
 /// First wait before a request is routed again while the route has not changed; doubles up to the last.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
-
-/// Long computations at a time on a node, all clients together: each may take half a gigabyte.
-pub const COMPUTING_MAX: usize = 2;
 
 /// How long a turn may go on trying. Set when it first has to, so that a hundred parked requests do not wait a hundred
 /// times.
@@ -236,43 +232,6 @@ async fn compute<T: Send + 'static>(
         work()
     })
     .await
-}
-
-/// Where a request that could not be routed goes in the end.
-#[derive(Debug)]
-pub enum Routed {
-    Local(Arc<Group>),
-    /// MOVED.
-    Elsewhere(WireError),
-    /// No leader was found in time, or too much waits already.
-    Down,
-}
-
-/// Parks a request until its key slot has a route, at most until `give_up`.
-pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, give_up: Instant) -> Routed {
-    // Subscribed before the route is looked at, so no change in between is missed.
-    let mut changes = shared.replication.changes();
-    let mut parked = None;
-    let routed = loop {
-        match shared.replication.route(key_slot) {
-            Route::Local(group) => break Routed::Local(group),
-            Route::Moved(address) => break Routed::Elsewhere(moved(key_slot, &address)),
-            Route::Down => break Routed::Down,
-            Route::Park => (),
-        }
-        let parked = parked.get_or_insert_with(|| shared.parking.enter(bytes, &shared.stats.node));
-        let until = parked.shed_at(shared.config.park_time_max()).map_or(give_up, |shed| shed.min(give_up));
-        if !matches!(tokio::time::timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
-            break Routed::Down;
-        }
-    };
-    if let Some(parked) = parked {
-        if !matches!(routed, Routed::Down) {
-            parked.note_routed();
-        }
-        shared.note_latency(LatencyEvent::Parked, parked.waited_ms());
-    }
-    routed
 }
 
 #[cfg(test)]

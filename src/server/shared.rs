@@ -16,15 +16,18 @@ use crate::raft::Replication;
 use crate::server::clients::Clients;
 use crate::server::latency::{Latency, LatencyEvent};
 use crate::server::migrations::Migrations;
-use crate::server::notifications::NOTIFICATIONS_KEPT;
 use crate::server::parking::Parking;
 use crate::server::pause::Pause;
 use crate::server::process::UsageFigures;
 use crate::server::rates::{Rates, Totals};
-use crate::server::settle::COMPUTING_MAX;
 use crate::server::slot_intents::SlotIntents;
 use crate::server::slowlog::SlowLog;
 use crate::server::stats::Stats;
+
+/// Long computations at a time on a node, all clients together: each may take half a gigabyte.
+const COMPUTING_MAX: usize = 2;
+/// Slot notifications kept for clients that read slowly. Beyond this many, such a client misses the oldest.
+const NOTIFICATIONS_KEPT: usize = 64;
 
 #[derive(Debug)]
 pub struct Shared {

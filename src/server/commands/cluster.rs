@@ -12,8 +12,10 @@ use crate::command::{ClusterCommand, WireError, integer_argument};
 use crate::keyspace::Keyspace;
 use crate::protocol::{Args, Reply};
 use crate::raft::{NoLeader, PeerState, Replication};
+use crate::server::commands::cluster_change::{self, registered};
+use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_led, route_in_time};
-use crate::server::commands::{CommandContext, cluster_change, cluster_migrations, cluster_slots};
+use crate::server::commands::{cluster_migrations, cluster_slots};
 use crate::server::node_questions::answer_node;
 use crate::slot::{KeySlot, Slots};
 
@@ -146,12 +148,6 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
 
 fn parse_group(text: &[u8]) -> Option<GroupId> {
     std::str::from_utf8(text).ok()?.parse().ok().map(GroupId)
-}
-
-/// The node that a client names by its id.
-pub(super) fn registered(id: &[u8], topology: &Topology) -> Result<NodeId, WireError> {
-    let node = NodeId::parse(id).filter(|node| topology.node(*node).is_some());
-    node.ok_or_else(|| WireError::UnknownNode(WireError::echo(id)))
 }
 
 fn key_slot_argument(text: &[u8]) -> Result<Option<KeySlot>, WireError> {

@@ -12,8 +12,7 @@ use crate::protocol::Args;
 use crate::raft::Replication;
 use crate::rebalance;
 use crate::server::Meeting;
-use crate::server::commands::CommandContext;
-use crate::server::commands::cluster::registered;
+use crate::server::commands::context::CommandContext;
 use crate::server::shared::Shared;
 
 const LEAVING_SEEN_WAIT: Duration = Duration::from_secs(1);
@@ -251,4 +250,10 @@ async fn plan(replication: &Arc<Replication>) -> Result<Vec<u8>, String> {
     });
     let plan = planned.await.map_err(|error| error.to_string())?;
     Ok(serde_json::to_vec(&plan).expect("a plan is plain values"))
+}
+
+/// The node that a client names by its id.
+pub(super) fn registered(id: &[u8], topology: &Topology) -> Result<NodeId, WireError> {
+    let node = NodeId::parse(id).filter(|node| topology.node(*node).is_some());
+    node.ok_or_else(|| WireError::UnknownNode(WireError::echo(id)))
 }

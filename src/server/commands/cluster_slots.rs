@@ -16,7 +16,7 @@ use crate::cluster::{GroupId, Move, MoveId, NodeId, Topology};
 use crate::command::{ClusterSlots, WireError, integer_argument};
 use crate::protocol::Args;
 use crate::raft::{Group, Held, Replication};
-use crate::server::commands::CommandContext;
+use crate::server::commands::context::CommandContext;
 use crate::server::migrations::KeySlotRange;
 use crate::server::slot_intents::Stay;
 use crate::slot::{KeySlot, Slot};

@@ -9,7 +9,7 @@ use crate::cluster::Topology;
 use crate::command::{ConfigCommand, WireError};
 use crate::config::ConfigTable;
 use crate::protocol::{Args, Reply};
-use crate::server::commands::CommandContext;
+use crate::server::commands::context::CommandContext;
 use crate::server::commands::info_figures::lookups;
 use crate::server::rates::Baseline;
 use crate::server::shared::Shared;

@@ -6,7 +6,7 @@ use crate::clock::Timestamp;
 use crate::command::{WireError, integer_argument, parse_integer};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::server::clients::CLIENT_TEXT_BYTES_MAX;
-use crate::server::commands::{CommandContext, REDIS_VERSION};
+use crate::server::commands::context::{CommandContext, REDIS_VERSION};
 use crate::server::session::Session;
 use crate::server::shared::Shared;
 

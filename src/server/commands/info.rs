@@ -3,86 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::protocol::Args;
-use crate::server::commands::CommandContext;
-use crate::server::commands::info_figures::Figures;
+use crate::server::commands::context::CommandContext;
+use crate::server::commands::info_figures::{Figures, Section};
 use crate::server::commands::info_text;
-
-/// In the order in which they are printed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Section {
-    Server,
-    Clients,
-    Memory,
-    Persistence,
-    Stats,
-    Replication,
-    Cpu,
-    Modules,
-    Commandstats,
-    Errorstats,
-    Latencystats,
-    Cluster,
-    Keyspace,
-    /// Our own: this node's groups.
-    Kvorum,
-}
-
-impl Section {
-    const ALL: [Self; 14] = [
-        Self::Server,
-        Self::Clients,
-        Self::Memory,
-        Self::Persistence,
-        Self::Stats,
-        Self::Replication,
-        Self::Cpu,
-        Self::Modules,
-        Self::Commandstats,
-        Self::Errorstats,
-        Self::Latencystats,
-        Self::Cluster,
-        Self::Keyspace,
-        Self::Kvorum,
-    ];
-
-    pub fn title(self) -> &'static str {
-        match self {
-            Self::Server => "Server",
-            Self::Clients => "Clients",
-            Self::Memory => "Memory",
-            Self::Persistence => "Persistence",
-            Self::Stats => "Stats",
-            Self::Replication => "Replication",
-            Self::Cpu => "CPU",
-            Self::Modules => "Modules",
-            Self::Commandstats => "Commandstats",
-            Self::Errorstats => "Errorstats",
-            Self::Latencystats => "Latencystats",
-            Self::Cluster => "Cluster",
-            Self::Keyspace => "Keyspace",
-            Self::Kvorum => "Kvorum",
-        }
-    }
-
-    /// Printed by a plain INFO. The rest is long: a line for each command.
-    fn is_default(self) -> bool {
-        match self {
-            Self::Commandstats | Self::Latencystats => false,
-            Self::Server
-            | Self::Clients
-            | Self::Memory
-            | Self::Persistence
-            | Self::Stats
-            | Self::Replication
-            | Self::Cpu
-            | Self::Modules
-            | Self::Errorstats
-            | Self::Cluster
-            | Self::Keyspace
-            | Self::Kvorum => true,
-        }
-    }
-}
 
 /// The sections that the words ask for, each once; as in Redis, a word that names none is passed over.
 fn wanted<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> BTreeSet<Section> {

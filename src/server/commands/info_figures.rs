@@ -7,10 +7,86 @@ use crate::clock::{Boottime, Timestamp};
 use crate::cluster::GroupId;
 use crate::metrics::CommandCounts;
 use crate::server::clients::{Client, ClientFilter};
-use crate::server::commands::info::Section;
 use crate::server::process::UsageFigures;
 use crate::server::rates::PerSecond;
 use crate::server::shared::Shared;
+
+/// In the order in which they are printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Section {
+    Server,
+    Clients,
+    Memory,
+    Persistence,
+    Stats,
+    Replication,
+    Cpu,
+    Modules,
+    Commandstats,
+    Errorstats,
+    Latencystats,
+    Cluster,
+    Keyspace,
+    /// Our own: this node's groups.
+    Kvorum,
+}
+
+impl Section {
+    pub const ALL: [Self; 14] = [
+        Self::Server,
+        Self::Clients,
+        Self::Memory,
+        Self::Persistence,
+        Self::Stats,
+        Self::Replication,
+        Self::Cpu,
+        Self::Modules,
+        Self::Commandstats,
+        Self::Errorstats,
+        Self::Latencystats,
+        Self::Cluster,
+        Self::Keyspace,
+        Self::Kvorum,
+    ];
+
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Server => "Server",
+            Self::Clients => "Clients",
+            Self::Memory => "Memory",
+            Self::Persistence => "Persistence",
+            Self::Stats => "Stats",
+            Self::Replication => "Replication",
+            Self::Cpu => "CPU",
+            Self::Modules => "Modules",
+            Self::Commandstats => "Commandstats",
+            Self::Errorstats => "Errorstats",
+            Self::Latencystats => "Latencystats",
+            Self::Cluster => "Cluster",
+            Self::Keyspace => "Keyspace",
+            Self::Kvorum => "Kvorum",
+        }
+    }
+
+    /// Printed by a plain INFO. The rest is long: a line for each command.
+    pub fn is_default(self) -> bool {
+        match self {
+            Self::Commandstats | Self::Latencystats => false,
+            Self::Server
+            | Self::Clients
+            | Self::Memory
+            | Self::Persistence
+            | Self::Stats
+            | Self::Replication
+            | Self::Cpu
+            | Self::Modules
+            | Self::Errorstats
+            | Self::Cluster
+            | Self::Keyspace
+            | Self::Kvorum => true,
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub struct Figures {

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 
-use crate::server::commands::info::Section;
-use crate::server::commands::info_figures::Figures;
-use crate::server::commands::run::REDIS_VERSION;
+use crate::server::commands::context::REDIS_VERSION;
+use crate::server::commands::info_figures::{Figures, Section};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -15,7 +15,7 @@ use crate::keyspace::Time;
 use crate::protocol::{Args, Protocol, Reply};
 use crate::raft::{Chunk, ChunkOutcome, Group};
 use crate::random;
-use crate::server::commands::CommandContext;
+use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{ReadAllError, read_all, read_led, settled_groups};
 use crate::server::commands::scan::{SLICE_KEYS, append_keys, read_slice};
 use crate::server::output::whole_reply_bytes_max;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::cluster::GroupId;
 use crate::command::WireError;
 use crate::raft::{Group, NoLeader, Route};
-use crate::server::settle::{Routed, wait_for_route};
+use crate::server::route::{Routed, wait_for_route};
 use crate::server::shared::Shared;
 use crate::slot::KeySlot;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::command::MemoryCommand;
 use crate::protocol::Reply;
-use crate::server::commands::CommandContext;
+use crate::server::commands::context::CommandContext;
 use crate::server::commands::info_figures::Figures;
 
 /// Below this there is nothing to diagnose; Redis's number.

@@ -10,6 +10,7 @@ mod cluster_migrations;
 mod cluster_slots;
 mod config;
 mod connection;
+mod context;
 #[cfg(test)]
 mod fixture;
 mod info;
@@ -24,4 +25,5 @@ mod run;
 mod scan;
 mod wait;
 
-pub use run::{CommandContext, REDIS_VERSION, run, run_alone, runs_in_place};
+pub use context::{CommandContext, REDIS_VERSION};
+pub use run::{run, run_alone, runs_in_place};

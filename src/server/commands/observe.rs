@@ -9,7 +9,8 @@ use crate::command::{self, LatencyCommand, SlowlogCommand, WireError, integer_ar
 use crate::metrics::LatencyCounts;
 use crate::protocol::{Args, Reply};
 use crate::raft::{self, Group};
-use crate::server::commands::{CommandContext, latency_graph};
+use crate::server::commands::context::CommandContext;
+use crate::server::commands::latency_graph;
 use crate::server::latency::{LatencyEvent, LatencySeries};
 use crate::server::session::Flow;
 

@@ -1,23 +1,10 @@
 //! Which function answers which command, and when: in place or alone. Hot path: PING.
 
-use std::sync::Arc;
-
 use crate::command::{self, NodeCommand, WireError};
-use crate::protocol::{Args, Reply};
+use crate::protocol::Args;
+use crate::server::commands::context::CommandContext;
 use crate::server::commands::{client, cluster, config, connection, info, keyspace, memory, observe, scan, wait};
-use crate::server::session::{Flow, Session};
-use crate::server::shared::Shared;
-
-/// The version whose behaviour clients may count on; the node's own is printed beside it.
-pub const REDIS_VERSION: &str = "7.2.4";
-
-/// What a command may look at and change.
-#[derive(Debug)]
-pub struct CommandContext<'a> {
-    pub shared: &'a Arc<Shared>,
-    pub session: &'a mut Session,
-    pub reply: &'a mut Reply,
-}
+use crate::server::session::Flow;
 
 /// Whether `run` answers the command; otherwise `run_alone` does.
 pub fn runs_in_place(command: NodeCommand) -> bool {

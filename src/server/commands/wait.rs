@@ -16,7 +16,7 @@ use crate::command::{WireError, integer_argument, parse_integer};
 use crate::protocol::Args;
 use crate::raft::{Group, MembershipStatus};
 use crate::server::clients::{Signal, Unblocked};
-use crate::server::commands::CommandContext;
+use crate::server::commands::context::CommandContext;
 use crate::server::session::Session;
 use crate::server::shared::Shared;
 

@@ -1,0 +1,56 @@
+//! Waiting until a key slot has a route, and the MOVED error for a key slot that another node serves.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::command::WireError;
+use crate::raft::{Group, Route};
+use crate::server::latency::LatencyEvent;
+use crate::server::shared::Shared;
+use crate::slot::KeySlot;
+
+/// Where a request that could not be routed goes in the end.
+#[derive(Debug)]
+pub enum Routed {
+    Local(Arc<Group>),
+    /// MOVED.
+    Elsewhere(WireError),
+    /// No leader was found in time, or too much waits already.
+    Down,
+}
+
+/// Parks a request until its key slot has a route, at most until `give_up`.
+pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, give_up: Instant) -> Routed {
+    // Subscribed before the route is looked at, so no change in between is missed.
+    let mut changes = shared.replication.changes();
+    let mut parked = None;
+    let routed = loop {
+        match shared.replication.route(key_slot) {
+            Route::Local(group) => break Routed::Local(group),
+            Route::Moved(address) => break Routed::Elsewhere(moved(key_slot, &address)),
+            Route::Down => break Routed::Down,
+            Route::Park => (),
+        }
+        let parked = parked.get_or_insert_with(|| shared.parking.enter(bytes, &shared.stats.node));
+        let until = parked.shed_at(shared.config.park_time_max()).map_or(give_up, |shed| shed.min(give_up));
+        if !matches!(tokio::time::timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
+            break Routed::Down;
+        }
+    };
+    if let Some(parked) = parked {
+        if !matches!(routed, Routed::Down) {
+            parked.note_routed();
+        }
+        shared.note_latency(LatencyEvent::Parked, parked.waited_ms());
+    }
+    routed
+}
+
+/// `address` is `host:port`.
+pub fn moved(key_slot: KeySlot, address: &str) -> WireError {
+    match address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?))) {
+        Some((host, port)) => WireError::Moved { key_slot: key_slot.get(), host: host.to_string(), port },
+        None => WireError::ClusterDown,
+    }
+}
