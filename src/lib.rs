@@ -27,17 +27,17 @@
 //!
 //! # Life of a SET
 //!
-//! 1. `server/connection.rs` reads what has arrived; `protocol/request.rs` (`RequestReader::decode`) finds the complete requests.
-//! 2. `server/turn.rs` walks them; `server/dispatch.rs` finds the row (`command/table.rs`) and the route (`raft/replication/handle.rs`, `Replication::route`):
+//! 1. `server/net/connection.rs` reads what has arrived; `protocol/request.rs` (`RequestReader::decode`) finds the complete requests.
+//! 2. `server/pipeline/request_pipeline.rs` walks them; `server/pipeline/dispatch.rs` finds the row (`command/table.rs`) and the route (`raft/replication/handle.rs`, `Replication::route`):
 //!    here, MOVED, wait, or down.
-//! 3. `server/stretch.rs` calls the row's `plan` (`command/set.rs`), which writes an op into the group's chunk (`raft/proposal/chunk.rs`).
-//! 4. `server/settle.rs` submits the chunk: `Group::submit` (`raft/group/handle.rs`) queues it for the proposer, within bounds (`raft/proposal/submissions.rs`).
+//! 3. `server/pipeline/request_batch.rs` calls the row's `plan` (`command/set.rs`), which writes an op into the group's chunk (`raft/proposal/chunk.rs`).
+//! 4. `server/pipeline/completion.rs` submits the chunk: `Group::submit` (`raft/group/handle.rs`) queues it for the proposer, within bounds (`raft/proposal/submissions.rs`).
 //! 5. `raft/group/proposer.rs` packs what waits into one entry (`raft/batch.rs`), notes it in `raft/proposal/pending.rs` and proposes it.
 //! 6. openraft appends it: `raft/log/store.rs` to memory, `raft/log/writer.rs` to disk, with one fdatasync for all groups; `raft/transport/` carries
 //!    the same bytes to the followers, which do the same.
 //! 7. On a quorum, `raft/state_machine/apply.rs` applies it on every replica: `op::apply` calls the row's `apply` under the bucket's lock
 //!    (`keyspace/store.rs`), which sets the bucket's position. On the proposing node the reply is written and the chunk completed.
-//! 8. `server/places.rs` puts the turn's replies in order, `server/output.rs` writes them.
+//! 8. `server/client/reply_locations.rs` puts the turn's replies in order, `server/client/output.rs` writes them.
 //!
 //! A GET ends at 3: it runs on the connection's own task under the group's lease (`raft/lease/cell.rs`), which is checked before and after.
 //!
@@ -61,8 +61,8 @@
 //! | scheduler (`rebalance/scheduler.rs`), acts where the meta group is led | node | a timer, groups' leaders | meta group |
 //! | membership watch (`raft/replication/membership_discovery.rs`) | node | a timer, peers' client ports | node main, the transport's peers |
 //! | driver of moves, one task per group at work (`rebalance/moves.rs`) | node | topologies, a timer | groups it leads, peers, meta group |
-//! | pushes of slots that move (`server/notifications.rs`) | node | topologies | connections that asked for them |
-//! | accept loops and connections (`server/listener.rs`) | `Listener` | sockets | groups |
+//! | pushes of slots that move (`server/client/notifications.rs`) | node | topologies | connections that asked for them |
+//! | accept loops and connections (`server/net/listener.rs`) | `Listener` | sockets | groups |
 //! | health, metrics (`node/pages.rs`), log level (`node.rs`), free space (`raft/log/space.rs`), HTTP (`admin/http.rs`) | node | timers, sockets | leadership tasks, driver |
 //!
 //! # Departures from the design
@@ -81,7 +81,7 @@
 //!   node free the group would wait for one that never comes.
 //! * A node that leaves leads until its group is dissolved, or its successor votes in it (`rebalance/placement.rs`, `rebalance/driver.rs`): handed over first, the
 //!   group would double another node's work for the whole drain. For a moment such a group has one voter more.
-//! * Parked requests may exceed their bound in bytes until none has been routed for half of their time (`server/parking.rs`): refused at once, writers of large
+//! * Parked requests may exceed their bound in bytes until none has been routed for half of their time (`server/state/parking.rs`): refused at once, writers of large
 //!   values got CLUSTERDOWN from a move or a hand-over.
 //! * How long a node has been away is counted, not dated (`rebalance/absence.rs`): no clock of another node shortens the wait.
 //! * A slot that moves is sent as deltas between exports (`keyspace/delta.rs`), not as data and then a stream of ops: no write is in two logs, and a pass

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use crate::command::{ClientCommand, WireError, parse_integer};
 use crate::protocol::{Args, Protocol, Reply};
-use crate::server::clients::{ClientFilter, Signal, Unblocked};
+use crate::server::client::{Flow, ReplyMode};
 use crate::server::commands::connection::is_client_text;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::wait::timeout_argument;
-use crate::server::pause::Paused;
-use crate::server::session::{Flow, ReplyMode};
+use crate::server::state::{ClientFilter, Paused, Signal, Unblocked};
 
 pub fn run(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     match answer(command, args, context) {

@@ -15,8 +15,8 @@ use crate::raft::{NoLeader, PeerState, Replication};
 use crate::server::commands::cluster_change::{self, registered};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_led, route_in_time};
+use crate::server::commands::node_questions::answer_node;
 use crate::server::commands::{cluster_migrations, cluster_slots};
-use crate::server::node_questions::answer_node;
 use crate::slot::{KeySlot, Slots};
 
 /// Each of them waits for a leader.

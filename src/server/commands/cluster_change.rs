@@ -11,9 +11,8 @@ use crate::command::{ClusterChange, WireError, integer_argument};
 use crate::protocol::Args;
 use crate::raft::Replication;
 use crate::rebalance;
-use crate::server::Meeting;
 use crate::server::commands::context::CommandContext;
-use crate::server::shared::Shared;
+use crate::server::state::{Meeting, Shared};
 
 const LEAVING_SEEN_WAIT: Duration = Duration::from_secs(1);
 /// Its replicas are copied to others first.

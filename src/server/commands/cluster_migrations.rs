@@ -13,8 +13,7 @@ use crate::protocol::{Args, Reply};
 use crate::raft::Replication;
 use crate::server::commands::cluster_slots::{BY_OPERATOR, key_slot, ranges};
 use crate::server::commands::context::CommandContext;
-use crate::server::migrations::{KeySlotRange, Migration, MigrationState};
-use crate::server::shared::Shared;
+use crate::server::state::{KeySlotRange, Migration, MigrationState, Shared};
 use crate::slot::{KeySlot, Slot};
 
 /// What one job is to move, and where.

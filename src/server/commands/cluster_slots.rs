@@ -17,8 +17,7 @@ use crate::command::{ClusterSlots, WireError, integer_argument};
 use crate::protocol::Args;
 use crate::raft::{Group, Held, Replication};
 use crate::server::commands::context::CommandContext;
-use crate::server::migrations::KeySlotRange;
-use crate::server::slot_intents::Stay;
+use crate::server::state::{KeySlotRange, Stay};
 use crate::slot::{KeySlot, Slot};
 
 /// How moves are told of that a command of an operator started.

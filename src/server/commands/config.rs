@@ -11,8 +11,8 @@ use crate::config::ConfigTable;
 use crate::protocol::{Args, Reply};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::info_figures::lookups;
-use crate::server::rates::Baseline;
-use crate::server::shared::Shared;
+use crate::server::state::Shared;
+use crate::server::stats::Baseline;
 
 pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let shared = context.shared;

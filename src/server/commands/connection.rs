@@ -5,10 +5,9 @@ use std::sync::atomic::Ordering;
 use crate::clock::Timestamp;
 use crate::command::{WireError, integer_argument, parse_integer};
 use crate::protocol::{Args, Protocol, Reply};
-use crate::server::clients::CLIENT_TEXT_BYTES_MAX;
+use crate::server::client::Session;
 use crate::server::commands::context::{CommandContext, REDIS_VERSION};
-use crate::server::session::Session;
-use crate::server::shared::Shared;
+use crate::server::state::{CLIENT_TEXT_BYTES_MAX, Shared};
 
 /// The only user there is.
 const DEFAULT_USER: &[u8] = b"default";

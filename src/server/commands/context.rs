@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::protocol::Reply;
-use crate::server::session::Session;
-use crate::server::shared::Shared;
+use crate::server::client::Session;
+use crate::server::state::Shared;
 
 /// The version whose behaviour clients may count on; the node's own is printed beside it.
 pub const REDIS_VERSION: &str = "7.2.4";

@@ -6,10 +6,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::GroupId;
 use crate::metrics::CommandCounts;
-use crate::server::clients::{Client, ClientFilter};
-use crate::server::process::UsageFigures;
-use crate::server::rates::PerSecond;
-use crate::server::shared::Shared;
+use crate::server::state::{Client, ClientFilter, Shared};
+use crate::server::stats::{PerSecond, UsageFigures};
 
 /// In the order in which they are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,12 +15,11 @@ use crate::keyspace::Time;
 use crate::protocol::{Args, Protocol, Reply};
 use crate::raft::{Chunk, ChunkOutcome, Group};
 use crate::random;
+use crate::server::client::{Flow, whole_reply_bytes_max};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{ReadAllError, read_all, read_led, settled_groups};
 use crate::server::commands::scan::{SLICE_KEYS, append_keys, read_slice};
-use crate::server::output::whole_reply_bytes_max;
-use crate::server::session::Flow;
-use crate::server::shared::Shared;
+use crate::server::state::Shared;
 
 /// Not a picture of one instant: keys written meanwhile may or may not be there, all others are.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
@@ -202,7 +201,7 @@ async fn flush_led(shared: &Shared, protocol: Protocol) -> Flush {
         if !emptied.is_empty() && !groups.iter().all(|group| stayed(group)) {
             return Flush::Unknown;
         }
-        // § As any write is; see `dispatch.rs`.
+        // § As any write is; see `server/pipeline/dispatch.rs`.
         if groups.iter().any(|group| group.refuses_writes()) {
             return refused(WireError::DiskFull);
         }

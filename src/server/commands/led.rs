@@ -11,8 +11,7 @@ use tokio::time::Instant;
 use crate::cluster::GroupId;
 use crate::command::WireError;
 use crate::raft::{Group, NoLeader, Route};
-use crate::server::route::{Routed, wait_for_route};
-use crate::server::shared::Shared;
+use crate::server::state::{Routed, Shared, wait_for_route};
 use crate::slot::KeySlot;
 
 /// A move's outcome is a matter of milliseconds.

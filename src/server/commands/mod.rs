@@ -20,10 +20,12 @@ mod keyspace;
 mod latency_graph;
 mod led;
 mod memory;
+pub mod node_questions;
 mod observe;
 mod run;
 mod scan;
 mod wait;
 
 pub use context::{CommandContext, REDIS_VERSION};
+pub use node_questions::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX};
 pub use run::{run, run_alone, runs_in_place};

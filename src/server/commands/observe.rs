@@ -9,10 +9,10 @@ use crate::command::{self, LatencyCommand, SlowlogCommand, WireError, integer_ar
 use crate::metrics::LatencyCounts;
 use crate::protocol::{Args, Reply};
 use crate::raft::{self, Group};
+use crate::server::client::Flow;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::latency_graph;
-use crate::server::latency::{LatencyEvent, LatencySeries};
-use crate::server::session::Flow;
+use crate::server::stats::{LatencyEvent, LatencySeries};
 
 const SLOWLOG_ENTRIES_DEFAULT: usize = 10;
 /// DEBUG SLEEP holds up its own connection only, and not for ever.

@@ -2,9 +2,9 @@
 
 use crate::command::{self, NodeCommand, WireError};
 use crate::protocol::Args;
+use crate::server::client::Flow;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::{client, cluster, config, connection, info, keyspace, memory, observe, scan, wait};
-use crate::server::session::Flow;
 
 /// Whether `run` answers the command; otherwise `run_alone` does.
 pub fn runs_in_place(command: NodeCommand) -> bool {

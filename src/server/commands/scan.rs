@@ -18,9 +18,9 @@ use crate::command::{GLOB_STEPS_MAX, WireError, glob_matches, integer_argument};
 use crate::keyspace::ScanCursor;
 use crate::protocol::{Args, Reply};
 use crate::raft::Group;
+use crate::server::client::whole_reply_bytes_max;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{ReadAllError, read_all, read_led};
-use crate::server::output::whole_reply_bytes_max;
 use crate::slot::KeySlot;
 
 /// Keys looked at without letting other tasks run.

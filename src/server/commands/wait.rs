@@ -15,10 +15,9 @@ use crate::cluster::ReplicaId;
 use crate::command::{WireError, integer_argument, parse_integer};
 use crate::protocol::Args;
 use crate::raft::{Group, MembershipStatus};
-use crate::server::clients::{Signal, Unblocked};
+use crate::server::client::Session;
 use crate::server::commands::context::CommandContext;
-use crate::server::session::Session;
-use crate::server::shared::Shared;
+use crate::server::state::{Shared, Signal, Unblocked};
 
 /// Between two looks at how far the replicas are; nobody announces it.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);

@@ -9,8 +9,7 @@ use tokio::sync::broadcast;
 
 use crate::cluster::{Address, GroupId};
 use crate::protocol::Protocol;
-use crate::server::clients::{Client, ClientNames};
-use crate::server::shared::Shared;
+use crate::server::state::{Client, ClientNames, Shared};
 
 /// CLIENT REPLY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +40,7 @@ pub struct Session {
     pub protocol: Protocol,
     /// Groups that this connection has written to, for WAIT, and the entry that answered it last in each.
     pub written: Vec<(GroupId, Option<u64>)>,
-    /// Since when a transaction is refused, until EXEC or DISCARD is; see `turn.rs`.
+    /// Since when a transaction is refused, until EXEC or DISCARD is; see `server/pipeline/request_pipeline.rs`.
     pub refused: Option<Instant>,
     /// CLIENT MAINT_NOTIFICATIONS ON.
     pub notifications: Option<broadcast::Receiver<Bytes>>,

@@ -1,17 +1,15 @@
 //! What to do with one request: the checks that need no key's value, then the route. Hot path.
 //!
-//! Nothing runs here. The outcome is a closed enum; `turn.rs` acts on it.
+//! Nothing runs here. The outcome is a closed enum; `request_pipeline.rs` acts on it.
 
 use std::sync::Arc;
 
 use crate::command::{self, Flag, NodeCommand, Row, Run, WireError};
 use crate::protocol::Args;
 use crate::raft::{Group, Route};
+use crate::server::client::Session;
 use crate::server::commands;
-use crate::server::pause::Paused;
-use crate::server::route::moved;
-use crate::server::session::Session;
-use crate::server::shared::Shared;
+use crate::server::state::{Paused, Shared, moved};
 use crate::slot::KeySlot;
 
 /// A request for keys that this node's replica of a group answers.

@@ -1,7 +1,7 @@
 //! A stretch: the requests of a turn between two commands that have to run alone. Hot path.
 //!
 //! `execute` is one synchronous pass: local reads are answered, writes are planned into one chunk per group. What needs
-//! waiting (commits, doubtful leases, re-routing) is `settle.rs`.
+//! waiting (commits, doubtful leases, re-routing) is `completion.rs`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,11 +12,10 @@ use crate::keyspace::{Marking, SlotState, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply, Requests};
 use crate::raft::{CHUNK_BYTES_MAX, Chunk, Group, LeaseGuard};
+use crate::server::client::{Place, Session};
 use crate::server::commands::{self, CommandContext};
-use crate::server::dispatch::Keyed;
-use crate::server::places::Place;
-use crate::server::session::Session;
-use crate::server::shared::Shared;
+use crate::server::pipeline::dispatch::Keyed;
+use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
 /// A stretch ends when it has this many requests, ...

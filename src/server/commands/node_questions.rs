@@ -18,7 +18,7 @@ use crate::cluster::MetaOp;
 use crate::command::WireError;
 use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
 use crate::raft::{Newcomer, Replication, check_name};
-use crate::server::shared::Shared;
+use crate::server::state::Shared;
 
 /// Such connections at a time; they do not count as clients, who would else be kept out by strangers.
 pub const QUESTIONERS_MAX: usize = 64;

@@ -13,16 +13,12 @@ use crate::clock::{Boottime, Timestamp};
 use crate::cluster::Address;
 use crate::config::{Config, ConfigTable};
 use crate::raft::Replication;
-use crate::server::clients::Clients;
-use crate::server::latency::{Latency, LatencyEvent};
-use crate::server::migrations::Migrations;
-use crate::server::parking::Parking;
-use crate::server::pause::Pause;
-use crate::server::process::UsageFigures;
-use crate::server::rates::{Rates, Totals};
-use crate::server::slot_intents::SlotIntents;
-use crate::server::slowlog::SlowLog;
-use crate::server::stats::Stats;
+use crate::server::state::clients::Clients;
+use crate::server::state::migrations::Migrations;
+use crate::server::state::parking::Parking;
+use crate::server::state::pause::Pause;
+use crate::server::state::slot_intents::SlotIntents;
+use crate::server::stats::{Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
 
 /// Long computations at a time on a node, all clients together: each may take half a gigabyte.
 const COMPUTING_MAX: usize = 2;
@@ -49,7 +45,7 @@ pub struct Shared {
     pub parking: Parking,
     /// Permits for long computations.
     pub computing: Arc<Semaphore>,
-    /// Pushes for the clients that asked for them; see `notifications.rs`.
+    /// Pushes for the clients that asked for them; see `server/client/notifications.rs`.
     pub notifications: broadcast::Sender<Bytes>,
     pub slot_intents: SlotIntents,
     pub migrations: Migrations,

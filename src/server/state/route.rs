@@ -6,8 +6,8 @@ use tokio::time::Instant;
 
 use crate::command::WireError;
 use crate::raft::{Group, Route};
-use crate::server::latency::LatencyEvent;
-use crate::server::shared::Shared;
+use crate::server::state::shared::Shared;
+use crate::server::stats::LatencyEvent;
 use crate::slot::KeySlot;
 
 /// Where a request that could not be routed goes in the end.

@@ -7,11 +7,9 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use crate::protocol::{ReadLimits, RequestReader, Requests};
-use crate::server::output::Output;
-use crate::server::session::{Flow, Session};
-use crate::server::shared::Shared;
-use crate::server::stretch::Stretch;
-use crate::server::turn::Turn;
+use crate::server::client::{Flow, Output, Session};
+use crate::server::pipeline::{Stretch, Turn};
+use crate::server::state::Shared;
 
 pub struct SimulatedConnection {
     shared: Arc<Shared>,

@@ -14,8 +14,8 @@ use tokio::io::Interest;
 use tokio::net::tcp::WriteHalf;
 
 use crate::protocol::{Protocol, Reply};
-use crate::server::places::Rest;
-use crate::server::shared::Shared;
+use crate::server::client::reply_locations::Rest;
+use crate::server::state::Shared;
 
 /// Reply bytes that wait on this node, all connections together, before each is held to [`SMALL_BYTES`].
 const NODE_BYTES_MAX: usize = 1 << 30;
@@ -254,7 +254,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::server::places::{Place, assemble};
+    use crate::server::client::reply_locations::{Place, assemble};
 
     async fn connect() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

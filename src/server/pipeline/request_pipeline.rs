@@ -17,19 +17,13 @@ use std::time::{Duration, Instant};
 use crate::clock::Boottime;
 use crate::command::{NodeCommand, Row, WireError};
 use crate::protocol::{Args, Requests};
-use crate::server::clients::{Client, Signal};
+use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Rest, Session, assemble, bytes_of, hung_up};
 use crate::server::commands::{self, CommandContext};
-use crate::server::dispatch::{Dispatch, dispatch};
-use crate::server::latency::LatencyEvent;
-use crate::server::output::{Output, hung_up};
-use crate::server::places::{Assembled, Place, Rest, assemble, bytes_of};
-use crate::server::route::{Routed, wait_for_route};
-use crate::server::session::{Flow, ReplyMode, Session};
-use crate::server::settle::Patience;
-use crate::server::shared::Shared;
-use crate::server::slowlog::SlowCommand;
-use crate::server::stats::Verdict;
-use crate::server::stretch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
+use crate::server::pipeline::completion::Patience;
+use crate::server::pipeline::dispatch::{Dispatch, dispatch};
+use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
+use crate::server::state::{Client, Routed, Shared, Signal, wait_for_route};
+use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
 use crate::slot::KeySlot;
 
 #[derive(Debug)]

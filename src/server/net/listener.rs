@@ -16,10 +16,9 @@ use tokio::task::JoinSet;
 use crate::command::WireError;
 use crate::config::TCP_BACKLOG;
 use crate::metrics::NodeMetrics;
-use crate::server::clients::Signal;
-use crate::server::connection;
-use crate::server::node_questions::{self, PROTECTED_MODE_TEXT, QUESTIONERS_MAX};
-use crate::server::shared::Shared;
+use crate::server::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
+use crate::server::net::connection;
+use crate::server::state::{Shared, Signal};
 
 /// Pause after accept failed, usually for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -113,7 +112,7 @@ fn bind_one(host: IpAddr, port: u16) -> io::Result<std::net::TcpListener> {
 struct AcceptedBy {
     next_runtime: AtomicUsize,
     runtimes: Vec<Handle>,
-    /// Places for `node_questions.rs`.
+    /// Places for `server/commands/node_questions.rs`.
     questioners: Arc<Semaphore>,
 }
 
@@ -204,7 +203,7 @@ pub async fn serve_again(stream: std::net::TcpStream, shared: Arc<Shared>) {
 }
 
 enum Admission {
-    Client(Arc<crate::server::clients::Client>),
+    Client(Arc<crate::server::state::Client>),
     /// Protected mode lets in none but other nodes.
     PerhapsNode(OwnedSemaphorePermit),
     /// The text to send before closing.

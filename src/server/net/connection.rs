@@ -1,8 +1,8 @@
 //! One client's connection: read, decode, answer one turn, write. Hot path.
 //!
-//! One task per connection, which owns all of this; others reach it through `clients.rs`. What a client can make it hold is
+//! One task per connection, which owns all of this; others reach it through `server/state/clients.rs`. What a client can make it hold is
 //! bounded: the read buffer by `client-query-buffer-limit`, and grown as bytes arrive or have arrived before, never by an announced length alone;
-//! replies by `output.rs`; requests per turn by `REQUEST_COUNT_MAX`.
+//! replies by `server/client/output.rs`; requests per turn by `REQUEST_COUNT_MAX`.
 
 use std::io;
 use std::sync::Arc;
@@ -16,12 +16,9 @@ use tokio::net::tcp::ReadHalf;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
-use crate::server::clients::{Client, Signal};
-use crate::server::output::Output;
-use crate::server::session::{Flow, ReplyMode, Session};
-use crate::server::shared::{Meeting, Shared};
-use crate::server::stretch::Stretch;
-use crate::server::turn::Turn;
+use crate::server::client::{Flow, Output, ReplyMode, Session};
+use crate::server::pipeline::{Stretch, Turn};
+use crate::server::state::{Client, Meeting, Shared, Signal};
 
 /// Requests of one turn; the rest of what has arrived makes the next.
 const REQUEST_COUNT_MAX: usize = 1024;

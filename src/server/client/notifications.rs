@@ -21,7 +21,7 @@ use bytes::Bytes;
 use crate::clock::Timestamp;
 use crate::cluster::{Epoch, GroupId, Hints, Topology};
 use crate::protocol::{Protocol, Reply};
-use crate::server::shared::Shared;
+use crate::server::state::Shared;
 use crate::slot::Slot;
 
 const TOLD_TOGETHER: Duration = Duration::from_millis(500);

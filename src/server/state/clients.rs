@@ -109,7 +109,7 @@ pub struct Client {
     pub memory: ClientMemory,
     created_ms: u64,
     active_ms: AtomicU64,
-    /// Number of the last command in the statistics; see `stats.rs`.
+    /// Number of the last command in the statistics; see `server/stats/counters.rs`.
     last_command: AtomicU32,
     names: Mutex<ClientNames>,
     signal: AtomicU8,

@@ -1,0 +1,14 @@
+//! What the server keeps for one connected client.
+//!
+//! `session` holds the connection's settings, `reply_locations` puts replies in request order, `output` buffers them
+//! until they are written, and `notifications` sends pushes about slots that move.
+
+mod notifications;
+mod output;
+mod reply_locations;
+mod session;
+
+pub use notifications::notify_clients;
+pub use output::{Output, hung_up, whole_reply_bytes_max};
+pub use reply_locations::{Assembled, Place, Rest, assemble, bytes_of};
+pub use session::{Flow, ReplyMode, Session};

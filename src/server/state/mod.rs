@@ -1,0 +1,20 @@
+//! State that all connections of a node share.
+//!
+//! `shared` holds all of it. `clients` lists who is connected, `pause` implements CLIENT PAUSE, `route` waits for a key
+//! slot's leader within the limits of `parking`, and `migrations` and `slot_intents` track the slot moves that clients
+//! have requested or announced.
+
+mod clients;
+mod migrations;
+mod parking;
+mod pause;
+mod route;
+mod shared;
+mod slot_intents;
+
+pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
+pub use migrations::{KeySlotRange, Migration, MigrationState};
+pub use pause::Paused;
+pub use route::{Routed, moved, wait_for_route};
+pub use shared::{Meeting, Shared};
+pub use slot_intents::Stay;

@@ -1,0 +1,16 @@
+//! The figures that INFO, SLOWLOG, LATENCY and MEMORY report.
+//!
+//! `counters` counts requests, `rates` turns counts into rates per second, `slowlog` and `latency` record slow commands
+//! and latency spikes, and `process` reads memory and CPU use from the kernel.
+
+mod counters;
+mod latency;
+mod process;
+mod rates;
+mod slowlog;
+
+pub use counters::{Stats, Verdict};
+pub use latency::{Latency, LatencyEvent, LatencySample, LatencySeries};
+pub use process::UsageFigures;
+pub use rates::{Baseline, PerSecond, Rates, Totals};
+pub use slowlog::{SlowCommand, SlowLog};
