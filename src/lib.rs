@@ -11,7 +11,7 @@
 //!
 //! # Layers
 //!
-//! An item imports only from lower layers; `tests/tidy.rs` holds the code to it.
+//! An item imports only from lower layers; `tests/tidy/layers.rs` holds the code to it.
 //!
 //! | layer | folder | what |
 //! |---|---|---|

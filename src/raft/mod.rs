@@ -1,6 +1,6 @@
 //! Replication: the log, the transport, groups and the meta group. openraft appears here alone.
 //!
-//! Each folder imports only from those below it in this table; `tests/tidy` checks that.
+//! Each folder imports only from those below it in this table; `tests/tidy/layers.rs` checks that.
 //!
 //! | folder | what it holds |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! Clients: accepting them, their connections, what becomes of each request, and the commands that a node answers itself.
 //!
-//! Each folder imports only from those below it in this table; `tests/tidy` checks that.
+//! Each folder imports only from those below it in this table; `tests/tidy/layers.rs` checks that.
 //!
 //! | folder | what it holds |
 //! |---|---|
