@@ -56,7 +56,7 @@ fn copy(path: &Path, loaded: &Keyspace, again: &Keyspace, header: Vec<u8>) {
     }
     write(path, copied.iter().map(|block| &block[..]));
     assert!(load(path, again), "what was exported is imported");
-    for key_slot in KeySlot::all().filter(|key_slot| loaded.read(*key_slot, |bucket| bucket.len() > 0)) {
+    for key_slot in KeySlot::all().filter(|key_slot| loaded.read(*key_slot, |bucket| !bucket.is_empty())) {
         assert_eq!(contents(loaded, key_slot), contents(again, key_slot));
     }
 }

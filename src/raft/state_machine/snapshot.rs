@@ -177,7 +177,7 @@ fn apply_through_buckets(state: &GroupState, log: &GroupLog, directory: &Path) -
 }
 
 /// A snapshot whose buckets are loaded.
-pub(super) struct Loaded {
+pub(in crate::raft) struct Loaded {
     head: Head,
     /// At the end of the first part.
     reader: SnapshotReader,
