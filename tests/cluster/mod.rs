@@ -19,6 +19,7 @@ mod power_loss;
 mod recovery;
 mod redisraft;
 pub mod shim;
+mod stored_data;
 mod tools;
 mod transcripts;
 mod unread;

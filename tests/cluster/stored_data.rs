@@ -1,0 +1,102 @@
+//! Data directories written by release 0.1 open with every key. `tests/fixtures/release-0.1/make.py` says what they hold.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use super::harness::{Cluster, Node, Reply, eventually};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const TAR_BLOCK_BYTES: usize = 512;
+
+/// A key as release 0.1 answered for it.
+pub struct StoredKey {
+    key: Vec<u8>,
+    value: Vec<u8>,
+    /// The reply to PEXPIRETIME.
+    expire_at_ms: i64,
+}
+
+/// Nodes on copies of the directories in a fixture, at other ports than 0.1 used. They are not started.
+pub fn unpack(fixture: &str, node_count: usize) -> (Cluster, Vec<StoredKey>) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/release-0.1").join(fixture);
+    let mut archive = Vec::new();
+    lzma_rs::xz_decompress(&mut &fs::read(path).unwrap()[..], &mut archive).unwrap();
+    let cluster = Cluster::prepare(node_count, &[]);
+    let mut keys = Vec::new();
+    for (name, content) in tar_files(&archive) {
+        match name.strip_prefix("node-").and_then(|rest| rest.split_once('/')) {
+            Some((number, inner)) => {
+                let path = cluster.nodes[number.parse::<usize>().unwrap()].directory.join(inner);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, content).unwrap();
+            }
+            None => keys.extend(str::from_utf8(content).unwrap().lines().map(parse_key)),
+        }
+    }
+    (cluster, keys)
+}
+
+/// The names and contents in a ustar archive that holds only regular files.
+fn tar_files(mut archive: &[u8]) -> Vec<(&str, &[u8])> {
+    let mut files = Vec::new();
+    while archive[0] != 0 {
+        let (header, rest) = archive.split_at(TAR_BLOCK_BYTES);
+        let field = |start: usize, end: usize| str::from_utf8(&header[start..end]).unwrap().trim_end_matches('\0');
+        let size = usize::from_str_radix(field(124, 136), 8).unwrap();
+        files.push((field(0, 100), &rest[..size]));
+        archive = &rest[size.next_multiple_of(TAR_BLOCK_BYTES)..];
+    }
+    files
+}
+
+fn parse_key(line: &str) -> StoredKey {
+    let [key, value, expire_at_ms] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("not a key: {line}") };
+    let bytes =
+        |hex: &str| (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+    StoredKey { key: bytes(key), value: bytes(value), expire_at_ms: expire_at_ms.parse().unwrap() }
+}
+
+/// Every key has its value and its expiry, and the cluster has no other key.
+pub fn check_keys(cluster: &Cluster, keys: &[StoredKey]) {
+    let mut client = cluster.client();
+    for StoredKey { key, value, expire_at_ms } in keys {
+        let mut answer = |command: &[u8]| {
+            let mut reply = None;
+            // A read fails while a leader is elected or a peer's new address is not registered yet.
+            let what = || format!("{} can be read\n{}", key.escape_ascii(), cluster.nodes[0].log());
+            eventually(LIMIT, what, || {
+                reply = client.call(&[command, key]).ok().filter(|reply| !matches!(reply, Reply::Error(_)));
+                reply.is_some()
+            });
+            reply.unwrap()
+        };
+        assert!(answer(b"GET") == Reply::Bulk(value.clone()), "the value of {}", key.escape_ascii());
+        assert_eq!(answer(b"PEXPIRETIME"), Reply::Integer(*expire_at_ms), "{}", key.escape_ascii());
+    }
+    // Each node counts the groups that it leads, so the sum can be off while a leadership moves.
+    let sizes = || cluster.nodes.iter().map(|node| node.ask(&["DBSIZE"]).text().parse::<usize>().ok());
+    let what = || format!("the nodes hold {} keys, not {:?}", keys.len(), sizes().collect::<Vec<_>>());
+    eventually(LIMIT, what, || sizes().sum::<Option<usize>>() == Some(keys.len()));
+}
+
+fn check_fixture(fixture: &str, node_count: usize, key_count_min: usize) {
+    let (mut cluster, keys) = unpack(fixture, node_count);
+    assert!(keys.len() >= key_count_min, "{} keys", keys.len());
+    for _ in 0..2 {
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.wait_ready();
+        check_keys(&cluster, &keys);
+        cluster.nodes.iter_mut().for_each(Node::kill);
+    }
+}
+
+#[test]
+fn the_directories_of_a_cluster_of_release_0_1_open_with_every_key() {
+    check_fixture("cluster.tar.xz", 3, 300);
+}
+
+#[test]
+fn the_directory_of_a_single_node_of_release_0_1_opens_with_every_key() {
+    check_fixture("single.tar.xz", 1, 30);
+}
