@@ -20,6 +20,13 @@ fn help_and_version_go_to_standard_output() {
 }
 
 #[test]
+fn the_examples_at_the_end_of_the_help_are_not_wrapped() {
+    let (_, shown, _) = kvorum(&["--help"]);
+    let is_whole = |line: &str| line.starts_with("  kvorum server --bind") && line.ends_with("10.0.0.3:6379");
+    assert!(shown.lines().any(is_whole), "{shown}");
+}
+
+#[test]
 fn wrong_usage_is_exit_status_2_with_a_hint() {
     let table = [
         (&["--prot", "7001"][..], "'--port'"),

@@ -35,11 +35,12 @@ Try it:
   redis-cli -c -p 7001 set hello world
   kvorum cluster status --node 127.0.0.1:7001
 
-In production, one on each of three machines, with the same password (KVORUM_REQUIREPASS does as well), since without
-one only clients on the node's own machine are served:
-  kvorum server --bind 10.0.0.1 --initial-cluster 10.0.0.1:6379,10.0.0.2:6379,10.0.0.3:6379 --requirepass SECRET
+In production, run one node on each of three machines, each with its own --bind address:
+  export KVORUM_REQUIREPASS=secret
+  kvorum server --bind 10.0.0.1 --initial-cluster 10.0.0.1:6379,10.0.0.2:6379,10.0.0.3:6379
 
-Without a command, `kvorum [FLAGS]` is `kvorum server [FLAGS]`."
+Use the same password on every node. A node without one serves only clients on its own machine.
+`kvorum [FLAGS]` is short for `kvorum server [FLAGS]`."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -48,51 +49,60 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one node (the default); `kvorum server --help` lists its settings.
+    /// Run one node (the default command).
     Server(Box<Config>),
-    /// Run a whole cluster on this machine, to try things out; Ctrl-C stops it.
+    /// Run a trial cluster on this machine until Ctrl-C.
     Local(LocalFlags),
-    /// Look at a running cluster, or change its nodes.
+    /// Inspect or change a running cluster.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Exit with 0 if a node answers and its cluster serves all slots: for container health checks.
+    /// Exit with 0 if a node answers and its cluster serves all slots, else with 1.
     Health(NodeFlags),
 }
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Nodes, groups, leaders, slot ranges, lag and epoch, as one node sees them.
+    /// Show nodes, groups, leaders, slot ranges and replication lag.
     Status(StatusFlags),
-    /// What was decided about the cluster, when and why, oldest first.
+    /// List the changes made to the cluster and their reasons, oldest first.
     Events(StatusFlags),
-    /// Take in a node that runs alone and is empty; one that is to be started can do this itself, with --join.
+    /// Add a running, empty node to the cluster.
     ///
-    /// The node gives up the cluster of one that it is, sets aside what little it has on disk, and starts again, in the same process, as a
-    /// member. A node that holds a key, or has others in its cluster, refuses. Replicas and leaderships then move to it by themselves.
+    /// The new node must hold no keys and have no peers. It sets its data directory's contents aside and restarts in
+    /// the same process as a member. Replicas and leaders then move to it automatically.
+    ///
+    /// For a node that is not running yet, use `kvorum server --join` instead.
     AddNode(AddNodeFlags),
-    /// Have a node leave: what it leads and holds moves to the others, then it is forgotten and its process ends.
+    /// Move a node's replicas to the other nodes, then remove and stop it.
     ///
-    /// Refused if too few nodes would be left to hold the replicas. The command shows how far it is; the cluster goes on with it if the command
-    /// is stopped, until it is done or --cancel takes it back.
+    /// The removal is refused if too few nodes would remain to hold all replicas. The command shows progress.
+    /// Interrupting it does not stop the removal; use --cancel for that.
     RemoveNode(RemoveNodeFlags),
-    /// Have a node leave and another member take what it holds; also for a node that is dead.
+    /// Move a node's replicas to one other member, then remove it; the old node may be dead.
     ReplaceNode(ReplaceNodeFlags),
-    /// Show what is to be moved and why, and watch it being done.
+    /// Show the planned moves and their reasons, and follow their progress.
     Rebalance(RebalanceFlags),
-    /// Begin no new move of replicas, leaders or slots until it is resumed, not even away from nodes that are dead or are to leave.
+    /// Stop starting new moves of replicas, leaders and slots.
+    ///
+    /// Until resume-rebalance, this also holds back moves away from nodes that are dead or being removed.
     PauseRebalance(NodeFlags),
-    /// Let the cluster move replicas, leaders and slots by itself again.
+    /// Resume automatic moves of replicas, leaders and slots.
     ResumeRebalance(NodeFlags),
-    /// Move slots to another group while the cluster serves, and show how it goes.
+    /// Move slots to another group while the cluster keeps serving.
     ///
-    /// Each slot changes hands at one instant; its clients see a pause of milliseconds. Ctrl-C ends the display and not the moves, which
-    /// go on whatever fails; --cancel gives up those that are not done.
+    /// Each slot changes owner atomically, and its clients see a pause of milliseconds. The command shows progress. The
+    /// moves continue after Ctrl-C and after node failures; use --cancel to abandon unfinished moves.
     MoveSlots(MoveSlotsFlags),
-    /// After a power failure with appendfsync everysec or no that took a quorum of the nodes: let a node go on with what it has.
+    /// Restart a cluster that may have lost writes in a power failure.
     ///
-    /// A node that may have lost acknowledged writes joins its cluster anew, as long as a quorum of whole nodes can take it in. If
-    /// there is none, all such nodes wait. Run this on as few of them as make a quorum, those with the newest entries first; the others then
-    /// join anew by themselves. Writes that none of the chosen nodes has are lost for good. Without --yes it only prints what is there.
+    /// This is needed only with --appendfsync everysec or no. A node that may have lost acknowledged writes normally
+    /// rejoins and copies the data from a majority of intact nodes. If no such majority is left, the affected nodes
+    /// wait.
+    ///
+    /// Run this command on just enough nodes to form a majority, choosing those with the newest log entries. The others
+    /// then rejoin automatically. Writes that none of the chosen nodes has are lost for good.
+    ///
+    /// Without --yes, the command only prints the node's newest log entries.
     AcceptLoss(AcceptLossFlags),
 }
 
@@ -101,23 +111,23 @@ pub struct LocalFlags {
     /// Number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODE_COUNT_MAX)))]
     pub nodes: u16,
-    /// Client port of the first node; the others follow.
+    /// Client port of the first node; the other nodes use the next ports.
     #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=55_000))]
     pub port: u16,
-    /// Directory for data and logs; a second run finds its data again, with the same --nodes and --port.
+    /// Directory for data and logs. Run again with the same --nodes and --port to reuse the data.
     #[arg(long, default_value = "./kvorum-local")]
     pub dir: PathBuf,
-    /// Further flags for every node, after `--`, as in: kvorum local -- --appendfsync everysec
+    /// Flags to pass to every node, as in: kvorum local -- --appendfsync everysec
     #[arg(last = true, value_name = "SERVER FLAGS")]
     pub server_flags: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 struct NodeFlags {
-    /// Client address of a node.
+    /// Client address of the node to ask.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
     node: HostPort,
-    /// The cluster's password; KVORUM_REQUIREPASS in the environment does the same and shows in no process list.
+    /// The cluster's password. Prefer the environment variable, because flags are visible in process lists.
     #[arg(long, env = "KVORUM_REQUIREPASS", hide_env_values = true)]
     password: Option<String>,
 }
@@ -144,14 +154,14 @@ struct AddNodeFlags {
 struct RemoveNodeFlags {
     #[command(flatten)]
     node: NodeFlags,
-    /// The node's id, the beginning of it, or its client address.
+    /// The node to remove: its id, a prefix of its id, or its client address.
     #[arg(value_name = "ID")]
     leaving: String,
-    /// It is dead and will not come back: rebuild what it held from the other copies, without waiting for it. Also to shrink a cluster that
-    /// has fewer nodes than replicas already.
+    /// Do not wait for the node, because it is dead for good: rebuild its replicas from the other copies. Also needed
+    /// to shrink a cluster that already has fewer nodes than replicas.
     #[arg(long)]
     force: bool,
-    /// It is to stay after all; also for one that was to be replaced. What it has given up comes back by itself.
+    /// Cancel the node's removal or replacement. Replicas move back to it automatically.
     #[arg(long, conflicts_with = "force")]
     cancel: bool,
 }
@@ -160,10 +170,10 @@ struct RemoveNodeFlags {
 struct ReplaceNodeFlags {
     #[command(flatten)]
     node: NodeFlags,
-    /// The leaving node's id, the beginning of it, or its client address.
+    /// The node to remove: its id, a prefix of its id, or its client address.
     #[arg(value_name = "OLD")]
     old: String,
-    /// The same of the member that takes over, as far as it does not hold the same already.
+    /// The member that takes over the replicas it does not already have, named in the same way.
     #[arg(value_name = "NEW")]
     new: String,
 }
@@ -172,7 +182,7 @@ struct ReplaceNodeFlags {
 struct RebalanceFlags {
     #[command(flatten)]
     node: NodeFlags,
-    /// Only show the plan.
+    /// Show the plan and exit.
     #[arg(long)]
     dry_run: bool,
 }
@@ -181,23 +191,24 @@ struct RebalanceFlags {
 pub struct MoveSlotsFlags {
     #[command(flatten)]
     node: NodeFlags,
-    /// Slots (0 to 1023, as in `kvorum cluster status`), such as 0-99,200. `CLUSTER HASHSLOT key` tells the slot of a key: they are not in the order of key slots.
+    /// Slots to move, such as 0-99,200. These are the slots 0 to 1023 of `kvorum cluster status`, not Redis's 16384 key
+    /// slots. `CLUSTER HASHSLOT key` shows a key's slot.
     #[arg(long, value_name = "RANGES")]
     slots: String,
-    /// Number of the group that is to own them.
+    /// Number of the group to move the slots to.
     #[arg(long, value_name = "GROUP", required_unless_present = "cancel")]
     to: Option<u32>,
-    /// Give up moves of these slots that are under way.
+    /// Cancel unfinished moves of these slots.
     #[arg(long, conflicts_with = "to")]
     cancel: bool,
 }
 
 #[derive(Debug, Args)]
 struct AcceptLossFlags {
-    /// The waiting node's data directory.
+    /// Data directory of the waiting node.
     #[arg(long, value_name = "DIR", default_value = "./kvorum-data")]
     data_dir: PathBuf,
-    /// Accept it.
+    /// Accept the loss and let the node continue with the data it has.
     #[arg(long)]
     yes: bool,
 }

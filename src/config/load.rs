@@ -52,7 +52,11 @@ pub enum ConfigError {
 
 /// The words after `kvorum server`.
 #[derive(Debug, Parser)]
-#[command(name = "kvorum server", version, about = "Run one node", term_width = 100)]
+#[command(name = "kvorum server", version, about = "Run one node", long_about = None, term_width = 100)]
+#[command(after_help = "\
+Every setting is a flag (--data-dir), an environment variable (KVORUM_DATA_DIR) and a key of the
+--config file (data-dir). Flags override the environment, which overrides the file.
+A SIZE is a number of bytes, optionally followed by kb, mb or gb.")]
 struct ServerFlags {
     #[command(flatten)]
     config: Config,

@@ -22,20 +22,23 @@ const ADDRESS_COUNT_MAX: usize = 256;
 const PEER_PORT_OFFSET: u16 = 10_000;
 const HTTP_PORT_OFFSET: u16 = 1_000;
 
-/// One node's settings. Every flag can also be given as KVORUM_<FLAG> in the environment or as a key of the --config
-/// file; flags win over the environment, the environment over the file.
+/// Run one node.
+///
+/// Every setting is a flag (--data-dir), an environment variable (KVORUM_DATA_DIR) and a key of the --config file
+/// (data-dir). Flags override the environment, which overrides the file.
 #[derive(Debug, Clone, Args)]
 #[command(args_override_self = true)]
 pub struct Config {
-    /// TOML file with any of the settings below (see conf/kvorum.toml).
+    /// TOML file to read settings from; conf/kvorum.toml documents every key.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// Addresses to listen on, separated by commas; * is every IPv4 address. A restart without it listens where the node did before.
+    /// IP addresses to listen on; * means every IPv4 address. If omitted on a restart, the node listens on the
+    /// addresses it used before.
     #[arg(long, value_name = "ADDR,...", default_value = "127.0.0.1", value_delimiter = ',',
           value_parser = parse_bind, help_heading = "Network")]
     pub bind: Vec<IpAddr>,
-    /// Serve only clients on this machine while no password is set.
+    /// While no password is set, accept clients from this machine only.
     #[arg(
         long,
         value_enum,
@@ -48,141 +51,143 @@ pub struct Config {
     /// Port for clients.
     #[arg(long, default_value_t = 6379, value_parser = value_parser!(u16).range(1..), help_heading = "Network")]
     pub port: u16,
-    /// Port for the other nodes [default: port + 10000].
+    /// Port for traffic between nodes [default: port + 10000].
     #[arg(long, value_parser = value_parser!(u16).range(1..), help_heading = "Network")]
     pub peer_port: Option<u16>,
-    /// Port for metrics, health checks and the status page; 0 is off [default: port + 1000].
+    /// Port for metrics, health checks and the status page; 0 turns it off [default: port + 1000].
     #[arg(long, help_heading = "Network")]
     pub http_port: Option<u16>,
-    /// Host that clients and other nodes are told to reach this node by [default: this node's entry in
-    /// --initial-cluster, or the first --bind address; a member that is given neither keeps the host it has].
+    /// Host name or IP address at which clients and other nodes reach this node [default: its entry in
+    /// --initial-cluster, else the first --bind address; a restarted member keeps its host].
     #[arg(long, value_name = "HOST", help_heading = "Network")]
     pub announce_host: Option<String>,
-    /// Port that clients are told to reach this node by [default: port].
+    /// Client port to announce, if a proxy or container maps it [default: port].
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..), help_heading = "Network")]
     pub announce_port: Option<u16>,
-    /// Most client connections at a time.
+    /// Maximum number of client connections.
     #[arg(long, default_value_t = 10_000, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=1_000_000),
           help_heading = "Network")]
     pub maxclients: u32,
-    /// Seconds after which an idle client is disconnected; 0 is never.
+    /// Disconnect a client that has been idle this long; 0 means never.
     #[arg(long, default_value_t = 0, value_name = "SECONDS", value_parser = value_parser!(u32).range(0..=2_147_483_647),
           help_heading = "Network")]
     pub timeout: u32,
-    /// Seconds of silence before TCP keepalive probes; 0 is off.
+    /// Send TCP keepalive probes after this much silence; 0 turns them off.
     #[arg(long, default_value_t = 300, value_name = "SECONDS", value_parser = value_parser!(u32).range(0..=32_767),
           help_heading = "Network")]
     pub tcp_keepalive: u32,
-    /// Password that clients must give with AUTH or HELLO; empty is none. Prefer the file or KVORUM_REQUIREPASS: flags
-    /// show in process lists.
+    /// Password that clients must give with AUTH or HELLO. Prefer KVORUM_REQUIREPASS or the config file, because flags
+    /// are visible in process lists.
     #[arg(long, default_value = "", value_name = "PASSWORD", hide_default_value = true, help_heading = "Network")]
     pub requirepass: Secret,
 
     /// Directory for the log, snapshots and the node's identity.
     #[arg(long, default_value = "./kvorum-data", value_name = "DIR", help_heading = "Storage")]
     pub data_dir: PathBuf,
-    /// What OK means: always is on a quorum of disks; everysec and no are in a quorum's memory, on disk a little later.
+    /// When the log is synced to disk. This decides which failures an acknowledged write survives.
     #[arg(long, value_enum, default_value = "always", help_heading = "Storage")]
     pub appendfsync: Appendfsync,
     /// Size of one file of the write-ahead log.
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Storage")]
     pub log_segment_bytes: ByteSize,
-    /// Log bytes of one group since its last snapshot that trigger the next one.
+    /// Snapshot a group after it has logged this much since its last snapshot.
     #[arg(long, default_value = "256mb", value_name = "SIZE", help_heading = "Storage")]
     pub log_bytes_max: ByteSize,
-    /// Free disk space below which this node leaves writes to the others, or refuses them.
+    /// With less free disk space than this, the node hands leadership to other nodes. If most of a group's nodes are
+    /// short of space, the group refuses writes.
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Storage")]
     pub disk_free_min: ByteSize,
 
-    /// Client addresses of all founding nodes, the same list on each; with empty data directories they form a cluster
-    /// by themselves, in any start order. Without it an empty node becomes a cluster of one.
+    /// Client addresses of all founding nodes, including this one. Give every node the same list and start them in any
+    /// order. Without this or --join, a new node forms a cluster of one.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', action = clap::ArgAction::Set,
           value_parser = parse_host_port, help_heading = "Cluster")]
     pub initial_cluster: Vec<HostPort>,
-    /// Client addresses of members of a cluster, of which one that answers is enough: with an empty data directory this node joins
-    /// it, and founds none.
+    /// Client addresses of members of an existing cluster, which a new node then joins. One reachable member is enough.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', action = clap::ArgAction::Set,
           value_parser = parse_host_port, help_heading = "Cluster")]
     pub join: Vec<HostPort>,
-    /// Seconds that a node may be away before its replicas are rebuilt on others, if there are others. The same on every node.
+    /// Rebuild a node's replicas on other nodes after it has been down this long. Use the same value on every node.
     #[arg(long, default_value_t = 300, value_name = "SECONDS", value_parser = value_parser!(u32).range(1..=31_536_000),
           help_heading = "Cluster")]
     pub node_down_after: u32,
-    /// Bytes per second that a group sends to another one at most, while a slot moves; what clients change meanwhile follows faster.
+    /// Maximum bytes per second for copying a slot to another group. Writes made during the move are sent without this
+    /// limit.
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Cluster")]
     pub move_rate_max: ByteSize,
-    /// Nodes that hold a copy of each key; fewer while the cluster has fewer nodes. The same on every node [default: 3, or the
-    /// cluster's with --join].
+    /// Number of copies of each key, at most one per node. Fixed when the cluster is founded [default: 3, or the
+    /// cluster's value with --join].
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=7), help_heading = "Cluster")]
     pub replicas: Option<u32>,
-    /// Raft groups that share the slots, fixed when the cluster forms; the same on every node [default: one for each node, also for those
-    /// that come and go].
+    /// Number of Raft groups that share the slots. Fixed when the cluster is founded [default: one per node, adjusted
+    /// as nodes join and leave].
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=1024), help_heading = "Cluster")]
     pub groups: Option<u32>,
-    /// How a leader knows that it may answer a read: by lease, or by asking a quorum (read-index).
+    /// How a leader confirms that it is still the leader before it answers a read.
     #[arg(long, value_enum, default_value = "lease", help_heading = "Cluster")]
     pub read_mode: ReadMode,
-    /// Milliseconds between a leader's heartbeats.
+    /// Interval between a leader's heartbeats.
     #[arg(long, default_value_t = 60, value_name = "MS", value_parser = value_parser!(u64).range(5..=60_000),
           help_heading = "Cluster")]
     pub heartbeat_ms: u64,
-    /// Least milliseconds added at random to the election timeout.
+    /// Minimum of the random delay that is added to the election timeout.
     #[arg(long, default_value_t = 200, value_name = "MS", value_parser = value_parser!(u64).range(10..=300_000),
           help_heading = "Cluster")]
     pub election_timeout_min_ms: u64,
-    /// Milliseconds of silence from a leader before an election; its lease lasts half of it. Nodes whose values are more than half apart refuse
-    /// each other.
+    /// How long a leader may be silent before an election. A lease lasts half this time. Two nodes refuse to connect if
+    /// one's value is more than 1.5 times the other's.
     #[arg(long, default_value_t = 400, value_name = "MS", value_parser = value_parser!(u64).range(20..=600_000),
           help_heading = "Cluster")]
     pub election_timeout_max_ms: u64,
-    /// Milliseconds that a request waits for a leader to be known before CLUSTERDOWN; 0 is four times
-    /// election-timeout-max-ms.
+    /// How long a request waits for a leader before it gets CLUSTERDOWN; 0 means four times --election-timeout-max-ms.
     #[arg(long, default_value_t = 0, value_name = "MS", value_parser = value_parser!(u64).range(0..=600_000),
           help_heading = "Cluster")]
     pub park_ms_max: u64,
-    /// Bytes of requests that may wait on this node; more only for the first half of park-ms-max of an outage or a move.
+    /// Total size of the requests that may wait for a leader on this node. Not enforced during the first half of
+    /// --park-ms-max of an outage or a slot move.
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Cluster")]
     pub park_bytes_max: ByteSize,
 
-    /// Largest word of a request, so the largest value; keys are at most 16mb.
+    /// Maximum size of one argument, and so of a value. Keys are limited to 16mb.
     #[arg(long, default_value = "512mb", value_name = "SIZE", help_heading = "Limits")]
     pub proto_max_bulk_len: ByteSize,
-    /// Most bytes of unread requests of one client; it is disconnected beyond.
+    /// Disconnect a client whose pending requests exceed this size.
     #[arg(long, default_value = "1gb", value_name = "SIZE", help_heading = "Limits")]
     pub client_query_buffer_limit: ByteSize,
-    /// Most bytes of unsent replies of one client; beyond, nothing more of it is run until it has read some.
+    /// Pause a client whose unsent replies exceed this size, until it reads some of them.
     #[arg(long, default_value = "1gb", value_name = "SIZE", help_heading = "Limits")]
     pub client_output_limit: ByteSize,
-    /// Which keys a memory limit would evict. There is none yet: it only decides whether OBJECT FREQ or IDLETIME answers.
+    /// Eviction policy. There is no memory limit yet, so this only selects whether OBJECT FREQ or OBJECT IDLETIME
+    /// works.
     #[arg(long, value_enum, default_value = "noeviction", value_name = "POLICY", help_heading = "Limits")]
     pub maxmemory_policy: EvictionPolicy,
-    /// Threads that serve clients and groups; 0 is one for every two cores, at most 16.
+    /// Number of worker threads; 0 means one per two cores, up to 16.
     #[arg(long, default_value_t = 0, value_name = "COUNT", value_parser = value_parser!(u32).range(0..=256),
           help_heading = "Limits")]
     pub threads: u32,
-    /// Seconds that a clean stop may take; at the end the process exits anyway.
+    /// Time allowed for a clean shutdown, after which the process exits anyway.
     #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = value_parser!(u32).range(1..=3600),
           help_heading = "Limits")]
     pub shutdown_timeout: u32,
 
-    /// Least severe message that is logged.
+    /// Lowest severity to log.
     #[arg(long, value_enum, default_value = "info", help_heading = "Observability")]
     pub log_level: LogLevel,
-    /// Form of log lines.
+    /// Format of log lines.
     #[arg(long, value_enum, default_value = "text", help_heading = "Observability")]
     pub log_format: LogFormat,
-    /// Microseconds from which a command enters the slow log; 0 is every command, -1 is none.
+    /// Record commands that take at least this many microseconds in the slow log; 0 records all, -1 none.
     #[arg(long, default_value_t = 10_000, value_name = "US", allow_negative_numbers = true,
           value_parser = value_parser!(i64).range(-1..), help_heading = "Observability")]
     pub slowlog_log_slower_than: i64,
-    /// Most entries of the slow log.
+    /// Maximum number of entries in the slow log.
     #[arg(long, default_value_t = 128, value_name = "COUNT", value_parser = value_parser!(u32).range(0..=1_000_000),
           help_heading = "Observability")]
     pub slowlog_max_len: u32,
-    /// Milliseconds from which an event enters LATENCY LATEST and HISTORY; 0 is off.
+    /// Record events that take at least this long for LATENCY LATEST and LATENCY HISTORY; 0 turns this off.
     #[arg(long, default_value_t = 0, value_name = "MS", value_parser = value_parser!(u32), help_heading = "Observability")]
     pub latency_monitor_threshold: u32,
-    /// Percentiles that INFO latencystats shows, at most 16, separated by blanks or commas.
+    /// Up to 16 percentiles for INFO latencystats, separated by spaces or commas.
     #[arg(long, default_value = "50 99 99.9", value_name = "PERCENT ...", value_parser = parse_percentiles,
           help_heading = "Observability")]
     pub latency_tracking_info_percentiles: String,

@@ -24,20 +24,20 @@ pub struct Secret(pub String);
 /// What an acknowledged write has reached on each node of the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Appendfsync {
-    /// On disk: fdatasync before the acknowledgement.
+    /// Before each write is acknowledged. Survives a power failure of all nodes.
     Always,
-    /// In the operating system's cache; on disk within about a second.
+    /// About once a second. A power failure of a majority can lose the last second's writes.
     Everysec,
-    /// In the operating system's cache; on disk when the system gets to it.
+    /// When the operating system decides. A power failure of a majority can lose recent writes.
     No,
 }
 
 /// How a leader makes sure that it still leads before it answers a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ReadMode {
-    /// By a lease, which assumes that clocks of different nodes run at nearly the same speed.
+    /// Use a lease. Assumes that the nodes' clocks run at nearly the same speed.
     Lease,
-    /// By a round trip to a quorum for each batch of reads; assumes nothing about clocks.
+    /// Ask a majority for each batch of reads. Slower, but independent of clocks.
     ReadIndex,
 }
 
@@ -56,7 +56,7 @@ pub enum LogLevel {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// One line per message for people.
+    /// One line of plain text per message.
     Text,
     /// One JSON object per line.
     Json,
