@@ -16,7 +16,7 @@ use super::schedule::Fault;
 use crate::cluster::harness::{Connection, Reply};
 use crate::host::VIOLATION;
 
-/// With the longest outage allowed: what the README says, and what a busy machine and a debug build take on top.
+/// With the longest outage allowed: the figure in docs/performance.md, plus room for a busy machine and a debug build.
 const CAUSES: [(&str, Fault, Duration); 4] = [
     ("kill -9", Fault::KillLeader, Duration::from_millis(2_500)),
     ("SIGTERM", Fault::RestartLeader, Duration::from_millis(1_000)),
