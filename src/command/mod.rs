@@ -6,40 +6,28 @@
 //! counts as absent. Nothing here is async, reads a clock, a socket or a file.
 
 mod errors;
-mod expiry;
-mod float80;
-mod glob;
-mod help;
+mod families;
 mod introspection;
-mod introspection_docs;
-mod key_positions;
-mod keys;
-mod lcs;
-mod node_command;
-mod number;
-mod numeric;
-mod object;
 pub mod op;
-mod row;
+mod parse;
 mod rows;
-mod set;
-mod strings;
+mod spec;
 pub mod table;
 
 pub use errors::WireError;
-pub use expiry::plan_expire_due;
-pub use glob::{STEPS_MAX as GLOB_STEPS_MAX, matches as glob_matches};
-pub use help::reply as help_reply;
-pub use introspection::reply as command_reply;
-pub use key_positions::{key_positions, key_slot_of};
-pub use lcs::LcsJob;
-pub use node_command::{
+pub use families::generic::expiry::plan_expire_due;
+pub use families::string::lcs::LcsJob;
+pub use introspection::command::reply as command_reply;
+pub use introspection::help::reply as help_reply;
+pub use op::{Apply, OpCode};
+pub use parse::glob::{STEPS_MAX as GLOB_STEPS_MAX, matches as glob_matches};
+pub use parse::number::{IntegerText, integer_argument, parse_integer};
+pub use spec::key_positions::{key_positions, key_slot_of};
+pub use spec::node_command::{
     ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
     LatencyCommand, MemoryCommand, NodeCommand, SlowlogCommand,
 };
-pub use number::{IntegerText, integer_argument, parse_integer};
-pub use op::{Apply, OpCode};
-pub use row::{ApplyFn, Category, Flag, Group, KeyRange, PlanFn, ReadFn, ReadOutcome, Row, Run};
+pub use spec::row::{ApplyFn, Category, Flag, Group, KeyRange, PlanFn, ReadFn, ReadOutcome, Row, Run};
 
 #[cfg(test)]
 mod transcripts;

@@ -22,9 +22,11 @@ use crate::keyspace::{Applied, Bucket, Entry, Keyspace, PIECE_BYTES, Patch, Posi
 use crate::protocol::Reply;
 use crate::slot::KeySlot;
 
-use super::errors::WireError;
-use super::row::ApplyFn;
-use super::{expiry, strings, table};
+use crate::command::errors::WireError;
+use crate::command::families::generic::expiry;
+use crate::command::families::string::strings;
+use crate::command::spec::row::ApplyFn;
+use crate::command::table;
 
 /// Bytes before an op's body.
 pub const HEADER_BYTES: usize = 8;

@@ -7,10 +7,10 @@ use std::sync::LazyLock;
 
 use crate::protocol::Args;
 
-use super::errors::WireError;
-use super::op::{INTERNAL_OPS, OpCode};
-use super::row::{ApplyFn, Row, Run};
 use super::rows::ROWS;
+use crate::command::errors::WireError;
+use crate::command::op::{INTERNAL_OPS, OpCode};
+use crate::command::spec::row::{ApplyFn, Row, Run};
 
 /// Longest name of a command without a container.
 const NAME_BYTES_MAX: usize = 16;
@@ -121,7 +121,7 @@ fn place(name: u128) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::row::Flag;
+    use crate::command::spec::row::Flag;
 
     fn all_rows() -> impl Iterator<Item = &'static Row> {
         rows().flat_map(|row| std::iter::once(row).chain(row.subcommands))

@@ -10,9 +10,9 @@ use crate::keyspace::{Applied, HashSecret, Keyspace, PIECE_BYTES, Position, Slot
 use crate::protocol::{ArgRange, Args, Protocol, Reply};
 use crate::slot::{KeySlot, Slot};
 
-use super::op;
-use super::row::{ReadOutcome, Run};
 use super::{NodeCommand, OpCode, command_reply, help_reply, key_slot_of, table};
+use crate::command::op;
+use crate::command::spec::row::{ReadOutcome, Run};
 
 #[path = "../../tests/transcripts/format.rs"]
 mod format;

@@ -1,10 +1,10 @@
 //! Rows of the command table: CLIENT. Facts as Redis 7.2 prints them in `COMMAND` and `COMMAND DOCS`.
 
-use crate::command::node_command::{ClientCommand, NodeCommand};
-use crate::command::row::{
+use crate::command::rows::client_tracking::{CLIENT_CACHING, CLIENT_GETREDIR, CLIENT_TRACKING, CLIENT_TRACKINGINFO};
+use crate::command::spec::node_command::{ClientCommand, NodeCommand};
+use crate::command::spec::row::{
     ArgumentFlag, ArgumentType, Category, Docs, Flag, Group, KeyRange, Row, Run, argument, block, one_of, token,
 };
-use crate::command::rows::client_tracking::{CLIENT_CACHING, CLIENT_GETREDIR, CLIENT_TRACKING, CLIENT_TRACKINGINFO};
 
 /// The rows of this file, without subcommands.
 pub(super) const ROWS: &[&Row] = &[&CLIENT];

@@ -1,9 +1,5 @@
 //! Rows of the command table: CLUSTER and the three words a cluster client sends before a request. Facts as Redis 7.2 prints them in `COMMAND` and `COMMAND DOCS`.
 
-use crate::command::node_command::{ClusterCommand, NodeCommand};
-use crate::command::row::{
-    ArgumentFlag, ArgumentType, Category, Deprecated, Docs, Flag, Group, KeyRange, Row, Run, argument, one_of, token,
-};
 use crate::command::rows::cluster_change::{
     CLUSTER_BUMPEPOCH, CLUSTER_FORGET, CLUSTER_MEET, CLUSTER_REPLICATE, CLUSTER_RESET, CLUSTER_SAVECONFIG,
     CLUSTER_SET_CONFIG_EPOCH,
@@ -14,6 +10,10 @@ use crate::command::rows::cluster_migrations::{
 use crate::command::rows::cluster_slots::{
     CLUSTER_ADDSLOTS, CLUSTER_ADDSLOTSRANGE, CLUSTER_DELSLOTS, CLUSTER_DELSLOTSRANGE, CLUSTER_FLUSHSLOTS,
     CLUSTER_SETSLOT,
+};
+use crate::command::spec::node_command::{ClusterCommand, NodeCommand};
+use crate::command::spec::row::{
+    ArgumentFlag, ArgumentType, Category, Deprecated, Docs, Flag, Group, KeyRange, Row, Run, argument, one_of, token,
 };
 
 /// The rows of this file, without subcommands.

@@ -1,7 +1,7 @@
 //! Rows of the command table: the subcommands of CLUSTER that change the cluster's nodes. Facts as Redis 7.2 prints them in `COMMAND` and `COMMAND DOCS`.
 
-use crate::command::node_command::{ClusterChange, ClusterCommand, NodeCommand};
-use crate::command::row::{
+use crate::command::spec::node_command::{ClusterChange, ClusterCommand, NodeCommand};
+use crate::command::spec::row::{
     ArgumentFlag, ArgumentType, Category, Docs, Flag, Group, KeyRange, Row, Run, argument, one_of, token,
 };
 

@@ -1,7 +1,7 @@
 //! Rows of the command table: the subcommands of CLUSTER that move slots whole. Facts from the documentation of Valkey 9 and of Redis 8.4.
 
-use crate::command::node_command::{ClusterCommand, ClusterMigration, NodeCommand};
-use crate::command::row::{
+use crate::command::spec::node_command::{ClusterCommand, ClusterMigration, NodeCommand};
+use crate::command::spec::row::{
     Argument, ArgumentFlag, ArgumentType, Category, Docs, Flag, Group, KeyRange, Row, Run, argument, block, one_of,
     token,
 };

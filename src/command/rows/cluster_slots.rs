@@ -1,8 +1,8 @@
 //! Rows of the command table: the subcommands of CLUSTER that give slots to nodes, and MIGRATE. Facts as Redis 7.2 prints them in `COMMAND` and
 //! `COMMAND DOCS`, but for MIGRATE's keys: it is answered by the node that is asked.
 
-use crate::command::node_command::{ClusterCommand, ClusterSlots, NodeCommand};
-use crate::command::row::{
+use crate::command::spec::node_command::{ClusterCommand, ClusterSlots, NodeCommand};
+use crate::command::spec::row::{
     ArgumentFlag, ArgumentType, Category, Docs, Flag, Group, KeyRange, Row, Run, argument, block, one_of, token,
 };
 

@@ -1,7 +1,7 @@
 //! Rows of the command table: COMMAND. Facts as Redis 7.2 prints them in `COMMAND` and `COMMAND DOCS`.
 
-use crate::command::node_command::{CommandCommand, NodeCommand};
-use crate::command::row::{
+use crate::command::spec::node_command::{CommandCommand, NodeCommand};
+use crate::command::spec::row::{
     ArgumentFlag, ArgumentType, Category, Docs, Flag, Group, KeyRange, Row, Run, argument, one_of,
 };
 

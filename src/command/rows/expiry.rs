@@ -1,8 +1,8 @@
 //! Rows of the command table: commands that set, read and remove the time a key expires at. Facts as Redis 7.2 prints them in `COMMAND` and `COMMAND DOCS`.
 
-use crate::command::expiry;
+use crate::command::families::generic::expiry;
 use crate::command::op::OpCode;
-use crate::command::row::{
+use crate::command::spec::row::{
     ArgumentFlag, ArgumentType, Category, Docs, Flag, Group, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec, Row, Run,
     argument, key, one_of, token,
 };

@@ -1,12 +1,13 @@
 //! Rows of the command table: commands on keys of any type, key by key. Facts as Redis 7.2 prints them in `COMMAND` and `COMMAND DOCS`.
 
-use crate::command::node_command::NodeCommand;
+use crate::command::families::generic::keys;
+use crate::command::families::generic::object;
 use crate::command::op::OpCode;
-use crate::command::row::{
+use crate::command::spec::node_command::NodeCommand;
+use crate::command::spec::row::{
     ArgumentFlag, ArgumentType, Category, Docs, Flag, Group, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec, Row, Run,
     argument, key, token,
 };
-use crate::command::{keys, object};
 
 /// The rows of this file, without subcommands.
 pub(super) const ROWS: &[&Row] = &[&DEL, &UNLINK, &EXISTS, &TOUCH, &TYPE, &RENAME, &RENAMENX, &COPY, &OBJECT];

@@ -16,7 +16,7 @@ mod server;
 mod strings_read;
 mod strings_write;
 
-use super::row::Row;
+use crate::command::spec::row::Row;
 
 /// All rows, without subcommands, file by file.
 /// A static, not a constant: a row is known by its address, and each use of a constant may have its own.

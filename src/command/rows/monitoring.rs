@@ -1,7 +1,9 @@
 //! Rows of the command table: SLOWLOG and LATENCY. Facts as Redis 7.2 prints them in `COMMAND` and `COMMAND DOCS`.
 
-use crate::command::node_command::{LatencyCommand, NodeCommand, SlowlogCommand};
-use crate::command::row::{ArgumentFlag, ArgumentType, Category, Docs, Flag, Group, KeyRange, Row, Run, argument};
+use crate::command::spec::node_command::{LatencyCommand, NodeCommand, SlowlogCommand};
+use crate::command::spec::row::{
+    ArgumentFlag, ArgumentType, Category, Docs, Flag, Group, KeyRange, Row, Run, argument,
+};
 
 /// The rows of this file, without subcommands.
 pub(super) const ROWS: &[&Row] = &[&SLOWLOG, &LATENCY];

@@ -1,8 +1,8 @@
 //! Rows of the command table: INFO, CONFIG, MEMORY and the server's other commands. Facts as Redis 7.2 prints them in `COMMAND` and `COMMAND DOCS`.
 
-use crate::command::node_command::{ConfigCommand, MemoryCommand, NodeCommand};
-use crate::command::object;
-use crate::command::row::{
+use crate::command::families::generic::object;
+use crate::command::spec::node_command::{ConfigCommand, MemoryCommand, NodeCommand};
+use crate::command::spec::row::{
     ArgumentFlag, ArgumentType, Category, Docs, Flag, Group, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec, Row, Run,
     argument, block, key, one_of, token,
 };

@@ -1,10 +1,11 @@
 //! Rows of the command table: the string commands that only read. Facts as Redis 7.2 prints them in `COMMAND` and `COMMAND DOCS`.
 
-use crate::command::row::{
+use crate::command::families::string::lcs;
+use crate::command::families::string::strings;
+use crate::command::spec::row::{
     ArgumentFlag, ArgumentType, Category, Deprecated, Docs, Flag, Group, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec,
     Row, Run, argument, key, token,
 };
-use crate::command::{lcs, strings};
 
 /// The rows of this file, without subcommands.
 pub(super) const ROWS: &[&Row] = &[&GET, &MGET, &STRLEN, &GETRANGE, &SUBSTR, &LCS];

@@ -1,11 +1,13 @@
 //! Rows of the command table: the string commands that write: SET and kin, counters, APPEND. Facts as Redis 7.2 prints them in `COMMAND` and `COMMAND DOCS`.
 
+use crate::command::families::string::numeric;
+use crate::command::families::string::set;
+use crate::command::families::string::strings;
 use crate::command::op::OpCode;
-use crate::command::row::{
+use crate::command::spec::row::{
     ArgumentFlag, ArgumentType, Category, Deprecated, Docs, Flag, Group, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec,
     Row, Run, argument, block, key, one_of, token,
 };
-use crate::command::{numeric, set, strings};
 
 /// The rows of this file, without subcommands.
 pub(super) const ROWS: &[&Row] = &[

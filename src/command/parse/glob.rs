@@ -7,7 +7,7 @@
 //! absorb whatever an earlier one could have. Its cost is at most pattern length times string length. § That can still be
 //! minutes, on a thread that serves groups: so steps are counted, and matching ends with an error when they are used up.
 
-use super::errors::WireError;
+use crate::command::errors::WireError;
 
 /// What one string may take: some tens of milliseconds, and enough for the longest key with a short pattern.
 pub const STEPS_MAX: usize = 1 << 25;

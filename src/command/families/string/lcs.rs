@@ -8,10 +8,10 @@ use bytes::Bytes;
 use crate::keyspace::{Bucket, Lookup, SharedValue, Time};
 use crate::protocol::{Args, Reply};
 
-use super::errors::WireError;
-use super::number::integer_argument;
-use super::row::ReadOutcome;
-use super::strings::STRING_BYTES_MAX;
+use crate::command::errors::WireError;
+use crate::command::families::string::strings::STRING_BYTES_MAX;
+use crate::command::parse::number::integer_argument;
+use crate::command::spec::row::ReadOutcome;
 
 /// An LCS request with its values.
 #[derive(Debug)]

@@ -2,11 +2,13 @@
 
 use crate::protocol::{ArgRange, Args, Reply};
 
-use super::errors::WireError;
-use super::key_positions::{key_positions, key_uses};
-use super::node_command::CommandCommand;
-use super::row::{KeyBegin, KeyFind, KeyRange, KeySpec, Row};
-use super::{glob, introspection_docs, table};
+use crate::command::errors::WireError;
+use crate::command::introspection::docs as introspection_docs;
+use crate::command::parse::glob;
+use crate::command::spec::key_positions::{key_positions, key_uses};
+use crate::command::spec::node_command::CommandCommand;
+use crate::command::spec::row::{KeyBegin, KeyFind, KeyRange, KeySpec, Row};
+use crate::command::table;
 
 /// All commands, some thirty times: who names one over and over is told of no more.
 const INFO_BYTES_MAX: usize = 1 << 20;

@@ -4,10 +4,10 @@ use crate::clock::Timestamp;
 use crate::keyspace::{Bucket, Entry, Lookup, SharedValue, Time, Value, ValueType};
 use crate::protocol::{Args, Reply};
 
-use super::errors::WireError;
-use super::number::integer_argument;
-use super::op::{Apply, DamagedBody, OpReader, OpWriter};
-use super::row::ReadOutcome;
+use crate::command::errors::WireError;
+use crate::command::op::{Apply, DamagedBody, OpReader, OpWriter};
+use crate::command::parse::number::integer_argument;
+use crate::command::spec::row::ReadOutcome;
 
 /// How many databases COPY's `DB` knows by number, as in Redis's default configuration; all but 0 are refused.
 const DB_COUNT: i64 = 16;

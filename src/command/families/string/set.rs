@@ -10,9 +10,9 @@ use crate::planted::{self, Bug};
 use crate::protocol::{Args, Reply};
 use crate::random;
 
-use super::errors::WireError;
-use super::expiry::{ExpireUnit, reply_value, value_expire_at};
-use super::op::{Apply, DamagedBody, OpReader, OpWriter};
+use crate::command::errors::WireError;
+use crate::command::families::generic::expiry::{ExpireUnit, reply_value, value_expire_at};
+use crate::command::op::{Apply, DamagedBody, OpReader, OpWriter};
 
 /// Set only if the key does not exist.
 const NX: u8 = 1;

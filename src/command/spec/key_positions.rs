@@ -3,9 +3,9 @@
 use crate::protocol::Args;
 use crate::slot::KeySlot;
 
-use super::errors::WireError;
-use super::op::KEY_BYTES_MAX;
-use super::row::{KeyFlag, KeyRange, KeySpec, Row};
+use crate::command::errors::WireError;
+use crate::command::op::KEY_BYTES_MAX;
+use crate::command::spec::row::{KeyFlag, KeyRange, KeySpec, Row};
 
 /// The indexes of the words that are keys, ascending. For a request that `table::resolve` has let through.
 pub fn key_positions(row: &Row, word_count: usize) -> impl Iterator<Item = usize> + use<> {
@@ -63,8 +63,10 @@ pub fn key_uses(row: &Row, args: &Args<'_>) -> Vec<KeyUse> {
 }
 
 fn spec_positions(spec: &KeySpec, word_count: usize) -> impl Iterator<Item = usize> + use<> {
-    let (super::row::KeyBegin::Index(begin), super::row::KeyFind::Range { last, step, limit: _ }) =
-        (spec.begin, spec.find);
+    let (
+        crate::command::spec::row::KeyBegin::Index(begin),
+        crate::command::spec::row::KeyFind::Range { last, step, limit: _ },
+    ) = (spec.begin, spec.find);
     let last = if last >= 0 { begin + last } else { last };
     let (first, last, step) = range(KeyRange { first: begin, last, step }, word_count);
     (first..last + 1).step_by(step)

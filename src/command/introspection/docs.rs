@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::protocol::{Args, Reply};
 
-use super::introspection::reply_words;
-use super::row::{Argument, ArgumentType, Row};
-use super::table;
+use crate::command::introspection::command::reply_words;
+use crate::command::spec::row::{Argument, ArgumentType, Row};
+use crate::command::table;
 
 /// Documents the named commands, each once and unknown ones left out, or all.
 pub(super) fn reply(args: &Args<'_>, reply: &mut Reply) {

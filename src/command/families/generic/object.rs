@@ -3,9 +3,9 @@
 use crate::keyspace::{Bucket, Encoding, Entry, Lookup, Time};
 use crate::protocol::{Args, Reply};
 
-use super::errors::WireError;
-use super::number::integer_argument;
-use super::row::ReadOutcome;
+use crate::command::errors::WireError;
+use crate::command::parse::number::integer_argument;
+use crate::command::spec::row::ReadOutcome;
 
 pub fn read_encoding(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
     read_entry(args, bucket, time, reply, |entry, reply| {

@@ -6,10 +6,10 @@ use crate::clock::Timestamp;
 use crate::keyspace::Value;
 use crate::protocol::{Args, Reply};
 
-use super::errors::WireError;
-use super::float80::Float80;
-use super::number::{IntegerText, integer_argument, parse_integer};
-use super::op::{Apply, DamagedBody, OpReader, OpWriter};
+use crate::command::errors::WireError;
+use crate::command::op::{Apply, DamagedBody, OpReader, OpWriter};
+use crate::command::parse::float80::Float80;
+use crate::command::parse::number::{IntegerText, integer_argument, parse_integer};
 
 pub fn plan_incr(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_increment(op, &args[1], 1);

@@ -6,10 +6,10 @@ use crate::clock::Timestamp;
 use crate::keyspace::{Bucket, Time};
 use crate::protocol::{Args, Reply};
 
-use super::errors::WireError;
-use super::lcs::LcsJob;
-use super::node_command::NodeCommand;
-use super::op::{Apply, DamagedBody, OpCode, OpReader, OpWriter};
+use crate::command::errors::WireError;
+use crate::command::families::string::lcs::LcsJob;
+use crate::command::op::{Apply, DamagedBody, OpCode, OpReader, OpWriter};
+use crate::command::spec::node_command::NodeCommand;
 
 /// One command, one container (`OBJECT`) or one subcommand (`OBJECT ENCODING`).
 #[derive(Debug)]

@@ -10,10 +10,10 @@ use crate::clock::Timestamp;
 use crate::keyspace::{Bucket, Entry, Lookup, Time, Value};
 use crate::protocol::{Args, Reply};
 
-use super::errors::WireError;
-use super::number::integer_argument;
-use super::op::{Apply, DamagedBody, OpReader, OpWriter};
-use super::row::ReadOutcome;
+use crate::command::errors::WireError;
+use crate::command::op::{Apply, DamagedBody, OpReader, OpWriter};
+use crate::command::parse::number::integer_argument;
+use crate::command::spec::row::ReadOutcome;
 
 /// What a time argument counts, and from where.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,11 +4,11 @@ use crate::clock::Timestamp;
 use crate::keyspace::{Bucket, Keyspace, Lookup, Patch, Time, Value};
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 
-use super::errors::WireError;
-use super::expiry::{reply_range, reply_value};
-use super::number::integer_argument;
-use super::op::{Apply, DamagedBody, Op, OpCode, OpReader, OpWriter};
-use super::row::ReadOutcome;
+use crate::command::errors::WireError;
+use crate::command::families::generic::expiry::{reply_range, reply_value};
+use crate::command::op::{Apply, DamagedBody, Op, OpCode, OpReader, OpWriter};
+use crate::command::parse::number::integer_argument;
+use crate::command::spec::row::ReadOutcome;
 
 /// Longest string, Redis's default `proto-max-bulk-len`. A constant, not the setting: apply must give the same result
 /// on every replica.

@@ -3,7 +3,7 @@
 //! Integers follow `string2ll`: exactly the texts that `i64` would print, so no `+1`, `01`, `-0` or spaces. Floats, which
 //! only INCRBYFLOAT needs, are in `float80.rs`.
 
-use super::errors::WireError;
+use crate::command::errors::WireError;
 
 /// Longest text of an `i64`: `-9223372036854775808`.
 const INTEGER_BYTES_MAX: usize = 20;

@@ -1,0 +1,5 @@
+//! Commands on keys of any type.
+
+pub mod expiry;
+pub mod keys;
+pub mod object;

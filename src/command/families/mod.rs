@@ -1,0 +1,4 @@
+//! The commands, by family.
+
+pub mod generic;
+pub mod string;

@@ -1,0 +1,5 @@
+//! COMMAND and HELP.
+
+pub mod command;
+pub mod docs;
+pub mod help;
