@@ -242,7 +242,7 @@ fn what_is_always_off_here_is_answered_as_by_a_redis_where_it_is_off() {
         ("CLUSTER SLAVES x", "ERR Unknown node x"),
         ("LATENCY GRAPH Command", "ERR No samples available for event 'Command'"),
         ("MEMORY PURGE", "OK"),
-        ("MEMORY MALLOC-STATS", "Stats not supported for the current allocator"),
+        ("MEMORY MALLOC-STATS", "The allocator keeps no statistics; see MEMORY STATS."),
     ] {
         assert_eq!(say(line), expected, "{line}");
     }

@@ -16,9 +16,9 @@ pub fn run(command: MemoryCommand, context: &mut CommandContext<'_>) {
     match command {
         MemoryCommand::Stats => stats(&figures(), context.reply),
         MemoryCommand::Doctor => context.reply.verbatim("txt", doctor(&figures()).as_bytes()),
-        // Both as a Redis that was built without jemalloc answers. What is free is released without being asked for.
+        // The allocator releases free memory without being asked.
         MemoryCommand::Purge => context.reply.ok(),
-        MemoryCommand::MallocStats => context.reply.bulk(b"Stats not supported for the current allocator"),
+        MemoryCommand::MallocStats => context.reply.bulk(b"The allocator keeps no statistics; see MEMORY STATS."),
     }
 }
 

@@ -106,17 +106,11 @@ fn doctor(context: &mut CommandContext<'_>) {
 }
 
 fn diagnosis(threshold_ms: u64, events: &BTreeMap<LatencyEvent, LatencySeries>) -> String {
-    // Without events in Redis's words, which tools look for.
     if threshold_ms == 0 && events.is_empty() {
-        return "I'm sorry, Dave, I can't do that. Latency monitoring is disabled in this Redis instance. You may use \
-                \"CONFIG SET latency-monitor-threshold <milliseconds>.\" in order to enable it. If we weren't in a deep \
-                space mission I'd suggest to take a look at https://redis.io/topics/latency-monitor.\n"
-            .to_owned();
+        return "Latency monitoring is off. To record spikes, run CONFIG SET latency-monitor-threshold <milliseconds>.\n".to_owned();
     }
     if events.is_empty() {
-        return "Dave, no latency spike was observed during the lifetime of this Redis instance, not in the slightest \
-                bit. I honestly think you ought to sit down calmly, take a stress pill, and think things over.\n"
-            .to_owned();
+        return format!("No spike of {threshold_ms} ms or more has been recorded on this node.\n");
     }
     let line = |(event, series): (&LatencyEvent, &LatencySeries)| {
         format!("{}: {} events, worst {} ms\n", event.name(), series.samples.len(), series.max_ms)
@@ -296,8 +290,8 @@ mod tests {
     #[test]
     fn the_doctor_says_whether_there_is_anything_to_look_at() {
         let mut events = BTreeMap::new();
-        assert!(diagnosis(0, &events).starts_with("I'm sorry, Dave, I can't do that. Latency monitoring is disabled"));
-        assert!(diagnosis(10, &events).starts_with("Dave, no latency spike was observed"));
+        assert!(diagnosis(0, &events).starts_with("Latency monitoring is off"));
+        assert!(diagnosis(10, &events).starts_with("No spike of 10 ms or more"));
         events.insert(LatencyEvent::Command, LatencySeries { max_ms: 30, ..LatencySeries::default() });
         assert_eq!(diagnosis(0, &events), "command: 0 events, worst 30 ms\n");
     }
