@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::{Bytes, BytesMut};
 
 use crate::clock::Timestamp;
-use crate::command::{ReadOutcome, Run, key_slot_of, op, table};
+use crate::command::{ReadOutcome, Run, key_slot_of, op, parse_integer, table};
 use crate::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time};
 use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
 use crate::raft::fuzzing::contents;
@@ -75,10 +75,11 @@ fn run(args: &Args<'_>, keyspace: &Keyspace, position: Position, reply: &mut Rep
     let mut written = BytesMut::new();
     let Ok(row) = table::resolve(args) else { return written };
     let Ok(Some(key_slot)) = key_slot_of(row, args) else { return written };
-    let huge =
-        |word: &[u8]| std::str::from_utf8(word).is_ok_and(|text| text.parse::<i64>().is_ok_and(|n| n > OFFSET_MAX));
+    let number = |word: &[u8]| parse_integer(word.strip_prefix(b"#").unwrap_or(word));
+    let huge = |word: &[u8]| number(word).is_some_and(|number| number > OFFSET_MAX);
     match row.run {
-        Run::Write { code, plan, apply: _ } if !args.iter().any(huge) => {
+        Run::Write { .. } | Run::Logged { .. } if !args.iter().any(huge) => {
+            let (code, plan) = row.run.plan().expect("a write has a plan");
             if op::encode(&mut written, code, key_slot, |op| plan(args, NOW, op)).is_ok() {
                 let op = op::decode(&mut written.clone().freeze()).expect("plan wrote it").expect("one op");
                 assert_eq!(op::apply(&op, position, NOW, keyspace, reply), Applied::Done(()));
@@ -93,7 +94,7 @@ fn run(args: &Args<'_>, keyspace: &Keyspace, position: Position, reply: &mut Rep
                 ReadOutcome::Due => panic!("a read at the stamp is never Due"),
             }
         }
-        Run::Write { .. } | Run::Node(_) | Run::Container => (),
+        Run::Write { .. } | Run::Logged { .. } | Run::Node(_) | Run::Container => (),
     }
     written
 }

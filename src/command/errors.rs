@@ -51,6 +51,27 @@ pub enum WireError {
     OffsetOutOfRange,
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     StringTooLong,
+    #[error("ERR invalid numkeys value")]
+    InvalidNumkeys,
+    #[error("ERR wrong number of key-value pairs")]
+    TooFewPairs,
+    #[error("ERR bit offset is not an integer or out of range")]
+    BitOffset,
+    #[error("ERR bit is not an integer or out of range")]
+    BitValue,
+    #[error("ERR The bit argument must be 1 or 0.")]
+    BitArgument,
+    #[error("ERR BITOP NOT must be called with a single source key.")]
+    BitopNotSources,
+    /// Our own: every replica would be busy for too long.
+    #[error("ERR BITOP sources exceed maximum allowed size (8589934592 bytes together)")]
+    BitopTooLarge,
+    #[error("ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.")]
+    BitfieldType,
+    #[error("ERR Invalid OVERFLOW type specified")]
+    BitfieldOverflow,
+    #[error("ERR BITFIELD_RO only supports the GET subcommand")]
+    BitfieldReadOnly,
     #[error("ERR key exceeds maximum allowed size (16777216 bytes)")]
     KeyTooLong,
     #[error("ERR command exceeds maximum allowed size (570425344 bytes of arguments)")]

@@ -1,33 +1,42 @@
-//! Commands as rows of one table: what they are called and may do, and the functions that plan, apply and read them.
+//! Commands: one line of a table and one function each. `spec/declare.rs` shows the form.
 //!
-//! `plan` checks a request and encodes it as an op; `apply` carries an op out on every replica; `read` answers from one
-//! bucket. § `plan` never reads the keyspace: what it saw could be gone when the op applies, so conditions are decided
-//! at apply. § `apply` is deterministic and reads no clock: times in ops are absolute, and a key due at the entry's stamp
-//! counts as absent. Nothing here is async, reads a clock, a socket or a file.
+//! A read answers from one bucket. A write is first *planned*, which encodes it as an op for the log, and then *applied*
+//! on every replica. Nothing here is async or reads a clock, a socket or a file.
+//!
+//! § A plan never reads the keyspace: what it saw could be gone when the op is applied, so conditions are decided at
+//! apply. § Apply is deterministic: its time is the entry's stamp, and a key that is due at the stamp counts as absent.
+//!
+//! Each part imports only from those above it:
+//!
+//! | part | holds |
+//! |---|---|
+//! | `errors.rs` | every error reply |
+//! | `parse/` | the argument cursor, numbers, expire times, glob patterns |
+//! | `spec/` | rows and their declaration, key specifications, the op codec, the views of the data |
+//! | `families/` | the commands |
+//! | `table.rs` | look-up by name and by op code |
+//! | `introspection/` | COMMAND and HELP |
+//! | `op.rs` | decoding and applying an op |
 
 mod errors;
 mod families;
 mod introspection;
 pub mod op;
 mod parse;
-mod rows;
 mod spec;
 pub mod table;
 
 pub use errors::WireError;
-pub use families::generic::expiry::plan_expire_due;
-pub use families::string::lcs::LcsJob;
-pub use introspection::command::reply as command_reply;
-pub use introspection::help::reply as help_reply;
-pub use op::{Apply, OpCode};
-pub use parse::glob::{STEPS_MAX as GLOB_STEPS_MAX, matches as glob_matches};
-pub use parse::number::{IntegerText, integer_argument, parse_integer};
-pub use spec::key_positions::{key_positions, key_slot_of};
-pub use spec::node_command::{
-    ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
-    LatencyCommand, MemoryCommand, NodeCommand, SlowlogCommand,
+pub use families::plan_expire_due;
+pub use introspection::{command_reply, help_reply};
+pub use parse::{GLOB_STEPS_MAX, IntegerText, glob_matches, integer_argument, parse_integer};
+/// The name of [`Job`] in release 0.1.
+pub use spec::Job as LcsJob;
+pub use spec::{
+    Apply, ApplyFn, Category, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots,
+    CommandCommand, ConfigCommand, Flag, Group, Job, KeyRange, LatencyCommand, MemoryCommand, NodeCommand, OpCode,
+    PlanFn, ReadFn, ReadOutcome, Row, Run, SlowlogCommand, key_positions, key_slot_of, keys_of,
 };
-pub use spec::row::{ApplyFn, Category, Flag, Group, KeyRange, PlanFn, ReadFn, ReadOutcome, Row, Run};
 
 #[cfg(test)]
 mod transcripts;

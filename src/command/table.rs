@@ -1,65 +1,48 @@
-//! Finds a row by name. Hot path: no allocation, a few nanoseconds.
-//!
-//! Names are at most 16 bytes, so a name is one `u128`: folded to lower case, zero-padded. The index is an open-addressed
-//! table of such words, built once.
+//! The command table: built once from the families' declarations, and searched by name or by op code. Hot path.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use crate::command::errors::WireError;
+use crate::command::families::{FAMILIES, OPS_WITHOUT_A_ROW};
+use crate::command::spec::{Applier, Declaration, DocsLine, OpCode, Row, Run};
 use crate::protocol::Args;
 
-use super::rows::ROWS;
-use crate::command::errors::WireError;
-use crate::command::op::{INTERNAL_OPS, OpCode};
-use crate::command::spec::row::{ApplyFn, Row, Run};
+static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
 
-/// Longest name of a command without a container.
-const NAME_BYTES_MAX: usize = 16;
-/// Power of two, at least twice the number of rows.
-const INDEX_SIZE: usize = 512;
-
-static INDEX: LazyLock<Vec<Option<(u128, &'static Row)>>> = LazyLock::new(|| {
-    assert!(rows().count() * 2 <= INDEX_SIZE);
-    let mut index = vec![None; INDEX_SIZE];
-    for row in rows() {
-        let name = folded(row.name.as_bytes()).expect("names of commands are short");
-        let mut at = place(name);
-        while index[at].is_some() {
-            at = (at + 1) % INDEX_SIZE;
-        }
-        index[at] = Some((name, row));
-    }
-    index
-});
-
-static APPLY_FUNCTIONS: LazyLock<[Option<ApplyFn>; OpCode::COUNT]> = LazyLock::new(|| {
-    let mut functions: [Option<ApplyFn>; OpCode::COUNT] = [None; OpCode::COUNT];
-    let of_rows = rows().filter_map(|row| match row.run {
-        Run::Write { code, apply, plan: _ } => Some((code, apply)),
-        Run::Read(_) | Run::Node(_) | Run::Container => None,
-    });
-    for (code, apply) in of_rows.chain(INTERNAL_OPS.iter().copied()) {
-        let function = &mut functions[usize::from(code.0)];
-        assert!(function.is_none(), "two ops have code {}", code.0);
-        *function = Some(apply);
-    }
-    functions
-});
+struct Table {
+    /// Without subcommands. A row is known by its address, which never changes.
+    rows: &'static [Row],
+    /// A hash table with open addressing. Its size is a power of two, and it is at most a quarter full.
+    by_name: Vec<Option<&'static Row>>,
+    name_bytes_max: usize,
+    by_code: [Option<Applier>; OpCode::COUNT],
+}
 
 /// All rows, without subcommands.
 pub fn rows() -> impl Iterator<Item = &'static Row> {
-    ROWS.iter().flat_map(|file| file.iter().copied())
+    TABLE.rows.iter()
+}
+
+/// All rows, each container followed by its subcommands.
+pub fn rows_and_subcommands() -> impl Iterator<Item = &'static Row> {
+    with_subcommands(TABLE.rows)
 }
 
 /// The row of a command's first word, in any case.
 pub fn lookup(name: &[u8]) -> Option<&'static Row> {
-    let name = folded(name)?;
-    let mut at = place(name);
+    let table = &*TABLE;
+    if name.len() > table.name_bytes_max {
+        return None;
+    }
+    let mut at = hash(name);
     loop {
-        let (found, row) = INDEX[at]?;
-        if found == name {
+        let row = table.by_name[at & (table.by_name.len() - 1)]?;
+        let is_same = |(known, given): (u8, &u8)| known == given.to_ascii_lowercase();
+        if row.name.len() == name.len() && row.name.bytes().zip(name).all(is_same) {
             return Some(row);
         }
-        at = (at + 1) % INDEX_SIZE;
+        at += 1;
     }
 }
 
@@ -94,77 +77,135 @@ pub fn lookup_full(name: &[u8]) -> Option<&'static Row> {
     }
 }
 
-pub(super) fn apply_function(code: OpCode) -> Option<ApplyFn> {
-    APPLY_FUNCTIONS.get(usize::from(code.0)).copied().flatten()
+/// What applies the ops with this code; `None` if no op has it.
+pub(super) fn applier(code: OpCode) -> Option<Applier> {
+    *TABLE.by_code.get(usize::from(code.0))?
 }
 
-/// `None` if no command has so long a name, or one with a NUL, which would read as padding.
-fn folded(name: &[u8]) -> Option<u128> {
-    if name.len() > NAME_BYTES_MAX {
-        return None;
-    }
-    let mut bytes = [0; NAME_BYTES_MAX];
-    for (to, from) in bytes.iter_mut().zip(name) {
-        if *from == 0 {
-            return None;
+impl Table {
+    /// Panics on a mistake in the declarations, which are compiled in, so any test finds it.
+    fn build() -> Self {
+        let rows: &'static [Row] = declared_rows().leak();
+        let mut by_name: Vec<Option<&Row>> = vec![None; (4 * rows.len()).next_power_of_two()];
+        for row in rows {
+            let mut places = (hash(row.name.as_bytes())..).map(|at| at % by_name.len());
+            let free = places.find(|at| by_name[*at].is_none()).expect("the table is never full");
+            by_name[free] = Some(row);
         }
-        *to = from.to_ascii_lowercase();
+        let of_rows = with_subcommands(rows).filter_map(|row| match row.run {
+            Run::Write { code, apply, plan: _ } => Some((code, Applier::Planned(apply))),
+            Run::Logged { code, run, duration } => Some((code, Applier::Logged { run, duration })),
+            Run::Read(_) | Run::Node(_) | Run::Container => None,
+        });
+        let mut by_code = [None; OpCode::COUNT];
+        for (code, applier) in of_rows.chain(OPS_WITHOUT_A_ROW.iter().copied()) {
+            assert!(by_code[usize::from(code.0)].replace(applier).is_none(), "two ops have code {}", code.0);
+        }
+        let name_bytes_max = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
+        Self { rows, by_name, name_bytes_max, by_code }
     }
-    Some(u128::from_le_bytes(bytes))
 }
 
-fn place(name: u128) -> usize {
-    let mixed = ((name as u64) ^ ((name >> 64) as u64).rotate_left(29)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    (mixed >> 55) as usize % INDEX_SIZE
+/// Joins each declaration with its line of docs, and each container with its subcommands.
+fn declared_rows() -> Vec<Row> {
+    let lines = FAMILIES.iter().flat_map(|family| DocsLine::parse_all(family.docs));
+    let mut docs: BTreeMap<&str, DocsLine> = lines.map(|line| (line.name, line)).collect();
+    let mut into_row = |declaration: Declaration, subcommands| {
+        let name = declaration.name;
+        let line = docs.remove(name).unwrap_or_else(|| panic!("{name} is declared twice or has no line in docs.txt"));
+        declaration.into_row(&line, subcommands)
+    };
+    let (mut commands, mut subcommands) = (Vec::new(), BTreeMap::<&str, Vec<Row>>::new());
+    for declaration in FAMILIES.iter().flat_map(|family| family.blocks).flat_map(|block| block()) {
+        match declaration.name.split_once('|') {
+            Some((container, _)) => subcommands.entry(container).or_default().push(into_row(declaration, Vec::new())),
+            None => commands.push(declaration),
+        }
+    }
+    let mut rows = Vec::new();
+    for declaration in commands {
+        let own = subcommands.remove(declaration.name).unwrap_or_default();
+        rows.push(into_row(declaration, own));
+    }
+    assert!(docs.is_empty(), "documented but not declared: {:?}", docs.keys());
+    assert!(subcommands.is_empty(), "containers that are not declared: {:?}", subcommands.keys());
+    rows
+}
+
+fn with_subcommands(rows: &'static [Row]) -> impl Iterator<Item = &'static Row> {
+    rows.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands))
+}
+
+/// The same for a name in any case. The table's contents are fixed, so clients cannot provoke long probe sequences.
+fn hash(name: &[u8]) -> usize {
+    let sum = name.iter().fold(0u32, |sum, byte| (sum ^ u32::from(byte | 0x20)).wrapping_mul(0x9E37_79B1));
+    (sum >> 16) as usize
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::spec::row::Flag;
-
-    fn all_rows() -> impl Iterator<Item = &'static Row> {
-        rows().flat_map(|row| std::iter::once(row).chain(row.subcommands))
-    }
+    use crate::command::spec::{Flag, key_positions, keys_of};
+    use crate::protocol::OwnedArgs;
 
     #[test]
     fn every_command_is_found_in_any_case() {
-        for row in rows() {
-            assert!(std::ptr::eq(lookup(row.name.as_bytes()).unwrap(), row));
-            assert!(std::ptr::eq(lookup(row.name.to_uppercase().as_bytes()).unwrap(), row));
+        for row in rows_and_subcommands() {
+            assert!(std::ptr::eq(lookup_full(row.name.as_bytes()).unwrap(), row));
+            assert!(std::ptr::eq(lookup_full(row.name.to_uppercase().as_bytes()).unwrap(), row));
         }
-        for name in [&b""[..], b"ge", b"gett", b"get\0", b"no-such-command-anywhere", b"hset"] {
+        for name in [&b""[..], b"ge", b"gett", b"get\0", b"bitfield\x7fro", b"no-such-command-anywhere"] {
             assert!(lookup(name).is_none(), "{name:?}");
         }
     }
 
     #[test]
-    fn every_op_code_has_an_apply_function_or_is_the_groups() {
-        for code in 1..OpCode::COUNT {
-            let code = OpCode(code as u16);
-            assert_eq!(apply_function(code).is_none(), code.is_group_wide(), "code {code:?}");
+    fn the_ops_of_level_1_keep_their_own_encoding_and_later_ones_log_their_arguments() {
+        for code in (0..=u16::MAX).map(OpCode) {
+            match applier(code) {
+                None => assert!(code.0 == 0 || code.level() > 1, "{code:?}"),
+                Some(Applier::Group) => assert!(code.is_group_wide(), "{code:?}"),
+                Some(Applier::Planned(_)) => assert!(code.level() == 1 && !code.is_group_wide(), "{code:?}"),
+                Some(Applier::Logged { .. }) => assert!(code.level() > 1, "{code:?}"),
+            }
         }
-        assert!(apply_function(OpCode(0)).is_none() && apply_function(OpCode(u16::MAX)).is_none());
     }
 
     #[test]
     fn flags_say_what_runs_a_command() {
-        for row in all_rows() {
-            match row.run {
-                Run::Read(_) => assert!(row.has(Flag::Readonly) && row.keys.first > 0, "{}", row.name),
-                Run::Write { .. } => assert!(row.has(Flag::Write) && row.keys.first > 0, "{}", row.name),
-                Run::Node(_) | Run::Container => assert!(row.keys.first == 0, "{}", row.name),
+        for row in rows_and_subcommands() {
+            let has_keys = !row.key_specs.is_empty();
+            let agrees = match row.run {
+                Run::Read(_) => row.has(Flag::Readonly) && has_keys,
+                Run::Write { .. } | Run::Logged { .. } => row.has(Flag::Write) && has_keys,
+                Run::Node(_) => !has_keys,
+                Run::Container => !has_keys && row.is_container(),
+            };
+            assert!(agrees, "{}", row.name);
+        }
+    }
+
+    #[test]
+    fn key_ranges_and_key_specs_agree() {
+        let words = ["0", "1", "2", "3", "4", "5", "6"];
+        for row in rows_and_subcommands().filter(|row| !row.has(Flag::MovableKeys)) {
+            for word_count in 1..=words.len() {
+                let by_range = key_positions(row, word_count).map(|position| words[position].as_bytes());
+                assert!(by_range.eq(keys_of(row, &OwnedArgs::from_words(&words[..word_count]).args())), "{}", row.name);
             }
         }
     }
 
     #[test]
-    fn subcommands_carry_their_containers_name() {
-        for row in rows() {
-            for sub in row.subcommands {
-                assert!(sub.name.starts_with(&format!("{}|", row.name)));
-                assert!(std::ptr::eq(lookup_full(sub.name.as_bytes()).unwrap(), sub));
-            }
-        }
+    fn positions_follow_first_last_and_step() {
+        let positions =
+            |name: &str, words| key_positions(lookup_full(name.as_bytes()).unwrap(), words).collect::<Vec<_>>();
+        assert_eq!(positions("get", 2), [1]);
+        assert_eq!(positions("mset", 5), [1, 3]);
+        assert_eq!(positions("del", 4), [1, 2, 3]);
+        assert_eq!(positions("rename", 3), [1, 2]);
+        assert_eq!(positions("bitop", 5), [2, 3, 4]);
+        assert_eq!(positions("object|encoding", 3), [2]);
+        assert!(positions("ping", 2).is_empty());
     }
 }

@@ -7,12 +7,12 @@ use bytes::BytesMut;
 use self::format::{Runner, print_reply, split_words};
 use crate::clock::Timestamp;
 use crate::keyspace::{Applied, HashSecret, Keyspace, PIECE_BYTES, Position, SlotState, Time};
-use crate::protocol::{ArgRange, Args, Protocol, Reply};
+use crate::protocol::{ArgRange, Args, OwnedArgs, Protocol, Reply};
 use crate::slot::{KeySlot, Slot};
 
 use super::{NodeCommand, OpCode, command_reply, help_reply, key_slot_of, table};
 use crate::command::op;
-use crate::command::spec::row::{ReadOutcome, Run};
+use crate::command::spec::{ReadOutcome, Run};
 
 #[path = "../../tests/transcripts/format.rs"]
 mod format;
@@ -43,7 +43,8 @@ impl Executor {
             Err(error) => return error.reply(reply),
         };
         match row.run {
-            Run::Write { code, plan, apply: _ } => {
+            Run::Write { .. } | Run::Logged { .. } => {
+                let (code, plan) = row.run.plan().expect("a write has a plan");
                 let mut batch = BytesMut::new();
                 let key_slot = key_slot.expect("a write has a key");
                 match op::encode(&mut batch, code, key_slot, |op| plan(args, self.now, op)) {
@@ -106,18 +107,8 @@ fn call(executor: &mut Executor, words: &[Vec<u8>]) -> Vec<String> {
 
 /// Without large values, which are not filled in yet.
 fn answer(executor: &mut Executor, words: &[Vec<u8>]) -> Reply {
-    let bytes = words.concat();
-    let mut start = 0;
-    let ranges: Vec<ArgRange> = words
-        .iter()
-        .map(|word| {
-            let range = ArgRange { start, end: start + word.len() as u32 };
-            start = range.end;
-            range
-        })
-        .collect();
     let mut reply = Reply::new(Protocol::Resp2);
-    executor.run(&Args::new(&bytes, &ranges), &mut reply);
+    executor.run(&OwnedArgs::from_words(words).args(), &mut reply);
     reply
 }
 
@@ -134,6 +125,16 @@ fn counters_answer_as_redis_does() {
 #[test]
 fn key_commands_answer_as_redis_does() {
     check("keys");
+}
+
+#[test]
+fn bitmap_commands_answer_as_redis_does() {
+    check("bitmaps");
+}
+
+#[test]
+fn conditional_writes_answer_as_redis_and_valkey_do() {
+    check("conditions");
 }
 
 #[test]
@@ -329,4 +330,46 @@ fn applying_a_batch_twice_from_equal_states_gives_equal_states() {
         runs.push((replies, run_line(&mut executor, "MGET k {k}2"), run_line(&mut executor, "PEXPIRETIME k")));
     }
     assert_eq!(runs[0], runs[1]);
+}
+
+#[test]
+fn a_logged_write_takes_its_time_from_the_stamp_and_sees_due_keys_as_absent() {
+    let mut executor = Executor::new();
+    run_line(&mut executor, "MSETEX 2 {k}a 1 {k}b 1 PX 100");
+    run_line(&mut executor, "SET {k}b 2 IFEQ 1 PX 200");
+    executor.now = Timestamp(executor.now.as_ms() + 100);
+    for (request, expected) in [
+        ("BITCOUNT {k}a", "(integer) 0"),
+        ("PTTL {k}b", "(integer) 100"),
+        ("DELIFEQ {k}a 1", "(integer) 0"),
+        ("SETBIT {k}a 7 1", "(integer) 0"),
+        ("PTTL {k}a", "(integer) -1"),
+    ] {
+        assert_eq!(run_line(&mut executor, request), [expected], "{request}");
+    }
+}
+
+#[test]
+fn bits_of_a_large_value_are_counted_after_the_lock_is_released() {
+    let mut executor = Executor::new();
+    run_line(&mut executor, "SETBIT k 4000000 1");
+    for (request, is_job) in [("BITCOUNT k", true), ("BITPOS k 1", true), ("BITCOUNT k -9 -1", false)] {
+        let args = OwnedArgs::from_words(&split_words(request));
+        let Run::Read(read) = table::resolve(&args.args()).unwrap().run else { panic!("{request} reads") };
+        let (time, reply) = (Time::new(executor.now, executor.now), &mut Reply::new(Protocol::Resp2));
+        let outcome = executor.keyspace.read(KeySlot::of_key(b"k"), |bucket| read(&args.args(), bucket, time, reply));
+        assert_eq!((matches!(outcome, ReadOutcome::Compute(_)), reply.is_empty()), (is_job, is_job), "{request}");
+    }
+}
+
+#[test]
+fn help_names_every_subcommand() {
+    let mut executor = Executor::new();
+    for container in table::rows().filter(|row| row.is_container()) {
+        let help = run_line(&mut executor, &format!("{} HELP", container.name)).join("\n");
+        for row in container.subcommands {
+            let name = row.name.split_once('|').unwrap().1.to_uppercase();
+            assert!(help.contains(&format!(") {name}")) && help.contains(row.docs.summary), "{}", row.name);
+        }
+    }
 }

@@ -33,6 +33,6 @@ pub use export::BucketExport;
 pub use import::ImportError;
 pub use rope::{PIECE_BYTES, Patch, SharedValue};
 pub use scan::ScanCursor;
-pub use store::{Counters, Keyspace, WARMED_AT_ONCE};
+pub use store::{Counters, Keyspace, LockedBucket, WARMED_AT_ONCE};
 pub use table::SubTable;
 pub use terms::{Applied, HashSecret, Marking, Position, SlotState, Time, Value};

@@ -102,6 +102,18 @@ impl SharedValue {
         })
     }
 
+    /// Like [`Self::pieces`], borrowed.
+    pub fn slices(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+        (range.start / PIECE_BYTES..range.end.div_ceil(PIECE_BYTES)).map(move |index| {
+            let start = index * PIECE_BYTES;
+            let piece = match &self.0 {
+                Form::Whole(bytes) => &bytes[start..],
+                Form::Pieces(pieces) => pieces[index].as_slice(),
+            };
+            &piece[range.start.saturating_sub(start)..PIECE_BYTES.min(range.end - start)]
+        })
+    }
+
     /// All bytes in one run. Copies those in several pieces: not under a bucket's lock.
     pub fn to_bytes(&self) -> Bytes {
         match (&self.0, self.as_slice()) {

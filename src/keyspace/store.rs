@@ -2,12 +2,13 @@
 //!
 //! Hot path. `apply` is the only way to change keys; it is called from `raft/` alone.
 
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 
 use ahash::RandomState;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
 use crate::clock::Timestamp;
 use crate::keyspace::access;
@@ -45,6 +46,10 @@ pub struct Cell {
     /// Lower bound of the bucket's earliest expiry.
     pub next_expiry: AtomicI64,
 }
+
+/// A bucket under its write lock.
+#[derive(Debug)]
+pub struct LockedBucket<'a>(RwLockWriteGuard<'a, Bucket>);
 
 #[derive(Debug, Default)]
 struct Totals {
@@ -111,6 +116,16 @@ impl Keyspace {
     /// Runs one op on a bucket. § Replay skips an op at or below the bucket's position, and the position is set under the
     /// same lock as the op's effect, so that an export can never show one without the other.
     pub fn apply<R>(&self, key_slot: KeySlot, position: Position, run: impl FnOnce(&mut Bucket) -> R) -> Applied<R> {
+        self.apply_locked(key_slot, position, |bucket| run(bucket))
+    }
+
+    /// Like [`Self::apply`], for an op that may release the lock while it computes.
+    pub fn apply_locked<R>(
+        &self,
+        key_slot: KeySlot,
+        position: Position,
+        run: impl FnOnce(&mut LockedBucket<'_>) -> R,
+    ) -> Applied<R> {
         self.change(key_slot, |bucket| {
             if bucket.position >= position {
                 return Applied::Skipped;
@@ -226,9 +241,9 @@ impl Keyspace {
     }
 
     /// Changes a bucket under its write lock and settles the books; what it threw away is freed after the lock.
-    pub(super) fn change<R>(&self, key_slot: KeySlot, change: impl FnOnce(&mut Bucket) -> R) -> R {
+    pub(super) fn change<R>(&self, key_slot: KeySlot, change: impl FnOnce(&mut LockedBucket<'_>) -> R) -> R {
         let cell = &self.cells[key_slot.index()];
-        let mut bucket = cell.bucket.write();
+        let mut bucket = LockedBucket(cell.bucket.write());
         let before = bucket.counted();
         let result = change(&mut bucket);
         let tally = std::mem::take(&mut bucket.tally);
@@ -251,6 +266,29 @@ impl Keyspace {
             self.reclaim(1);
         }
         result
+    }
+}
+
+impl LockedBucket<'_> {
+    /// Runs `work` with the lock released. § Only before the op's first change: the position is set at the op's end, so
+    /// a snapshot taken meanwhile must find the bucket as it was. Removing keys that are due at the op's stamp is no such
+    /// change, since the op does the same when it is replayed.
+    pub fn unlocked<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        RwLockWriteGuard::unlocked_fair(&mut self.0, work)
+    }
+}
+
+impl Deref for LockedBucket<'_> {
+    type Target = Bucket;
+
+    fn deref(&self) -> &Bucket {
+        &self.0
+    }
+}
+
+impl DerefMut for LockedBucket<'_> {
+    fn deref_mut(&mut self) -> &mut Bucket {
+        &mut self.0
     }
 }
 

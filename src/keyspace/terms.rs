@@ -99,6 +99,18 @@ impl Value<'_> {
         }
     }
 
+    /// Copies the bytes from `offset` on into `out`, which is filled up with zeros where the value ends.
+    pub fn read_at(&self, offset: usize, out: &mut [u8]) {
+        let range = offset.min(self.len())..(offset + out.len()).min(self.len());
+        let mut rest = out;
+        let mut put = |bytes: &[u8]| rest.split_off_mut(..bytes.len()).expect("the range fits").copy_from_slice(bytes);
+        match self {
+            Self::Slice(bytes) => put(&bytes[range]),
+            Self::Shared(value) => value.slices(range).for_each(put),
+        }
+        rest.fill(0);
+    }
+
     /// The value without its lock; a small one is copied.
     pub fn into_shared(self) -> SharedValue {
         match self {

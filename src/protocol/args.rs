@@ -43,6 +43,11 @@ impl<'a> Args<'a> {
         Some(&self.bytes[range.start as usize..range.end as usize])
     }
 
+    /// The words behind the first `count`, as a request of their own.
+    pub fn behind(&self, count: usize) -> Self {
+        Self { bytes: self.bytes, ranges: self.ranges.get(count..).unwrap_or_default() }
+    }
+
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a> {
         let bytes = self.bytes;
         self.ranges.iter().map(move |range| &bytes[range.start as usize..range.end as usize])
@@ -67,11 +72,20 @@ pub struct OwnedArgs {
 
 impl OwnedArgs {
     pub fn copy(args: &Args<'_>) -> Self {
-        let mut bytes = Vec::with_capacity(args.iter().map(<[u8]>::len).sum());
-        let mut ranges = Vec::with_capacity(args.len());
-        for arg in args.iter() {
+        Self::collect(args.iter(), args.iter().map(<[u8]>::len).sum())
+    }
+
+    pub fn from_words(words: &[impl AsRef<[u8]>]) -> Self {
+        let words = words.iter().map(AsRef::as_ref);
+        Self::collect(words.clone(), words.map(<[u8]>::len).sum())
+    }
+
+    fn collect<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>, total_bytes: usize) -> Self {
+        let mut bytes = Vec::with_capacity(total_bytes);
+        let mut ranges = Vec::with_capacity(words.len());
+        for word in words {
             let start = bytes.len() as u32;
-            bytes.extend_from_slice(arg);
+            bytes.extend_from_slice(word);
             ranges.push(ArgRange { start, end: bytes.len() as u32 });
         }
         Self { bytes: bytes.into_boxed_slice(), ranges: ranges.into_boxed_slice() }

@@ -30,9 +30,11 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 5] = [
+pub const TRANSCRIPTS: [(&str, &str); 7] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
+    ("bitmaps", include_str!("bitmaps.txt")),
+    ("conditions", include_str!("conditions.txt")),
     ("keys", include_str!("keys.txt")),
     ("lcs", include_str!("lcs.txt")),
     ("command", include_str!("command.txt")),

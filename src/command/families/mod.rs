@@ -1,4 +1,23 @@
-//! The commands, by family.
+//! The commands, by family. Each file declares its commands in a `commands!` block above their functions, and each
+//! family documents them in its `docs.txt`. `spec/declare.rs` explains the form.
 
-pub mod generic;
-pub mod string;
+mod bitmap;
+mod generic;
+mod node;
+mod string;
+
+use crate::command::spec::{Applier, Duration, Family, OpCode};
+
+pub use generic::plan_expire_due;
+pub use string::large_patch;
+
+pub const FAMILIES: &[Family] = &[string::FAMILY, bitmap::FAMILY, generic::FAMILY, node::FAMILY];
+
+/// Ops that are no command's own.
+pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[
+    (OpCode::EXPIRE_DUE, Applier::Planned(generic::apply_expire_due)),
+    (OpCode::FLUSH, Applier::Group),
+    (OpCode::FOUND, Applier::Group),
+    (OpCode::MOVE, Applier::Group),
+    (string::SET_IF_EQUAL, Applier::Logged { run: string::set_if_equal, duration: Duration::Short }),
+];

@@ -1,16 +1,13 @@
-//! `COMMAND` in all its forms, answered from the table alone. `COMMAND DOCS` is in `introspection_docs.rs`.
-
-use crate::protocol::{ArgRange, Args, Reply};
+//! `COMMAND` in all its forms, answered from the table alone. `COMMAND DOCS` is in `docs.rs`.
 
 use crate::command::errors::WireError;
-use crate::command::introspection::docs as introspection_docs;
-use crate::command::parse::glob;
-use crate::command::spec::key_positions::{key_positions, key_uses};
-use crate::command::spec::node_command::CommandCommand;
-use crate::command::spec::row::{KeyBegin, KeyFind, KeyRange, KeySpec, Row};
+use crate::command::introspection::docs::{self, reply_words};
+use crate::command::parse::{GLOB_STEPS_MAX, Keyword, glob_matches_ignoring_case};
+use crate::command::spec::{CommandCommand, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec, Row};
 use crate::command::table;
+use crate::protocol::{Args, Reply};
 
-/// All commands, some thirty times: who names one over and over is told of no more.
+/// A request that names commands over and over gets null for those beyond this many bytes of reply.
 const INFO_BYTES_MAX: usize = 1 << 20;
 
 /// Answers `COMMAND` or one of its subcommands (`HELP` aside).
@@ -19,10 +16,14 @@ pub fn reply(which: CommandCommand, args: &Args<'_>, reply: &mut Reply) {
         CommandCommand::All => reply_all(reply),
         CommandCommand::Count => reply.integer(table::rows().count() as i64),
         CommandCommand::Info => reply_info(args, reply),
-        CommandCommand::Docs => introspection_docs::reply(args, reply),
+        CommandCommand::Docs => docs::reply(args, reply),
         CommandCommand::List => reply_list(args, reply),
-        CommandCommand::Getkeys => reply_keys(args, reply),
-        CommandCommand::Getkeysandflags => reply_keys_and_flags(args, reply),
+        CommandCommand::Getkeys => reply_keys(args, reply, |key, _, reply| reply.bulk(key)),
+        CommandCommand::Getkeysandflags => reply_keys(args, reply, |key, flags, reply| {
+            reply.array(2);
+            reply.bulk(key);
+            reply_words(flags.iter().map(|flag| flag.text()), reply);
+        }),
     }
 }
 
@@ -75,14 +76,6 @@ fn reply_row(row: &Row, reply: &mut Reply) {
     }
 }
 
-/// A set of simple strings.
-pub(super) fn reply_words(words: impl ExactSizeIterator<Item = &'static str>, reply: &mut Reply) {
-    reply.set(words.len());
-    for word in words {
-        reply.simple(word);
-    }
-}
-
 fn reply_key_spec(spec: &KeySpec, reply: &mut Reply) {
     reply.map(3 + usize::from(spec.notes.is_some()));
     if let Some(notes) = spec.notes {
@@ -92,19 +85,28 @@ fn reply_key_spec(spec: &KeySpec, reply: &mut Reply) {
     reply.bulk(b"flags");
     reply_words(spec.flags.iter().map(|flag| flag.text()), reply);
     reply.bulk(b"begin_search");
-    let KeyBegin::Index(index) = spec.begin;
-    reply_search("index", &[("index", index)], reply);
+    match spec.begin {
+        KeyBegin::Index(index) => reply_search("index", None, &[("index", index)], reply),
+        KeyBegin::Keyword { keyword, from } => reply_search("keyword", Some(keyword), &[("startfrom", from)], reply),
+    }
     reply.bulk(b"find_keys");
-    let KeyFind::Range { last, step, limit } = spec.find;
-    reply_search("range", &[("lastkey", last), ("keystep", step), ("limit", limit)], reply);
+    let (kind, numbers) = match spec.find {
+        KeyFind::Range { last, step, limit } => ("range", [("lastkey", last), ("keystep", step), ("limit", limit)]),
+        KeyFind::Counted { step } => ("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", step)]),
+    };
+    reply_search(kind, None, &numbers, reply);
 }
 
-fn reply_search(kind: &str, numbers: &[(&str, i16)], reply: &mut Reply) {
+fn reply_search(kind: &str, keyword: Option<&str>, numbers: &[(&str, i16)], reply: &mut Reply) {
     reply.map(2);
     reply.bulk(b"type");
     reply.bulk(kind.as_bytes());
     reply.bulk(b"spec");
-    reply.map(numbers.len());
+    reply.map(numbers.len() + usize::from(keyword.is_some()));
+    if let Some(keyword) = keyword {
+        reply.bulk(b"keyword");
+        reply.bulk(keyword.as_bytes());
+    }
     for (name, number) in numbers {
         reply.bulk(name.as_bytes());
         reply.integer(i64::from(*number));
@@ -124,9 +126,9 @@ fn reply_list(args: &Args<'_>, reply: &mut Reply) {
 
 fn listed_names(args: &Args<'_>) -> Result<Vec<&'static str>, WireError> {
     let filter = list_filter(args)?;
-    let mut steps = glob::STEPS_MAX;
+    let mut steps = GLOB_STEPS_MAX;
     let mut names = Vec::new();
-    for row in table::rows().flat_map(|row| std::iter::once(row).chain(row.subcommands)) {
+    for row in table::rows_and_subcommands() {
         if filter.lets_through(row, &mut steps)? {
             names.push(row.name);
         }
@@ -149,7 +151,7 @@ fn list_filter<'a>(args: &Args<'a>) -> Result<ListFilter<'a>, WireError> {
     if !by.eq_ignore_ascii_case(b"filterby") {
         return Err(WireError::Syntax);
     }
-    match kind.to_ascii_lowercase().as_slice() {
+    match Keyword::new(kind).as_bytes() {
         b"module" => Ok(ListFilter::Module),
         b"aclcat" => Ok(ListFilter::Category(value)),
         b"pattern" => Ok(ListFilter::Pattern(value)),
@@ -166,76 +168,40 @@ impl ListFilter<'_> {
             Self::Category(name) => {
                 row.categories.iter().any(|category| category.text().as_bytes()[1..].eq_ignore_ascii_case(name))
             }
-            Self::Pattern(pattern) => glob::matches_ignoring_case(pattern, row.name.as_bytes(), steps)?,
+            Self::Pattern(pattern) => glob_matches_ignoring_case(pattern, row.name.as_bytes(), steps)?,
         })
     }
 }
 
-fn reply_keys(args: &Args<'_>, reply: &mut Reply) {
-    let inner = InnerRequest::copy(args);
-    let inner = inner.args();
-    match row_with_keys(&inner) {
+/// Answers with the keys of the request that begins at the third word, each as `reply_key` writes it.
+fn reply_keys(args: &Args<'_>, reply: &mut Reply, reply_key: fn(&[u8], &[KeyFlag], &mut Reply)) {
+    let request = args.behind(2);
+    match key_uses(&request) {
         Err(error) => error.reply(reply),
-        Ok(row) => {
-            let keys: Vec<&[u8]> = key_positions(row, inner.len()).filter_map(|position| inner.get(position)).collect();
-            reply.array(keys.len());
-            for key in keys {
-                reply.bulk(key);
-            }
-        }
-    }
-}
-
-fn reply_keys_and_flags(args: &Args<'_>, reply: &mut Reply) {
-    let inner = InnerRequest::copy(args);
-    let inner = inner.args();
-    match row_with_keys(&inner) {
-        Err(error) => error.reply(reply),
-        Ok(row) => {
-            let uses = key_uses(row, &inner);
+        Ok(uses) => {
             reply.array(uses.len());
-            for key_use in uses {
-                reply.array(2);
-                reply.bulk(&inner[key_use.position]);
-                reply_words(key_use.flags.iter().map(|flag| flag.text()), reply);
-            }
+            uses.into_iter().for_each(|(position, flags)| reply_key(&request[position], flags, reply));
         }
     }
 }
 
-fn row_with_keys(inner: &Args<'_>) -> Result<&'static Row, WireError> {
-    let row = inner.get(0).and_then(table::lookup).ok_or(WireError::GetkeysUnknown)?;
-    let row = match inner.get(1) {
+/// The position of each key, and what the request does to it.
+fn key_uses(request: &Args<'_>) -> Result<Vec<(usize, &'static [KeyFlag])>, WireError> {
+    let row = request.get(0).and_then(table::lookup).ok_or(WireError::GetkeysUnknown)?;
+    let row = match request.get(1) {
         Some(word) if row.is_container() => table::subcommand(row, word).ok_or(WireError::GetkeysUnknown)?,
         Some(_) | None => row,
     };
-    if row.keys == KeyRange::NONE {
-        Err(WireError::GetkeysWithoutKeys)
-    } else if !row.accepts(inner.len()) {
-        Err(WireError::GetkeysArity)
-    } else {
-        Ok(row)
+    if row.key_specs.is_empty() {
+        return Err(WireError::GetkeysWithoutKeys);
     }
-}
-
-/// The request that `COMMAND GETKEYS` is asked about: its third word and what follows.
-struct InnerRequest {
-    bytes: Vec<u8>,
-    ranges: Vec<ArgRange>,
-}
-
-impl InnerRequest {
-    fn copy(args: &Args<'_>) -> Self {
-        let mut inner = Self { bytes: Vec::new(), ranges: Vec::new() };
-        for word in args.iter().skip(2) {
-            let start = inner.bytes.len() as u32;
-            inner.bytes.extend_from_slice(word);
-            inner.ranges.push(ArgRange { start, end: inner.bytes.len() as u32 });
-        }
-        inner
+    if !row.accepts(request.len()) {
+        return Err(WireError::GetkeysArity);
     }
-
-    fn args(&self) -> Args<'_> {
-        Args::new(&self.bytes, &self.ranges)
+    let mut uses = Vec::new();
+    for spec in row.key_specs {
+        let flags = spec.flags_for(request);
+        uses.extend(spec.positions(request).ok_or(WireError::GetkeysInvalid)?.map(|position| (position, flags)));
     }
+    if uses.is_empty() { Err(WireError::GetkeysInvalid) } else { Ok(uses) }
 }

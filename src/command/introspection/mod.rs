@@ -1,5 +1,8 @@
-//! COMMAND and HELP.
+//! What the table tells clients about itself: COMMAND with its subcommands, and every container's HELP.
 
-pub mod command;
-pub mod docs;
-pub mod help;
+mod command;
+mod docs;
+mod help;
+
+pub use command::reply as command_reply;
+pub use help::reply as help_reply;

@@ -1,5 +1,17 @@
-//! Parsers for the words of a request.
+//! Parsers for the words of a request: the argument cursor, numbers, expire times and glob patterns.
 
-pub mod float80;
-pub mod glob;
-pub mod number;
+mod argv;
+mod expire_time;
+mod float80;
+mod glob;
+mod number;
+
+#[cfg(test)]
+pub use argv::SHARED_VALUE_BYTES_MIN;
+pub use argv::{Argv, Keyword, stored_value};
+pub use expire_time::ExpireUnit;
+pub use float80::Float80;
+pub use glob::{
+    STEPS_MAX as GLOB_STEPS_MAX, matches as glob_matches, matches_ignoring_case as glob_matches_ignoring_case,
+};
+pub use number::{IntegerText, integer_argument, parse_integer};

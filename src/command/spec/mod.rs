@@ -1,5 +1,37 @@
-//! What a row of the command table is made of.
+//! What a command is made of: its row and the line that declares it, its keys, the bytes of its op, and the views of
+//! the data on which its function runs. The commands themselves are in `families/`.
 
-pub mod key_positions;
-pub mod node_command;
-pub mod row;
+mod codec;
+mod declare;
+mod docs;
+mod flags;
+mod job;
+mod keys;
+mod node_command;
+mod read_view;
+mod replies;
+mod routing;
+mod row;
+mod syntax;
+mod write_view;
+
+pub use codec::{
+    ARGUMENT_BYTES_MAX, Apply, BODY_BYTES_MAX, DamagedBody, HEADER_BYTES, KEY_BYTES_MAX, Op, OpCode, OpReader,
+    OpWriter, STRING_BYTES_MAX, argument_ranges, encode, plan_arguments,
+};
+pub use declare::{Declaration, Family};
+pub(crate) use declare::{clause, commands};
+pub use docs::{DocsLine, Group};
+pub use flags::{Category, Flag, Tip};
+pub use job::Job;
+pub use keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
+pub use node_command::{
+    ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
+    LatencyCommand, MemoryCommand, NodeCommand, SlowlogCommand,
+};
+pub use read_view::{Db, ReadOutcome};
+pub use replies::{reply_or_error, reply_range, reply_value};
+pub use routing::{key_positions, key_slot_of, keys_of};
+pub use row::{Applier, ApplyFn, Duration, PlanFn, ReadFn, Row, Run};
+pub use syntax::{Argument, ArgumentType};
+pub use write_view::{DbMut, Expiry};

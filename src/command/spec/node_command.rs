@@ -33,8 +33,9 @@ pub enum NodeCommand {
     Slowlog(SlowlogCommand),
     Latency(LatencyCommand),
     Cluster(ClusterCommand),
-    /// `X HELP` of any container: `help::reply` answers it.
+    /// `X HELP` of any container: `help_reply` answers it.
     Help,
+    Role,
 }
 
 /// Subcommands of `CLIENT`; its `HELP` is `NodeCommand::Help`.

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 
 use crate::command::op::{self, OpWriter};
-use crate::command::{LcsJob, OpCode, Row, WireError};
+use crate::command::{Job, OpCode, Row, WireError};
 use crate::keyspace::Marking;
 use crate::protocol::{OwnedArgs, Protocol, Replies};
 use crate::raft::batch;
@@ -59,7 +59,7 @@ pub enum ChunkOutcome {
 pub struct ChunkJob {
     /// Index among the items that are answered; its reply in the outcome is empty.
     pub item: usize,
-    pub job: Box<LcsJob>,
+    pub job: Box<Job>,
 }
 
 impl Chunk {

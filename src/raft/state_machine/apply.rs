@@ -10,7 +10,7 @@ use openraft::EntryPayload;
 
 use crate::clock::Timestamp;
 use crate::command::op::{self, DecodeError, Op};
-use crate::command::{LcsJob, ReadOutcome, Row, Run, WireError};
+use crate::command::{Job, ReadOutcome, Row, Run, WireError};
 use crate::keyspace::{Applied, Marking, Position, SlotState, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
 use crate::protocol::{OwnedArgs, REPLY_BYTES_MAX, Reply};
@@ -23,6 +23,14 @@ use crate::slot::KeySlot;
 
 /// So many bytes count for an op.
 const BYTES_PER_OP: usize = 4096;
+
+/// Whether applying the entry can take much longer than its size suggests.
+pub fn may_take_long(entry: &Entry) -> bool {
+    match &entry.payload {
+        EntryPayload::Normal(batch) => batch.0.get(batch::HEADER_BYTES..).is_some_and(op::may_take_long),
+        EntryPayload::Blank | EntryPayload::Membership(_) => false,
+    }
+}
 
 /// What it took, in ops.
 pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
@@ -187,7 +195,7 @@ impl EntryRun<'_> {
         (row, args, key_slot): (&'static Row, &OwnedArgs, KeySlot),
         marking: Marking,
         reply: &mut Reply,
-    ) -> Option<Box<LcsJob>> {
+    ) -> Option<Box<Job>> {
         if reply.total_len() > REPLY_BYTES_MAX {
             WireError::ReplyTooLarge.reply(reply);
             return None;

@@ -8,10 +8,11 @@ use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 
 use crate::planted::{self, Bug};
+use crate::raft::blocking::blocking;
 use crate::raft::failpoints;
 use crate::raft::log::GroupLog;
 use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, SnapshotFile};
-use crate::raft::state_machine::apply::apply_entry;
+use crate::raft::state_machine::apply::{apply_entry, may_take_long};
 use crate::raft::state_machine::group_state::{Applied, GroupState};
 use crate::raft::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
 use crate::raft::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -67,7 +68,13 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             {
                 failpoints::before("joint", self.state.id.0).await;
             }
-            applied += apply_entry(&self.state, &entry)?;
+            applied += if may_take_long(&entry) {
+                // § This thread answers heartbeats: seconds of work here would cause an election.
+                let state = self.state.clone();
+                blocking(move || apply_entry(&state, &entry)).await??
+            } else {
+                apply_entry(&self.state, &entry)?
+            };
             if let Some(responder) = responder {
                 responder.send(());
             }

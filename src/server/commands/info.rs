@@ -1,4 +1,4 @@
-//! INFO: which sections are asked for. `info_text` writes them, `info_figures` gathers what they say.
+//! ROLE, and INFO: which sections are asked for. `info_text` writes them, `info_figures` gathers what they say.
 
 use std::collections::BTreeSet;
 
@@ -33,6 +33,15 @@ pub fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let sections = wanted(words);
     let figures = Figures::gather(&sections, context.shared);
     context.reply.verbatim("txt", info_text::render(&sections, &figures).as_bytes());
+}
+
+/// Agrees with INFO replication: every node is a master, since it can lead one group and follow in another.
+pub fn role(context: &mut CommandContext<'_>) {
+    let offset = Figures::gather(&BTreeSet::new(), context.shared).replication_offset();
+    context.reply.array(3);
+    context.reply.bulk(b"master");
+    context.reply.integer(i64::try_from(offset).unwrap_or(i64::MAX));
+    context.reply.array(0);
 }
 
 #[cfg(test)]

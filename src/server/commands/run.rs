@@ -30,6 +30,7 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Flushall
         | NodeCommand::Flushdb
         | NodeCommand::Info
+        | NodeCommand::Role
         | NodeCommand::Wait
         | NodeCommand::Debug
         | NodeCommand::Shutdown
@@ -68,6 +69,7 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         | NodeCommand::Flushall
         | NodeCommand::Flushdb
         | NodeCommand::Info
+        | NodeCommand::Role
         | NodeCommand::Wait
         | NodeCommand::Debug
         | NodeCommand::Shutdown
@@ -100,6 +102,7 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Wait => wait::wait(args, context).await,
         NodeCommand::Cluster(which) => cluster::run(which, args, context).await,
         NodeCommand::Info => info::info(args, context),
+        NodeCommand::Role => info::role(context),
         NodeCommand::Config(which) => config::run(which, args, context).await,
         NodeCommand::Slowlog(which) => observe::slowlog(which, args, context),
         NodeCommand::Latency(which) => observe::latency(which, args, context),

@@ -70,7 +70,7 @@ pub fn dispatch(args: &Args<'_>, shared: &Shared, session: &Session, paused: Opt
 
 fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispatch {
     match row.run {
-        Run::Read(_) | Run::Write { .. } => dispatch_keyed(row, args, shared),
+        Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => dispatch_keyed(row, args, shared),
         Run::Node(command) if commands::runs_in_place(command) => Dispatch::InPlace { row, command },
         Run::Node(command) => Dispatch::Alone { row, command },
         Run::Container => Dispatch::Refused { row: Some(row), error: WireError::WrongArity(row.name) },
@@ -115,7 +115,7 @@ fn is_named(args: &Args<'_>, names: &[&[u8]]) -> bool {
 }
 
 fn is_write(row: &Row) -> bool {
-    matches!(row.run, Run::Write { .. })
+    row.run.plan().is_some()
 }
 
 fn bytes_of(args: &Args<'_>) -> usize {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::command::{self, LcsJob, NodeCommand, PlanFn, ReadFn, ReadOutcome, Row, Run, WireError};
+use crate::command::{self, NodeCommand, ReadFn, ReadOutcome, Row, Run, WireError};
 use crate::config::ReadMode;
 use crate::keyspace::{Marking, SlotState, Time};
 use crate::planted::{self, Bug};
@@ -83,7 +83,7 @@ pub struct Load {
 #[derive(Debug)]
 pub struct Job {
     pub step: usize,
-    pub job: Box<LcsJob>,
+    pub job: Box<command::Job>,
 }
 
 #[derive(Debug, Default)]
@@ -126,7 +126,7 @@ enum LocalRead {
     Answered,
     Due,
     NotOwned,
-    Compute(Box<LcsJob>),
+    Compute(Box<command::Job>),
 }
 
 impl Stretch {
@@ -316,7 +316,7 @@ enum KeyedOutcome {
     InChunk,
     /// Has to be tried again: there is no lease.
     Pending,
-    Compute(Box<LcsJob>),
+    Compute(Box<command::Job>),
 }
 
 fn run_keyed<'g>(
@@ -327,7 +327,7 @@ fn run_keyed<'g>(
     reply: &mut Reply,
 ) -> KeyedOutcome {
     match keyed.row.run {
-        Run::Write { code, plan, .. } => match plan_write(keyed, code, plan, load) {
+        Run::Write { .. } | Run::Logged { .. } => match plan_write(keyed, load) {
             Ok(()) => {
                 load.wrote = true;
                 load.items.push(keyed.index);
@@ -363,7 +363,8 @@ fn run_keyed<'g>(
     }
 }
 
-fn plan_write(keyed: &KeyedStep<'_>, code: command::OpCode, plan: PlanFn, load: &mut Load) -> Result<(), WireError> {
+fn plan_write(keyed: &KeyedStep<'_>, load: &mut Load) -> Result<(), WireError> {
+    let (code, plan) = keyed.row.run.plan().expect("a write has a plan");
     let now = load.group.time().clock;
     load.chunk.push_op(code, keyed.key_slot, keyed.args.span(), |writer| plan(&keyed.args, now, writer))
 }
@@ -377,8 +378,7 @@ fn ride_along(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
 /// § A read that finds a key past due by the clock does not answer "expired" by itself: the log deletes the key, and the read is
 /// answered behind that.
 fn ask_the_log(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
-    let positions = command::key_positions(keyed.row, keyed.args.len());
-    let keys = positions.filter_map(|position| keyed.args.get(position));
+    let keys = command::keys_of(keyed.row, &keyed.args);
     load.chunk
         .push_silent(command::OpCode::EXPIRE_DUE, keyed.key_slot, |writer| command::plan_expire_due(keys, writer));
     ride_along(keyed, load)

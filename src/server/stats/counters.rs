@@ -50,8 +50,7 @@ fn address(row: &'static Row) -> usize {
 
 impl Default for Stats {
     fn default() -> Self {
-        let rows: Vec<&'static Row> =
-            command::table::rows().flat_map(|row| std::iter::once(row).chain(row.subcommands)).collect();
+        let rows: Vec<&'static Row> = command::table::rows_and_subcommands().collect();
         // Addresses of our own statics: nobody can flood this table, so the seeds may be fixed.
         let mut numbers = HashMap::with_hasher(ahash::RandomState::with_seeds(1, 2, 3, 4));
         numbers.extend(rows.iter().zip(0..).map(|(row, number)| (address(row), number)));

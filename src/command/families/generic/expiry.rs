@@ -4,74 +4,22 @@
 //! Body of an EXPIRE op: `key bytes | expire time i64 | condition u8`; of PERSIST: `key bytes`; of EXPIRE_DUE: a run of
 //! `key bytes`.
 
-use std::ops::Range;
-
 use crate::clock::Timestamp;
-use crate::keyspace::{Bucket, Entry, Lookup, Time, Value};
+use crate::command::errors::WireError;
+use crate::command::parse::{Argv, ExpireUnit, integer_argument};
+use crate::command::spec::{Apply, DamagedBody, Db, OpReader, OpWriter, commands};
 use crate::protocol::{Args, Reply};
 
-use crate::command::errors::WireError;
-use crate::command::op::{Apply, DamagedBody, OpReader, OpWriter};
-use crate::command::parse::number::integer_argument;
-use crate::command::spec::row::ReadOutcome;
-
-/// What a time argument counts, and from where.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ExpireUnit {
-    Seconds,
-    Milliseconds,
-    UnixSeconds,
-    UnixMilliseconds,
-}
-
-impl ExpireUnit {
-    /// The unit of the option `name`, in lower case.
-    pub fn of_option(name: &[u8]) -> Option<Self> {
-        match name {
-            b"ex" => Some(Self::Seconds),
-            b"px" => Some(Self::Milliseconds),
-            b"exat" => Some(Self::UnixSeconds),
-            b"pxat" => Some(Self::UnixMilliseconds),
-            _ => None,
-        }
-    }
-
-    /// The absolute time that `amount` means; `None` on overflow.
-    fn absolute(self, amount: i64, now: Timestamp) -> Option<Timestamp> {
-        let (per_unit, base) = match self {
-            Self::Seconds => (1000, now.as_ms()),
-            Self::Milliseconds => (1, now.as_ms()),
-            Self::UnixSeconds => (1000, 0),
-            Self::UnixMilliseconds => (1, 0),
-        };
-        amount.checked_mul(per_unit)?.checked_add(base).map(Timestamp)
-    }
-}
-
-/// The absolute expire time of a SET, SETEX, PSETEX or GETEX: the amount must be positive.
-pub fn value_expire_at(
-    text: &[u8],
-    unit: ExpireUnit,
-    now: Timestamp,
-    command: &'static str,
-) -> Result<Timestamp, WireError> {
-    let amount = integer_argument(text)?;
-    if amount <= 0 {
-        return Err(WireError::InvalidExpire(command));
-    }
-    unit.absolute(amount, now).ok_or(WireError::InvalidExpire(command))
-}
-
-/// The whole value as a bulk; a large one by reference count.
-pub fn reply_value(entry: &Entry<'_>, reply: &mut Reply) {
-    reply_range(entry, 0..entry.value_len(), reply);
-}
-
-pub fn reply_range(entry: &Entry<'_>, range: Range<usize>, reply: &mut Reply) {
-    match entry.value() {
-        Value::Slice(bytes) => reply.bulk(&bytes[range]),
-        Value::Shared(value) => reply.bulk_pieces(range.len(), value.pieces(range)),
-    }
+commands! { [Keyspace]
+    "expire"      -3 [Write Fast]    key(1, Edit) planned(EXPIRE, plan_expire, apply_expire);
+    "pexpire"     -3 [Write Fast]    key(1, Edit) planned(PEXPIRE, plan_pexpire, apply_expire);
+    "expireat"    -3 [Write Fast]    key(1, Edit) planned(EXPIREAT, plan_expireat, apply_expire);
+    "pexpireat"   -3 [Write Fast]    key(1, Edit) planned(PEXPIREAT, plan_pexpireat, apply_expire);
+    "persist"      2 [Write Fast]    key(1, Edit) planned(PERSIST, plan_persist, apply_persist);
+    "ttl"          2 [Readonly Fast] key(1, Read) tips(Varies) read(ttl);
+    "pttl"         2 [Readonly Fast] key(1, Read) tips(Varies) read(pttl);
+    "expiretime"   2 [Readonly Fast] key(1, Read) read(expiretime);
+    "pexpiretime"  2 [Readonly Fast] key(1, Read) read(pexpiretime);
 }
 
 const IF_NONE: u8 = 1;
@@ -79,19 +27,19 @@ const IF_ANY: u8 = 2;
 const IF_GREATER: u8 = 4;
 const IF_LESS: u8 = 8;
 
-pub fn plan_expire(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_expire(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_expire_in(args, ExpireUnit::Seconds, now, "expire", op)
 }
 
-pub fn plan_pexpire(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_pexpire(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_expire_in(args, ExpireUnit::Milliseconds, now, "pexpire", op)
 }
 
-pub fn plan_expireat(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_expireat(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_expire_in(args, ExpireUnit::UnixSeconds, now, "expireat", op)
 }
 
-pub fn plan_pexpireat(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_pexpireat(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_expire_in(args, ExpireUnit::UnixMilliseconds, now, "pexpireat", op)
 }
 
@@ -127,7 +75,7 @@ fn plan_expire_in(
     Ok(())
 }
 
-pub fn apply_expire(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+fn apply_expire(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let key = op.bytes()?;
     let expire_at = Timestamp(op.i64()?);
     let conditions = op.u8()?;
@@ -155,12 +103,12 @@ pub fn apply_expire(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Re
     Ok(())
 }
 
-pub fn plan_persist(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_persist(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     op.bytes(&args[1]);
     Ok(())
 }
 
-pub fn apply_persist(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+fn apply_persist(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let key = op.bytes()?;
     let had_one = apply.bucket.live(key, apply.stamp).is_some_and(|entry| entry.expire_at().is_some());
     if had_one {
@@ -187,40 +135,36 @@ pub fn apply_expire_due(op: &mut OpReader<'_>, apply: &mut Apply<'_>, _reply: &m
     Ok(())
 }
 
-pub fn read_ttl(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    read_time(args, bucket, time, reply, |at| to_seconds(remaining_ms(at, time)))
+fn ttl(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_time(args, db, reply, |at, now| to_seconds(remaining_ms(at, now)))
 }
 
-pub fn read_pttl(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    read_time(args, bucket, time, reply, |at| remaining_ms(at, time))
+fn pttl(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_time(args, db, reply, remaining_ms)
 }
 
-pub fn read_expiretime(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    read_time(args, bucket, time, reply, |at| to_seconds(at.as_ms()))
+fn expiretime(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_time(args, db, reply, |at, _| to_seconds(at.as_ms()))
 }
 
-pub fn read_pexpiretime(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    read_time(args, bucket, time, reply, Timestamp::as_ms)
+fn pexpiretime(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_time(args, db, reply, |at, _| at.as_ms())
 }
 
-/// -2 without the key, -1 without an expire time, else what `show` makes of it.
-fn read_time(
-    args: &Args<'_>,
-    bucket: &Bucket,
-    time: Time,
+/// -2 without the key, -1 without an expire time, else what `show` makes of that time and the present.
+fn reply_time(
+    mut args: Argv<'_>,
+    db: &mut Db<'_>,
     reply: &mut Reply,
-    show: impl FnOnce(Timestamp) -> i64,
-) -> ReadOutcome {
-    match bucket.get(&args[1], time) {
-        Lookup::Due => return ReadOutcome::Due,
-        Lookup::Miss => reply.integer(-2),
-        Lookup::Hit(entry) => reply.integer(entry.expire_at().map_or(-1, show)),
-    }
-    ReadOutcome::Done
+    show: fn(Timestamp, Timestamp) -> i64,
+) -> Result<(), WireError> {
+    let now = db.time().clock;
+    reply.integer(db.entry(args.word()?).map_or(-2, |entry| entry.expire_at().map_or(-1, |at| show(at, now))));
+    Ok(())
 }
 
-fn remaining_ms(at: Timestamp, time: Time) -> i64 {
-    at.as_ms().saturating_sub(time.clock.as_ms()).max(0)
+fn remaining_ms(at: Timestamp, now: Timestamp) -> i64 {
+    at.as_ms().saturating_sub(now.as_ms()).max(0)
 }
 
 /// Rounded as Redis does.

@@ -1,31 +1,35 @@
 //! Commands on keys whatever they hold: DEL, UNLINK, EXISTS, TOUCH, TYPE, RENAME, RENAMENX, COPY.
 
 use crate::clock::Timestamp;
-use crate::keyspace::{Bucket, Entry, Lookup, SharedValue, Time, Value, ValueType};
+use crate::command::errors::WireError;
+use crate::command::parse::{Argv, integer_argument};
+use crate::command::spec::{Apply, DamagedBody, Db, OpReader, OpWriter, commands};
+use crate::keyspace::{Entry, SharedValue, Value, ValueType};
 use crate::protocol::{Args, Reply};
 
-use crate::command::errors::WireError;
-use crate::command::op::{Apply, DamagedBody, OpReader, OpWriter};
-use crate::command::parse::number::integer_argument;
-use crate::command::spec::row::ReadOutcome;
+commands! { [Keyspace]
+    "del"      -2 [Write]         keys(1, -1, 1, Delete) tips(Split Sum) planned(DEL, plan_del, apply_del);
+    "unlink"   -2 [Write Fast]    keys(1, -1, 1, Delete) tips(Split Sum) planned(UNLINK, plan_del, apply_del);
+    "exists"   -2 [Readonly Fast] keys(1, -1, 1, Peek) tips(Split Sum) read(exists);
+    "touch"    -2 [Readonly Fast] keys(1, -1, 1, Peek) tips(Split Sum) read(touch);
+    "type"      2 [Readonly Fast] key(1, Peek) read(type_of);
+    "rename"    3 [Write]         key(1, Take) key(2, Replace) planned(RENAME, plan_rename, apply_rename);
+    "renamenx"  3 [Write Fast]    key(1, Take) key(2, Create) planned(RENAMENX, plan_rename, apply_renamenx);
+    "copy"     -3 [Write DenyOom] key(1, Read) key(2, Replace) planned(COPY, plan_copy, apply_copy);
+}
 
 /// How many databases COPY's `DB` knows by number, as in Redis's default configuration; all but 0 are refused.
 const DB_COUNT: i64 = 16;
 
-/// Body of a DEL op: a run of `key bytes`.
-pub fn plan_del(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+/// Body of DEL and UNLINK, which are the same here: a run of `key bytes`.
+fn plan_del(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     for key in args.iter().skip(1) {
         op.bytes(key);
     }
     Ok(())
 }
 
-/// The same as DEL: freeing is off the connection's path anyway.
-pub fn plan_unlink(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
-    plan_del(args, now, op)
-}
-
-pub fn apply_del(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+fn apply_del(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let mut count = 0;
     while !op.is_empty() {
         let key = op.bytes()?;
@@ -36,59 +40,33 @@ pub fn apply_del(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply
 }
 
 /// Counts a key as often as it is named.
-pub fn read_exists(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    count_keys(args, bucket, time, reply, |_| {})
+fn exists(keys: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply.integer(keys.filter_map(|key| db.entry(key)).count() as i64);
+    Ok(())
 }
 
-pub fn read_touch(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    count_keys(args, bucket, time, reply, |entry| entry.touch(time.clock))
+fn touch(keys: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let now = db.time().clock;
+    reply.integer(keys.filter_map(|key| db.entry(key)).inspect(|entry| entry.touch(now)).count() as i64);
+    Ok(())
 }
 
-fn count_keys(
-    args: &Args<'_>,
-    bucket: &Bucket,
-    time: Time,
-    reply: &mut Reply,
-    visit: impl Fn(&Entry<'_>),
-) -> ReadOutcome {
-    let mut count = 0;
-    for key in args.iter().skip(1) {
-        match bucket.get(key, time) {
-            Lookup::Due => return ReadOutcome::Due,
-            Lookup::Miss => {}
-            Lookup::Hit(entry) => {
-                visit(&entry);
-                count += 1;
-            }
-        }
-    }
-    reply.integer(count);
-    ReadOutcome::Done
-}
-
-pub fn read_type(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    match bucket.get(&args[1], time) {
-        Lookup::Due => return ReadOutcome::Due,
-        Lookup::Miss => reply.simple("none"),
-        Lookup::Hit(entry) => match entry.value_type() {
-            ValueType::String => reply.simple("string"),
-        },
-    }
-    ReadOutcome::Done
+fn type_of(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply.simple(match db.entry(args.word()?).map(|entry| entry.value_type()) {
+        None => "none",
+        Some(ValueType::String) => "string",
+    });
+    Ok(())
 }
 
 /// Body of RENAME and RENAMENX: `source bytes | destination bytes`.
-pub fn plan_rename(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_rename(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     op.bytes(&args[1]);
     op.bytes(&args[2]);
     Ok(())
 }
 
-pub fn plan_renamenx(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
-    plan_rename(args, now, op)
-}
-
-pub fn apply_rename(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+fn apply_rename(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let source = op.bytes()?;
     let destination = op.bytes()?;
     let Some(moved) = apply.bucket.live(source, apply.stamp).map(Moved::of) else {
@@ -103,7 +81,7 @@ pub fn apply_rename(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Re
     Ok(())
 }
 
-pub fn apply_renamenx(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+fn apply_renamenx(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let source = op.bytes()?;
     let destination = op.bytes()?;
     if apply.bucket.live(source, apply.stamp).is_none() {
@@ -123,7 +101,7 @@ pub fn apply_renamenx(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut 
 }
 
 /// Body: `source bytes | destination bytes | replace u8`.
-pub fn plan_copy(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_copy(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     let mut replace = false;
     let mut db = 0;
     let mut words = args.iter().skip(3);
@@ -154,7 +132,7 @@ pub fn plan_copy(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Res
     Ok(())
 }
 
-pub fn apply_copy(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+fn apply_copy(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let source = op.bytes()?;
     let destination = op.bytes()?;
     let replace = op.u8()? != 0;

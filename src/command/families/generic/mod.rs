@@ -1,5 +1,12 @@
 //! Commands on keys of any type.
 
-pub mod expiry;
-pub mod keys;
-pub mod object;
+mod expiry;
+mod keys;
+mod object;
+
+use crate::command::spec::Family;
+
+pub use expiry::{apply_expire_due, plan_expire_due};
+
+pub const FAMILY: Family =
+    Family { docs: include_str!("docs.txt"), blocks: &[keys::commands, expiry::commands, object::commands] };

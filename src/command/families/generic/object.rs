@@ -1,95 +1,78 @@
-//! What a key's storage looks like: OBJECT's subcommands and MEMORY USAGE. None of them marks the key as used.
-
-use crate::keyspace::{Bucket, Encoding, Entry, Lookup, Time};
-use crate::protocol::{Args, Reply};
+//! How a key is stored: OBJECT's subcommands and MEMORY USAGE. None of them marks the key as used.
 
 use crate::command::errors::WireError;
-use crate::command::parse::number::integer_argument;
-use crate::command::spec::row::ReadOutcome;
+use crate::command::parse::Argv;
+use crate::command::spec::{Db, commands};
+use crate::keyspace::{Encoding, Entry};
+use crate::protocol::Reply;
 
-pub fn read_encoding(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    read_entry(args, bucket, time, reply, |entry, reply| {
-        reply.bulk(match entry.encoding() {
-            Encoding::Int => b"int",
-            Encoding::Embstr => b"embstr",
-            Encoding::Raw => b"raw",
-        });
-    })
+commands! { []
+    "object"          -2 [];
+    "object|encoding"  3 [Readonly]      acl(Keyspace) key(2, Peek) tips(Varies) read(encoding);
+    "object|refcount"  3 [Readonly]      acl(Keyspace) key(2, Peek) tips(Varies) read(refcount);
+    "object|idletime"  3 [Readonly]      acl(Keyspace) key(2, Peek) tips(Varies) read(idletime);
+    "object|freq"      3 [Readonly]      acl(Keyspace) key(2, Peek) tips(Varies) read(freq);
+    "object|help"      2 [Loading Stale] acl(Keyspace) node(Help);
+    "memory|usage"    -3 [Readonly]      key(2, Peek) read(memory_usage);
 }
 
-/// What Redis shows for an integer that it shares between keys. None is shared here, but its tests and tools look for it.
+/// What Redis shows for an integer that it shares between keys. Kvorum shares none, but tools look for this number.
 const SHARED_REFCOUNT: i64 = 2_147_483_647;
-/// Redis shares the integers from 0 to below this, whose texts have at most four digits.
+/// Redis shares the non-negative integers of at most this many digits.
 const SHARED_DIGITS_MAX: usize = 4;
 
-/// 1, or as in Redis for a small integer.
-pub fn read_refcount(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    read_entry(args, bucket, time, reply, |entry, reply| {
-        let digits = entry.value_len() <= SHARED_DIGITS_MAX
-            && entry.value().as_slice().is_some_and(|text| text.iter().all(u8::is_ascii_digit));
-        let is_shared = digits && entry.encoding() == Encoding::Int;
-        reply.integer(if is_shared { SHARED_REFCOUNT } else { 1 });
-    })
-}
-
-pub fn read_idletime(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    read_entry(args, bucket, time, reply, |entry, reply| {
-        if time.marking.by_frequency {
-            return WireError::LfuPolicy.reply(reply);
-        }
-        reply.integer(i64::from(entry.idle_seconds(time.clock)));
-    })
-}
-
-/// An error for every key that exists while `maxmemory-policy` is not an LFU one, as IDLETIME is while it is.
-pub fn read_freq(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    read_entry(args, bucket, time, reply, |entry, reply| {
-        if !time.marking.by_frequency {
-            return WireError::NoLfuPolicy.reply(reply);
-        }
-        reply.integer(i64::from(entry.frequency_at(time.clock)));
-    })
-}
-
-/// `MEMORY USAGE key [SAMPLES n]`: a string is one allocation, so the samples do not matter, but are checked.
-pub fn read_memory_usage(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    if let Err(error) = check_samples(args) {
-        error.reply(reply);
-        return ReadOutcome::Done;
-    }
-    // As in Redis not counted as a read.
-    show_found(bucket.peek(&args[2], time), reply, |entry, reply| {
-        reply.integer(i64::try_from(entry.memory_bytes()).unwrap_or(i64::MAX));
-    })
-}
-
-fn check_samples(args: &Args<'_>) -> Result<(), WireError> {
-    let mut words = args.iter().skip(3);
-    while let Some(word) = words.next() {
-        let samples = if word.eq_ignore_ascii_case(b"samples") { words.next() } else { None };
-        if integer_argument(samples.ok_or(WireError::Syntax)?)? < 0 {
-            return Err(WireError::Syntax);
-        }
+fn encoding(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    match db.entry(args.word()?).map(|entry| entry.encoding()) {
+        None => reply.null(),
+        Some(Encoding::Int) => reply.bulk(b"int"),
+        Some(Encoding::Embstr) => reply.bulk(b"embstr"),
+        Some(Encoding::Raw) => reply.bulk(b"raw"),
     }
     Ok(())
 }
 
-/// Null without the key, which is the third word.
-fn read_entry(
-    args: &Args<'_>,
-    bucket: &Bucket,
-    time: Time,
-    reply: &mut Reply,
-    show: impl FnOnce(&Entry<'_>, &mut Reply),
-) -> ReadOutcome {
-    show_found(bucket.get(&args[2], time), reply, show)
+fn refcount(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_figure(db.entry(args.word()?), reply, |entry| {
+        let is_small = entry.value_len() <= SHARED_DIGITS_MAX
+            && entry.value().as_slice().is_some_and(|text| text.iter().all(u8::is_ascii_digit));
+        Ok(if is_small && entry.encoding() == Encoding::Int { SHARED_REFCOUNT } else { 1 })
+    })
 }
 
-fn show_found(found: Lookup<'_>, reply: &mut Reply, show: impl FnOnce(&Entry<'_>, &mut Reply)) -> ReadOutcome {
-    match found {
-        Lookup::Due => return ReadOutcome::Due,
-        Lookup::Miss => reply.null(),
-        Lookup::Hit(entry) => show(&entry, reply),
+fn idletime(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let time = db.time();
+    reply_figure(db.entry(args.word()?), reply, |entry| {
+        if time.marking.by_frequency { Err(WireError::LfuPolicy) } else { Ok(entry.idle_seconds(time.clock).into()) }
+    })
+}
+
+fn freq(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let time = db.time();
+    reply_figure(db.entry(args.word()?), reply, |entry| {
+        if time.marking.by_frequency { Ok(entry.frequency_at(time.clock).into()) } else { Err(WireError::NoLfuPolicy) }
+    })
+}
+
+/// The size is exact, so SAMPLES is checked and has no effect. As in Redis this counts as neither a hit nor a miss.
+fn memory_usage(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let key = args.word()?;
+    while let Some(keyword) = args.keyword() {
+        if keyword.as_bytes() != b"samples" || args.integer()? < 0 {
+            return Err(WireError::Syntax);
+        }
     }
-    ReadOutcome::Done
+    reply_figure(db.peek(key), reply, |entry| Ok(i64::try_from(entry.memory_bytes()).unwrap_or(i64::MAX)))
+}
+
+/// Null without an entry, else the entry's figure.
+fn reply_figure(
+    entry: Option<Entry<'_>>,
+    reply: &mut Reply,
+    figure: impl FnOnce(Entry<'_>) -> Result<i64, WireError>,
+) -> Result<(), WireError> {
+    match entry {
+        Some(entry) => reply.integer(figure(entry)?),
+        None => reply.null(),
+    }
+    Ok(())
 }

@@ -1,24 +1,17 @@
-//! LCS: the longest common subsequence of two values.
+//! LCS: the longest common subsequence of two strings.
 //!
-//! Time and memory grow with the product of the lengths, so nothing is computed under the bucket's lock (§ nothing over
-//! 1 ms there): the read takes the values and returns a job, which the caller runs afterwards.
+//! Time and memory grow with the product of the lengths, so nothing is computed under the bucket's lock.
 
 use bytes::Bytes;
 
-use crate::keyspace::{Bucket, Lookup, SharedValue, Time};
-use crate::protocol::{Args, Reply};
-
 use crate::command::errors::WireError;
-use crate::command::families::string::strings::STRING_BYTES_MAX;
-use crate::command::parse::number::integer_argument;
-use crate::command::spec::row::ReadOutcome;
+use crate::command::parse::Argv;
+use crate::command::spec::{Db, STRING_BYTES_MAX, commands};
+use crate::keyspace::Value;
+use crate::protocol::Reply;
 
-/// An LCS request with its values.
-#[derive(Debug)]
-pub struct LcsJob {
-    a: SharedValue,
-    b: SharedValue,
-    show: Show,
+commands! { [String]
+    "lcs" -3 [Readonly] keys(1, 2, 1, Read) read(lcs);
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -28,38 +21,26 @@ enum Show {
     Matches { length_min: u64, with_length: bool },
 }
 
-pub fn read_lcs(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> ReadOutcome {
-    let show = match parse(args) {
-        Ok(show) => show,
-        Err(error) => {
-            error.reply(reply);
-            return ReadOutcome::Done;
-        }
-    };
-    let mut values = [SharedValue::from(Bytes::new()), SharedValue::from(Bytes::new())];
-    for (value, key) in values.iter_mut().zip(args.iter().skip(1)) {
-        match bucket.get(key, time) {
-            Lookup::Due => return ReadOutcome::Due,
-            Lookup::Miss => {}
-            Lookup::Hit(entry) => {
-                entry.note_read(time);
-                *value = entry.value().into_shared();
-            }
-        }
+fn lcs(mut args: Argv<'_>, db: &mut Db<'_>, _reply: &mut Reply) -> Result<(), WireError> {
+    let (key_a, key_b, show) = (args.word()?, args.word()?, parse(args)?);
+    let mut string = |key| Ok(db.string(key)?.map_or_else(|| Bytes::new().into(), Value::into_shared));
+    let (a, b) = (string(key_a)?, string(key_b)?);
+    let cells = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
+    if cells.saturating_mul(size_of::<u32>() as u64) > STRING_BYTES_MAX {
+        return Err(WireError::LcsTooLarge);
     }
-    let [a, b] = values;
-    ReadOutcome::Compute(Box::new(LcsJob { a, b, show }))
+    db.defer(move |reply| answer(&a.to_bytes(), &b.to_bytes(), show, reply));
+    Ok(())
 }
 
-fn parse(args: &Args<'_>) -> Result<Show, WireError> {
+fn parse(mut args: Argv<'_>) -> Result<Show, WireError> {
     let (mut length, mut indexes, mut with_length, mut length_min) = (false, false, false, 0);
-    let mut words = args.iter().skip(3);
-    while let Some(word) = words.next() {
-        match word.to_ascii_lowercase().as_slice() {
+    while let Some(keyword) = args.keyword() {
+        match keyword.as_bytes() {
             b"len" => length = true,
             b"idx" => indexes = true,
             b"withmatchlen" => with_length = true,
-            b"minmatchlen" => length_min = integer_argument(words.next().ok_or(WireError::Syntax)?)?,
+            b"minmatchlen" => length_min = args.integer()?,
             _ => return Err(WireError::Syntax),
         }
     }
@@ -71,49 +52,38 @@ fn parse(args: &Args<'_>) -> Result<Show, WireError> {
     }
 }
 
-impl LcsJob {
-    /// Appends the reply. May take long: a tenth of a second for 10,000 by 10,000 bytes.
-    pub fn run(self, reply: &mut Reply) {
-        let cells = (self.a.len() as u64 + 1).saturating_mul(self.b.len() as u64 + 1);
-        if cells.saturating_mul(size_of::<u32>() as u64) > STRING_BYTES_MAX {
-            WireError::LcsTooLarge.reply(reply);
-            return;
-        }
-        if reply.is_discarded() {
-            return;
-        }
-        let (a, b) = (self.a.to_bytes(), self.b.to_bytes());
-        let lengths = Lengths::of(&a, &b);
-        match self.show {
-            Show::Length => reply.integer(i64::from(lengths.at(a.len(), b.len()))),
-            Show::Subsequence => {
-                let mut subsequence = Vec::new();
-                for range in lengths.ranges(&a, &b) {
-                    subsequence.extend(a[range.a..range.a + range.length].iter().rev());
-                }
-                subsequence.reverse();
-                reply.bulk(&subsequence);
+/// May take long: a tenth of a second for 10,000 by 10,000 bytes.
+fn answer(a: &[u8], b: &[u8], show: Show, reply: &mut Reply) {
+    let lengths = Lengths::of(a, b);
+    match show {
+        Show::Length => reply.integer(i64::from(lengths.at(a.len(), b.len()))),
+        Show::Subsequence => {
+            let mut subsequence = Vec::new();
+            for range in lengths.ranges(a, b) {
+                subsequence.extend(a[range.a..range.a + range.length].iter().rev());
             }
-            Show::Matches { length_min, with_length } => {
-                let mut ranges = lengths.ranges(&a, &b);
-                ranges.retain(|range| range.length as u64 >= length_min);
-                reply.map(2);
-                reply.bulk(b"matches");
-                reply.array(ranges.len());
-                for range in ranges {
-                    reply.array(2 + usize::from(with_length));
-                    for start in [range.a, range.b] {
-                        reply.array(2);
-                        reply.integer(start as i64);
-                        reply.integer((start + range.length - 1) as i64);
-                    }
-                    if with_length {
-                        reply.integer(range.length as i64);
-                    }
+            subsequence.reverse();
+            reply.bulk(&subsequence);
+        }
+        Show::Matches { length_min, with_length } => {
+            let mut ranges = lengths.ranges(a, b);
+            ranges.retain(|range| range.length as u64 >= length_min);
+            reply.map(2);
+            reply.bulk(b"matches");
+            reply.array(ranges.len());
+            for range in ranges {
+                reply.array(2 + usize::from(with_length));
+                for start in [range.a, range.b] {
+                    reply.array(2);
+                    reply.integer(start as i64);
+                    reply.integer((start + range.length - 1) as i64);
                 }
-                reply.bulk(b"len");
-                reply.integer(i64::from(lengths.at(a.len(), b.len())));
+                if with_length {
+                    reply.integer(range.length as i64);
+                }
             }
+            reply.bulk(b"len");
+            reply.integer(i64::from(lengths.at(a.len(), b.len())));
         }
     }
 }

@@ -3,30 +3,36 @@
 //! Body of the integer ops: `key bytes | increment i64`; of INCRBYFLOAT: `key bytes | increment text bytes`.
 
 use crate::clock::Timestamp;
+use crate::command::errors::WireError;
+use crate::command::parse::{Float80, IntegerText, integer_argument, parse_integer};
+use crate::command::spec::{Apply, DamagedBody, OpReader, OpWriter, commands};
 use crate::keyspace::Value;
 use crate::protocol::{Args, Reply};
 
-use crate::command::errors::WireError;
-use crate::command::op::{Apply, DamagedBody, OpReader, OpWriter};
-use crate::command::parse::float80::Float80;
-use crate::command::parse::number::{IntegerText, integer_argument, parse_integer};
+commands! { [String]
+    "incr"        2 [Write DenyOom Fast] key(1, Update) planned(INCR, plan_incr, apply_incrby);
+    "decr"        2 [Write DenyOom Fast] key(1, Update) planned(DECR, plan_decr, apply_incrby);
+    "incrby"      3 [Write DenyOom Fast] key(1, Update) planned(INCRBY, plan_incrby, apply_incrby);
+    "decrby"      3 [Write DenyOom Fast] key(1, Update) planned(DECRBY, plan_decrby, apply_incrby);
+    "incrbyfloat" 3 [Write DenyOom Fast] key(1, Update) planned(INCRBYFLOAT, plan_incrbyfloat, apply_incrbyfloat);
+}
 
-pub fn plan_incr(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_incr(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_increment(op, &args[1], 1);
     Ok(())
 }
 
-pub fn plan_decr(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_decr(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_increment(op, &args[1], -1);
     Ok(())
 }
 
-pub fn plan_incrby(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_incrby(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_increment(op, &args[1], integer_argument(&args[2])?);
     Ok(())
 }
 
-pub fn plan_decrby(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_decrby(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     let decrement = integer_argument(&args[2])?;
     let increment = decrement.checked_neg().ok_or(WireError::DecrementOverflow)?;
     write_increment(op, &args[1], increment);
@@ -38,7 +44,7 @@ fn write_increment(op: &mut OpWriter<'_>, key: &[u8], increment: i64) {
     op.i64(increment);
 }
 
-pub fn apply_incrby(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+fn apply_incrby(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let key = op.bytes()?;
     let increment = op.i64()?;
 
@@ -59,7 +65,7 @@ pub fn apply_incrby(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Re
     Ok(())
 }
 
-pub fn plan_incrbyfloat(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_incrbyfloat(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     if Float80::parse(&args[2]).is_none() {
         return Err(WireError::NotAFloat);
     }
@@ -68,7 +74,7 @@ pub fn plan_incrbyfloat(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>)
     Ok(())
 }
 
-pub fn apply_incrbyfloat(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+fn apply_incrbyfloat(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let key = op.bytes()?;
     let increment = Float80::parse(op.bytes()?).ok_or(DamagedBody)?;
 

@@ -1,106 +1,71 @@
-//! SET and the commands that are forms of it: SETNX, SETEX, PSETEX, GETSET; and GETEX, which shares SET's expiry options.
+//! SET and its forms SETNX, SETEX, PSETEX and GETSET; and GETEX, which shares SET's expiry options. Hot path.
 //!
 //! Body of a SET op: `key bytes | value bytes | expire time | flags u8`. Body of a GETEX op:
-//! `key bytes | expire time | flags u8`.
+//! `key bytes | expire time | flags u8`. A SET with IFEQ is another op, in `if_equal.rs`.
 
 use std::time::Duration;
 
 use crate::clock::Timestamp;
+use crate::command::errors::WireError;
+use crate::command::families::string::if_equal::SET_IF_EQUAL;
+use crate::command::families::string::options::{Form, GET, KEEP_TTL, NX, Options, PERSIST, XX};
+use crate::command::parse::ExpireUnit;
+use crate::command::spec::{Access, Apply, DamagedBody, OpReader, OpWriter, commands, plan_arguments, reply_value};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, Reply};
 use crate::random;
 
-use crate::command::errors::WireError;
-use crate::command::families::generic::expiry::{ExpireUnit, reply_value, value_expire_at};
-use crate::command::op::{Apply, DamagedBody, OpReader, OpWriter};
+commands! { [String]
+    "set"    -3 [Write DenyOom]      key(1, Update) access_by(set_access) planned(SET, plan_set, apply_set);
+    "setnx"   3 [Write DenyOom Fast] key(1, Create) planned(SETNX, plan_setnx, apply_set);
+    "setex"   4 [Write DenyOom]      key(1, Replace) planned(SETEX, plan_setex, apply_set);
+    "psetex"  4 [Write DenyOom]      key(1, Replace) planned(PSETEX, plan_psetex, apply_set);
+    "getset"  3 [Write DenyOom Fast] key(1, Update) planned(GETSET, plan_getset, apply_set);
+    "getex"  -2 [Write Fast]         key(1, Update) planned(GETEX, plan_getex, apply_getex);
+}
 
-/// Set only if the key does not exist.
-const NX: u8 = 1;
-/// Set only if the key exists.
-const XX: u8 = 2;
-/// Answer the old value.
-const GET: u8 = 4;
-/// Keep the old expire time.
-const KEEP_TTL: u8 = 8;
-/// Answer 1 if set, else 0.
+// Bits of the ops' flags, beside those of `options.rs`.
+/// Answer 1 if the key was set, else 0.
 const INTEGER_REPLY: u8 = 16;
-/// Remove the expire time (GETEX).
-const PERSIST: u8 = 32;
-/// The expire time does not parse, or is not one (GETEX). Redis looks at it only if there is a key.
+/// GETEX's expire time is no integer, or is out of range. Redis reports that only if the key exists.
 const NOT_INTEGER: u8 = 64;
 const INVALID_EXPIRE: u8 = 128;
 
-/// The options that SET and GETEX share, as far as they were given.
-#[derive(Debug, Default)]
-struct Options<'a> {
-    flags: u8,
-    expire: Option<(ExpireUnit, &'a [u8])>,
+/// GET reveals the old value, and IFEQ lets a client test guesses of it.
+fn set_access(args: &Args<'_>) -> Access {
+    let reads = |word: &[u8]| word.eq_ignore_ascii_case(b"get") || word.eq_ignore_ascii_case(b"ifeq");
+    if args.iter().skip(3).any(reads) { Access::Update } else { Access::Replace }
 }
 
-impl<'a> Options<'a> {
-    /// Reads the words from `first` on; only flags in `allowed` are options of this command.
-    fn parse(args: &Args<'a>, first: usize, allowed: u8) -> Result<Self, WireError> {
-        let mut options = Self::default();
-        let mut words = args.iter().skip(first);
-        while let Some(word) = words.next() {
-            let flag = match word.to_ascii_lowercase().as_slice() {
-                b"nx" => NX,
-                b"xx" => XX,
-                b"get" => GET,
-                b"keepttl" => KEEP_TTL,
-                b"persist" => PERSIST,
-                name => {
-                    let unit = ExpireUnit::of_option(name).ok_or(WireError::Syntax)?;
-                    let text = words.next().ok_or(WireError::Syntax)?;
-                    // The same unit twice is no error in Redis: the last one counts.
-                    let other_unit = options.expire.is_some_and(|(given, _)| given != unit);
-                    if other_unit || options.flags & (KEEP_TTL | PERSIST) != 0 {
-                        return Err(WireError::Syntax);
-                    }
-                    options.expire = Some((unit, text));
-                    continue;
-                }
-            };
-            options.flags |= flag;
-            let contradicts = options.flags & (NX | XX) == NX | XX
-                || (options.expire.is_some() && options.flags & (KEEP_TTL | PERSIST) != 0);
-            if flag & allowed == 0 || contradicts {
-                return Err(WireError::Syntax);
-            }
-        }
-        Ok(options)
+fn plan_set(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    let options = Options::parse(args.iter().skip(3), Form::Set)?;
+    if options.if_equal.is_some() {
+        op.recode(SET_IF_EQUAL);
+        return plan_arguments(args, now, op);
     }
-
-    fn expire_at(&self, now: Timestamp, command: &'static str) -> Result<Option<Timestamp>, WireError> {
-        self.expire.map(|(unit, text)| value_expire_at(text, unit, now, command)).transpose()
-    }
-}
-
-pub fn plan_set(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
-    let options = Options::parse(args, 3, NX | XX | GET | KEEP_TTL)?;
     let expire_at = options.expire_at(now, "set")?;
     write_set(op, &args[1], &args[2], expire_at, options.flags);
     Ok(())
 }
 
-pub fn plan_setnx(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_setnx(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_set(op, &args[1], &args[2], None, NX | INTEGER_REPLY);
     Ok(())
 }
 
-pub fn plan_setex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
-    let expire_at = value_expire_at(&args[2], ExpireUnit::Seconds, now, "setex")?;
+fn plan_setex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    let expire_at = ExpireUnit::Seconds.parse_positive(&args[2], now, "setex")?;
     write_set(op, &args[1], &args[3], Some(expire_at), 0);
     Ok(())
 }
 
-pub fn plan_psetex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
-    let expire_at = value_expire_at(&args[2], ExpireUnit::Milliseconds, now, "psetex")?;
+fn plan_psetex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    let expire_at = ExpireUnit::Milliseconds.parse_positive(&args[2], now, "psetex")?;
     write_set(op, &args[1], &args[3], Some(expire_at), 0);
     Ok(())
 }
 
-pub fn plan_getset(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_getset(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_set(op, &args[1], &args[2], None, GET);
     Ok(())
 }
@@ -112,14 +77,14 @@ fn write_set(op: &mut OpWriter<'_>, key: &[u8], value: &[u8], expire_at: Option<
     op.u8(flags);
 }
 
-pub fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let key = op.bytes()?;
     let value = op.value()?;
     let new_expire_at = op.optional_timestamp()?;
     let flags = op.u8()?;
 
     let stamp = apply.stamp;
-    // Most do not ask what was there.
+    // Most SETs do not depend on what was there.
     if flags == 0 && new_expire_at.is_none_or(|at| at > stamp) && !planted::is(Bug::EachReplicaChooses) {
         apply.bucket.replace(key, value, new_expire_at, stamp);
         reply.ok();
@@ -129,10 +94,7 @@ pub fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply
     let exists = old.is_some();
     let old_expire_at = old.as_ref().and_then(|entry| entry.expire_at());
     if flags & GET != 0 {
-        match &old {
-            Some(entry) => reply_value(entry, reply),
-            None => reply.null(),
-        }
+        reply_value(old.map(|entry| entry.value()).as_ref(), reply);
     }
     let refused = (flags & NX != 0 && exists) || (flags & XX != 0 && !exists);
     if !refused {
@@ -155,8 +117,8 @@ pub fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply
     Ok(())
 }
 
-pub fn plan_getex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
-    let options = Options::parse(args, 2, PERSIST)?;
+fn plan_getex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    let options = Options::parse(args.iter().skip(2), Form::Getex)?;
     let (expire_at, refused) = match options.expire_at(now, "getex") {
         Ok(expire_at) => (expire_at, 0),
         Err(WireError::NotAnInteger) => (None, NOT_INTEGER),
@@ -168,7 +130,7 @@ pub fn plan_getex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Res
     Ok(())
 }
 
-pub fn apply_getex(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+fn apply_getex(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let key = op.bytes()?;
     let expire_at = op.optional_timestamp()?;
     let flags = op.u8()?;
@@ -182,7 +144,7 @@ pub fn apply_getex(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Rep
         error.reply(reply);
         return Ok(());
     }
-    reply_value(&entry, reply);
+    reply_value(Some(&entry.value()), reply);
     match expire_at {
         Some(at) if at <= apply.stamp => {
             apply.bucket.remove(key, apply.stamp);

@@ -1,0 +1,107 @@
+//! BITFIELD and BITFIELD_RO: several reads and writes of integer fields in one string.
+
+use crate::command::errors::WireError;
+use crate::command::families::bitmap::field::{Field, Overflow};
+use crate::command::parse::{Argv, Keyword};
+use crate::command::spec::{Access, Db, DbMut, commands};
+use crate::keyspace::Value;
+use crate::protocol::{Args, Reply};
+
+commands! { [Bitmap]
+    "bitfield"    -2 [Write DenyOom] key(1, Update) access_by(bitfield_access) write(33, bitfield);
+    "bitfield_ro" -2 [Readonly Fast] key(1, Read) read(bitfield_ro);
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Step {
+    field: Field,
+    /// `None` for a GET.
+    change: Option<Change>,
+    overflow: Overflow,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Change {
+    Set(i64),
+    Add(i64),
+}
+
+fn bitfield(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, steps) = (args.word()?, parse_steps(args)?);
+    let Some(end) = written_end(&steps) else {
+        reply_fields(&steps, db.read_string(key, reply)?, reply);
+        return Ok(());
+    };
+    // As in Redis the string grows to hold every written field, even one whose write then fails. This is also the last
+    // step that can be refused.
+    db.edit_string(key, end, b"")?;
+    reply.array(steps.len());
+    for Step { field, change, overflow } in steps {
+        let old = field.get(db.string(key)?.as_ref());
+        let wanted = match change {
+            None => {
+                reply.integer(old);
+                continue;
+            }
+            // Redis takes a negative number for an unsigned field as a very large one.
+            Some(Change::Set(number)) if !field.is_signed() => i128::from(number as u64),
+            Some(Change::Set(number)) => i128::from(number),
+            Some(Change::Add(increment)) => i128::from(old) + i128::from(increment),
+        };
+        let Some(new) = field.fit(wanted, overflow) else {
+            reply.null();
+            continue;
+        };
+        field.set(key, new, db)?;
+        reply.integer(if matches!(change, Some(Change::Set(_))) { old } else { new });
+    }
+    Ok(())
+}
+
+fn bitfield_ro(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, steps) = (args.word()?, parse_steps(args)?);
+    if written_end(&steps).is_some() {
+        return Err(WireError::BitfieldReadOnly);
+    }
+    reply_fields(&steps, db.string(key)?, reply);
+    Ok(())
+}
+
+fn bitfield_access(args: &Args<'_>) -> Access {
+    let only_reads = parse_steps(Argv::of_request(args.behind(1))).is_ok_and(|steps| written_end(&steps).is_none());
+    if only_reads { Access::Read } else { Access::Update }
+}
+
+fn parse_steps(mut args: Argv<'_>) -> Result<Vec<Step>, WireError> {
+    let (mut steps, mut overflow) = (Vec::new(), Overflow::Wrap);
+    while let Some(keyword) = args.keyword() {
+        let change: Option<fn(i64) -> Change> = match (keyword.as_bytes(), args.len()) {
+            (b"get", 2..) => None,
+            (b"set", 3..) => Some(Change::Set),
+            (b"incrby", 3..) => Some(Change::Add),
+            (b"overflow", _) => {
+                overflow = match Keyword::new(args.word()?).as_bytes() {
+                    b"wrap" => Overflow::Wrap,
+                    b"sat" => Overflow::Saturate,
+                    b"fail" => Overflow::Fail,
+                    _ => return Err(WireError::BitfieldOverflow),
+                };
+                continue;
+            }
+            _ => return Err(WireError::Syntax),
+        };
+        let field = Field::parse(args.word()?, args.word()?)?;
+        steps.push(Step { field, change: change.map(|change| args.integer().map(change)).transpose()?, overflow });
+    }
+    Ok(steps)
+}
+
+/// The length of string that the writes need; `None` if every step is a GET.
+fn written_end(steps: &[Step]) -> Option<usize> {
+    steps.iter().filter(|step| step.change.is_some()).map(|step| step.field.end_byte()).max()
+}
+
+fn reply_fields(steps: &[Step], string: Option<Value<'_>>, reply: &mut Reply) {
+    reply.array(steps.len());
+    steps.iter().for_each(|step| reply.integer(step.field.get(string.as_ref())));
+}

@@ -1,0 +1,25 @@
+//! One bit at a time: SETBIT and GETBIT.
+
+use crate::command::errors::WireError;
+use crate::command::families::bitmap::field::Field;
+use crate::command::parse::Argv;
+use crate::command::spec::{Db, DbMut, commands};
+use crate::protocol::Reply;
+
+commands! { [Bitmap]
+    "setbit" 4 [Write DenyOom] key(1, Update) write(31, setbit);
+    "getbit" 3 [Readonly Fast] key(1, Read) read(getbit);
+}
+
+fn setbit(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, bit) = (args.word()?, Field::parse_bit(args.word()?)?);
+    let Ok(new @ (0 | 1)) = args.integer() else { return Err(WireError::BitValue) };
+    reply.integer(bit.get(db.string(key)?.as_ref()));
+    bit.set(key, new, db)
+}
+
+fn getbit(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, bit) = (args.word()?, Field::parse_bit(args.word()?)?);
+    reply.integer(bit.get(db.string(key)?.as_ref()));
+    Ok(())
+}

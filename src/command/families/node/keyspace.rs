@@ -1,0 +1,13 @@
+//! Commands over all keys of the groups that a node leads.
+
+use crate::command::spec::commands;
+
+commands! { [Keyspace]
+    "keys"       2 [Readonly]      acl(Dangerous) tips(ToAllLeaders Unordered) node(Keys);
+    "scan"      -2 [Readonly]      tips(Varies SpecialRoute) node(Scan);
+    "randomkey"  1 [Readonly]      tips(ToAllLeaders SpecialMerge Varies) node(Randomkey);
+    "dbsize"     1 [Readonly Fast] tips(ToAllLeaders Sum) node(Dbsize);
+    "flushall"  -1 [Write]         acl(Dangerous) tips(ToAllLeaders AllOk) node(Flushall);
+    "flushdb"   -1 [Write]         acl(Dangerous) tips(ToAllLeaders AllOk) node(Flushdb);
+    "migrate"   -6 [Write]         acl(Dangerous) tips(Varies) node(Migrate);
+}

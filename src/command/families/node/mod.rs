@@ -1,0 +1,22 @@
+//! Commands that a node answers itself. Only their lines are here; their functions are in `server/commands/`.
+
+mod client;
+mod cluster;
+mod connection;
+mod keyspace;
+mod monitoring;
+mod server;
+
+use crate::command::spec::Family;
+
+pub const FAMILY: Family = Family {
+    docs: include_str!("docs.txt"),
+    blocks: &[
+        keyspace::commands,
+        connection::commands,
+        client::commands,
+        server::commands,
+        monitoring::commands,
+        cluster::commands,
+    ],
+};

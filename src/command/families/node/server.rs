@@ -1,0 +1,29 @@
+//! Commands that inspect, configure and stop a node.
+
+use crate::command::spec::ConfigCommand::{Get, Resetstat, Rewrite, Set};
+use crate::command::spec::MemoryCommand::{Doctor, MallocStats, Purge, Stats};
+use crate::command::spec::commands;
+
+commands! { []
+    "info"     -1 [Loading Stale] acl(Dangerous) tips(Varies ToAllLeaders SpecialMerge) node(Info);
+    "role"      1 [Noscript Loading Stale Fast] acl(Admin Dangerous) node(Role);
+    "time"      1 [Loading Stale Fast] tips(Varies) node(Time);
+    "lastsave"  1 [Loading Stale Fast] acl(Admin Dangerous) tips(Varies) node(Lastsave);
+    "debug"    -2 [Admin Noscript Loading Stale] node(Debug);
+    "shutdown" -1 [Admin Noscript Loading Stale NoMulti AllowBusy] node(Shutdown);
+
+    "config"           -2 [];
+    "config|get"       -3 [Admin Noscript Loading Stale] node(Config(Get));
+    "config|set"       -4 [Admin Noscript Loading Stale] tips(ToAllNodes AllOk) node(Config(Set));
+    "config|resetstat"  2 [Admin Noscript Loading Stale] node(Config(Resetstat));
+    "config|rewrite"    2 [Admin Noscript Loading Stale] node(Config(Rewrite));
+    "config|help"       2 [Loading Stale] node(Help);
+
+    // MEMORY USAGE reads a key, so it is in `generic/object.rs`.
+    "memory"              -2 [];
+    "memory|stats"         2 [] tips(Varies ToAllLeaders SpecialMerge) node(Memory(Stats));
+    "memory|doctor"        2 [] tips(Varies ToAllLeaders SpecialMerge) node(Memory(Doctor));
+    "memory|purge"         2 [] tips(ToAllLeaders AllOk) node(Memory(Purge));
+    "memory|malloc-stats"  2 [] tips(Varies ToAllLeaders SpecialMerge) node(Memory(MallocStats));
+    "memory|help"          2 [Loading Stale] node(Help);
+}

@@ -1,0 +1,85 @@
+//! Setting several strings at once: MSET, MSETNX and MSETEX.
+
+use crate::clock::Timestamp;
+use crate::command::errors::WireError;
+use crate::command::families::string::options::{Form, NX, Options, XX};
+use crate::command::parse::Argv;
+use crate::command::spec::{Apply, DamagedBody, DbMut, OpReader, OpWriter, commands};
+use crate::protocol::{Args, Reply};
+
+commands! { [String]
+    "mset"   -3 [Write DenyOom] keys(1, -1, 2, Replace) tips(Split AllOk) planned(MSET, plan_mset, apply_mset);
+    "msetnx" -3 [Write DenyOom] keys(1, -1, 2, Create) planned(MSETNX, plan_msetnx, apply_msetnx);
+    "msetex" -4 [Write DenyOom] counted_keys(1, 2, Replace, pair_count) tips(Split AllOk) write(36, msetex);
+}
+
+fn plan_mset(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    plan_pairs(args, "mset", op)
+}
+
+fn plan_msetnx(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    plan_pairs(args, "msetnx", op)
+}
+
+/// Body: a run of `key bytes | value bytes`.
+fn plan_pairs(args: &Args<'_>, command: &'static str, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    if args.len().is_multiple_of(2) {
+        return Err(WireError::WrongArity(command));
+    }
+    for word in args.iter().skip(1) {
+        op.bytes(word);
+    }
+    Ok(())
+}
+
+fn apply_mset(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+    insert_pairs(op, apply)?;
+    reply.ok();
+    Ok(())
+}
+
+fn apply_msetnx(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+    let mut keys = op.clone();
+    while !keys.is_empty() {
+        let key = keys.bytes()?;
+        keys.bytes()?;
+        if apply.bucket.live(key, apply.stamp).is_some() {
+            reply.integer(0);
+            return Ok(());
+        }
+    }
+    insert_pairs(op, apply)?;
+    reply.integer(1);
+    Ok(())
+}
+
+fn insert_pairs(op: &mut OpReader<'_>, apply: &mut Apply<'_>) -> Result<(), DamagedBody> {
+    while !op.is_empty() {
+        let key = op.bytes()?;
+        let value = op.value()?;
+        apply.bucket.insert(key, value, None);
+    }
+    Ok(())
+}
+
+/// Takes MSETEX's first argument, and checks that so many pairs follow.
+fn pair_count(args: &mut Argv<'_>) -> Result<usize, WireError> {
+    let count = args.integer().ok().filter(|count| (1..=i64::from(i32::MAX)).contains(count));
+    let count = count.ok_or(WireError::InvalidNumkeys)? as usize;
+    if count > args.len() / 2 { Err(WireError::TooFewPairs) } else { Ok(count) }
+}
+
+fn msetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let count = pair_count(&mut args)?;
+    let options = Options::parse(args.clone().skip(2 * count), Form::Msetex)?;
+    let expiry = options.expiry(db.now(), "msetex")?;
+    let mut keys = args.clone().step_by(2).take(count);
+    let is_refused = options.has(NX | XX) && keys.any(|key| db.entry(key).is_some() == options.has(NX));
+    if !is_refused {
+        for _ in 0..count {
+            db.set_string(args.word()?, args.value()?, expiry);
+        }
+    }
+    reply.integer(i64::from(!is_refused));
+    Ok(())
+}

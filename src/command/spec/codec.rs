@@ -1,0 +1,275 @@
+//! The bytes of an op: how one write is encoded in a log entry. Hot path.
+//!
+//! An entry's batch is a run of ops, with all numbers little-endian:
+//!
+//! ```text
+//! code u16 | key slot u16 | body length u32 | body
+//! ```
+//!
+//! Inside a body, a byte string is `length u32 | bytes`, a time is `i64` milliseconds, and an absent time is `i64::MIN`.
+//! Ops 1 to 30 each have a body of their own, which a `plan` function writes with [`OpWriter`] and an `apply` function
+//! reads with [`OpReader`]. The body of every later op is the request without its first word, as a run of byte strings
+//! ([`plan_arguments`]). A code is never reused, because logs outlive releases.
+//!
+//! § Applying an op needs no clock: its times are absolute, or relative to the entry's stamp.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use smallvec::SmallVec;
+
+use crate::clock::Timestamp;
+use crate::command::errors::WireError;
+use crate::command::parse::stored_value;
+use crate::keyspace::{Bucket, Entry, Patch, Value};
+use crate::protocol::{ArgRange, Args, Reply};
+use crate::slot::KeySlot;
+
+/// Bytes before an op's body.
+pub const HEADER_BYTES: usize = 8;
+/// Longest key. Redis allows 512 MB; a record of a key and a value must fit one block of a snapshot.
+pub const KEY_BYTES_MAX: usize = 16 << 20;
+/// Longest string, Redis's default `proto-max-bulk-len`. It is a constant rather than the setting, because apply must
+/// give the same result on every replica.
+pub const STRING_BYTES_MAX: u64 = 512 * 1024 * 1024;
+/// What all arguments of one command may come to: the longest value, the longest key and some options. Redis has no such limit; an op
+/// must fit one message to a follower.
+pub const ARGUMENT_BYTES_MAX: usize = 544 << 20;
+/// Longest body: every argument may carry its length.
+pub const BODY_BYTES_MAX: usize = ARGUMENT_BYTES_MAX + 4 * ARGUMENT_COUNT_MAX;
+const ARGUMENT_COUNT_MAX: usize = 1 << 20;
+const NO_TIMESTAMP: i64 = i64::MIN;
+
+/// Says which function applies an op. Codes 1 to 30 are named here; every later code stands in its command's line of the
+/// table, and the table refuses a code that is used twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct OpCode(pub u16);
+
+impl OpCode {
+    pub const SET: Self = Self(1);
+    pub const GETEX: Self = Self(2);
+    pub const GETDEL: Self = Self(3);
+    pub const GETSET: Self = Self(4);
+    pub const SETNX: Self = Self(5);
+    pub const SETEX: Self = Self(6);
+    pub const PSETEX: Self = Self(7);
+    pub const MSET: Self = Self(8);
+    pub const MSETNX: Self = Self(9);
+    pub const INCR: Self = Self(10);
+    pub const DECR: Self = Self(11);
+    pub const INCRBY: Self = Self(12);
+    pub const DECRBY: Self = Self(13);
+    pub const INCRBYFLOAT: Self = Self(14);
+    pub const APPEND: Self = Self(15);
+    pub const SETRANGE: Self = Self(16);
+    pub const DEL: Self = Self(17);
+    pub const UNLINK: Self = Self(18);
+    pub const EXPIRE: Self = Self(19);
+    pub const PEXPIRE: Self = Self(20);
+    pub const EXPIREAT: Self = Self(21);
+    pub const PEXPIREAT: Self = Self(22);
+    pub const PERSIST: Self = Self(23);
+    pub const RENAME: Self = Self(24);
+    pub const RENAMENX: Self = Self(25);
+    pub const COPY: Self = Self(26);
+    /// Deletes those of the listed keys that are due at the stamp; proposed by leaders, no client's command.
+    pub const EXPIRE_DUE: Self = Self(27);
+    /// Empties every bucket. Group-wide.
+    pub const FLUSH: Self = Self(28);
+    /// Gives a new group its slots. Group-wide: see `raft/state_machine/group_op.rs`.
+    pub const FOUND: Self = Self(29);
+    /// A step of a slot's move between groups. Group-wide: see `raft/state_machine/move_op.rs`.
+    pub const MOVE: Self = Self(30);
+    /// Every code is below this. Not every number below it is a code.
+    pub const COUNT: usize = 1024;
+
+    /// The lowest feature level at which the op may be logged. § Release 0.1 knows codes 1 to 30 and stops at any other.
+    pub fn level(self) -> u16 {
+        if self.0 <= Self::MOVE.0 { 1 } else { 2 }
+    }
+
+    /// Ops that the group carries out itself, over all its buckets.
+    pub fn is_group_wide(self) -> bool {
+        self == Self::FLUSH || self == Self::FOUND || self == Self::MOVE
+    }
+}
+
+/// One op of a batch, not yet looked into.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Op {
+    pub code: OpCode,
+    pub key_slot: KeySlot,
+    pub body: Bytes,
+}
+
+/// What an op is applied to.
+#[derive(Debug)]
+pub struct Apply<'a> {
+    pub bucket: &'a mut Bucket,
+    /// The entry's stamp. § A key due at the stamp counts as absent.
+    pub stamp: Timestamp,
+    /// What a large APPEND or SETRANGE writes.
+    pub patch: Option<Patch<'a>>,
+}
+
+impl Apply<'_> {
+    /// The key's entry, for a write that answers with its value: a read as well. § It counts on the node that answers, once, and not on each replica; no
+    /// replicated state depends on that.
+    pub fn read(&mut self, key: &[u8], reply: &Reply) -> Option<Entry<'_>> {
+        if reply.is_discarded() { self.bucket.live(key, self.stamp) } else { self.bucket.live_read(key, self.stamp) }
+    }
+
+    /// `bytes` to be written at `offset`. Panics if a large one was prepared for another place.
+    pub fn patch<'a>(&mut self, offset: usize, bytes: &'a [u8]) -> Patch<'a>
+    where
+        Self: 'a,
+    {
+        let patch = self.patch.take().unwrap_or_else(|| Patch::new(offset, bytes));
+        assert_eq!(patch.offset(), offset, "nothing but apply changes a value");
+        patch
+    }
+}
+
+/// Writes one op's body at the end of a batch.
+#[derive(Debug)]
+pub struct OpWriter<'a> {
+    buffer: &'a mut BytesMut,
+    recoded: Option<OpCode>,
+}
+
+impl<'a> OpWriter<'a> {
+    pub fn new(buffer: &'a mut BytesMut) -> Self {
+        Self { buffer, recoded: None }
+    }
+
+    /// Logs the op under another code than its command's. This is for an option that the command's own op cannot
+    /// express, such as IFEQ in a SET.
+    pub fn recode(&mut self, code: OpCode) {
+        self.recoded = Some(code);
+    }
+
+    /// The code that the plan has chosen with [`Self::recode`], if any.
+    pub fn recoded(&self) -> Option<OpCode> {
+        self.recoded
+    }
+
+    pub fn u8(&mut self, value: u8) {
+        self.buffer.put_u8(value);
+    }
+
+    pub fn u32(&mut self, value: u32) {
+        self.buffer.put_u32_le(value);
+    }
+
+    pub fn i64(&mut self, value: i64) {
+        self.buffer.put_i64_le(value);
+    }
+
+    /// Length-prefixed.
+    pub fn bytes(&mut self, bytes: &[u8]) {
+        let length = u32::try_from(bytes.len()).expect("a bulk is at most proto-max-bulk-len, 512 MB");
+        self.buffer.put_u32_le(length);
+        self.buffer.put_slice(bytes);
+    }
+
+    pub fn optional_timestamp(&mut self, at: Option<Timestamp>) {
+        self.buffer.put_i64_le(at.map_or(NO_TIMESTAMP, Timestamp::as_ms));
+    }
+}
+
+/// Appends one op to `batch`; `body` writes it. If `body` fails, `batch` is as it was.
+pub fn encode(
+    batch: &mut BytesMut,
+    code: OpCode,
+    key_slot: KeySlot,
+    body: impl FnOnce(&mut OpWriter<'_>) -> Result<(), WireError>,
+) -> Result<(), WireError> {
+    let start = batch.len();
+    batch.put_u16_le(code.0);
+    batch.put_u16_le(key_slot.get());
+    batch.put_u32_le(0);
+    let mut writer = OpWriter::new(batch);
+    if let Err(error) = body(&mut writer) {
+        batch.truncate(start);
+        return Err(error);
+    }
+    if let Some(code) = writer.recoded {
+        batch[start..start + 2].copy_from_slice(&code.0.to_le_bytes());
+    }
+    let length = u32::try_from(batch.len() - start - HEADER_BYTES).expect("a request is far below 4 GiB");
+    batch[start + 4..start + HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
+    Ok(())
+}
+
+/// A body that its plan function cannot have written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("damaged op body")]
+pub struct DamagedBody;
+
+/// Reads an op's body; every access is bounds-checked.
+#[derive(Debug, Clone)]
+pub struct OpReader<'a> {
+    rest: &'a [u8],
+    body: &'a Bytes,
+}
+
+impl<'a> OpReader<'a> {
+    pub fn new(body: &'a Bytes) -> Self {
+        Self { rest: body, body }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DamagedBody> {
+        let (head, tail) = self.rest.split_first_chunk::<N>().ok_or(DamagedBody)?;
+        self.rest = tail;
+        Ok(*head)
+    }
+
+    pub fn u8(&mut self) -> Result<u8, DamagedBody> {
+        Ok(self.array::<1>()?[0])
+    }
+
+    pub fn u32(&mut self) -> Result<u32, DamagedBody> {
+        Ok(u32::from_le_bytes(self.array()?))
+    }
+
+    pub fn i64(&mut self) -> Result<i64, DamagedBody> {
+        Ok(i64::from_le_bytes(self.array()?))
+    }
+
+    pub fn bytes(&mut self) -> Result<&'a [u8], DamagedBody> {
+        let length = self.u32()? as usize;
+        let (head, tail) = self.rest.split_at_checked(length).ok_or(DamagedBody)?;
+        self.rest = tail;
+        Ok(head)
+    }
+
+    /// A value to be stored: shared with the entry when it is large, else a slice to copy.
+    pub fn value(&mut self) -> Result<Value<'a>, DamagedBody> {
+        let bytes = self.bytes()?;
+        Ok(stored_value(self.body, bytes))
+    }
+
+    pub fn optional_timestamp(&mut self) -> Result<Option<Timestamp>, DamagedBody> {
+        let at = self.i64()?;
+        Ok((at != NO_TIMESTAMP).then_some(Timestamp(at)))
+    }
+}
+
+/// The plan that all ops after code 30 share: it logs the request's words and checks nothing.
+pub fn plan_arguments(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    args.iter().skip(1).for_each(|word| op.bytes(word));
+    Ok(())
+}
+
+/// Where the words lie in a body that [`plan_arguments`] wrote.
+pub fn argument_ranges(body: &Bytes) -> Result<SmallVec<[ArgRange; 8]>, DamagedBody> {
+    let (mut reader, mut ranges) = (OpReader::new(body), SmallVec::new());
+    while !reader.is_empty() {
+        let length = reader.bytes()?.len();
+        let end = u32::try_from(body.len() - reader.rest.len()).map_err(|_| DamagedBody)?;
+        ranges.push(ArgRange { start: end - length as u32, end });
+    }
+    Ok(ranges)
+}

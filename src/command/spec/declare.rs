@@ -1,0 +1,209 @@
+//! The form in which commands are declared: one line each, in a [`commands!`] block above their functions.
+//!
+//! ```text
+//! commands! { [Bitmap]                                    the ACL categories of the block
+//!     "setbit" 4 [Write DenyOom] key(1, Update) write(31, setbit);
+//!     name, arity (negative: at least), flags, clauses
+//! }
+//! ```
+//!
+//! | clause | says |
+//! |---|---|
+//! | `key(index, Access)` | one key |
+//! | `keys(first, last, step, Access)` | a run of keys; a negative `last` counts from the end |
+//! | `counted_keys(index, step, Access, check)` | a count and that many keys; `check` refuses a malformed count |
+//! | `keyword_keys("WORD", from, KeyFind, Access, check)` | keys behind a keyword |
+//! | `access_by(function)` | what the command does to the preceding keys depends on its options |
+//! | `acl(Category ..)`, `tips(Tip ..)` | ACL categories beside the block's and those that the flags imply; tips |
+//! | `read(function)` | `fn(Argv, &mut Db, &mut Reply) -> Result<(), WireError>` answers it |
+//! | `write(code, function)` | `fn(Argv, &mut DbMut, &mut Reply) -> Result<(), WireError>` applies it |
+//! | `long_write(code, function)` | the same, for work that grows with the stored values |
+//! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
+//! | `node(NodeCommand)` | the server layer answers it |
+//!
+//! A line without a function is a container, and `"object|freq"` is a subcommand of `"object"`. Every command also has a
+//! line in its family's `docs.txt` (see `docs.rs`).
+
+use crate::command::spec::docs::DocsLine;
+use crate::command::spec::flags::{Category, Flag, Tip};
+use crate::command::spec::keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
+use crate::command::spec::row::{CheckFn, Row, Run};
+use crate::protocol::Args;
+
+/// A family of commands: its `docs.txt`, and the [`commands!`] blocks of its files.
+#[derive(Debug)]
+pub struct Family {
+    pub docs: &'static str,
+    pub blocks: &'static [fn() -> Vec<Declaration>],
+}
+
+/// What one line of a [`commands!`] block says.
+#[derive(Debug)]
+pub struct Declaration {
+    pub name: &'static str,
+    arity: i16,
+    flags: &'static [Flag],
+    categories: Vec<Category>,
+    tips: &'static [Tip],
+    key_specs: Vec<KeySpec>,
+    check_keys: Option<CheckFn>,
+    run: Run,
+}
+
+/// Defines `pub fn commands() -> Vec<Declaration>`; the top of this file has the form.
+macro_rules! commands {
+    ($categories:tt $($name:literal $arity:literal [$($flag:ident)*] $($clause:ident $details:tt)*;)*) => {
+        pub fn commands() -> Vec<$crate::command::spec::Declaration> {
+            use $crate::command::spec::{self, clause};
+            vec![$({
+                let line = spec::Declaration::new($name, $arity, &[$(spec::Flag::$flag),*]);
+                let line = clause!(line $name acl $categories);
+                $(let line = clause!(line $name $clause $details);)*
+                line
+            }),*]
+        }
+    };
+}
+
+/// Adds one clause to a [`Declaration`].
+macro_rules! clause {
+    ($line:ident $name:literal key($index:literal, $access:ident)) => {
+        clause!($line $name keys($index, $index, 1, $access))
+    };
+    ($line:ident $name:literal keys($first:literal, $last:literal, $step:literal, $access:ident)) => {
+        $line.keys(spec::KeyRange { first: $first, last: $last, step: $step }, spec::Access::$access)
+    };
+    ($line:ident $name:literal counted_keys($index:literal, $step:literal, $access:ident, $check:path)) => {
+        $line
+            .key_spec(spec::KeyBegin::Index($index), spec::KeyFind::Counted { step: $step }, spec::Access::$access)
+            .check_keys(|args| $check(args).map(drop))
+    };
+    ($line:ident $name:literal keyword_keys($word:literal, $from:literal, $find:expr, $access:ident, $check:path)) => {
+        $line
+            .key_spec(spec::KeyBegin::Keyword { keyword: $word, from: $from }, $find, spec::Access::$access)
+            .check_keys(|args| $check(args).map(drop))
+    };
+    ($line:ident $name:literal access_by($function:path)) => {
+        $line.access_by($function)
+    };
+    ($line:ident $name:literal acl[$($category:ident)*]) => {
+        $line.acl(&[$(spec::Category::$category),*])
+    };
+    ($line:ident $name:literal acl($($category:ident)*)) => {
+        clause!($line $name acl[$($category)*])
+    };
+    ($line:ident $name:literal tips($($tip:ident)*)) => {
+        $line.tips(&[$(spec::Tip::$tip),*])
+    };
+    ($line:ident $name:literal read($function:path)) => {
+        $line.run(spec::Run::Read(|args, bucket, time, reply| {
+            let args = $crate::command::parse::Argv::of_request(*args).behind_subcommand($name);
+            spec::Db::new(bucket, time).answer($function, args, reply)
+        }))
+    };
+    ($line:ident $name:literal write($code:literal, $function:path)) => {
+        clause!($line $name logged($code, $function, Short))
+    };
+    ($line:ident $name:literal long_write($code:literal, $function:path)) => {
+        clause!($line $name logged($code, $function, Long))
+    };
+    ($line:ident $name:literal logged($code:literal, $function:path, $duration:ident)) => {
+        $line.run(spec::Run::Logged {
+            code: spec::OpCode($code),
+            run: |args, db, reply| $function(args.behind_subcommand($name), db, reply),
+            duration: spec::Duration::$duration,
+        })
+    };
+    ($line:ident $name:literal raw_read($function:path)) => {
+        $line.run(spec::Run::Read($function))
+    };
+    ($line:ident $name:literal planned($code:ident, $plan:path, $apply:path)) => {
+        $line.run(spec::Run::Write { code: spec::OpCode::$code, plan: $plan, apply: $apply })
+    };
+    ($line:ident $name:literal node($($command:tt)*)) => {
+        $line.run(spec::Run::Node(spec::NodeCommand::$($command)*))
+    };
+}
+
+pub(crate) use {clause, commands};
+
+impl Declaration {
+    pub fn new(name: &'static str, arity: i16, flags: &'static [Flag]) -> Self {
+        let (categories, key_specs) = (Vec::new(), Vec::new());
+        Self { name, arity, flags, categories, tips: &[], key_specs, check_keys: None, run: Run::Container }
+    }
+
+    pub fn keys(self, KeyRange { first, last, step }: KeyRange, access: Access) -> Self {
+        let last = if last < 0 { last } else { last - first };
+        self.key_spec(KeyBegin::Index(first), KeyFind::Range { last, step, limit: 0 }, access)
+    }
+
+    pub fn key_spec(mut self, begin: KeyBegin, find: KeyFind, access: Access) -> Self {
+        self.key_specs.push(KeySpec { notes: None, flags: access.flags(), begin, find, access_of: None });
+        self
+    }
+
+    pub fn check_keys(self, check: CheckFn) -> Self {
+        Self { check_keys: Some(check), ..self }
+    }
+
+    pub fn access_by(mut self, access_of: fn(&Args<'_>) -> Access) -> Self {
+        let spec = self.key_specs.last_mut().expect("access_by follows a clause with keys");
+        spec.flags = [spec.flags, &[KeyFlag::VariableFlags]].concat().leak();
+        spec.access_of = Some(access_of);
+        self
+    }
+
+    pub fn acl(mut self, categories: &[Category]) -> Self {
+        self.categories.extend(categories);
+        self
+    }
+
+    pub fn tips(self, tips: &'static [Tip]) -> Self {
+        Self { tips, ..self }
+    }
+
+    pub fn run(self, run: Run) -> Self {
+        Self { run, ..self }
+    }
+
+    /// The row, with everything that follows from the line. Its parts are leaked: the table is built once.
+    pub fn into_row(mut self, docs: &DocsLine, subcommands: Vec<Row>) -> Row {
+        let categories = Category::ALL.iter().copied().filter(|category| self.is_in(*category));
+        let categories = categories.collect::<Vec<_>>().leak();
+        let (keys, is_fixed) = KeyRange::covering(&self.key_specs);
+        // § Routing trusts the range unless there is a check, so a key outside the range would escape CROSSSLOT.
+        assert_eq!(is_fixed, self.check_keys.is_none(), "{}: movable keys, and only those, have a check", self.name);
+        if let Some(spec) = self.key_specs.first_mut() {
+            spec.notes = docs.key_note;
+        }
+        Row {
+            name: self.name,
+            arity: self.arity,
+            flags: if is_fixed { self.flags } else { [self.flags, &[Flag::MovableKeys]].concat().leak() },
+            categories,
+            keys,
+            docs: docs.docs(self.key_specs.len()),
+            key_specs: self.key_specs.leak(),
+            tips: self.tips.iter().map(|tip| tip.text()).collect::<Vec<_>>().leak(),
+            subcommands: subcommands.leak(),
+            run: self.run,
+            check_keys: self.check_keys,
+        }
+    }
+
+    /// Whether the line names the category or a flag implies it. A container is only ever slow.
+    fn is_in(&self, category: Category) -> bool {
+        let has = |flag| self.flags.contains(&flag);
+        let is_implied = match category {
+            Category::Read => has(Flag::Readonly),
+            Category::Write => has(Flag::Write),
+            Category::Admin | Category::Dangerous => has(Flag::Admin),
+            Category::Fast => has(Flag::Fast),
+            Category::Slow => !has(Flag::Fast),
+            Category::Blocking => has(Flag::Blocking),
+            Category::Keyspace | Category::String | Category::Bitmap | Category::Connection => false,
+        };
+        is_implied || (self.categories.contains(&category) && !matches!(self.run, Run::Container))
+    }
+}

@@ -1,0 +1,110 @@
+//! What `COMMAND DOCS`, `HELP` and docs/commands.md say about a command, and the `docs.txt` files that it comes from.
+//!
+//! Each family has one such file, with one line per command:
+//!
+//! ```text
+//! # A comment.
+//! [string 0.1.0]                              the group of the lines below, and the release that added them
+//! get key :: O(1) :: Returns the value.       name and syntax (see `syntax.rs`) :: complexity :: summary
+//! ```
+//!
+//! A fourth field, if there is one, is a note on the command's first key specification.
+
+use crate::command::spec::syntax::{self, Argument};
+
+/// The documentation of one command.
+#[derive(Debug, Clone, Copy)]
+pub struct Docs {
+    pub summary: &'static str,
+    /// The Kvorum release that added the command.
+    pub since: &'static str,
+    pub group: Group,
+    pub complexity: &'static str,
+    /// Always `None`: Kvorum has deprecated no command.
+    pub deprecated: Option<Deprecated>,
+    /// Always empty: the changelog tells what a release changed.
+    pub history: &'static [(&'static str, &'static str)],
+    pub arguments: &'static [Argument],
+    /// The arguments as people read them: `key [NX | XX]`.
+    pub syntax: &'static str,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Deprecated {
+    pub since: &'static str,
+    pub replaced_by: &'static str,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Group {
+    Generic,
+    String,
+    Connection,
+    Server,
+    Cluster,
+    Bitmap,
+}
+
+/// One command's line of a `docs.txt`.
+#[derive(Debug, Clone, Copy)]
+pub struct DocsLine {
+    pub name: &'static str,
+    syntax: &'static str,
+    complexity: &'static str,
+    summary: &'static str,
+    pub key_note: Option<&'static str>,
+    group: Group,
+    since: &'static str,
+}
+
+impl Group {
+    /// All groups, in the order of docs/commands.md.
+    pub const ALL: &[Self] =
+        &[Self::String, Self::Bitmap, Self::Generic, Self::Connection, Self::Server, Self::Cluster];
+
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Generic => "generic",
+            Self::String => "string",
+            Self::Connection => "connection",
+            Self::Server => "server",
+            Self::Cluster => "cluster",
+            Self::Bitmap => "bitmap",
+        }
+    }
+}
+
+impl DocsLine {
+    /// The lines of a `docs.txt`. Panics on a malformed file, which is compiled in, so any test finds the mistake.
+    pub fn parse_all(file: &'static str) -> Vec<Self> {
+        let (mut lines, mut section) = (Vec::new(), None);
+        for line in file.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            if let Some(header) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
+                let (name, since) = header.split_once(' ').expect("a section names a group and a release");
+                let group = Group::ALL.iter().find(|group| group.text() == name).expect("the group exists");
+                section = Some((*group, since));
+                continue;
+            }
+            let (group, since) = section.expect("a section comes first");
+            let fields: Vec<&str> = line.split(" :: ").collect();
+            let [usage, complexity, summary, ref note @ ..] = fields[..] else { panic!("too few fields: {line}") };
+            let (name, syntax) = usage.split_once(' ').unwrap_or((usage, ""));
+            lines.push(Self { name, syntax, complexity, summary, key_note: note.first().copied(), group, since });
+        }
+        lines
+    }
+
+    /// The docs of a command with this many key specifications.
+    pub fn docs(&self, key_spec_count: usize) -> Docs {
+        Docs {
+            summary: self.summary,
+            since: self.since,
+            group: self.group,
+            complexity: self.complexity,
+            deprecated: None,
+            history: &[],
+            arguments: syntax::parse(self.syntax, key_spec_count),
+            syntax: syntax::display(self.syntax).leak(),
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! Replies that many commands share. Hot path.
+
+use std::ops::Range;
+
+use crate::command::errors::WireError;
+use crate::keyspace::Value;
+use crate::protocol::Reply;
+
+/// Runs a command's function. If it fails, the error replaces whatever it has written to `reply`.
+pub fn reply_or_error(reply: &mut Reply, function: impl FnOnce(&mut Reply) -> Result<(), WireError>) {
+    let mark = reply.len();
+    if let Err(error) = function(reply) {
+        if reply.len() > mark {
+            reply.take_back(mark);
+        }
+        error.reply(reply);
+    }
+}
+
+/// The whole value as a bulk string, or null.
+#[inline]
+pub fn reply_value(value: Option<&Value<'_>>, reply: &mut Reply) {
+    match value {
+        Some(value) => reply_range(value, 0..value.len(), reply),
+        None => reply.null(),
+    }
+}
+
+/// A part of the value as a bulk string. § A large value is shared, not copied under the bucket's lock.
+#[inline]
+pub fn reply_range(value: &Value<'_>, range: Range<usize>, reply: &mut Reply) {
+    match value {
+        Value::Slice(bytes) => reply.bulk(&bytes[range]),
+        Value::Shared(value) => reply.bulk_pieces(range.len(), value.pieces(range)),
+    }
+}

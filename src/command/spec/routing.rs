@@ -1,0 +1,47 @@
+//! Finds the keys of a request by its row, and the one key slot that they must share. Hot path.
+
+use crate::command::errors::WireError;
+use crate::command::parse::Argv;
+use crate::command::spec::codec::KEY_BYTES_MAX;
+use crate::command::spec::row::Row;
+use crate::protocol::Args;
+use crate::slot::KeySlot;
+
+/// The indexes of the keys with fixed positions, ascending. [`keys_of`] also finds keys behind a count or a keyword.
+pub fn key_positions(row: &Row, word_count: usize) -> impl Iterator<Item = usize> + use<> {
+    row.keys.positions(word_count)
+}
+
+/// All keys of a request that [`key_slot_of`] has accepted.
+pub fn keys_of<'a>(row: &Row, args: &Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let (specs, args) = (row.key_specs, *args);
+    specs.iter().filter_map(move |spec| spec.positions(&args)).flatten().filter_map(move |position| args.get(position))
+}
+
+/// The key slot of all keys of a request that `table::resolve` has accepted; `None` if it has no keys.
+///
+/// Errors: `CrossSlot`, `KeyTooLong`, or the command's own error for a malformed count of keys.
+pub fn key_slot_of(row: &Row, args: &Args<'_>) -> Result<Option<KeySlot>, WireError> {
+    match row.check_keys {
+        None => shared_key_slot(key_positions(row, args.len()).filter_map(|position| args.get(position))),
+        Some(check_keys) => {
+            check_keys(&mut Argv::of_request(*args).behind_subcommand(row.name))?;
+            shared_key_slot(keys_of(row, args))
+        }
+    }
+}
+
+fn shared_key_slot<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Result<Option<KeySlot>, WireError> {
+    let mut key_slot = None;
+    for key in keys {
+        if key.len() > KEY_BYTES_MAX {
+            return Err(WireError::KeyTooLong);
+        }
+        let this = KeySlot::of_key(key);
+        if key_slot.is_some_and(|other| other != this) {
+            return Err(WireError::CrossSlot);
+        }
+        key_slot = Some(this);
+    }
+    Ok(key_slot)
+}
