@@ -5,11 +5,11 @@
 #[path = "../transcripts/format.rs"]
 mod format;
 
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use self::format::{Runner, TRANSCRIPTS, check, print_reply};
-use super::harness::{Cluster, Connection, eventually, free_ports};
+use super::harness::{Cluster, Connection, eventually};
+use crate::differential::oracle::Oracle;
 
 /// Runs every transcript, each from an empty keyspace.
 fn run_all(runner: Runner, port: u16) {
@@ -39,52 +39,17 @@ fn a_node_answers_the_transcripts_as_the_command_table_does() {
     run_all(Runner::Kvorum, cluster.nodes[0].port);
 }
 
-struct Redis {
-    child: Child,
-    port: u16,
-    _directory: tempfile::TempDir,
-}
-
-impl Redis {
-    /// A cluster of one, with all slots; nothing reaches the disk. `None` where none is installed.
-    fn start() -> Option<Self> {
-        let directory = tempfile::tempdir().expect("a directory");
-        let port = free_ports(1)[0];
-        let child = Command::new("redis-server")
-            .args(["--port", &port.to_string(), "--cluster-enabled", "yes", "--save", "", "--bind", "127.0.0.1"])
-            .current_dir(&directory)
-            .stdout(Stdio::null())
-            .spawn();
-        let redis = match child {
-            Ok(child) => Self { child, port, _directory: directory },
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
-            Err(error) => panic!("redis-server: {error}"),
-        };
-        let limit = Duration::from_secs(20);
-        eventually(limit, || "Redis accepts".to_owned(), || Connection::open(port).is_ok());
-        let mut connection = Connection::open(port).expect("it accepts");
-        connection.call(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).expect("answers");
-        let mut is_ok = || connection.call(&["CLUSTER", "INFO"]).expect("answers").text().contains("cluster_state:ok");
-        eventually(limit, || "Redis owns all slots".to_owned(), &mut is_ok);
-        Some(redis)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 #[test]
 fn a_real_redis_answers_the_transcripts_if_asked_for() {
     if std::env::var_os("KVORUM_TRANSCRIPTS_REDIS").is_none_or(|value| value != "1") {
         return;
     }
-    let Some(redis) = Redis::start() else {
-        println!("no redis-server is installed");
-        return;
+    let Some(redis) = Oracle::start_program("redis-server", &["--cluster-enabled", "yes"]) else {
+        return println!("SKIPPED: no redis-server is installed");
     };
-    run_all(Runner::Redis, redis.port);
+    let mut connection = redis.connect();
+    connection.call(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).expect("answers");
+    let is_ok = || connection.call(&["CLUSTER", "INFO"]).expect("answers").text().contains("cluster_state:ok");
+    eventually(Duration::from_secs(20), || "Redis owns all slots".to_owned(), is_ok);
+    run_all(Runner::Redis, redis.port());
 }

@@ -11,7 +11,7 @@ mod moves;
 mod net;
 mod nodes;
 mod protected;
-mod random;
+pub mod random;
 mod report;
 mod run;
 mod schedule;

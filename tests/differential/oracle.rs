@@ -1,0 +1,57 @@
+//! A real Valkey or Redis as a child process, with nothing on disk.
+
+use std::io::ErrorKind;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use crate::cluster::harness::{Connection, eventually, free_ports};
+
+pub struct Oracle {
+    child: Child,
+    port: u16,
+    _directory: tempfile::TempDir,
+}
+
+impl Oracle {
+    /// `None` if no oracle is installed. One that `KVORUM_ORACLE` names must exist.
+    pub fn start() -> Option<Self> {
+        match std::env::var("KVORUM_ORACLE") {
+            Ok(program) => Some(Self::start_program(&program, &[]).expect("KVORUM_ORACLE names a program")),
+            Err(_) => ["valkey-server", "redis-server"].iter().find_map(|program| Self::start_program(program, &[])),
+        }
+    }
+
+    /// `None` if the program is not installed.
+    pub fn start_program(program: &str, flags: &[&str]) -> Option<Self> {
+        let directory = tempfile::tempdir().expect("a directory");
+        let port = free_ports(1)[0];
+        let spawned = Command::new(program)
+            .args(["--port", &port.to_string(), "--save", "", "--bind", "127.0.0.1"])
+            .args(flags)
+            .current_dir(&directory)
+            .stdout(Stdio::null())
+            .spawn();
+        let oracle = match spawned {
+            Ok(child) => Self { child, port, _directory: directory },
+            Err(error) if error.kind() == ErrorKind::NotFound => return None,
+            Err(error) => panic!("{program}: {error}"),
+        };
+        eventually(Duration::from_secs(20), || format!("{program} accepts"), || Connection::open(port).is_ok());
+        Some(oracle)
+    }
+
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    pub fn connect(&self) -> Connection {
+        Connection::open(self.port).expect("it accepts")
+    }
+}
+
+impl Drop for Oracle {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
