@@ -3,6 +3,10 @@
 //! A cursor is (key slot, hash) in ascending order and says nothing of tables, so it stays true through inserts, splits
 //! and merges: a key that is there from start to end of a scan is passed exactly once. The lock is let go after each
 //! sub-table.
+//!
+//! § The hash differs between builds, and a client may bring its cursor to another node or to a restarted one. A scan
+//! therefore stops only at hashes whose low bits equal a tag that the hash function determines. A cursor with another
+//! tag starts its key slot again, which repeats keys and misses none. Two builds share a tag with a chance of 1 in 4096.
 
 use std::ops::ControlFlow;
 
@@ -16,9 +20,11 @@ use crate::slot::{KEY_SLOT_COUNT, KeySlot};
 const RANDOM_TRIES_MAX: u64 = 100;
 /// § The key that reaches this is the last one passed under one hold of a read lock, or the last one of its hash.
 pub const KEY_BYTES_PER_LOCK: usize = 128 * 1024;
+/// The bits of a cursor's hash that hold the tag.
+const TAG_MASK: u32 = 0xFFF;
 
 /// ```text
-/// 0 (18 bits) | key slot (14 bits) | hash of the next key (32 bits)
+/// 0 (18 bits) | key slot (14 bits) | hash to go on from (32 bits)
 /// ```
 /// Zero is both the start and the end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -47,11 +53,15 @@ impl Keyspace {
         visit: &mut dyn FnMut(&[u8], Entry<'_>),
     ) -> ScanCursor {
         let Some((start, mut hash)) = cursor.split() else { return ScanCursor::default() };
+        let tag = self.cursor_tag();
+        if hash & TAG_MASK != tag {
+            hash = 0;
+        }
         let mut left = count.max(1);
         for key_slot in KeySlot::all().skip(start) {
             if self.keys_in_slot(key_slot) > 0 && owned(key_slot) {
                 while let ControlFlow::Break(next) = self.scan_table(key_slot, hash, &mut left, visit) {
-                    if left == 0 {
+                    if left == 0 && next & TAG_MASK == tag {
                         return ScanCursor::at(key_slot.index(), next);
                     }
                     hash = next;
@@ -65,7 +75,12 @@ impl Keyspace {
         ScanCursor::default()
     }
 
-    /// Visits one sub-table from `hash` on, up to `left` keys of it; breaks with the hash to go on from in this bucket.
+    fn cursor_tag(&self) -> u32 {
+        self.context.hash(b"cursor tag") & TAG_MASK
+    }
+
+    /// Visits one sub-table from `hash` on: `left` keys, then any others before the next tagged hash. Breaks with the
+    /// hash to go on from in this bucket.
     pub(super) fn scan_table(
         &self,
         key_slot: KeySlot,
@@ -83,7 +98,13 @@ impl Keyspace {
         let records = bucket.tables[table].table.records();
         let (mut last, mut key_bytes) = (None, 0);
         for record in &records[bucket.tables[table].table.lower_bound(range, hash)..] {
-            if (*left == 0 || key_bytes >= KEY_BYTES_PER_LOCK) && last != Some(record.hash) {
+            if *left == 0 {
+                let tagged = record.hash.checked_sub(record.hash.wrapping_sub(self.cursor_tag()) & TAG_MASK);
+                if let Some(tagged) = tagged.filter(|tagged| *tagged >= hash && Some(*tagged) > last) {
+                    return ControlFlow::Break(tagged);
+                }
+            }
+            if key_bytes >= KEY_BYTES_PER_LOCK && last != Some(record.hash) {
                 return ControlFlow::Break(record.hash);
             }
             visit(record.key(), Entry::new(record));

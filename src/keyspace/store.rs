@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 
-use ahash::RandomState;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
 use crate::clock::Timestamp;
@@ -71,10 +70,8 @@ pub struct Counters {
 
 impl Keyspace {
     pub fn new(secret: HashSecret) -> Self {
-        let [a, b, c, d] = secret.0;
-        let hasher = RandomState::with_seeds(a, b, c, d);
         let context = Arc::new(Context {
-            hasher,
+            hasher: secret.hasher(),
             seconds: AtomicU32::new(0),
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),

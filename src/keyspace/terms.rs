@@ -1,5 +1,8 @@
 //! The small types that the keyspace's callers speak.
 
+use std::sync::LazyLock;
+
+use ahash::RandomState;
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
@@ -17,10 +20,18 @@ pub struct Position {
 pub struct HashSecret(pub [u64; 4]);
 
 impl HashSecret {
-    /// The hash of a text. ahash is not the same on every CPU, so nodes compare a test vector before they trust each other.
+    /// The ahash of a text. § It differs between ahash's versions and between builds for different CPUs, so it is
+    /// never stored, and only nodes of release 0.1 compare it.
     pub fn hash(self, text: &[u8]) -> u64 {
-        let [a, b, c, d] = self.0;
-        ahash::RandomState::with_seeds(a, b, c, d).hash_one(text)
+        self.hasher().hash_one(text)
+    }
+
+    pub(super) fn hasher(self) -> RandomState {
+        // Lets a test make a build with debug assertions hash differently, as a build with another ahash would.
+        static VARIANT: LazyLock<u64> =
+            LazyLock::new(|| std::env::var("_KVORUM_HASH_VARIANT").map_or(0, |text| text.parse().unwrap_or(0)));
+        let [a, b, c, d] = self.0.map(|seed| if cfg!(debug_assertions) { seed ^ *VARIANT } else { seed });
+        RandomState::with_seeds(a, b, c, d)
     }
 }
 

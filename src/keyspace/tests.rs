@@ -430,6 +430,27 @@ fn flushing_a_huge_bucket_frees_nothing_under_its_lock() {
 }
 
 #[test]
+fn a_scan_that_goes_on_under_another_hash_function_misses_no_key() {
+    let keys: BTreeSet<Vec<u8>> = (0..3000).map(tagged).collect();
+    let [first, second] = [1, 2].map(|secret| {
+        let keyspace = Keyspace::new(HashSecret([secret; 4]));
+        keyspace.set_state(tag_slot().slot(), SlotState::Owned);
+        keys.iter().zip(1..).for_each(|(key, index)| put(&keyspace, index, key, b"v", None));
+        keyspace
+    });
+    let mut seen = BTreeSet::new();
+    let mut step = |keyspace: &Keyspace, cursor, count| {
+        keyspace.scan(cursor, |_| true, count, &mut |key, _| seen.extend([key.to_vec()]))
+    };
+    let mut cursor = step(&first, ScanCursor::default(), 1500);
+    assert_ne!(cursor, ScanCursor::default());
+    while cursor != ScanCursor::default() {
+        cursor = step(&second, cursor, 10);
+    }
+    assert!(seen == keys, "{} of {} keys", seen.len(), keys.len());
+}
+
+#[test]
 fn one_hold_of_a_lock_touches_little_of_a_huge_bucket() {
     let keyspace = owned_keyspace();
     let long =

@@ -1,10 +1,10 @@
 //! SCAN over the groups that this node leads, and the slices that KEYS is made of too.
 //!
-//! All groups are passed side by side in the order of key slots, so one cursor serves them all. Positions are the same on
-//! every replica of a group, so a scan survives leadership that leaves and comes back.
+//! All groups are passed side by side in the order of key slots, so one cursor serves them all. Positions are valid on
+//! every replica of a group (see `keyspace/scan.rs`), so a scan survives leadership that leaves and comes back.
 //!
 //! ```text
-//! 0 (1 bit) | mark of the groups led at the start (17 bits) | key slot (14 bits) | hash of the next key (32 bits)
+//! 0 (1 bit) | mark of the groups led at the start (17 bits) | key slot (14 bits) | hash to go on from (32 bits)
 //! ```
 //!
 //! § A scan never ends early: the cursor names the groups led when the scan began, and if one of them is led elsewhere by now,
