@@ -253,6 +253,8 @@ async fn must_stop(shared: &Shared, failures: &mut mpsc::Receiver<String>, log: 
 
 fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeError> {
     let directory = &config.data_dir;
+    // § First, so that nothing is changed in the directory of a newer release.
+    NodeFile::check_version(directory)?;
     power_loss::finish_set_aside(directory)?;
     let record = NodeFile::read(directory)?;
     let member = record.as_ref().is_some_and(raft::NodeRecord::is_member);
@@ -344,11 +346,11 @@ fn open_log(config: &Config, accept_loss: bool) -> Result<(NodeLog, Recovered), 
     Ok((log, recovered))
 }
 
-/// A restarted node may have been given other flags, another CPU, or an older version.
+/// A restarted node may have been given other flags.
 fn check_settings(config: &Config, formation: &FormationConfig, topology: &Topology) -> Result<(), NodeError> {
     raft::check_level(topology.level())?;
     let wanted = WantedSettings { replicas: config.replicas, ..formation.intent.settings };
-    wanted.check(topology.settings()).map_err(Into::into)
+    wanted.with_hash_check_of(topology.settings()).check(topology.settings()).map_err(Into::into)
 }
 
 async fn follow_log_level(parameters: Arc<ConfigTable>, logs: admin::LogControl) {

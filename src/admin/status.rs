@@ -333,6 +333,7 @@ pub(super) fn example() -> ClusterStatus {
         paused: false,
         replicas: 3,
         cuts: vec![],
+        feature_level: 2,
     }
 }
 

@@ -126,6 +126,11 @@ impl FoundingPlan {
         Ok(plan)
     }
 
+    /// Makes the cluster start at this feature level, which every founding node must know.
+    pub fn set_level(&mut self, level: u16) {
+        self.topology.level = level;
+    }
+
     pub fn number(&self) -> u64 {
         self.number
     }

@@ -12,7 +12,9 @@ pub struct Settings {
     pub groups: Option<u32>,
     /// Replicas that each group should have. It has fewer while there are fewer nodes.
     pub replicas: u32,
-    /// Hash of a test vector. ahash gives other results on other CPUs, and a bucket's order follows from it.
+    /// Release 0.1 stored its ahash of a test vector here, and refuses to start or to admit a node with another
+    /// value. Later releases give the field no meaning: they found clusters with [`Settings::HASH_CHECK`] and accept
+    /// any value.
     pub hash_check: u64,
 }
 
@@ -31,8 +33,19 @@ pub struct SettingsMismatch {
     pub node: WantedSettings,
 }
 
+impl Settings {
+    /// The `hash_check` of release 0.1 as built by default, so that such nodes can take part in founding a cluster.
+    pub const HASH_CHECK: u64 = 0xd2fa_8a91_29a6_3894;
+}
+
 impl WantedSettings {
-    /// `Err` names every wanted value that is not the cluster's.
+    /// The same wishes with the cluster's `hash_check`.
+    pub fn with_hash_check_of(self, cluster: Settings) -> Self {
+        Self { hash_check: cluster.hash_check, ..self }
+    }
+
+    /// `Err` names every wanted value that is not the cluster's. § This decides a join when it is applied, so it must
+    /// compare `hash_check` as replicas of release 0.1 do.
     pub fn check(self, cluster: Settings) -> Result<(), SettingsMismatch> {
         let fits = self.groups.is_none_or(|groups| cluster.groups == Some(groups))
             && self.replicas.is_none_or(|replicas| replicas == cluster.replicas)

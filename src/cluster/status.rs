@@ -31,6 +31,13 @@ pub struct ClusterStatus {
     /// Addresses of nodes that the asked one is connected to, and that are not connected to each other.
     #[serde(default)]
     pub cuts: Vec<[String; 2]>,
+    /// The cluster's feature level. A node of release 0.1 does not send it.
+    #[serde(default = "first_level")]
+    pub feature_level: u16,
+}
+
+fn first_level() -> u16 {
+    super::FIRST_LEVEL
 }
 
 /// A slot's move between groups that is not over, or not cleaned up.

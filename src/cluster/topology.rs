@@ -61,7 +61,7 @@ pub enum MetaRole {
     Learner,
 }
 
-/// The feature level that a cluster begins with.
+/// The feature level of release 0.1, the lowest.
 pub const FIRST_LEVEL: u16 = 1;
 
 /// See the module's text. Only a founded topology exists; a node that has none yet holds `None`.

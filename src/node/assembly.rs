@@ -26,9 +26,8 @@ use crate::random;
 const INBOX_MAX: usize = 1024;
 /// A peer connection silent for so long is dropped and made anew.
 const PEER_SILENT_MAX: Duration = Duration::from_secs(2);
+/// Peers of release 0.1 compare the ahash of this text in the handshake.
 const HASH_TEST_TEXT: &[u8] = b"kvorum hash test vector";
-/// Secret for the hash test that is compared before a cluster's own secret is known.
-const HASH_TEST_SECRET: HashSecret = HashSecret([1, 2, 3, 4]);
 
 /// `registered`: what the others know of this node, if it is a member.
 pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> FormationConfig {
@@ -53,8 +52,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
     if addresses.is_empty() {
         addresses.insert(info.address());
     }
-    let settings =
-        WantedSettings { groups: config.groups, replicas, hash_check: HASH_TEST_SECRET.hash(HASH_TEST_TEXT) };
+    let settings = WantedSettings { groups: config.groups, replicas, hash_check: Settings::HASH_CHECK };
     let password = Some(config.requirepass.clone()).filter(|password| !password.0.is_empty());
     let waits = watch::Sender::new("asking the other nodes".to_owned());
     let election_timeout = config.election_timeout_max();
@@ -109,6 +107,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         }),
     };
     let peers = transport_config(config, parameters.clone(), &log, &file, &topology, disk.clone());
+    let level = peers.level.clone();
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
         let _on_worker = runtimes[0].enter();
@@ -133,7 +132,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         walls: Arc::default(),
         leaderships: Arc::default(),
         late: Arc::default(),
-        level: Arc::new(AtomicU16::new(topology.level())),
+        level,
         reads: reads(config),
         sightings,
         changes: watch::Sender::new(0),
@@ -203,6 +202,7 @@ fn transport_config(
         cluster: topology.cluster_id(),
         hash_secret: HashSecret(topology.hash_secret()),
         hash_vector: HashSecret(topology.hash_secret()).hash(HASH_TEST_TEXT),
+        level: Arc::new(AtomicU16::new(topology.level())),
         parameters,
         room: log.room(),
         settings_fingerprint: groups.unwrap_or(0) << 16 | replicas,

@@ -11,36 +11,16 @@
 //! entry's own log id, which `write(..).with_leader(L)` ties to the leadership the proposer meant. Without the boot nonce
 //! a restarted node could take an entry of its former life for one of its own proposals.
 
-use std::sync::LazyLock;
-
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::clock::Timestamp;
+use crate::raft::level::known_level;
 use crate::raft::types::Batch;
 
 /// A batch is full when it holds this many bytes; one larger chunk makes a larger entry.
 pub const BATCH_BYTES_MAX: usize = 128 * 1024;
 /// A connection closes its chunks of a turn when they hold this many bytes; one larger command makes a larger chunk.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
-
-const FEATURE_LEVEL: u16 = 1;
-
-/// The highest feature level that this version knows. § What an op means is selected by the level in its entry, which is the topology's: raised when every
-/// node knows it, so that versions can be mixed while nodes are upgraded one by one. A replica that meets a level above stops instead of guessing.
-pub fn known_level() -> u16 {
-    // A build with debug assertions passes for a later release if a test wants it to (`tests/cluster/growing.rs`).
-    static PRETENDED: LazyLock<Option<u16>> = LazyLock::new(|| std::env::var("_KVORUM_LEVEL").ok()?.parse().ok());
-    if cfg!(debug_assertions) { PRETENDED.unwrap_or(FEATURE_LEVEL) } else { FEATURE_LEVEL }
-}
-
-/// Err if this version cannot be a member of a cluster that writes its entries with `level`.
-pub fn check_level(level: u16) -> Result<(), String> {
-    let known = known_level();
-    if level > known {
-        return Err(format!("the cluster is at feature level {level}, this version knows {known}: upgrade this node"));
-    }
-    Ok(())
-}
 
 pub const HEADER_BYTES: usize = 40;
 
@@ -78,7 +58,7 @@ pub struct Origin {
 pub enum BatchError {
     #[error("an entry of {0} bytes is too short for its header")]
     Short(usize),
-    #[error("an entry has feature level {0}, this version knows {known}: upgrade this node", known = known_level())]
+    #[error("it was written by a newer Kvorum at feature level {0}, this version knows {known}: upgrade this node", known = known_level())]
     Level(u16),
     #[error("an entry has the unknown kind {0}")]
     Kind(u8),
@@ -137,6 +117,11 @@ pub fn decode(batch: &Batch) -> Result<(BatchHeader, Bytes), BatchError> {
     Ok((BatchHeader { level, kind, count, stamp, origin, seq, durable }, bytes))
 }
 
+/// The entry's feature level, read without checking the rest of the header.
+pub fn level_of(batch: &Batch) -> Option<u16> {
+    batch.0.first_chunk().copied().map(u16::from_le_bytes)
+}
+
 /// Without a look at the rest; false for what is none.
 pub fn is_durable(batch: &Batch) -> bool {
     batch.0.len() >= HEADER_BYTES && batch.0[FLAGS_AT] & DURABLE != 0
@@ -150,7 +135,7 @@ mod tests {
     fn a_batch_decodes_to_what_was_encoded() {
         for durable in [false, true] {
             let header = BatchHeader {
-                level: FEATURE_LEVEL,
+                level: known_level(),
                 kind: BatchKind::Ops,
                 count: 2,
                 stamp: Timestamp(-5),
@@ -175,8 +160,8 @@ mod tests {
             assert!(decode(&short).is_err() && !is_durable(&short));
         }
         let mut bytes = vec![0; HEADER_BYTES];
-        bytes[0] = 2;
-        assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Level(2))));
+        bytes[0] = 3;
+        assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Level(3))));
         bytes[0] = 1;
         assert!(matches!(decode(&Batch(Bytes::from(bytes))), Err(BatchError::Kind(0))));
     }

@@ -65,7 +65,7 @@ fn write<'a>(path: &Path, blocks: impl Iterator<Item = &'a [u8]>) {
     let _ = std::fs::remove_file(path);
     let mut writer = SnapshotWriter::create(&RealDisk, path).expect("creates");
     blocks.for_each(|block| writer.block(block).expect("writes"));
-    writer.finish().expect("finishes");
+    writer.finish(crate::raft::known_level()).expect("finishes");
 }
 
 fn load(path: &Path, keyspace: &Keyspace) -> bool {

@@ -25,6 +25,7 @@ pub mod failpoints;
 pub mod fuzzing;
 mod group;
 mod lease;
+mod level;
 mod log;
 mod proposal;
 mod replication;
@@ -34,7 +35,7 @@ mod state_machine;
 mod transport;
 mod types;
 
-pub use batch::{CHUNK_BYTES_MAX, check_level};
+pub use batch::CHUNK_BYTES_MAX;
 pub use blocking::blocking;
 pub use bootstrap::{FormationConfig, FormationError, Formed, Newcomer, form, power_loss};
 pub use disk::{JOIN_ANEW, Membership, NodeFile, NodeRecord, replace_file};
@@ -44,6 +45,7 @@ pub use group::{
     TransferError,
 };
 pub use lease::{LeaseGuard, restart_vote_delay as promise};
+pub use level::{check_level, known_level};
 pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, watch_space};
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};

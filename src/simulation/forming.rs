@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::cluster::{Action, Address, ClusterId, FormingNode, GroupId, MetaOp, NodeId, PlanSeed, Probe, Topology};
 use crate::node;
 use crate::raft::power_loss;
-use crate::raft::{Membership, Newcomer, NodeFile, NodeRecord};
+use crate::raft::{Membership, Newcomer, NodeFile, NodeRecord, known_level};
 use crate::random;
 use crate::simulation::node::Machine;
 
@@ -80,7 +80,9 @@ impl Forming {
             Way::Lost(..) => Action::JoinThrough(self.node.info.address()),
         };
         match action {
-            Action::Found(plan) | Action::AcceptPlan(plan) => {
+            Action::Found(mut plan) | Action::AcceptPlan(mut plan) => {
+                // All machines run this build.
+                plan.set_level(known_level());
                 self.file.update(Membership::Planned(plan.clone())).expect("writes");
                 self.node.plan = Some(plan);
                 Round::Goes

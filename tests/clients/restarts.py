@@ -156,15 +156,15 @@ def restart_checks(check, name, cluster, command, faults, is_release):
         load.close()
 
 
-def upgrade_checks(check, cluster, command, releases):
-    """Each node in turn is stopped and started with the next of the `releases`, so that for a while both are there; in the end all data is read back."""
+def upgrade_checks(check, cluster, command, steps):
+    """Each of the `steps` names a release and the nodes that are in turn stopped and started with it; in the end all data is read back."""
     load = Load(command)
     try:
         calm = load.settled()
         check("upgrade: clients work", calm["requests"] > 100 and not calm["errors"], str(calm))
-        for release in releases:
+        for release, ports in steps:
             cluster.kvorum = release
-            phases = [restart(check, "upgrade", cluster, load, "SIGTERM", port) for port in cluster.ports]
+            phases = [restart(check, "upgrade", cluster, load, "SIGTERM", port) for port in ports]
             errors = [error for phase in phases for error in phase["errors"]]
             requests = sum(phase["requests"] for phase in phases)
             check(f"upgrade, node by node, to {release}: {requests} requests, {len(errors)} errors, longest {[phase['longest_ms'] for phase in phases]} ms",

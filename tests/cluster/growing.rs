@@ -215,44 +215,6 @@ fn a_node_that_would_connect_to_some_members_only_is_refused_and_one_that_does_i
 }
 
 #[test]
-fn nodes_are_upgraded_one_by_one_and_the_older_version_is_refused_once_all_are() {
-    let mut cluster = Cluster::start(3, &AT_EASE);
-    let stop = Arc::new(AtomicBool::new(false));
-    let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(2));
-    let restart = |cluster: &mut Cluster, node: usize, level: &str| {
-        assert_eq!(cluster.nodes[node].stop(), Some(0));
-        cluster.nodes[node].set_environment("_KVORUM_LEVEL", level);
-        cluster.nodes[node].start();
-    };
-    let story = |cluster: &Cluster| operate(&cluster.nodes[0], &["events"]).expect("answers");
-    // Until the last one is upgraded there is a way back.
-    for (node, level) in [(0, "2"), (1, "2"), (1, "1"), (2, "2"), (1, "2")] {
-        assert!(!story(&cluster).contains("feature level"), "{}", story(&cluster));
-        restart(&mut cluster, node, level);
-        cluster.wait_ready();
-        // The scheduler looks twice a second.
-        std::thread::sleep(Duration::from_secs(1));
-    }
-    eventually(LIMIT, || story(&cluster), || story(&cluster).contains("entries are written at feature level 2"));
-
-    let refusal = "feature level 2, this version knows 1: upgrade this node";
-    let old = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &AT_EASE[..]].concat());
-    let mut old = cluster.nodes.remove(old);
-    old.start();
-    assert_eq!(old.wait(LIMIT), Some(1));
-    assert!(old.log().contains(refusal), "{}", old.log());
-    assert!(!story(&cluster).contains("joined"), "a member that never comes: {}", story(&cluster));
-
-    restart(&mut cluster, 2, "1");
-    assert_eq!(cluster.nodes[2].wait(LIMIT), Some(1));
-    assert!(cluster.nodes[2].log().contains(refusal), "{}", cluster.nodes[2].log());
-    cluster.nodes[2].set_environment("_KVORUM_LEVEL", "2");
-    cluster.nodes[2].start();
-    cluster.wait_ready();
-    finish(&cluster, &stop, clients);
-}
-
-#[test]
 fn a_removal_that_is_taken_back_leaves_the_cluster_as_it_was() {
     let cluster = Cluster::start(4, &AT_EASE);
     let all: Vec<&Node> = cluster.nodes.iter().collect();

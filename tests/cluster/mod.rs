@@ -24,3 +24,4 @@ mod stored_data;
 mod tools;
 mod transcripts;
 mod unread;
+mod upgrades;

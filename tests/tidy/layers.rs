@@ -38,6 +38,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "blocking",
             "runtime",
             "types",
+            "level",
             "batch",
             "disk",
             "lease",

@@ -17,14 +17,15 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::cluster::{
-    Action, Address, ClusterId, FormingNode, FoundingPlan, GroupId, Intent, MetaOp, NodeInfo, PlanSeed, Probe, Purpose,
-    Topology, WaitReason,
+    Action, Address, ClusterId, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, Intent, MetaOp, NodeInfo, PlanSeed,
+    Probe, Purpose, Topology, WaitReason,
 };
 use crate::command::WireError;
 use crate::config::Secret;
 use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
 use crate::raft::bootstrap::join_requirements::{ASK_TERMS, check_terms};
 use crate::raft::disk::{Membership, NodeFile};
+use crate::raft::level::known_level;
 use crate::random;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
@@ -121,7 +122,7 @@ async fn drive(
     let mut reporter = Reporter { told: Some(config.waits.clone()), ..Reporter::default() };
     let mut refusals = Reporter::default();
     loop {
-        let probes = match probe_all(&node, config.password.as_ref(), &mut refusals).await {
+        let (probes, level) = match probe_all(&node, config.password.as_ref(), &mut refusals).await {
             Ok(probes) => probes,
             Err(error) => return refused(error).await,
         };
@@ -131,7 +132,11 @@ async fn drive(
             file.update_topology(&topology)?;
             return Ok(Formed { topology });
         }
-        match node.step(&probes, draw_seed()) {
+        let mut action = node.step(&probes, draw_seed());
+        if let Action::Found(plan) = &mut action {
+            plan.set_level(level);
+        }
+        match action {
             Action::Wait(reason) => reporter.report(&reason),
             // Peers see the plan in our answer and take it from there.
             Action::SendPlan(_) => (),
@@ -230,13 +235,22 @@ fn draw_seed() -> PlanSeed {
     PlanSeed { cluster_id: ClusterId::random(), hash_secret }
 }
 
+/// A forming node's answer: the probe, then the highest feature level that the node knows. Release 0.1 neither sends
+/// nor reads the level.
+fn decode_probe(bytes: &[u8]) -> (Probe, u16) {
+    let (probe, rest) = postcard::take_from_bytes(bytes).unwrap_or((Probe::Unreachable, &[]));
+    (probe, postcard::from_bytes(rest).unwrap_or(FIRST_LEVEL))
+}
+
+/// The peers' answers, and the highest feature level that this node and all of them know.
+///
 /// An error if a peer refuses this node's password: the password is one for all, so that clients need only one. Other errors that are answered are
 /// logged: what answers so is no node that forms or has a cluster.
 async fn probe_all(
     node: &FormingNode,
     password: Option<&Secret>,
     refusals: &mut Reporter,
-) -> Result<BTreeMap<Address, Probe>, FormationError> {
+) -> Result<(BTreeMap<Address, Probe>, u16), FormationError> {
     let own = node.info.address();
     let mut asking = JoinSet::new();
     for address in node.intent.addresses.iter().filter(|address| **address != own) {
@@ -244,11 +258,12 @@ async fn probe_all(
         asking.spawn(async move {
             let ask = call(&address, password.as_ref(), &[b"CLUSTER", b"KVORUM", b"PROBE"]);
             let answer = tokio::time::timeout(PROBE_WAIT_MAX, ask).await;
+            let unreachable = (Probe::Unreachable, FIRST_LEVEL);
             match answer {
-                Ok(Ok(Ok(bytes))) => Ok((address, postcard::from_bytes(&bytes).unwrap_or(Probe::Unreachable), None)),
+                Ok(Ok(Ok(bytes))) => Ok((address, decode_probe(&bytes), None)),
                 Ok(Ok(Err(text))) if is_about_password(&text) => Err(FormationError::OtherPassword { address, text }),
-                Ok(Ok(Err(text))) => Ok((address, Probe::Unreachable, Some(text))),
-                Ok(Err(_)) | Err(_) => Ok((address, Probe::Unreachable, None)),
+                Ok(Ok(Err(text))) => Ok((address, unreachable, Some(text))),
+                Ok(Err(_)) | Err(_) => Ok((address, unreachable, None)),
             }
         });
     }
@@ -259,7 +274,8 @@ async fn probe_all(
         refused.sort();
         refusals.note(&format!("nodes were asked for their cluster and refused: {}", refused.join("; ")));
     }
-    Ok(answers.into_iter().map(|(address, probe, _)| (address, probe)).collect())
+    let level = answers.iter().map(|(_, (_, level), _)| *level).fold(known_level(), u16::min);
+    Ok((answers.into_iter().map(|(address, (probe, _), _)| (address, probe)).collect(), level))
 }
 
 fn is_about_password(text: &str) -> bool {
@@ -307,9 +323,10 @@ pub(in crate::raft) async fn join(
         Ok(answer) => answer.map_err(|error| JoinFailure::Later(error.to_string())),
         Err(_) => Err(JoinFailure::Later("no answer".to_owned())),
     };
-    // An error, as of a password, is met again below.
-    if let (MetaOp::Join { settings, .. }, Ok(terms)) = (op, ask(&ASK_TERMS).await?) {
-        check_terms(&terms, *settings, config.election_timeout).map_err(JoinFailure::Refused)?;
+    let mut op = op.clone();
+    if let MetaOp::Join { settings, .. } = &mut op {
+        let terms = ask(&ASK_TERMS).await?.map_err(JoinFailure::Later)?;
+        *settings = check_terms(&terms, *settings, config.election_timeout).map_err(JoinFailure::Refused)?;
     }
     let (body, held) = (op.encode(), postcard::to_stdvec(held).expect("numbers encode"));
     let words: [&[u8]; 6] = [b"CLUSTER", b"KVORUM", b"JOIN", &body, &held, Newcomer::RETURNING];
@@ -425,8 +442,8 @@ async fn answer_connection(mut stream: TcpStream, answers: Answers) -> io::Resul
             let words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_ascii_uppercase).collect();
             match words.iter().map(Vec::as_slice).collect::<Vec<_>>().as_slice() {
                 [b"CLUSTER", b"KVORUM", b"PROBE"] if authenticated => {
-                    let probe = postcard::to_stdvec(&*answers.probe.lock()).expect("a probe's answer encodes");
-                    reply.bulk(&probe);
+                    let probe = postcard::to_stdvec(&(&*answers.probe.lock(), known_level()));
+                    reply.bulk(&probe.expect("a probe's answer encodes"));
                 }
                 [b"AUTH", .., _] => match &answers.password {
                     Some(password) if password.is(&args[args.len() - 1]) => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Settings, WantedSettings};
-use crate::raft::batch::check_level;
+use crate::raft::level::check_level;
 use crate::raft::transport::lease_objection;
 
 /// Asked of any member, at its client port.
@@ -22,11 +22,13 @@ pub struct Terms {
     pub election_timeouts: BTreeSet<u32>,
 }
 
-/// Err says why a node of this version, with these settings and this greatest election timeout, cannot be a member where the answer was `terms`.
-pub fn check_terms(terms: &[u8], wanted: WantedSettings, election_timeout: Duration) -> Result<(), String> {
+/// The settings to ask for in the join. `Err` says why a node of this version, with these settings and this greatest
+/// election timeout, cannot be a member of the cluster that answered `terms`.
+pub fn check_terms(terms: &[u8], wanted: WantedSettings, election_timeout: Duration) -> Result<WantedSettings, String> {
     let terms: Terms = postcard::from_bytes(terms).map_err(|error| format!("its terms do not decode: {error}"))?;
     check_level(terms.level)?;
+    let wanted = wanted.with_hash_check_of(terms.settings);
     wanted.check(terms.settings).map_err(|mismatch| mismatch.to_string())?;
     let own = u32::try_from(election_timeout.as_millis()).unwrap_or(u32::MAX);
-    terms.election_timeouts.iter().find_map(|theirs| lease_objection(own, *theirs)).map_or(Ok(()), Err)
+    terms.election_timeouts.iter().find_map(|theirs| lease_objection(own, *theirs)).map_or(Ok(wanted), Err)
 }

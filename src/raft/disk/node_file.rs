@@ -4,6 +4,10 @@
 //! ```text
 //! "KVNODE01" | crc32 of the rest u32 | postcard of NodeRecord
 //! ```
+//!
+//! The two digits are the format version. § This file speaks for the whole directory: a start reads it first and changes
+//! nothing if its version or its cluster's feature level is too new. That covers the small files without a version.
+//! The version stays 1 while the layout does, because release 0.1 takes any other version for damage.
 
 use std::fs;
 use std::io;
@@ -13,8 +17,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{FoundingPlan, NodeId, NodeInfo, Topology};
 use crate::raft::disk::directory::{create_directory, named, replace_file, sync_directory};
+use crate::raft::level::{check_level, newer_format, version_in_magic};
 
 const MAGIC: &[u8; 8] = b"KVNODE01";
+const VERSION: u16 = 1;
 pub(in crate::raft) const FILE_NAME: &str = "node.kvn";
 const NEXT_FILE_NAME: &str = "node.kvn.next";
 
@@ -91,6 +97,14 @@ impl NodeFile {
         directory.join(FILE_NAME)
     }
 
+    /// An error if a newer release has written the directory. Changes nothing, and leaves other errors to `read`.
+    pub fn check_version(directory: &Path) -> io::Result<()> {
+        for path in [FILE_NAME, NEXT_FILE_NAME].map(|name| directory.join(name)) {
+            fs::read(&path).map_or(Ok(()), |bytes| check_version(&path, &bytes))?;
+        }
+        Ok(())
+    }
+
     /// What the file says, if there is one. Changes nothing.
     pub fn read(directory: &Path) -> io::Result<Option<NodeRecord>> {
         let path = Self::path(directory);
@@ -99,7 +113,7 @@ impl NodeFile {
             io::Error::new(io::ErrorKind::InvalidData, text)
         };
         match fs::read(&path) {
-            Ok(bytes) => decode(&bytes).map(Some).ok_or_else(damaged),
+            Ok(bytes) => check_version(&path, &bytes).and_then(|()| decode(&bytes).map(Some).ok_or_else(damaged)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(named(&path, &error)),
         }
@@ -144,6 +158,19 @@ impl NodeFile {
         self.record = record;
         Ok(())
     }
+}
+
+fn check_version(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let newer = |text| io::Error::new(io::ErrorKind::Unsupported, text);
+    if let Some(version) = version_in_magic(bytes, b"KVNODE").filter(|version| *version > VERSION) {
+        return Err(newer(newer_format(path, version.into(), VERSION.into())));
+    }
+    let level = match decode(bytes).map(|record| record.membership) {
+        Some(Membership::Member { topology, .. }) => topology.level(),
+        Some(Membership::Planned(plan)) => plan.topology().level(),
+        Some(Membership::Empty) | None => return Ok(()),
+    };
+    check_level(level).map_err(|reason| newer(format!("{} was written by a newer Kvorum: {reason}", path.display())))
 }
 
 fn decode(bytes: &[u8]) -> Option<NodeRecord> {

@@ -215,6 +215,12 @@ impl Group {
         Time::new(stamp, self.state.clock.now(Boottime::now()).max(stamp))
     }
 
+    /// An empty chunk that takes the ops of the cluster's present feature level. The level never falls, so the entry
+    /// that carries the chunk has at least that level.
+    pub fn new_chunk(&self, protocol: Protocol) -> Chunk {
+        Chunk::at_level(protocol, self.state.level.load(Ordering::Relaxed))
+    }
+
     /// Afterwards the local state covers everything acknowledged before the call (Raft section 6.4, ReadIndex).
     ///
     /// § openraft counts an answer as of the newest request that ends at the same entry, also of one that was not answered, or not even sent, yet: two answers

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 use crate::clock::Timestamp;
-use crate::cluster::{Event, MetaError, MetaOp, MetaOutcome, ReplicaId, Topology, apply_meta};
+use crate::cluster::{Event, FIRST_LEVEL, MetaError, MetaOp, MetaOutcome, ReplicaId, Topology, apply_meta};
 use crate::raft::batch::{self, BatchHeader, BatchKind, Origin};
 use crate::raft::blocking::blocking;
 use crate::raft::disk::is_full;
@@ -261,10 +261,10 @@ pub struct MetaSnapshotBuilder {
     files: SnapshotFiles,
 }
 
-fn write(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
+fn write(disk: &dyn Disk, path: &Path, content: &[u8], level: u16) -> io::Result<()> {
     let mut writer = SnapshotWriter::create(disk, path)?;
     writer.block(content)?;
-    writer.finish().map(|_| ())
+    writer.finish(level).map(|_| ())
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
@@ -274,9 +274,10 @@ impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
         let meta = SnapshotMeta { last_log_id: self.content.log_id, last_membership: self.content.membership.clone() };
         let path = self.files.temporary();
         let bytes: Arc<[u8]> = self.content.encode().map_err(io::Error::other)?.into();
+        let level = self.content.topology.as_ref().map_or(FIRST_LEVEL, Topology::level);
         let written = || {
             let (files, path, bytes) = (self.files.clone(), path.clone(), bytes.clone());
-            blocking(move || write(files.disk(), &path, &bytes))
+            blocking(move || write(files.disk(), &path, &bytes, level))
         };
         while let Err(error) = written().await.flatten() {
             if !is_full(&error) {

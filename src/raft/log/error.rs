@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::raft::disk::{JOIN_ANEW, is_crowded};
+use crate::raft::level::newer_format;
 use crate::raft::log::format::VERSION;
 
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +46,7 @@ pub enum LogError {
     Missing { path: PathBuf, group: u32, index: u64 },
     #[error("{} is corrupt at byte 0: it does not begin as a log segment does. Restore the file, or, {JOIN_ANEW}", path.display())]
     Foreign { path: PathBuf },
-    #[error("{} has format version {version}; this program reads version {VERSION}", path.display())]
+    #[error("{}", newer_format(path, *version, VERSION))]
     Version { path: PathBuf, version: u32 },
     #[error("the log's thread has panicked")]
     Panicked,

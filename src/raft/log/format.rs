@@ -157,7 +157,8 @@ pub fn read_segment_header(bytes: &[u8]) -> SegmentHeader {
     let mut fields = &checked[SEGMENT_MAGIC.len()..];
     match fields.get_u32_le() {
         VERSION => SegmentHeader::Sound(Salt(fields.get_u64_le())),
-        other => SegmentHeader::Version(other),
+        ..VERSION => SegmentHeader::Foreign,
+        newer => SegmentHeader::Version(newer),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 
+use crate::cluster::FIRST_LEVEL;
 use crate::command::op::{self, OpWriter};
 use crate::command::{Job, OpCode, Row, WireError};
 use crate::keyspace::Marking;
@@ -28,6 +29,8 @@ pub enum Item {
 #[derive(Debug)]
 pub struct Chunk {
     pub(in crate::raft) protocol: Protocol,
+    /// The highest feature level that its ops may have.
+    level: u16,
     /// Encoded ops, back to back, behind `room`.
     pub(in crate::raft) ops: BytesMut,
     /// Bytes kept for the header of an entry that this chunk makes up alone: the entry is then these bytes, not a copy of them.
@@ -63,9 +66,16 @@ pub struct ChunkJob {
 }
 
 impl Chunk {
+    /// A chunk for ops of the first feature level. `Group::new_chunk` makes one for all ops that the cluster allows.
     pub fn new(protocol: Protocol) -> Self {
+        Self::at_level(protocol, FIRST_LEVEL)
+    }
+
+    /// § `level` must be one that the cluster has reached.
+    pub(in crate::raft) fn at_level(protocol: Protocol, level: u16) -> Self {
         Self {
             protocol,
+            level,
             ops: BytesMut::new(),
             room: 0,
             op_count: 0,
@@ -88,6 +98,7 @@ impl Chunk {
         bytes: usize,
         plan: impl FnOnce(&mut OpWriter<'_>) -> Result<(), WireError>,
     ) -> Result<(), WireError> {
+        self.check_level(code)?;
         let needed = bytes + OP_OVERHEAD_BYTES;
         if self.ops.is_empty() && bytes >= ENTRY_BYTES_MIN {
             self.room = batch::HEADER_BYTES;
@@ -102,8 +113,15 @@ impl Chunk {
         Ok(())
     }
 
-    /// Like `push_op`, without a reply.
+    /// § Every logged op passes this check. A node of an older release would stop at an op that it does not know.
+    fn check_level(&self, code: OpCode) -> Result<(), WireError> {
+        let (needed, current) = (code.level(), self.level);
+        if needed <= current { Ok(()) } else { Err(WireError::FeatureLevel { needed, current }) }
+    }
+
+    /// Like `push_op`, without a reply. Panics if the chunk's feature level does not allow the op.
     pub fn push_silent(&mut self, code: OpCode, key_slot: KeySlot, body: impl FnOnce(&mut OpWriter<'_>)) {
+        self.check_level(code).expect("the node makes no op of its own above the feature level");
         let plan = |writer: &mut OpWriter<'_>| {
             body(writer);
             Ok(())
@@ -206,6 +224,15 @@ mod tests {
         push(&mut chunk, &[7; 100]);
         assert_eq!((chunk.take_roomy_ops(), chunk.op_count), (None, 2));
         assert!(chunk.bytes() > ENTRY_BYTES_MIN);
+    }
+
+    #[test]
+    fn an_op_above_the_feature_level_is_refused_and_leaves_nothing() {
+        let push = |chunk: &mut Chunk, code| chunk.push_op(OpCode(code), KeySlot::of_key(b"key"), 0, |_| Ok(()));
+        let (mut first, mut second) = (Chunk::new(Protocol::Resp2), Chunk::at_level(Protocol::Resp2, 2));
+        assert_eq!(push(&mut first, 31), Err(WireError::FeatureLevel { needed: 2, current: 1 }));
+        assert!(first.is_empty() && first.bytes() == 0);
+        assert_eq!((push(&mut first, 30), push(&mut second, 31)), (Ok(()), Ok(())));
     }
 
     #[test]

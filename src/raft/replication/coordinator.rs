@@ -156,6 +156,7 @@ impl Coordinator {
             space: start.seed.space.clone(),
             walls: start.seed.walls.clone(),
             leaderships: start.seed.leaderships.clone(),
+            level: start.seed.level.clone(),
             levels: Mutex::default(),
             connected: Mutex::default(),
             slot_requests: SlotRequests::default(),
@@ -373,7 +374,7 @@ impl Coordinator {
             // It goes on by the last topology that it is in until it has stopped.
             return self.replication.mark_removed();
         }
-        self.start.seed.level.store(topology.level(), Ordering::Relaxed);
+        self.start.seed.level.fetch_max(topology.level(), Ordering::Relaxed);
         self.replication.topology.store(topology);
         self.stop_outdated().await;
         self.arrange_replicas();

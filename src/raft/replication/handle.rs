@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -18,11 +18,11 @@ use crate::cluster::{
     RouteTable, Topology,
 };
 use crate::config::{ConfigTable, Secret};
-use crate::raft::batch::known_level;
 use crate::raft::group::{
     ChangeError, Group, Late, Leaderships, MembershipStatus, MetaRaft, MetaState, ProposeError, membership, meta,
 };
 use crate::raft::lease::{Acks, Walls};
+use crate::raft::level::known_level;
 use crate::raft::log::Space;
 use crate::raft::replication::discovered_peers::Hearsay;
 use crate::raft::replication::page_parts::PageParts;
@@ -34,6 +34,7 @@ use crate::slot::{KeySlot, Slot};
 /// A node without a connection for so long is shown as failed: a fifth of Redis's cluster-node-timeout, and longer than a restart's
 /// or a network's hiccup that nobody should see.
 const FAILED_AFTER: Duration = Duration::from_secs(3);
+const LEVEL_POLL: Duration = Duration::from_millis(10);
 
 /// Where a key slot's commands go.
 #[derive(Debug, Clone)]
@@ -77,6 +78,8 @@ pub struct Replication {
     pub(super) space: Arc<Space>,
     pub(super) walls: Arc<Walls>,
     pub(super) leaderships: Arc<ArcSwap<Leaderships>>,
+    /// The feature level that this node writes with.
+    pub(super) level: Arc<AtomicU16>,
     /// The highest feature levels that the nodes know that are connected.
     pub(super) levels: Mutex<BTreeMap<NodeId, u16>>,
     /// The connections of those that this node has one to, as they told last.
@@ -282,10 +285,24 @@ impl Replication {
     /// A feature level above the present one that every node knows.
     pub fn next_level(&self) -> Option<u16> {
         let topology = self.newest_topology();
-        let (own, levels) = (self.node(), self.levels.lock());
-        let known = |node: &NodeId| if *node == own { known_level() } else { levels.get(node).copied().unwrap_or(0) };
-        let common = topology.nodes().keys().map(known).min();
-        common.filter(|level| *level > topology.level())
+        Some(self.level_known_to_all(&topology)).filter(|level| *level > topology.level())
+    }
+
+    /// § Only a connected node counts. A node that is away may come back with the older release.
+    fn level_known_to_all(&self, topology: &Topology) -> u16 {
+        let levels = self.levels.lock().clone();
+        let known = |node: &NodeId| levels.get(node).copied().filter(|level| self.transport.carries(*node, *level));
+        let peers = topology.nodes().keys().filter(|node| **node != self.node);
+        peers.map(|node| known(node).unwrap_or(0)).fold(known_level(), u16::min)
+    }
+
+    /// Waits, at most until `deadline`, while every node knows a higher feature level than this node writes with. The
+    /// meta leader is then about to raise the level, or has done so and this node is about to learn of it.
+    pub async fn wait_for_level_rise(&self, deadline: Instant) {
+        let is_due = || self.level_known_to_all(&self.newest_topology()) > self.level.load(Ordering::Relaxed);
+        while is_due() && Instant::now() < deadline {
+            tokio::time::sleep(LEVEL_POLL).await;
+        }
     }
 
     /// Resolves when the cluster has let go of this node.

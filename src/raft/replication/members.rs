@@ -197,7 +197,7 @@ impl Replication {
         let wanted = WantedSettings { groups, replicas, hash_check: self.topology().settings().hash_check };
         // One that does not tell them refuses the join itself, if it has to.
         let Ok(terms) = ask_at(address, self.password().as_ref(), &ASK_TERMS).await else { return Ok(()) };
-        check_terms(&terms, wanted, self.election_timeout)
+        check_terms(&terms, wanted, self.election_timeout).map(drop)
     }
 
     /// § A node that has others, or a key, has something to lose.

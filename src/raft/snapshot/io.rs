@@ -1,13 +1,16 @@
 //! The snapshot file: checksummed blocks between a magic and an end mark.
 //!
 //! ```text
-//! file:  "KVSNAP01" | part ...
+//! file:  "KVSNAP" | version, two digits | part ...
 //! part:  block ... | end
 //! block: length u32 (not 0) | crc32 of the bytes u32 | bytes
 //! end:   0 u32 | number of blocks u32
 //! ```
 //! Integers are little-endian. The first block is the postcard header of `raft/state_machine/snapshot.rs` or `raft/group/meta.rs`; what the others hold is their
 //! writer's affair. A file has more than one part when it was sent by another node: each further one holds log entries. A damaged or cut file is an error that names it, the offset and what to do, never a panic.
+//!
+//! § The version is the cluster's feature level when the file was finished, so release 0.1 can read every snapshot that
+//! is written before the level rises. Both versions have this layout; version 2 may hold data of feature level 2.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
@@ -15,10 +18,14 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
+use crate::cluster::FIRST_LEVEL;
 use crate::command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use crate::raft::disk::JOIN_ANEW;
+use crate::raft::level::{known_level, newer_format, version_in_magic};
 use crate::raft::log::{Disk, DiskFile};
 
+const NAME: &[u8; 6] = b"KVSNAP";
+/// A file starts so until `SnapshotWriter::finish` sets the version.
 const MAGIC: &[u8; 8] = b"KVSNAP01";
 /// A block holds at most one large value beside its key: 512 MB and change.
 const BLOCK_BYTES_MAX: u32 = 600 * 1024 * 1024;
@@ -92,12 +99,17 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Writes the end mark and fsyncs; the length of the file in bytes.
-    pub fn finish(mut self) -> io::Result<u64> {
+    /// Writes the end mark and the version, and fsyncs; the length of the file in bytes. § `level` must be read after
+    /// the last block was captured, because the level can rise while a snapshot is being written.
+    pub fn finish(mut self, level: u16) -> io::Result<u64> {
         self.file.write_all(&0u32.to_le_bytes())?;
         self.file.write_all(&self.blocks.to_le_bytes())?;
         self.file.flush()?;
-        self.file.get_ref().file.sync()?;
+        let file = &self.file.get_ref().file;
+        if level > FIRST_LEVEL {
+            file.write_at(format!("{level:02}").as_bytes(), NAME.len() as u64)?;
+        }
+        file.sync()?;
         Ok(self.bytes + 8)
     }
 }
@@ -124,18 +136,27 @@ pub struct SnapshotReader {
     path: PathBuf,
     offset: u64,
     blocks: u32,
+    level: u16,
 }
 
 impl SnapshotReader {
     pub fn open(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
         let file = disk.open(path).map_err(|error| unreadable(path, &error))?;
         let file = BufReader::with_capacity(BUFFER_BYTES, Stream { file, offset: 0 });
-        let mut reader = Self { file, path: path.to_owned(), offset: 0, blocks: 0 };
-        if &reader.read_array()? != MAGIC {
-            return Err(reader.damaged("it does not start as a snapshot does"));
+        let mut reader = Self { file, path: path.to_owned(), offset: 0, blocks: 0, level: 0 };
+        let version = version_in_magic(&reader.read_array::<8>()?, NAME).filter(|version| *version >= FIRST_LEVEL);
+        reader.level = version.ok_or_else(|| reader.damaged("it does not start as a snapshot does"))?;
+        if reader.level > known_level() {
+            let text = newer_format(path, reader.level.into(), known_level().into());
+            return Err(io::Error::new(io::ErrorKind::Unsupported, text));
         }
         reader.offset = MAGIC.len() as u64;
         Ok(reader)
+    }
+
+    /// The feature level that the file was written at.
+    pub fn level(&self) -> u16 {
+        self.level
     }
 
     /// The next block in `block`, or false at the end mark.
@@ -209,7 +230,7 @@ mod tests {
     fn write(path: &Path, blocks: &[&[u8]]) -> u64 {
         let mut writer = SnapshotWriter::create(&RealDisk, path).expect("creates");
         blocks.iter().for_each(|block| writer.block(block).expect("writes"));
-        writer.finish().expect("finishes")
+        writer.finish(known_level()).expect("finishes")
     }
 
     fn read(path: &Path) -> io::Result<Vec<Vec<u8>>> {

@@ -79,6 +79,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
     if header.kind != BatchKind::Ops {
         return Err(corrupt(log_id, &"a meta op in a data group's log"));
     }
+    state.note_level(header.level);
     let stamp = state.advance_stamp(log_id.index, header.stamp);
     let own = if header.origin == state.origin {
         state.pending.take_applied(log_id.leader_id, header.seq)

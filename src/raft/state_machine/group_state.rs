@@ -125,6 +125,13 @@ impl GroupState {
         }
     }
 
+    /// An entry or a snapshot of this level proves that the cluster has reached it.
+    pub fn note_level(&self, level: u16) {
+        if level > self.level.load(Ordering::Relaxed) {
+            self.level.fetch_max(level, Ordering::Relaxed);
+        }
+    }
+
     /// The last stamp applied.
     pub fn stamp(&self) -> Timestamp {
         Timestamp(self.stamp.load(Ordering::Acquire))

@@ -9,6 +9,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use openraft::storage::RaftSnapshotBuilder;
@@ -186,6 +187,7 @@ pub(in crate::raft) struct Loaded {
 impl Loaded {
     /// Gives the state all that is not in buckets, and applies the entries that came with the snapshot.
     fn restore(self, state: &GroupState) -> io::Result<()> {
+        state.note_level(self.reader.level());
         self.head.clone().restore(state);
         self.read_entries(|entry| {
             state.note_restored(entry.log_id.index);
@@ -257,7 +259,7 @@ impl GroupSnapshotBuilder {
         blocking(move || {
             // Work that blocks goes on when nobody waits for it any more, and so does its turn.
             let _turn = turn;
-            write(files.disk(), &head, &state.keyspace, &target, wanted, rest_after)
+            write(files.disk(), &head, &state, &target, wanted, rest_after)
         })
         .await?
     }
@@ -311,7 +313,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
 fn write(
     disk: &dyn Disk,
     head: &Head,
-    keyspace: &Keyspace,
+    state: &GroupState,
     path: &Path,
     wanted: impl Fn() -> bool,
     rest_after: impl Fn(Duration),
@@ -328,13 +330,13 @@ fn write(
             rest_after(worked);
             began = Instant::now();
         }
-        let mut export = keyspace.export(key_slot);
+        let mut export = state.keyspace.export(key_slot);
         while export.encode_into(&mut piece) {
             writer.block(&piece)?;
             piece.clear();
         }
     }
-    writer.finish().map(|_| ())
+    writer.finish(state.level.load(Ordering::Relaxed)).map(|_| ())
 }
 
 #[cfg(test)]

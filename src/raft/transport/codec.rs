@@ -442,6 +442,24 @@ mod tests {
         }
     }
 
+    /// These types are openraft's, and another version of it may serialize them differently. The log and snapshots
+    /// hold votes and memberships in the same form.
+    #[test]
+    fn openrafts_types_have_the_bytes_that_release_0_1_reads() {
+        use openraft::raft::{SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+        let leader_id = LeaderId { term: 4, node_id: 5 };
+        let (vote, last) = (Vote { leader_id, committed: true }, Some(LogId { leader_id, index: 6 }));
+        let request = VoteRequest::<TypeConfig> { vote, last_log_id: last, leadership_transfer: true };
+        assert_eq!(encode_rare(&request)[..], [4, 5, 1, 1, 4, 5, 6, 1]);
+        assert_eq!(encode_rare(&VoteResponse::<TypeConfig>::new(vote, last, false))[..], [4, 5, 1, 0, 1, 4, 5, 6]);
+        assert_eq!(encode_rare(&TransferLeaderRequest::<TypeConfig>::new(vote, 7, last))[..], [4, 5, 1, 7, 1, 4, 5, 6]);
+        assert_eq!(encode_rare(&SnapshotResponse::<TypeConfig>::new(vote))[..], [4, 5, 1]);
+        let members = Membership::from(BTreeMap::from([(7, Member { node: NodeId([9; 20]) })]));
+        let meta = SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, members) };
+        let expected = [&[1, 4, 5, 6, 1, 4, 5, 6, 1, 1, 7, 1, 7][..], &[9; 20], &[0]].concat();
+        assert_eq!(encode_rare(&meta)[..], expected);
+    }
+
     #[test]
     fn small_batches_do_not_pin_their_frame() {
         let batch = |len| Entry {

@@ -4,19 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use openraft::Raft;
 use openraft::storage::RaftStateMachine;
+use openraft::{EntryPayload, Raft};
 use parking_lot::{Mutex, RwLock};
+use siphasher::sip::SipHasher13;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
 use super::errors::{CallError, LinkError};
 use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind};
-use super::handshake::{Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION};
+use super::handshake::{BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION, protocol_of};
 use super::inbound::Receiver;
 use super::link::Link;
 use super::network::GroupNetwork;
@@ -28,10 +29,12 @@ use super::wire::Wire;
 use crate::cluster::{ClusterId, GroupId, NodeId, ReplicaId};
 use crate::config::ConfigTable;
 use crate::keyspace::HashSecret;
+use crate::raft::batch::level_of;
 use crate::raft::lease::Acks;
+use crate::raft::level::known_level;
 use crate::raft::log::{Disk, Room};
 use crate::raft::snapshot::SnapshotFile;
-use crate::raft::types::TypeConfig;
+use crate::raft::types::{Entry, TypeConfig};
 
 /// Largest body of `ask`, its answer, and a hint: they travel in one frame each.
 pub const ASK_BYTES_MAX: usize = FRAGMENT_BYTES_MAX - 64;
@@ -46,8 +49,10 @@ pub struct TransportConfig {
     pub cluster: ClusterId,
     /// Of the cluster.
     pub hash_secret: HashSecret,
-    /// The hash of a fixed text under the cluster's secret: equal on all nodes, or they refuse each other.
+    /// The ahash of a fixed text under the cluster's secret. Peers of release 0.1 compare it with their own.
     pub hash_vector: u64,
+    /// The feature level that this node writes with.
+    pub level: Arc<AtomicU16>,
     /// Fingerprint of the settings all nodes must share (group count and kin).
     pub settings_fingerprint: u32,
     /// The longest that this node waits for a leader.
@@ -95,8 +100,9 @@ pub struct Transport {
 }
 
 pub struct Shared {
-    /// Its `password_check` is set for each handshake.
+    /// What does not change between handshakes; `hello()` adds the rest.
     pub(super) hello: Hello,
+    level: Arc<AtomicU16>,
     hash_secret: HashSecret,
     parameters: Arc<ConfigTable>,
     pub(super) room: Arc<Room>,
@@ -120,17 +126,18 @@ impl Transport {
         let listeners = config.listen.iter().map(|address| wire.listen(*address)).collect::<io::Result<Vec<_>>>()?;
         let local_addresses = listeners.iter().map(|listener| listener.local_address()).collect::<io::Result<_>>()?;
         let hello = Hello {
-            version: PROTOCOL_VERSION,
+            version: protocol_of(known_level()),
             oldest: PROTOCOL_OLDEST,
             cluster: config.cluster,
             node: config.node,
-            hash_vector: config.hash_vector,
+            hashes: BuildHashes { test_vector: config.hash_vector, password: 0 },
             settings_fingerprint: config.settings_fingerprint,
             election_timeout: u32::try_from(config.election_timeout.as_millis()).unwrap_or(u32::MAX),
-            password_check: 0,
+            password_digest: 0,
         };
         let shared = Arc::new(Shared {
             hello,
+            level: config.level,
             hash_secret: config.hash_secret,
             parameters: config.parameters,
             room: config.room,
@@ -229,6 +236,11 @@ impl Transport {
         self.shared.link(node).is_some()
     }
 
+    /// Whether there is a connection to `node` whose protocol can carry data of this feature level.
+    pub fn carries(&self, node: NodeId, level: u16) -> bool {
+        self.shared.link(node).is_some_and(|link| link.protocol >= protocol_of(level))
+    }
+
     /// openraft's network for one group. Appends of entries before index `floor` are given up (see `network.rs`).
     pub fn network(&self, group: GroupId, acks: Arc<Acks>, floor: watch::Receiver<u64>) -> GroupNetwork {
         GroupNetwork { shared: Arc::clone(&self.shared), group, acks, floor }
@@ -297,14 +309,38 @@ impl Shared {
         self.stop.subscribe().wait_for(|stop| *stop).await.ok();
     }
 
-    /// § Under the cluster's secret, so that what travels tells nothing about the password.
+    /// § The password is hashed under the cluster's secret, so that what travels tells nothing about it.
     pub(super) fn hello(&self) -> Hello {
         let password = self.parameters.tunables().requirepass.clone().unwrap_or_default();
-        Hello { password_check: self.hash_secret.hash(password.0.as_bytes()), ..self.hello.clone() }
+        let (password, [a, b, c, d]) = (password.0.as_bytes(), self.hash_secret.0);
+        Hello {
+            oldest: protocol_of(self.level.load(Ordering::Relaxed)),
+            hashes: BuildHashes { password: self.hash_secret.hash(password), ..self.hello.hashes },
+            password_digest: SipHasher13::new_with_keys(a ^ c, b ^ d).hash(password),
+            ..self.hello.clone()
+        }
     }
 
+    /// The connection for a request without entries.
     pub(super) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
-        self.peers.read().get(&node)?.link.load_full()
+        self.link_for(node, &[])
+    }
+
+    /// § Every request takes its connection from here. A connection whose protocol is too old for this node's feature
+    /// level, or for the entries to be sent, is closed instead: the peer would take the data for damage, or stop at it.
+    pub(super) fn link_for(&self, node: NodeId, entries: &[Entry]) -> Option<Arc<Link>> {
+        let link = self.peers.read().get(&node)?.link.load_full()?;
+        if link.protocol < PROTOCOL_VERSION {
+            let levels = entries.iter().filter_map(|entry| match &entry.payload {
+                EntryPayload::Normal(batch) => level_of(batch),
+                EntryPayload::Blank | EntryPayload::Membership(_) => None,
+            });
+            if link.protocol < protocol_of(levels.fold(self.level.load(Ordering::Relaxed), u16::max)) {
+                link.close(LinkError::Outdated);
+                return None;
+            }
+        }
+        Some(link)
     }
 
     /// `None` if the node is stopping.

@@ -27,6 +27,10 @@ pub enum LinkError {
     Refused(String),
     #[error("refused by the peer: {0}")]
     RefusedByPeer(String),
+    #[error("the peer runs release 0.1 and expects the values of its own ahash")]
+    OtherBuild { test_vector: u64, password: u64 },
+    #[error("the peer's release does not know the cluster's feature level: upgrade it")]
+    Outdated,
     #[error("a node that starts has only asked where it is registered")]
     Inquiry,
     #[error("no handshake within {0} ms")]

@@ -3,18 +3,20 @@
 //! ```text
 //! hello    "KVPEER\r\n" 8 | version u16 | oldest u16 | cluster id 16 | node id 20 | hash of the test vector u64 |
 //!          settings fingerprint u32 | election timeout u32 (ms) | password check u64 | crc32 of all before u32                little-endian
-//! verdict  0 u8 | 0 u16        accepted
-//!          1 u8 | length u16 | text        refused, with the reason, which both sides log
+//! verdict  0 u8 | 0 u16                       accepted, protocol 6
+//!          0 u8 | 0 u16 | password digest u64   accepted, protocol 7
+//!          1 u8 | length u16 | text           refused, with the reason, which both sides log
 //!
 //! dialler:  hello ............................... verdict
 //! acceptor: ............ hello verdict ..................
 //! ```
-//! Both keep this form in every version. A node speaks the versions from `oldest` to `version`; two nodes refuse each other if they
-//! have none in common, else they are to speak the highest that they have. There is one so far, so nothing asks which that is; the release that adds the
-//! second, and goes on speaking this one, has to.
-//! What entries mean is settled apart from that, by the feature level (`batch.rs`). § ahash differs between CPUs and
-//! builds; nodes whose hash of the test vector differs must not share a cluster, since exports are in hash order. The password
-//! check, a hash of the clients' password under the cluster's secret, is for the caller to compare.
+//! The hello and the refusal keep this form in every version. A node speaks the versions from `oldest` to `version`. Two
+//! nodes speak the highest version that both have, and refuse each other if there is none. What entries mean is settled
+//! separately, by the feature level (`raft/level.rs`).
+//!
+//! § The hash of the test vector and the password check come from ahash, whose output differs between builds. Protocol 7
+//! ignores both and compares passwords by the digest, a SipHash-1-3 under the cluster's secret. A peer of protocol 6
+//! refuses any hash but its own, although no message depends on it, so such a peer is sent its own values back.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -23,12 +25,12 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::errors::LinkError;
-use crate::cluster::{Address, ClusterId, NodeId};
+use crate::cluster::{Address, ClusterId, FIRST_LEVEL, NodeId};
 
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Raised whenever frames or bodies change their form.
-pub const PROTOCOL_VERSION: u16 = 6;
-/// The oldest that this release speaks, too.
+/// Raised whenever the handshake, frames or bodies change their form.
+pub const PROTOCOL_VERSION: u16 = 7;
+/// The protocol of release 0.1.
 pub const PROTOCOL_OLDEST: u16 = 6;
 
 /// The version of a hello that wants no connection: the text of the refusal is where its node is registered.
@@ -37,9 +39,21 @@ const MAGIC: &[u8; 8] = b"KVPEER\r\n";
 const HELLO_BYTES: usize = 8 + 2 + 2 + 16 + 20 + 8 + 8 + 8 + 4;
 /// What each side writes before its first frame: hello, and the verdict that accepts.
 #[cfg(test)]
-pub const GREETING_BYTES: usize = HELLO_BYTES + 1 + 2;
+pub const GREETING_BYTES: usize = HELLO_BYTES + 1 + 2 + 8;
 const CHECKED_BYTES: usize = HELLO_BYTES - 4;
 const REASON_BYTES_MAX: usize = 1024;
+
+/// The protocol of the release that introduced this feature level. An older peer cannot read the level's data.
+pub fn protocol_of(level: u16) -> u16 {
+    if level > FIRST_LEVEL { PROTOCOL_VERSION } else { PROTOCOL_OLDEST }
+}
+
+/// The values in a hello that come from ahash. Only protocol 6 uses them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BuildHashes {
+    pub test_vector: u64,
+    pub password: u64,
+}
 
 /// What one side says of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,25 +62,45 @@ pub struct Hello {
     pub oldest: u16,
     pub cluster: ClusterId,
     pub node: NodeId,
-    pub hash_vector: u64,
+    pub hashes: BuildHashes,
     pub settings_fingerprint: u32,
     /// Milliseconds; the greatest.
     pub election_timeout: u32,
-    pub password_check: u64,
+    /// Travels in the verdict; 0 in a peer's hello under protocol 6.
+    pub password_digest: u64,
 }
 
 impl Hello {
-    fn encode(&self) -> [u8; HELLO_BYTES] {
+    /// The protocol that a connection between the two speaks.
+    pub fn protocol_with(&self, other: &Self) -> u16 {
+        self.version.min(other.version)
+    }
+
+    /// False also if it cannot be told, because a peer of protocol 6 has another ahash.
+    pub fn has_other_password(&self, other: &Self) -> bool {
+        if self.protocol_with(other) > PROTOCOL_OLDEST {
+            return self.password_digest != other.password_digest;
+        }
+        self.hashes.test_vector == other.hashes.test_vector && self.hashes.password != other.hashes.password
+    }
+
+    /// This hello as a peer of protocol 6 with these hashes expects it.
+    pub fn echoing(&self, theirs: Option<BuildHashes>) -> Self {
+        let other_build = theirs.filter(|theirs| theirs.test_vector != self.hashes.test_vector);
+        Self { hashes: other_build.unwrap_or(self.hashes), ..self.clone() }
+    }
+
+    pub(super) fn encode(&self) -> [u8; HELLO_BYTES] {
         let mut out = Vec::with_capacity(HELLO_BYTES);
         out.extend_from_slice(MAGIC);
         out.extend_from_slice(&self.version.to_le_bytes());
         out.extend_from_slice(&self.oldest.to_le_bytes());
         out.extend_from_slice(&self.cluster.0);
         out.extend_from_slice(&self.node.0);
-        out.extend_from_slice(&self.hash_vector.to_le_bytes());
+        out.extend_from_slice(&self.hashes.test_vector.to_le_bytes());
         out.extend_from_slice(&self.settings_fingerprint.to_le_bytes());
         out.extend_from_slice(&self.election_timeout.to_le_bytes());
-        out.extend_from_slice(&self.password_check.to_le_bytes());
+        out.extend_from_slice(&self.hashes.password.to_le_bytes());
         out.extend_from_slice(&crc32fast::hash(&out).to_le_bytes());
         out.try_into().expect("the fields add up to HELLO_BYTES")
     }
@@ -96,10 +130,10 @@ impl Hello {
             oldest: u16::from_le_bytes(oldest),
             cluster: ClusterId(cluster),
             node: NodeId(node),
-            hash_vector: u64::from_le_bytes(hash),
+            hashes: BuildHashes { test_vector: u64::from_le_bytes(hash), password: u64::from_le_bytes(password) },
             settings_fingerprint: u32::from_le_bytes(settings),
             election_timeout: u32::from_le_bytes(timeout),
-            password_check: u64::from_le_bytes(password),
+            password_digest: 0,
         })
     }
 
@@ -109,11 +143,16 @@ impl Hello {
             (mine != theirs).then(|| format!("{what} differs: {mine} here, {theirs} there"))
         }
         let versions = |hello: &Self| format!("{} to {}", hello.oldest, hello.version);
-        let common = self.version.min(other.version) >= self.oldest.max(other.oldest);
+        let common = self.protocol_with(other) >= self.oldest.max(other.oldest);
         (!common)
-            .then(|| format!("no common protocol version: {} here, {} there", versions(self), versions(other)))
+            .then(|| {
+                format!(
+                    "no common protocol version: {} here, {} there; upgrade the older node",
+                    versions(self),
+                    versions(other)
+                )
+            })
             .or_else(|| differ("cluster id", self.cluster, other.cluster))
-            .or_else(|| differ("hash of the test vector", self.hash_vector, other.hash_vector))
             .or_else(|| differ("settings fingerprint", self.settings_fingerprint, other.settings_fingerprint))
             .or_else(|| lease_objection(self.election_timeout, other.election_timeout))
             .or_else(|| (self.node == other.node).then(|| format!("node {} dialled itself", self.node)))
@@ -134,7 +173,8 @@ fn take<const N: usize>(rest: &mut &[u8], field: &mut [u8; N]) {
     *rest = tail;
 }
 
-/// The dialler's side: who answered. `expected` is the node that should answer at that address.
+/// The dialler's side: who answered. `expected` is the node that should answer at that address. After
+/// `LinkError::OtherBuild` the caller should dial again with the peer's hashes.
 pub async fn dial(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     mine: &Hello,
@@ -142,13 +182,21 @@ pub async fn dial(
 ) -> Result<Hello, LinkError> {
     in_time(async {
         stream.write_all(&mine.encode()).await?;
-        let theirs = read_hello(stream).await?;
-        let verdict = read_verdict(stream).await;
+        let mut theirs = read_hello(stream).await?;
+        let verdict = read_verdict(stream, mine, &mut theirs).await;
         let objection = mine.objection(&theirs).or_else(|| {
             (theirs.node != expected).then(|| format!("node {expected} was dialled, node {} answered", theirs.node))
         });
         if verdict.is_ok() {
-            write_verdict(stream, objection.as_deref()).await?;
+            write_verdict(stream, mine, &theirs, objection.as_deref()).await?;
+        } else if objection.is_none()
+            && theirs.version == PROTOCOL_OLDEST
+            && theirs.hashes.test_vector != mine.hashes.test_vector
+        {
+            return Err(LinkError::OtherBuild {
+                test_vector: theirs.hashes.test_vector,
+                password: theirs.hashes.password,
+            });
         }
         verdict?;
         objection.map_or(Ok(theirs), |reason| Err(LinkError::Refused(reason)))
@@ -163,15 +211,17 @@ pub async fn inquire(at: &Address, cluster: ClusterId, node: NodeId) -> Option<(
         oldest: INQUIRY,
         cluster,
         node,
-        hash_vector: 0,
+        hashes: BuildHashes { test_vector: 0, password: 0 },
         settings_fingerprint: 0,
         election_timeout: 0,
-        password_check: 0,
+        password_digest: 0,
     };
     let mut stream = TcpStream::connect((at.host.as_str(), at.port)).await.ok()?;
     stream.write_all(&inquiry.encode()).await.ok()?;
-    let theirs = read_hello(&mut stream).await.ok().filter(|theirs| theirs.cluster == cluster)?;
-    let Err(LinkError::RefusedByPeer(text)) = read_verdict(&mut stream).await else { return None };
+    let mut theirs = read_hello(&mut stream).await.ok().filter(|theirs| theirs.cluster == cluster)?;
+    let Err(LinkError::RefusedByPeer(text)) = read_verdict(&mut stream, &inquiry, &mut theirs).await else {
+        return None;
+    };
     Some((theirs.node, Address::parse(&text)))
 }
 
@@ -183,18 +233,19 @@ pub async fn accept(
     registered: impl FnOnce(NodeId) -> String,
 ) -> Result<Hello, LinkError> {
     in_time(async {
-        let theirs = read_hello(stream).await?;
-        stream.write_all(&mine.encode()).await?;
+        let mut theirs = read_hello(stream).await?;
+        let expected = (theirs.version == PROTOCOL_OLDEST).then_some(theirs.hashes);
+        stream.write_all(&mine.echoing(expected).encode()).await?;
         if theirs.version == INQUIRY {
-            write_verdict(stream, Some(&registered(theirs.node))).await?;
+            write_verdict(stream, mine, &theirs, Some(&registered(theirs.node))).await?;
             return Err(LinkError::Inquiry);
         }
         let objection = mine.objection(&theirs).or_else(|| objection(theirs.node));
-        write_verdict(stream, objection.as_deref()).await?;
+        write_verdict(stream, mine, &theirs, objection.as_deref()).await?;
         if let Some(reason) = objection {
             return Err(LinkError::Refused(format!("node {}: {reason}", theirs.node)));
         }
-        read_verdict(stream).await?;
+        read_verdict(stream, mine, &mut theirs).await?;
         Ok(theirs)
     })
     .await
@@ -205,23 +256,36 @@ async fn in_time<T>(step: impl Future<Output = Result<T, LinkError>>) -> Result<
     tokio::time::timeout(HANDSHAKE_WAIT_MAX, step).await.unwrap_or(Err(timed_out))
 }
 
-async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> Result<Hello, LinkError> {
+pub(super) async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> Result<Hello, LinkError> {
     let mut bytes = [0; HELLO_BYTES];
     stream.read_exact(&mut bytes).await?;
     Hello::decode(&bytes)
 }
 
-async fn write_verdict(stream: &mut (impl AsyncWrite + Unpin), objection: Option<&str>) -> Result<(), LinkError> {
+async fn write_verdict(
+    stream: &mut (impl AsyncWrite + Unpin),
+    mine: &Hello,
+    theirs: &Hello,
+    objection: Option<&str>,
+) -> Result<(), LinkError> {
     let reason = objection.unwrap_or_default();
     let reason = &reason.as_bytes()[..reason.len().min(REASON_BYTES_MAX)];
     let mut out = vec![u8::from(objection.is_some())];
     out.extend_from_slice(&(reason.len() as u16).to_le_bytes());
     out.extend_from_slice(reason);
+    if objection.is_none() && mine.protocol_with(theirs) > PROTOCOL_OLDEST {
+        out.extend_from_slice(&mine.password_digest.to_le_bytes());
+    }
     stream.write_all(&out).await?;
     Ok(stream.flush().await?)
 }
 
-async fn read_verdict(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), LinkError> {
+/// Sets the password digest of `theirs` if the verdict carries one.
+async fn read_verdict(
+    stream: &mut (impl AsyncRead + Unpin),
+    mine: &Hello,
+    theirs: &mut Hello,
+) -> Result<(), LinkError> {
     let refused = stream.read_u8().await?;
     let len = stream.read_u16_le().await?;
     if usize::from(len) > REASON_BYTES_MAX {
@@ -229,10 +293,13 @@ async fn read_verdict(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), LinkE
     }
     let mut reason = vec![0; usize::from(len)];
     stream.read_exact(&mut reason).await?;
-    match refused {
-        0 => Ok(()),
-        _ => Err(LinkError::RefusedByPeer(String::from_utf8_lossy(&reason).escape_debug().to_string())),
+    if refused != 0 {
+        return Err(LinkError::RefusedByPeer(String::from_utf8_lossy(&reason).escape_debug().to_string()));
     }
+    if mine.protocol_with(theirs) > PROTOCOL_OLDEST {
+        theirs.password_digest = stream.read_u64_le().await?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -245,10 +312,10 @@ mod tests {
             oldest: PROTOCOL_OLDEST,
             cluster: ClusterId([1; 16]),
             node: NodeId([node; 20]),
-            hash_vector: 7,
+            hashes: BuildHashes { test_vector: 7, password: 9 },
             settings_fingerprint: 8,
             election_timeout: 400,
-            password_check: 9,
+            password_digest: 10,
         }
     }
 
@@ -275,6 +342,34 @@ mod tests {
         assert_eq!(meet(hello(2), newer(), 1).await, (String::new(), String::new()));
     }
 
+    const OTHER_BUILD: BuildHashes = BuildHashes { test_vector: 70, password: 90 };
+
+    #[tokio::test]
+    async fn builds_with_different_hashes_connect_and_compare_passwords() {
+        for (password_digest, differs) in [(10, false), (11, true)] {
+            let (dialler, acceptor) = (Hello { hashes: OTHER_BUILD, password_digest, ..hello(1) }, hello(2));
+            let (mut a, mut b) = tokio::io::duplex(4096);
+            let (answered, dialled) = tokio::join!(
+                dial(&mut a, &dialler, acceptor.node),
+                accept(&mut b, &acceptor, |_| None, |_| String::new())
+            );
+            assert_eq!(dialler.has_other_password(&answered.unwrap()), differs);
+            assert_eq!(acceptor.has_other_password(&dialled.unwrap()), differs);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_dialler_of_protocol_6_gets_its_own_hashes_and_a_verdict_of_three_bytes() {
+        let old = Hello { version: 6, hashes: OTHER_BUILD, ..hello(1) };
+        let (mut a, mut b) = tokio::io::duplex(4096);
+        a.write_all(&[&old.encode()[..], &[0; 3]].concat()).await.unwrap();
+        accept(&mut b, &hello(2), |_| None, |_| String::new()).await.unwrap();
+        drop(b);
+        let mut answer = Vec::new();
+        a.read_to_end(&mut answer).await.unwrap();
+        assert_eq!(answer, [&Hello { hashes: OTHER_BUILD, ..hello(2) }.encode()[..], &[0; 3]].concat());
+    }
+
     #[tokio::test]
     async fn election_timeouts_that_no_lease_outlives_connect() {
         for election_timeout in [267, 600] {
@@ -287,9 +382,8 @@ mod tests {
     async fn every_mismatch_is_refused_with_both_values_on_both_sides() {
         let cases = [
             (Hello { cluster: ClusterId([3; 16]), ..hello(1) }, "cluster id", "01".repeat(16), "03".repeat(16)),
-            (Hello { version: 9, oldest: 8, ..hello(1) }, "protocol version", "6 to 6".to_owned(), "8 to 9".to_owned()),
-            (Hello { version: 2, oldest: 0, ..hello(1) }, "protocol version", "6 to 6".to_owned(), "0 to 2".to_owned()),
-            (Hello { hash_vector: 70, ..hello(1) }, "hash of the test vector", "7".to_owned(), "70".to_owned()),
+            (Hello { version: 9, oldest: 8, ..hello(1) }, "protocol version", "6 to 7".to_owned(), "8 to 9".to_owned()),
+            (Hello { version: 2, oldest: 0, ..hello(1) }, "protocol version", "6 to 7".to_owned(), "0 to 2".to_owned()),
             (Hello { settings_fingerprint: 80, ..hello(1) }, "settings fingerprint", "8".to_owned(), "80".to_owned()),
             (
                 Hello { election_timeout: 601, ..hello(1) },

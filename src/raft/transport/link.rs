@@ -51,6 +51,8 @@ struct State {
 }
 
 pub struct Link {
+    /// The protocol version that the handshake settled on.
+    pub protocol: u16,
     state: Mutex<State>,
     /// Something to write.
     wake: Notify,
@@ -64,8 +66,9 @@ pub struct Link {
 }
 
 impl Link {
-    pub fn new(stats: Arc<PeerStats>) -> Self {
+    pub fn new(stats: Arc<PeerStats>, protocol: u16) -> Self {
         Self {
+            protocol,
             state: Mutex::default(),
             wake: Notify::new(),
             closing: Notify::new(),

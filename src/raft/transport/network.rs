@@ -139,7 +139,7 @@ impl PeerNetwork {
         };
         let (leader, sent) = (request.vote.leader_id, Boottime::now());
         let last = request.entries.last().map(|entry| entry.log_id);
-        let queued = place.and_then(|place| match self.shared.link(self.node) {
+        let queued = place.and_then(|place| match self.shared.link_for(self.node, &request.entries) {
             Some(link) => Ok((place, link.request_append(self.header(kind), body)?)),
             None => Err(CallError::NotConnected),
         });

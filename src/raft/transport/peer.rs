@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::endpoint::Shared;
 use super::errors::LinkError;
-use super::handshake::{self, Hello};
+use super::handshake::{self, BuildHashes, Hello};
 use super::inbound::Inbound;
 use super::link::Link;
 use super::stats::PeerStats;
@@ -39,6 +39,8 @@ pub struct Peer {
     pub lost_at: Mutex<Instant>,
     /// The greatest, in milliseconds, as it said at the last handshake.
     pub election_timeout: Mutex<Option<u32>>,
+    /// What the peer expects in a hello, if it has refused this build's hashes.
+    hashes: Mutex<Option<BuildHashes>>,
     /// Set when the peer is removed or the node stops.
     pub gone: watch::Sender<bool>,
 }
@@ -53,6 +55,7 @@ impl Peer {
             link: ArcSwapOption::empty(),
             lost_at: Mutex::new(Instant::now()),
             election_timeout: Mutex::default(),
+            hashes: Mutex::default(),
             gone: watch::Sender::new(false),
         }
     }
@@ -104,15 +107,18 @@ pub async fn dial_loop(shared: Arc<Shared>, peer: Arc<Peer>) {
             attempt = dial(&shared, &peer, peer.address_of(turn)) => attempt,
         };
         match attempt {
-            Ok(stream) => {
+            Ok((stream, protocol)) => {
                 last_errors.iter_mut().for_each(String::clear);
                 peer.forget_told(turn);
                 let start = Instant::now();
-                run(&shared, &peer, stream).await;
+                run(&shared, &peer, stream, protocol).await;
                 // A connection that breaks at once is not a success.
                 if start.elapsed() > STEADY_AFTER {
                     wait_ms = REDIAL_MS_MIN;
                 }
+            }
+            Err(LinkError::OtherBuild { test_vector, password }) => {
+                *peer.hashes.lock() = Some(BuildHashes { test_vector, password });
             }
             // Starting or stopping, like this node itself.
             Err(LinkError::Io(_)) if peer.lost_at.lock().elapsed() < ABSENT_AFTER => (),
@@ -135,7 +141,8 @@ pub async fn dial_loop(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-async fn dial(shared: &Shared, peer: &Peer, address: Option<(String, u16)>) -> Result<Stream, LinkError> {
+/// The connection and its protocol version.
+async fn dial(shared: &Shared, peer: &Peer, address: Option<(String, u16)>) -> Result<(Stream, u16), LinkError> {
     let Some((host, port)) = address else {
         return Err(std::io::Error::new(std::io::ErrorKind::AddrNotAvailable, "address not known").into());
     };
@@ -144,15 +151,16 @@ async fn dial(shared: &Shared, peer: &Peer, address: Option<(String, u16)>) -> R
         .await
         .unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))?;
     let mine = shared.hello();
-    let theirs = handshake::dial(&mut stream, &mine, peer.node).await?;
+    let sent = mine.echoing(*peer.hashes.lock());
+    let theirs = handshake::dial(&mut stream, &sent, peer.node).await?;
     take_note(peer, &mine, &theirs);
-    Ok(stream)
+    Ok((stream, mine.protocol_with(&theirs)))
 }
 
 fn take_note(peer: &Peer, mine: &Hello, theirs: &Hello) {
     *peer.election_timeout.lock() = Some(theirs.election_timeout);
     // Not refused: while an operator changes it node by node, old and new have to live together.
-    if mine.password_check != theirs.password_check {
+    if mine.has_other_password(theirs) {
         tracing::warn!(
             peer = %theirs.node,
             "the peer's requirepass differs from this node's: a client that has one password is refused by the other node"
@@ -204,7 +212,7 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
         Ok(theirs) => {
             let Some(peer) = shared.peer_or_new(theirs.node) else { return };
             take_note(&peer, &mine, &theirs);
-            run(shared, &peer, stream).await;
+            run(shared, &peer, stream, mine.protocol_with(&theirs)).await;
         }
         Err(LinkError::Inquiry) => (),
         Err(error) => {
@@ -223,8 +231,8 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
 }
 
 /// Runs one connection to its end.
-async fn run(shared: &Shared, peer: &Arc<Peer>, stream: Stream) {
-    let link = Arc::new(Link::new(Arc::clone(&peer.stats)));
+async fn run(shared: &Shared, peer: &Arc<Peer>, stream: Stream, protocol: u16) {
+    let link = Arc::new(Link::new(Arc::clone(&peer.stats), protocol));
     // The newest connection counts: the old one may be half dead without either side knowing.
     if let Some(old) = peer.link.swap(Some(Arc::clone(&link))) {
         old.close(LinkError::Replaced);

@@ -74,6 +74,13 @@ impl Stretch {
         if doubtful.is_empty() {
             return true;
         }
+        for load in self.loads.iter_mut().filter(|load| load.trust == Trust::Doubtful) {
+            if std::mem::take(&mut load.needs_level) {
+                let deadline = Instant::now() + pass.shared.config.park_time_max();
+                pass.shared.replication.wait_for_level_rise(deadline).await;
+                load.chunk = load.new_chunk();
+            }
+        }
         let groups: Vec<Arc<Group>> = doubtful.iter().map(|load| self.loads[*load].group.clone()).collect();
         let give_up = patience.until(pass.shared);
         let indexes =

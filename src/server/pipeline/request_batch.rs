@@ -76,6 +76,8 @@ pub struct Load {
     pub trust: Trust,
     /// The chunk holds, or held, a client's write.
     pub wrote: bool,
+    /// A write needs a higher feature level, so the next pass should wait for a rise that is under way.
+    pub needs_level: bool,
     protocol: Protocol,
 }
 
@@ -164,7 +166,8 @@ impl Stretch {
             ReadMode::ReadIndex => Trust::NoLease,
         };
         let protocol = session.protocol;
-        self.loads.push(Load { group, chunk: Chunk::new(protocol), items: Vec::new(), trust, wrote: false, protocol });
+        let chunk = group.new_chunk(protocol);
+        self.loads.push(Load { group, chunk, items: Vec::new(), trust, wrote: false, needs_level: false, protocol });
         self.loads.len() - 1
     }
 
@@ -255,7 +258,7 @@ impl Stretch {
 
 impl Load {
     pub fn new_chunk(&self) -> Chunk {
-        Chunk::new(self.protocol)
+        self.group.new_chunk(self.protocol)
     }
 }
 
@@ -332,6 +335,12 @@ fn run_keyed<'g>(
                 load.wrote = true;
                 load.items.push(keyed.index);
                 KeyedOutcome::InChunk
+            }
+            // The level may be about to rise. As with a missing lease, the group's requests are run again, in order,
+            // and only that second pass refuses the write.
+            Err(WireError::FeatureLevel { .. }) if load.trust != Trust::Indexed => {
+                (load.needs_level, *lease) = (true, Lease::Missing);
+                KeyedOutcome::Pending
             }
             Err(error) => {
                 error.reply(reply);

@@ -17,7 +17,7 @@ use crate::raft::log::Room;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::transport::codec::{AppendRequest, AppendResult, SnapshotBegin, SnapshotChunk, SnapshotEnd};
 use crate::raft::transport::frame::Kind;
-use crate::raft::transport::handshake::{self, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION};
+use crate::raft::transport::handshake::{self, BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION};
 use crate::raft::transport::network::PeerNetwork;
 use crate::raft::transport::registry::RaftPort;
 use crate::raft::transport::wire::{Listener, Stream, Tcp, Wire};
@@ -124,22 +124,69 @@ async fn client(from: &Node, to: &Node, target: u64) -> PeerNetwork {
     from.transport.network(GROUP, Arc::default(), watch::channel(0).1).new_client(target, &Member { node: to.id }).await
 }
 
-/// A raw connection to `node` that has shaken hands as node 0.
-async fn raw(node: &Node) -> TcpStream {
-    let mut stream = TcpStream::connect(node.transport.local_addresses()[0]).await.unwrap();
-    let config = config(0);
-    let hello = Hello {
-        version: PROTOCOL_VERSION,
+fn hello(number: u8, version: u16) -> Hello {
+    let config = config(number);
+    Hello {
+        version,
         oldest: PROTOCOL_OLDEST,
         cluster: config.cluster,
         node: config.node,
-        hash_vector: config.hash_vector,
+        hashes: BuildHashes { test_vector: config.hash_vector, password: 0 },
         settings_fingerprint: config.settings_fingerprint,
         election_timeout: 400,
-        password_check: 0,
-    };
-    handshake::dial(&mut stream, &hello, node.id).await.unwrap();
-    stream
+        password_digest: 0,
+    }
+}
+
+/// A raw connection to `node` that has shaken hands as node 0.
+async fn raw(node: &Node) -> TcpStream {
+    raw_of_version(node, PROTOCOL_VERSION).await.unwrap()
+}
+
+async fn raw_of_version(node: &Node, version: u16) -> Result<TcpStream, String> {
+    let mut stream = TcpStream::connect(node.transport.local_addresses()[0]).await.unwrap();
+    handshake::dial(&mut stream, &hello(0, version), node.id).await.map_err(|error| error.to_string())?;
+    Ok(stream)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_of_protocol_6_is_sent_nothing_of_feature_level_2() {
+    let config = config(1);
+    let level = config.level.clone();
+    let node = start_with(config, knowing_node_0());
+    let mut network = node.transport.network(GROUP, Arc::default(), watch::channel(0).1);
+    let mut network = network.new_client(1, &Member { node: node_id(0) }).await;
+    let mut entry_of_level_2 = append(1, 0);
+    entry_of_level_2.entries[0].payload = EntryPayload::Normal(Batch(vec![2, 0].into()));
+    // First the entry alone shows that the level has risen, then this node knows it.
+    for (node_level, request) in [(1, entry_of_level_2), (2, append(1, 0))] {
+        let mut old = raw_of_version(&node, 6).await.unwrap();
+        until("connected", || node.seen.changes.lock().last() == Some(&(node_id(0), true))).await;
+        assert!(node.transport.carries(node_id(0), 1) && !node.transport.carries(node_id(0), 2));
+        level.store(node_level, std::sync::atomic::Ordering::Relaxed);
+        assert!(network.append_entries(request, option()).await.is_err());
+        assert_eq!(old.read(&mut [0; 1]).await.unwrap(), 0, "closed without a frame");
+        until("disconnected", || node.seen.changes.lock().last() == Some(&(node_id(0), false))).await;
+    }
+    let refusal = raw_of_version(&node, 6).await.unwrap_err();
+    assert!(refusal.contains("7 to 7 here, 6 to 6 there; upgrade the older node"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_of_protocol_6_that_refuses_this_builds_hashes_is_dialled_again_with_its_own() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let node = start(1);
+    node.transport.set_peer(node_id(2), "127.0.0.1", listener.local_addr().unwrap().port());
+    let old = Hello { hashes: BuildHashes { test_vector: 70, password: 90 }, ..hello(2, 6) };
+    let mut streams = Vec::new();
+    for is_accepted in [false, true] {
+        // As release 0.1 accepts a connection.
+        let (mut stream, _) = tokio::net::TcpListener::accept(&listener).await.unwrap();
+        assert_eq!(handshake::read_hello(&mut stream).await.unwrap().hashes == old.hashes, is_accepted);
+        stream.write_all(&[&old.encode()[..], &[u8::from(!is_accepted), 0, 0]].concat()).await.unwrap();
+        streams.push(stream);
+    }
+    until("connected", || node.transport.is_connected(old.node)).await;
 }
 
 fn knowing_node_0() -> Seen {

@@ -7,6 +7,7 @@ pub(super) use std::time::{Duration, Instant};
 pub(super) use bytes::Bytes;
 pub(super) use parking_lot::Mutex;
 
+use crate::cluster::FIRST_LEVEL;
 pub(super) use crate::cluster::{ClusterId, NodeId};
 use crate::config::{Config, ConfigTable};
 use crate::keyspace::HashSecret;
@@ -61,6 +62,7 @@ pub(super) fn config(number: u8) -> TransportConfig {
         node: node_id(number),
         cluster: ClusterId([7; 16]),
         hash_vector: 1,
+        level: Arc::new(FIRST_LEVEL.into()),
         settings_fingerprint: 2,
         election_timeout: Duration::from_millis(400),
         hash_secret: HashSecret([1; 4]),

@@ -111,7 +111,7 @@ impl RaftSnapshotBuilder<TypeConfig> for MemoryMachine {
         let written = path.with_extension("new");
         let mut writer = SnapshotWriter::create(&RealDisk, &written)?;
         writer.block(&machine.text)?;
-        let len = writer.finish()?;
+        let len = writer.finish(crate::raft::known_level())?;
         std::fs::rename(&written, &path)?;
         let meta = SnapshotMeta { last_log_id: machine.applied, last_membership: machine.membership.clone() };
         machine.snapshot = Some(meta.clone());

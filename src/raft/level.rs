@@ -1,0 +1,56 @@
+//! Feature levels: which release's ops and formats a cluster may use.
+//!
+//! | level | release | op codes | snapshot | oldest peer protocol |
+//! |---|---|---|---|---|
+//! | 1 | 0.1 | 1 to 30 | `KVSNAP01` | 6 |
+//! | 2 | 0.2 | all | `KVSNAP02` | 7 |
+//!
+//! The topology holds the cluster's level. A cluster is founded at the highest level that all founding nodes know, and
+//! the meta leader raises the level when every member is connected and knows a higher one. It never falls.
+//!
+//! A node keeps the level in one atomic that its replicas and its transport share. The topology raises that value, and
+//! so does any entry or snapshot of a higher level, because a data group can learn of the rise before this node's
+//! replica of the meta group does.
+//!
+//! § Below a level, nothing of that level is logged, stored or sent, so that every node can go back to the older release.
+//! `Chunk::push_op` refuses ops above the level, and the transport sends nothing over a connection whose protocol is too
+//! old for it.
+
+use std::path::Path;
+use std::sync::LazyLock;
+
+const FEATURE_LEVEL: u16 = 2;
+
+/// The highest feature level that this version knows. § A replica that meets a higher level stops instead of guessing.
+pub fn known_level() -> u16 {
+    // Lets a test make a build with debug assertions pass for an earlier or a later release.
+    static PRETENDED: LazyLock<Option<u16>> = LazyLock::new(|| std::env::var("_KVORUM_LEVEL").ok()?.parse().ok());
+    if cfg!(debug_assertions) { PRETENDED.unwrap_or(FEATURE_LEVEL) } else { FEATURE_LEVEL }
+}
+
+/// `Err` if this version cannot be a member of a cluster at `level`.
+pub fn check_level(level: u16) -> Result<(), String> {
+    let known = known_level();
+    if level > known {
+        return Err(format!("the cluster is at feature level {level}, this version knows {known}: upgrade this node"));
+    }
+    Ok(())
+}
+
+/// The error text for a file whose format version is above `known`. § The file is sound, so the text must not call it
+/// damaged or advise giving up the directory.
+pub fn newer_format(path: &Path, version: u32, known: u32) -> String {
+    let path = path.display();
+    format!(
+        "{path} was written by a newer Kvorum: it has format version {version}, this version reads up to {known}: \
+         upgrade this node"
+    )
+}
+
+/// The version in a magic such as `KVSNAP01`, which is `name` and two digits.
+pub fn version_in_magic(magic: &[u8], name: &[u8; 6]) -> Option<u16> {
+    match *magic.strip_prefix(name)?.first_chunk()? {
+        [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => Some(u16::from(tens - b'0') * 10 + u16::from(ones - b'0')),
+        _ => None,
+    }
+}

@@ -1,0 +1,285 @@
+//! Upgrades from release 0.1, feature levels, and builds whose key hashes differ.
+//!
+//! `KVORUM_PREVIOUS` may name a binary of release 0.1. Without it, this build stands in for that release: it then knows
+//! only feature level 1 and speaks only peer protocol 6.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use super::failures::{Written, check_nothing_lost, write_at_ease};
+use super::growing::{AT_EASE, LIMIT, address, operate};
+use super::harness::{Cluster, Node, Reply, eventually};
+use super::stored_data::{check_keys, unpack};
+
+const REFUSAL: &str = "the cluster is at feature level 2, this version knows 1: upgrade this node";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Build {
+    Previous,
+    Current,
+    /// The current release with other key hashes, as with another ahash or `target-cpu=native`.
+    OtherHash,
+    /// A later release, which knows feature level 3.
+    Next,
+}
+
+fn start_as(node: &mut Node, build: Build) {
+    let previous = std::env::var("KVORUM_PREVIOUS").ok().filter(|_| build == Build::Previous);
+    node.program[0] = previous.unwrap_or_else(|| env!("CARGO_BIN_EXE_kvorum").to_owned());
+    let (level, hash_variant) = match build {
+        Build::Previous => ("1", ""),
+        Build::Current => ("", ""),
+        Build::OtherHash => ("", "1"),
+        Build::Next => ("3", ""),
+    };
+    node.set_environment("_KVORUM_LEVEL", level);
+    node.set_environment("_KVORUM_HASH_VARIANT", hash_variant);
+    node.start();
+}
+
+fn start_cluster(builds: &[Build]) -> Cluster {
+    let mut cluster = Cluster::prepare(builds.len(), &[&AT_EASE[..], &["--log-bytes-max", "1mb"]].concat());
+    cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, *build));
+    wait_all_ready(&cluster);
+    cluster
+}
+
+fn restart_as(cluster: &mut Cluster, node: usize, build: Build) {
+    assert_eq!(cluster.nodes[node].stop(), Some(0));
+    start_as(&mut cluster.nodes[node], build);
+    wait_all_ready(cluster);
+}
+
+fn wait_all_ready(cluster: &Cluster) {
+    for node in &cluster.nodes {
+        eventually(LIMIT, || node.log(), || node.ask_http("/readyz").starts_with("HTTP/1.0 200"));
+    }
+}
+
+fn level_at(node: &Node) -> u64 {
+    let status = node.ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
+    let status: serde_json::Value = serde_json::from_str(&status).unwrap_or_else(|_| panic!("{status}"));
+    status["feature_level"].as_u64().unwrap_or(1)
+}
+
+fn wait_for_level_2(cluster: &Cluster) {
+    cluster.nodes.iter().for_each(|node| eventually(LIMIT, || node.log(), || level_at(node) == 2));
+}
+
+/// The slot and the group of a key that the writers use and `node` leads. Waits until the node leads a group.
+fn slot_led_by(node: &Node) -> (String, String) {
+    let mut found = None;
+    let place = |number| {
+        let answer = node.ask(&["CLUSTER", "HASHSLOT", &format!("c0:{number}")]);
+        let [_, slot, _, group, _, leader] = answer.items() else { panic!("{answer:?}") };
+        (leader.text() == address(node)).then(|| (slot.text(), group.text()))
+    };
+    let finds = || {
+        found = (0..20).find_map(place);
+        found.is_some()
+    };
+    eventually(LIMIT, || format!("it leads a group\n{}", node.log()), finds);
+    found.unwrap()
+}
+
+/// Makes node `odd`, whose build differs from the others', exchange every kind of message with them.
+fn exercise(cluster: &mut Cluster, odd: usize, round: &str) {
+    let other = (odd + 1) % 3;
+    // A slot moves in each direction.
+    let [(odd_slot, odd_group), (slot, group)] = [odd, other].map(|node| slot_led_by(&cluster.nodes[node]));
+    for (slot, to) in [(odd_slot, group), (slot, odd_group)] {
+        operate(&cluster.nodes[odd], &["move-slots", "--slots", &slot, "--to", &to]).unwrap();
+    }
+
+    // An election that needs both builds.
+    cluster.nodes[other].kill();
+    let mut client = cluster.client();
+    let mut set = |key: &str, value: &[u8]| {
+        let is_set = || matches!(client.call(&[b"SET", key.as_bytes(), value]), Ok(Reply::Simple(_)));
+        eventually(LIMIT, || format!("{key} is set"), is_set);
+    };
+    (0..20).for_each(|number| set(&format!("{round}:{number}"), round.as_bytes()));
+    cluster.nodes[other].start();
+    wait_all_ready(cluster);
+
+    // The node misses more than the log keeps, and is sent a snapshot.
+    let installed = |node: &Node| node.log().matches("installed a snapshot").count();
+    let before = installed(&cluster.nodes[odd]);
+    while installed(&cluster.nodes[odd]) == before {
+        assert_eq!(cluster.nodes[odd].stop(), Some(0));
+        for _ in 0..60 {
+            set("filler", &[b'.'; 100_000]);
+            // Snapshots and purges are made ten times a second.
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        cluster.nodes[odd].start();
+        wait_all_ready(cluster);
+    }
+}
+
+fn check_rounds(cluster: &Cluster, rounds: &[&str]) {
+    let mut client = cluster.client();
+    for (round, number) in rounds.iter().flat_map(|round| (0..20).map(move |number| (round, number))) {
+        assert_eq!(client.call(&["GET", &format!("{round}:{number}")]).unwrap().text(), *round);
+    }
+}
+
+#[test]
+fn nodes_are_upgraded_one_by_one_under_load_and_can_go_back_until_the_last_one_is() {
+    if std::env::var_os("KVORUM_PREVIOUS").is_none() {
+        println!("KVORUM_PREVIOUS is not set: this build stands in for release 0.1");
+    }
+    let mut cluster = start_cluster(&[Build::Previous; 3]);
+    let stop = Arc::new(AtomicBool::new(false));
+    let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(2));
+    restart_as(&mut cluster, 0, Build::OtherHash);
+    exercise(&mut cluster, 0, "one-upgraded");
+    restart_as(&mut cluster, 1, Build::Current);
+    exercise(&mut cluster, 2, "two-upgraded");
+
+    // Node 1 is stopped to go back, so the level must not rise although node 2 was the last to run 0.1.
+    assert_eq!(cluster.nodes[1].stop(), Some(0));
+    assert_eq!(cluster.nodes[2].stop(), Some(0));
+    start_as(&mut cluster.nodes[2], Build::Current);
+    eventually(LIMIT, || cluster.nodes[2].log(), || cluster.nodes[2].is_ready());
+    start_as(&mut cluster.nodes[1], Build::Previous);
+    wait_all_ready(&cluster);
+    restart_as(&mut cluster, 0, Build::Previous);
+    restart_as(&mut cluster, 0, Build::Current);
+    assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [1; 3]);
+
+    restart_as(&mut cluster, 1, Build::OtherHash);
+    wait_for_level_2(&cluster);
+    let events = operate(&cluster.nodes[0], &["events"]).unwrap();
+    assert!(events.contains("entries are written at feature level 2"), "{events}");
+    exercise(&mut cluster, 1, "all-upgraded");
+
+    stop.store(true, Ordering::Relaxed);
+    let written: Vec<Written> = clients.into_iter().map(|client| client.join().unwrap()).collect();
+    check_nothing_lost(&cluster, &written);
+    check_rounds(&cluster, &["one-upgraded", "two-upgraded", "all-upgraded"]);
+    let sum = |count: fn(&Written) -> u64| written.iter().map(count).sum::<u64>();
+    let writes = sum(|written| written.keys.values().map(|(last, _)| *last).max().unwrap_or(0));
+    let (errors, unknown) = (sum(|written| written.errors.len() as u64), sum(|written| written.unknown as u64));
+    println!("{writes} writes, {errors} answered with an error, {unknown} with an unknown outcome, none lost");
+    assert!(writes > 100 && !cluster.nodes.iter().any(|node| node.log().contains("requirepass differs")));
+}
+
+#[test]
+fn a_new_cluster_starts_at_level_2_and_refuses_release_0_1() {
+    let mut cluster = start_cluster(&[Build::Current, Build::OtherHash, Build::Current]);
+    assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [2; 3]);
+    let joiner = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &AT_EASE[..]].concat());
+    assert_eq!(cluster.nodes[2].stop(), Some(0));
+    for node in [joiner, 2] {
+        let node = &mut cluster.nodes[node];
+        start_as(node, Build::Previous);
+        assert_eq!(node.wait(LIMIT), Some(1));
+        assert!(node.log().contains(REFUSAL), "{}", node.log());
+    }
+    let events = operate(&cluster.nodes[0], &["events"]).unwrap();
+    assert!(!events.contains("joined") && !events.contains("feature level"), "{events}");
+    [joiner, 2].into_iter().for_each(|node| start_as(&mut cluster.nodes[node], Build::OtherHash));
+    cluster.wait_ready();
+}
+
+#[test]
+fn a_cluster_founded_with_a_node_of_release_0_1_starts_at_level_1() {
+    // The first node writes the founding plan.
+    for builds in [[Build::OtherHash, Build::Previous], [Build::Previous, Build::OtherHash]] {
+        let mut cluster = start_cluster(&builds);
+        assert_eq!(cluster.client().call(&["SET", "key", "value"]).unwrap().text(), "OK");
+        assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [1; 2]);
+        restart_as(&mut cluster, builds.iter().position(|build| *build == Build::Previous).unwrap(), Build::Current);
+        wait_for_level_2(&cluster);
+    }
+}
+
+#[test]
+fn directories_of_release_0_1_rise_to_level_2_and_open_again_whatever_the_builds_hashes() {
+    let (mut cluster, keys) = unpack("cluster.tar.xz", 3);
+    let [usual, other] = [Build::Current, Build::OtherHash];
+    for builds in [[usual, other, other], [other, usual, other]] {
+        for (node, build) in cluster.nodes.iter_mut().zip(builds) {
+            node.flags.extend(["--log-bytes-max".to_owned(), "1mb".to_owned()]);
+            start_as(node, build);
+            node.remove_flag("--log-bytes-max");
+        }
+        cluster.wait_ready();
+        wait_for_level_2(&cluster);
+        check_keys(&cluster, &keys);
+        // The next start loads snapshots that were written at level 2, in the order of another hash.
+        let mut client = cluster.client();
+        let has_snapshot = |node: &Node| files_in(&node.directory).values().any(|file| file.starts_with(b"KVSNAP02"));
+        while !cluster.nodes.iter().all(has_snapshot) {
+            (0..5).for_each(|_| drop(client.call(&[&b"SET"[..], b"filler", &[b'.'; 200_000]])));
+        }
+        eventually(LIMIT, String::new, || matches!(client.call(&["DEL", "filler"]), Ok(Reply::Integer(_))));
+        cluster.nodes.iter_mut().for_each(Node::kill);
+    }
+}
+
+/// Every file below `directory`, with its contents. A file that a running node has just removed is empty.
+fn files_in(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let below = |path: PathBuf| match path.is_dir() {
+        true => files_in(&path),
+        false => [(path.clone(), fs::read(path).unwrap_or_default())].into(),
+    };
+    paths.flat_map(below).collect()
+}
+
+fn check_refused_as_newer(node: &mut Node, reason: &str) {
+    let logged = node.log().len();
+    start_as(node, Build::Current);
+    assert_eq!(node.wait(LIMIT), Some(1));
+    let log = &node.log()[logged..];
+    assert!(log.contains("written by a newer Kvorum") && log.contains(reason), "{log}");
+    assert!(["damage", "corrupt", "directory away"].iter().all(|word| !log.contains(word)), "{log}");
+}
+
+#[test]
+fn a_file_of_a_newer_format_is_reported_as_such_and_kept() {
+    let mut segment = [&b"KVORUMWL"[..], &2u32.to_le_bytes(), &[0; 8]].concat();
+    segment.extend(crc32fast::hash(&segment).to_le_bytes());
+    for (name, start, reason) in [
+        ("node.kvn", &b"KVNODE02"[..], "format version 2"),
+        ("/wal-", &segment, "format version 2"),
+        ("groups/0-", b"KVSNAP03", "format version 3"),
+        ("groups/2-", b"KVSNAP03", "format version 3"),
+    ] {
+        let (mut cluster, _) = unpack("cluster.tar.xz", 3);
+        let mut files = files_in(&cluster.nodes[0].directory).into_iter();
+        let (path, mut bytes) = files.rfind(|(path, _)| path.to_string_lossy().contains(name)).unwrap();
+        bytes[..start.len()].copy_from_slice(start);
+        fs::write(&path, &bytes).unwrap();
+        check_refused_as_newer(&mut cluster.nodes[0], reason);
+        assert!(fs::read(&path).unwrap() == bytes, "{} was changed", path.display());
+    }
+}
+
+#[test]
+fn a_directory_or_an_entry_of_a_higher_feature_level_is_reported_as_newer() {
+    let mut cluster = start_cluster(&[Build::Current]);
+    let node_file = cluster.nodes[0].directory.join("node.kvn");
+    let at_level_2 = fs::read(&node_file).unwrap();
+    restart_as(&mut cluster, 0, Build::Next);
+    let node = &mut cluster.nodes[0];
+    eventually(LIMIT, || node.log(), || level_at(node) == 3);
+    assert_eq!(node.ask(&["SET", "key", "value"]).text(), "OK");
+    assert_eq!(node.stop(), Some(0));
+    let before = files_in(&node.directory);
+    check_refused_as_newer(node, "feature level 3, this version knows 2");
+    assert!(files_in(&node.directory) == before, "the directory was changed");
+
+    // As after a crash before the node file was written: only the log shows the level.
+    fs::write(&node_file, at_level_2).unwrap();
+    check_refused_as_newer(node, "feature level 3, this version knows 2");
+    start_as(node, Build::Next);
+    wait_all_ready(&cluster);
+    assert_eq!(cluster.nodes[0].ask(&["GET", "key"]).text(), "value");
+}
