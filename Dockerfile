@@ -24,7 +24,7 @@ USER kvorum
 VOLUME /data
 EXPOSE 6379 16379 7379
 STOPSIGNAL SIGTERM
-# Reads KVORUM_REQUIREPASS by itself.
-HEALTHCHECK --interval=5s --timeout=4s --start-period=30s CMD ["sh", "-c", "exec kvorum health --node 127.0.0.1:${KVORUM_PORT:-6379}"]
+# Takes the node's address and password from the KVORUM_ variables and the config file.
+HEALTHCHECK --interval=5s --timeout=4s --start-period=30s CMD ["kvorum", "health"]
 ENTRYPOINT ["kvorum"]
 CMD ["server"]

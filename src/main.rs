@@ -8,6 +8,5 @@ use kvorum::admin;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    admin::run(words, kvorum::node::run)
+    admin::run_arguments(std::env::args_os().collect(), kvorum::node::run)
 }

@@ -3,6 +3,8 @@
 //! 0 is success, 1 a failure that is told on standard error, 2 wrong flags or settings.
 
 use std::error::Error;
+use std::ffi::OsString;
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,8 +13,9 @@ use clap::{Args, Parser, Subcommand};
 
 use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
+use super::settings::{arguments_as_text, client_password, load_settings, settings_without_flags};
 use super::{client, local, moving, status};
-use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, load, unknown_variables};
+use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat};
 use crate::raft::power_loss;
 
 const HEALTH_TIME_MAX: Duration = Duration::from_secs(3);
@@ -57,7 +60,7 @@ enum Command {
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Exit with 0 if a node answers and its cluster serves all slots, else with 1.
-    Health(NodeFlags),
+    Health(HealthFlags),
 }
 
 #[derive(Debug, Subcommand)]
@@ -127,8 +130,19 @@ struct NodeFlags {
     /// Client address of the node to ask.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
     node: HostPort,
-    /// The cluster's password. Prefer the environment variable, because flags are visible in process lists.
-    #[arg(long, env = "KVORUM_REQUIREPASS", hide_env_values = true)]
+    /// The cluster's password. Prefer KVORUM_REQUIREPASS, because flags are visible in process lists.
+    #[arg(long)]
+    password: Option<String>,
+}
+
+#[derive(Debug, Args)]
+struct HealthFlags {
+    /// Client address of the node to ask [default: the address and password that the KVORUM_ variables and the file in
+    /// KVORUM_CONFIG give to a node on this machine, else 127.0.0.1:6379].
+    #[arg(long, value_name = "HOST:PORT")]
+    node: Option<HostPort>,
+    /// The cluster's password. Prefer KVORUM_REQUIREPASS, because flags are visible in process lists.
+    #[arg(long)]
     password: Option<String>,
 }
 
@@ -213,6 +227,32 @@ struct AcceptLossFlags {
     yes: bool,
 }
 
+impl ClusterCommand {
+    /// The flags that say which node to ask, if the command asks one.
+    fn node_flags(&mut self) -> Option<&mut NodeFlags> {
+        match self {
+            Self::Status(StatusFlags { node, .. })
+            | Self::Events(StatusFlags { node, .. })
+            | Self::AddNode(AddNodeFlags { node, .. })
+            | Self::RemoveNode(RemoveNodeFlags { node, .. })
+            | Self::ReplaceNode(ReplaceNodeFlags { node, .. })
+            | Self::Rebalance(RebalanceFlags { node, .. })
+            | Self::PauseRebalance(node)
+            | Self::ResumeRebalance(node)
+            | Self::MoveSlots(MoveSlotsFlags { node, .. }) => Some(node),
+            Self::AcceptLoss(_) => None,
+        }
+    }
+}
+
+/// Like [`run`], for arguments as the operating system gives them. Refuses an argument that is not UTF-8.
+pub fn run_arguments(arguments: Vec<OsString>, run_node: RunNode) -> ExitCode {
+    match arguments_as_text(arguments) {
+        Ok(words) => run(words, run_node),
+        Err(error) => wrong_usage(&error),
+    }
+}
+
 /// Runs the command that `words` (program name first) ask for.
 pub fn run(words: Vec<String>, run_node: RunNode) -> ExitCode {
     if let Some(flags) = server_flags(&words) {
@@ -221,11 +261,36 @@ pub fn run(words: Vec<String>, run_node: RunNode) -> ExitCode {
     match Cli::parse_from(&words).command {
         Command::Server(_) => unreachable!("`server_flags` recognizes every spelling of this command"),
         Command::Local(flags) => local::run_local(&flags),
-        Command::Cluster(command) => told(run_cluster(command)),
-        Command::Health(NodeFlags { node, password }) => {
-            told(client::check_health(&node, password.as_deref(), HEALTH_TIME_MAX).map(|()| "ok\n".to_string()))
+        Command::Cluster(mut command) => {
+            if let Some(flags) = command.node_flags() {
+                match client_password(flags.password.take()) {
+                    Ok(password) => flags.password = password,
+                    Err(error) => return wrong_usage(&error),
+                }
+            }
+            told(run_cluster(command))
         }
+        Command::Health(flags) => match health_target(flags) {
+            Ok(NodeFlags { node, password }) => {
+                told(client::check_health(&node, password.as_deref(), HEALTH_TIME_MAX).map(|()| "ok\n".to_string()))
+            }
+            Err(error) => wrong_usage(&error),
+        },
     }
+}
+
+fn health_target(HealthFlags { node, password }: HealthFlags) -> Result<NodeFlags, ConfigError> {
+    if let Some(node) = node {
+        return Ok(NodeFlags { node, password: client_password(password)? });
+    }
+    let config = settings_without_flags()?.config;
+    let node = HostPort { host: config.local_host().to_string(), port: config.port };
+    Ok(NodeFlags { node, password: client_password(password.or(Some(config.requirepass.0)))? })
+}
+
+fn wrong_usage(error: &dyn Display) -> ExitCode {
+    eprintln!("error: {error}");
+    ExitCode::from(WRONG_USAGE)
 }
 
 fn run_cluster(command: ClusterCommand) -> Result<String, String> {
@@ -285,22 +350,12 @@ fn server_flags(words: &[String]) -> Option<&[String]> {
     }
 }
 
-/// Settings of a node from its flags and this process's environment and files.
-pub(super) fn load_settings(flags: &[String]) -> Result<LoadedConfig, ConfigError> {
-    load(flags, &|name| std::env::var(name).ok(), &|path| std::fs::read_to_string(path))
-}
-
 fn run_server(flags: &[String], run_node: RunNode) -> ExitCode {
-    let mut loaded = match load_settings(flags) {
+    let loaded = match load_settings(flags) {
         Ok(loaded) => loaded,
         Err(ConfigError::Flags(error)) => error.exit(),
-        Err(error) => {
-            eprintln!("error: {error}");
-            return ExitCode::from(WRONG_USAGE);
-        }
+        Err(error) => return wrong_usage(&error),
     };
-    let variables = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
-    loaded.warnings = unknown_variables(variables);
     let format = loaded.config.log_format;
     match run_node(loaded).map_err(|error| chain(error.as_ref())) {
         // Whoever reads the log reads nothing else.

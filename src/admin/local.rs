@@ -16,9 +16,10 @@ use tokio::process::{Child, ChildStderr, Command};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::cli::{LocalFlags, load_settings};
+use super::cli::LocalFlags;
 use super::client::check_health;
 use super::local_directory::{self, DirectoryError, Wanted, node_directory_name};
+use super::settings::load_settings;
 use super::signals::{shutdown_signal, stopped};
 use crate::config::{Config, ConfigError, HostPort};
 

@@ -11,10 +11,11 @@ mod local_directory;
 mod logging;
 mod moving;
 mod operate;
+mod settings;
 mod signals;
 mod status;
 
-pub use cli::{NodeError, RunNode, run};
+pub use cli::{NodeError, RunNode, run, run_arguments};
 pub use config_file::rewrite_config_file;
 pub use http::{Health, HttpPages, serve_http};
 pub use logging::{LogControl, init_logging};

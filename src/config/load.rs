@@ -10,17 +10,17 @@ use std::path::{Path, PathBuf};
 use clap::{CommandFactory, Parser};
 use toml_edit::{DocumentMut, TomlError, Value};
 
+use super::environment::{Environment, is_of_others, setting_in, setting_of, variable_of};
 use super::options::Config;
 
 /// Settings that only make sense as flags.
 const FLAG_ONLY: [&str; 4] = ["config", "exit-with-parent", "help", "version"];
-const VARIABLE_PREFIX: &str = "KVORUM_";
+/// Settings whose value is free text, so that `0x10` and `16` are different values.
+const FREE_TEXT: [&str; 3] = ["requirepass", "data-dir", "announce-host"];
 /// A key further than this from what was written is no likely typing error.
 const EDITS_MAX: usize = 3;
 
-/// Looks a variable up; `std::env::var(..).ok()` in production.
-pub type Environment<'a> = dyn Fn(&str) -> Option<String> + 'a;
-/// Reads the file that --config names; `std::fs::read_to_string` in production.
+/// Reads the file that --config names.
 pub type ConfigFile<'a> = dyn Fn(&Path) -> io::Result<String> + 'a;
 
 /// A node's settings and the file to which CONFIG REWRITE writes.
@@ -56,7 +56,7 @@ pub enum ConfigError {
 #[command(after_help = "\
 Every setting is a flag (--data-dir), an environment variable (KVORUM_DATA_DIR) and a key of the
 --config file (data-dir). Flags override the environment, which overrides the file.
-A SIZE is a number of bytes, optionally followed by kb, mb or gb.")]
+Empty variables count as unset. A SIZE is a number of bytes, optionally followed by kb, mb or gb.")]
 struct ServerFlags {
     #[command(flatten)]
     config: Config,
@@ -68,8 +68,19 @@ pub fn load(
     environment: &Environment<'_>,
     read_file: &ConfigFile<'_>,
 ) -> Result<LoadedConfig, ConfigError> {
+    let loaded = load_unchecked(flags, environment, read_file)?;
+    loaded.config.check().map_err(ConfigError::Combination)?;
+    Ok(loaded)
+}
+
+/// Like [`load`], but does not check that the settings fit together. For a caller that does not know all the flags.
+pub(crate) fn load_unchecked(
+    flags: &[String],
+    environment: &Environment<'_>,
+    read_file: &ConfigFile<'_>,
+) -> Result<LoadedConfig, ConfigError> {
     let typed = ServerFlags::try_parse_from(words(&[], flags))?.config;
-    let file = typed.config.or_else(|| environment("KVORUM_CONFIG").map(PathBuf::from));
+    let file = typed.config.or_else(|| setting_in(environment, "config").map(PathBuf::from));
     let mut layered = match &file {
         Some(path) => file_flags(path, read_file)?,
         None => Vec::new(),
@@ -81,7 +92,6 @@ pub fn load(
     let strongest = layered.extract_if(.., |flag| is_bind(flag)).last();
     layered.extend(strongest.filter(|_| !flags.iter().any(is_bind)));
     let config = ServerFlags::try_parse_from(words(&layered, flags))?.config;
-    config.check().map_err(ConfigError::Combination)?;
     Ok(LoadedConfig { config, file, names_bind, warnings: Vec::new() })
 }
 
@@ -92,11 +102,16 @@ pub(super) fn setting_names() -> Vec<String> {
     names.filter(|name| !FLAG_ONLY.contains(name)).map(str::to_string).collect()
 }
 
+/// True if [`load`] reads this environment variable.
+pub(crate) fn is_setting_variable(variable: &str) -> bool {
+    setting_names().iter().map(String::as_str).chain(["config"]).any(|name| variable_of(name) == variable)
+}
+
 /// What to say of variables whose names look like settings and are none, of all that are set.
 pub fn unknown_variables(set: impl Iterator<Item = String>) -> Vec<String> {
     let known = setting_names();
     let unknown = set.filter_map(|variable| {
-        let key = variable.strip_prefix(VARIABLE_PREFIX)?.to_ascii_lowercase().replace('_', "-");
+        let key = setting_of(&variable)?;
         let is_known = known.contains(&key) || key == "config";
         let nearest = nearest(&key, &known);
         (!is_known && (nearest.is_some() || !is_of_others(&key))).then(|| match nearest {
@@ -105,17 +120,6 @@ pub fn unknown_variables(set: impl Iterator<Item = String>) -> Vec<String> {
         })
     });
     unknown.collect()
-}
-
-/// Our own tests' and benchmarks', and those that Kubernetes sets in every pod beside services named kvorum and kvorum-x.
-fn is_of_others(key: &str) -> bool {
-    ["test-", "bench-", "transcripts-", "port-"].iter().any(|start| key.starts_with(start))
-        || key.ends_with("-port")
-        || ["service-host", "service-port", "-port-"].iter().any(|part| key.contains(part))
-}
-
-fn variable_of(name: &str) -> String {
-    format!("{VARIABLE_PREFIX}{}", name.replace('-', "_").to_ascii_uppercase())
 }
 
 fn words(layered: &[String], flags: &[String]) -> Vec<String> {
@@ -138,9 +142,17 @@ pub(super) fn text_flags(text: &str) -> Result<Vec<String>, String> {
             return Err(unknown_key(key, &names));
         }
         let value = item.as_value().and_then(scalar).ok_or_else(|| format!("{key}: a table is not a value"))?;
+        if FREE_TEXT.contains(&key) && !item.as_value().is_some_and(|written| is_verbatim(written, &value)) {
+            return Err(format!("{key}: put the value in quotes, or TOML would change it"));
+        }
         flags.push(checked_flag(key, &value)?);
     }
     Ok(flags)
+}
+
+/// True if `text` is what the file says. TOML reads an unquoted `1_000` as 1000 and `1.50` as 1.5.
+fn is_verbatim(written: &Value, text: &str) -> bool {
+    written.is_str() || written.clone().decorated("", "").to_string() == text
 }
 
 /// `--key=value`, unless the setting does not take this value. One word, so that a value may start with a dash.
@@ -204,12 +216,9 @@ fn edit_distance(left: &str, right: &str) -> usize {
 fn environment_flags(environment: &Environment<'_>) -> Result<Vec<String>, ConfigError> {
     let mut flags = Vec::new();
     for name in setting_names() {
-        let variable = variable_of(&name);
-        // Kubernetes sets KVORUM_PORT=tcp://10.0.0.1:6379 in every pod beside a service named kvorum.
-        let value = environment(&variable).filter(|value| !(name == "port" && value.starts_with("tcp://")));
-        if let Some(value) = value {
+        if let Some(value) = setting_in(environment, &name) {
             let flag = checked_flag(&name, &value)
-                .map_err(|message| ConfigError::Environment { variable: variable.clone(), message })?;
+                .map_err(|message| ConfigError::Environment { variable: variable_of(&name), message })?;
             flags.push(flag);
         }
     }

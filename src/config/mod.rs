@@ -6,6 +6,7 @@
 //!
 //! Layer 0: nothing here reads a file or a clock; callers bring the text.
 
+mod environment;
 mod load;
 mod options;
 mod parameters;
@@ -13,7 +14,9 @@ mod rewrite;
 mod table;
 mod units;
 
-pub use load::{ConfigError, ConfigFile, Environment, LoadedConfig, load, unknown_variables};
+pub use environment::{Environment, setting_in};
+pub use load::{ConfigError, ConfigFile, LoadedConfig, load, unknown_variables};
+pub(crate) use load::{is_setting_variable, load_unchecked};
 pub use options::Config;
 pub use parameters::TCP_BACKLOG;
 pub use table::{ConfigTable, Tunables};

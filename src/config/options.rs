@@ -2,7 +2,7 @@
 //! the TOML file and, in capitals after `KVORUM_`, the environment variable. A new setting is one field here and one
 //! entry in `conf/kvorum.toml`.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -265,6 +265,16 @@ impl Config {
         let moved = || self.bound_host().filter(|bound| !kept && (was_loopback || !bound.is_loopback()));
         let host = self.named_host().or_else(|| moved().map(|host| host.to_string()));
         HostPort { host: host.unwrap_or_else(|| registered.to_string()), port: self.announced_port() }
+    }
+
+    /// An address at which a client on this machine reaches the node: a loopback address if the node listens on one.
+    pub fn local_host(&self) -> IpAddr {
+        let reached = self.bind.iter().map(|host| match host {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            other => *other,
+        });
+        reached.min_by_key(|host| (!host.is_loopback(), host.is_ipv6())).unwrap_or(Ipv4Addr::LOCALHOST.into())
     }
 
     /// Clients from elsewhere are refused, and there are no others.

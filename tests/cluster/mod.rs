@@ -19,6 +19,7 @@ mod open_files;
 mod power_loss;
 mod recovery;
 mod redisraft;
+mod settings;
 pub mod shim;
 mod stored_data;
 mod tools;
