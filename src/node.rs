@@ -8,6 +8,7 @@ mod bind_file;
 mod meeting;
 mod open_files;
 mod pages;
+mod password;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -90,7 +91,7 @@ async fn serve(
     rendered: Rendered,
     workers: &Workers,
 ) -> Result<End, NodeError> {
-    let LoadedConfig { mut config, file: config_file, names_bind, warnings: _ } = loaded;
+    let mut config = loaded.config.clone();
     let started = Instant::now();
     let clients_max = open_files::make_room_for_clients(&mut config)?;
     let parameters = Arc::new(ConfigTable::new(&config).with_clients_max(clients_max));
@@ -104,7 +105,8 @@ async fn serve(
     serve_pages(&config, node.clone(), rendered.clone(), health_seen, stopped.clone(), &mut pages).await?;
 
     let opened = open_data(&config)?;
-    names_bind.then(|| bind_file::keep(&config)).transpose()?;
+    password::check(&loaded, &opened.1.record)?;
+    loaded.names_bind.then(|| bind_file::keep(&config)).transpose()?;
     let formation = formation_config(&config, opened.1.record.info());
     let (log, file, topology) = tokio::select! {
         formed = find_cluster(&config, opened, &formation) => formed?,
@@ -123,7 +125,7 @@ async fn serve(
     let ground = Ground { file, parameters: known, topology, log: log_used, failed, started, runtimes, wire, disk };
     let (coordinator, replication, transport, mut background) = start_replication(&config, ground).await?;
     let coordinating = tokio::spawn(coordinator.run(stopped.clone()));
-    let shared = Arc::new(Shared::new(replication.clone(), config.clone(), config_file, parameters.clone()));
+    let shared = Arc::new(Shared::new(replication.clone(), config.clone(), loaded.file, parameters.clone()));
     let listener = Listener::bind(shared.clone(), workers.handles().to_vec())?;
     let (stop_clients, clients_stopped) = watch::channel(false);
     let serving = tokio::spawn(listener.run(clients_stopped, DRAIN_MAX));

@@ -7,6 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use clap::parser::ValueSource;
 use clap::{CommandFactory, Parser};
 use toml_edit::{DocumentMut, TomlError, Value};
 
@@ -30,6 +31,8 @@ pub struct LoadedConfig {
     pub file: Option<PathBuf>,
     /// Whether `config.bind` was given, by any source.
     pub names_bind: bool,
+    /// The command line has `--requirepass ""`. An empty value from another source may be an accident.
+    pub removes_password: bool,
     /// What was given and means nothing, to be logged.
     pub warnings: Vec<String>,
 }
@@ -92,7 +95,9 @@ pub(crate) fn load_unchecked(
     let strongest = layered.extract_if(.., |flag| is_bind(flag)).last();
     layered.extend(strongest.filter(|_| !flags.iter().any(is_bind)));
     let config = ServerFlags::try_parse_from(words(&layered, flags))?.config;
-    Ok(LoadedConfig { config, file, names_bind, warnings: Vec::new() })
+    let source = ServerFlags::command().try_get_matches_from(words(&[], flags))?.value_source("requirepass");
+    let removes_password = source == Some(ValueSource::CommandLine) && config.requirepass.0.is_empty();
+    Ok(LoadedConfig { config, file, names_bind, removes_password, warnings: Vec::new() })
 }
 
 /// Names of the settings that file and environment may give.

@@ -77,7 +77,8 @@ pub struct Config {
           help_heading = "Network")]
     pub tcp_keepalive: u32,
     /// Password that clients must give with AUTH or HELLO. Prefer KVORUM_REQUIREPASS or the config file, because flags
-    /// are visible in process lists.
+    /// are visible in process lists. A member that had a password refuses to start without one, unless it is given
+    /// --requirepass "".
     #[arg(long, default_value = "", value_name = "PASSWORD", hide_default_value = true, help_heading = "Network")]
     pub requirepass: Secret,
 

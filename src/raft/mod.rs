@@ -39,6 +39,7 @@ pub use batch::CHUNK_BYTES_MAX;
 pub use blocking::blocking;
 pub use bootstrap::{FormationConfig, FormationError, Formed, Newcomer, form, power_loss};
 pub use disk::{JOIN_ANEW, Membership, NodeFile, NodeRecord, replace_file};
+pub(crate) use disk::{is_full, named, sync_directory};
 pub use failpoints as halts;
 pub use group::{
     ChangeError, Group, Heir, MembershipStatus, NoLeader, OUTCOME_WAIT_MAX, ProposeError, Reads, ReplicaSeed, Timers,
@@ -46,6 +47,7 @@ pub use group::{
 };
 pub use lease::{LeaseGuard, restart_vote_delay as promise};
 pub use level::{check_level, known_level};
+pub(crate) use level::{newer_format, version_in_magic};
 pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, watch_space};
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};

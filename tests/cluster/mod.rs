@@ -16,6 +16,7 @@ mod growing;
 pub mod harness;
 mod moves;
 mod open_files;
+mod passwords;
 mod power_loss;
 mod recovery;
 mod redisraft;

@@ -9,6 +9,7 @@ use crate::cluster::Topology;
 use crate::command::{ConfigCommand, WireError};
 use crate::config::ConfigTable;
 use crate::protocol::{Args, Reply};
+use crate::raft;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::info_figures::lookups;
 use crate::server::state::Shared;
@@ -21,7 +22,12 @@ pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandC
             let topology = shared.replication.topology();
             get(args, &shared.parameters, &topology, context.reply);
         }
-        ConfigCommand::Set => set(args, &shared.parameters, context.reply),
+        ConfigCommand::Set => {
+            set(args, &shared.parameters, context.reply);
+            if args.iter().skip(2).step_by(2).any(|name| name.eq_ignore_ascii_case(b"requirepass")) {
+                update_password_record(shared.clone()).await;
+            }
+        }
         ConfigCommand::Resetstat => {
             reset_statistics(shared);
             context.reply.ok();
@@ -93,6 +99,21 @@ fn reset_statistics(shared: &Shared) {
         accepted: shared.clients.accepted.load(Ordering::Relaxed),
         rejected: shared.clients.rejected.load(Ordering::Relaxed),
     });
+}
+
+/// Records in the data directory whether the node has a password now, before the client gets its reply. The new password
+/// is in force even if this fails, so a failure is logged and the reply stays OK.
+async fn update_password_record(shared: Arc<Shared>) {
+    let updated = raft::blocking(move || {
+        let _one_at_a_time = shared.rewriting.lock();
+        match shared.parameters.tunables().requirepass {
+            Some(_) => admin::record_password(&shared.config.data_dir),
+            None => admin::forget_password(&shared.config.data_dir),
+        }
+    });
+    if let Err(error) = updated.await.flatten() {
+        tracing::error!(%error, "cannot record whether this node has a password; repeat CONFIG SET requirepass");
+    }
 }
 
 /// The disk is waited for off the async workers; one rewrite at a time, since all use one temporary file.
