@@ -97,14 +97,15 @@ async fn serve(
     let parameters = Arc::new(ConfigTable::new(&config).with_clients_max(clients_max));
     let (health, health_seen) = watch::channel(Health { ready: false, reason: "starting".to_owned() });
     let (stop, stopped) = watch::channel(false);
-    let mut signal = Box::pin(admin::shutdown_signal(config.exit_with_parent));
+    let mut signal = Box::pin(admin::watch_shutdown(config.exit_with_parent)?);
+    let mut from_start = JoinSet::new();
+    from_start.spawn(admin::ignore_hangups()?);
 
     check_ports(&config)?;
     let node = Arc::new(OnceLock::new());
-    let mut pages = JoinSet::new();
-    serve_pages(&config, node.clone(), rendered.clone(), health_seen, stopped.clone(), &mut pages).await?;
+    serve_pages(&config, node.clone(), rendered.clone(), health_seen, stopped.clone(), &mut from_start).await?;
 
-    let opened = open_data(&config)?;
+    let Some(opened) = open_unless_stopped(&config, &mut signal).await? else { return Ok(End::Stop) };
     password::check(&loaded, &opened.1.record)?;
     loaded.names_bind.then(|| bind_file::keep(&config)).transpose()?;
     let formation = formation_config(&config, opened.1.record.info());
@@ -112,7 +113,7 @@ async fn serve(
         formed = find_cluster(&config, opened, &formation) => formed?,
         reason = &mut signal => {
             // The log is closed as it is dropped.
-            tracing::info!(reason = reason?, "stopping before the cluster was formed");
+            tracing::info!(reason, "stopping before the cluster was formed");
             return Ok(End::Stop);
         }
         () = tell_waits(formation.waits.subscribe(), &health) => unreachable!("it tells for ever"),
@@ -145,7 +146,10 @@ async fn serve(
     tracing::info!(port = config.port, address = %replication.address(), "serving clients");
 
     let outcome = tokio::select! {
-        reason = &mut signal => reason.map(|reason| tracing::info!(reason, "stopping")).map(|()| None).map_err(Into::into),
+        reason = &mut signal => {
+            tracing::info!(reason, "stopping");
+            Ok(None)
+        }
         outcome = must_stop(&shared, &mut failures, &log) => outcome.map(|()| None),
         meeting = meeting::asked(&shared) => Ok(Some(meeting)),
     };
@@ -253,6 +257,23 @@ async fn must_stop(shared: &Shared, failures: &mut mpsc::Receiver<String>, log: 
     Err(reason.into())
 }
 
+/// Replays the log on another thread, so that this one keeps answering probes and signals. `None` if the node is told to
+/// stop first. The process then exits in the middle of the replay, which is as safe as a crash at that point.
+async fn open_unless_stopped(
+    config: &Config,
+    signal: impl Future<Output = &'static str>,
+) -> Result<Option<(NodeLog, NodeFile, Recovered)>, NodeError> {
+    let config = config.clone();
+    tokio::select! {
+        biased;
+        opened = raft::blocking(move || open_data(&config)) => opened?.map(Some),
+        reason = signal => {
+            tracing::info!(reason, "stopping before the log was replayed");
+            Ok(None)
+        }
+    }
+}
+
 fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeError> {
     let directory = &config.data_dir;
     // § First, so that nothing is changed in the directory of a newer release.
@@ -321,7 +342,8 @@ async fn settle_power_loss(
             false
         }
     };
-    let (log, _) = open_log(config, accept)?;
+    let config = config.clone();
+    let (log, _) = raft::blocking(move || open_log(&config, accept)).await??;
     power_loss::settled(directory)?;
     Ok((log, NodeFile::open(directory)?))
 }

@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::fmt::Write as _;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,15 +13,20 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
 
 use super::signals::stopped;
 use crate::cluster::ClusterStatus;
+use crate::metrics::NodeMetrics;
 
-/// Connections served at a time; further ones wait in the listen queue.
+/// Connections served at a time. A further one takes the place of an idle one.
 const CONNECTIONS_MAX: usize = 64;
+/// A connection has this long to send its request before it can be closed to make room.
+const IDLE_TIME_MIN: Duration = Duration::from_millis(25);
 const HEADER_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long open connections may take to finish after a stop.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
@@ -45,20 +49,26 @@ pub struct HttpPages {
     pub status: Box<dyn Fn() -> Option<BoxFuture<'static, ClusterStatus>> + Send + Sync>,
 }
 
+/// Since when a connection has been waiting for its client; `None` while a response is being computed.
+type IdleSince = Arc<Mutex<Option<Instant>>>;
+
+struct OpenConnection {
+    task: AbortHandle,
+    idle_since: IdleSince,
+}
+
 /// Serves until `stop` turns true or its sender is gone, then finishes open requests within a second.
 pub async fn serve_http(listener: TcpListener, pages: Arc<HttpPages>, mut stop: watch::Receiver<bool>) {
-    let mut connections = JoinSet::new();
+    let (mut connections, mut open) = (JoinSet::new(), Vec::new());
     loop {
-        tokio::select! {
-            _ = stopped(&mut stop) => break,
-            Some(_) = connections.join_next() => {}
-            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((stream, _)) => {
-                    connections.spawn(serve_connection(stream, Arc::clone(&pages), stop.clone()));
-                }
-                Err(error) => pause_after(&error).await,
-            },
-        }
+        let stream = tokio::select! {
+            () = stopped(&mut stop) => break,
+            stream = accept(&listener, &mut open) => stream,
+        };
+        while connections.try_join_next().is_some() {}
+        let idle_since = Arc::new(Mutex::new(Some(Instant::now())));
+        let task = connections.spawn(serve_connection(stream, pages.clone(), idle_since.clone(), stop.clone()));
+        open.push(OpenConnection { task, idle_since });
     }
     drop(listener);
     let drained = async { while connections.join_next().await.is_some() {} };
@@ -66,15 +76,53 @@ pub async fn serve_http(listener: TcpListener, pages: Arc<HttpPages>, mut stop: 
     let _ = tokio::time::timeout(DRAIN_TIME_MAX, drained).await;
 }
 
-async fn pause_after(error: &io::Error) {
-    tracing::warn!(%error, "cannot accept a connection on the HTTP port");
-    tokio::time::sleep(ACCEPT_PAUSE).await;
+/// The next connection, once there is room for it.
+async fn accept(listener: &TcpListener, open: &mut Vec<OpenConnection>) -> TcpStream {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                make_room(open).await;
+                return stream;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection on the HTTP port");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
 }
 
-async fn serve_connection(stream: TcpStream, pages: Arc<HttpPages>, mut stop: watch::Receiver<bool>) {
+/// At the limit, closes the connection that has been idle longest, so that idle connections cannot hold up a probe.
+async fn make_room(open: &mut Vec<OpenConnection>) {
+    loop {
+        open.retain(|connection| !connection.task.is_finished());
+        if open.len() < CONNECTIONS_MAX {
+            return;
+        }
+        let idle = open.iter().enumerate().filter_map(|(index, open)| Some(((*open.idle_since.lock())?, index)));
+        if let Some((_, index)) = idle.min().filter(|(since, _)| since.elapsed() >= IDLE_TIME_MIN) {
+            open.swap_remove(index).task.abort();
+            NodeMetrics::limit_reached("http_connections").increment(1);
+            return;
+        }
+        tokio::time::sleep(IDLE_TIME_MIN).await;
+    }
+}
+
+async fn serve_connection(
+    stream: TcpStream,
+    pages: Arc<HttpPages>,
+    idle_since: IdleSince,
+    mut stop: watch::Receiver<bool>,
+) {
     let service = service_fn(move |request| {
-        let pages = pages.clone();
-        async move { Ok::<_, Infallible>(respond(&request, &pages).await) }
+        let (pages, idle_since) = (pages.clone(), idle_since.clone());
+        async move {
+            *idle_since.lock() = None;
+            let response = respond(&request, &pages).await;
+            *idle_since.lock() = Some(Instant::now());
+            Ok::<_, Infallible>(response)
+        }
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIME_MAX).max_buf_size(16 << 10);

@@ -22,3 +22,4 @@ pub use http::{Health, HttpPages, serve_http};
 pub use logging::{LogControl, init_logging};
 pub(crate) use password_record::{forget_password, had_password, record_password};
 pub use signals::shutdown_signal;
+pub(crate) use signals::{ignore_hangups, watch_shutdown};

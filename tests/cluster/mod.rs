@@ -18,6 +18,7 @@ mod moves;
 mod open_files;
 mod passwords;
 mod power_loss;
+mod probes;
 mod recovery;
 mod redisraft;
 mod settings;
