@@ -39,6 +39,7 @@ pub mod keyspace;
 pub mod metrics;
 pub mod node;
 mod planted;
+mod platform;
 pub mod protocol;
 pub mod raft;
 pub mod random;

@@ -23,6 +23,7 @@ use crate::admin::{self, Health, NodeError};
 use crate::cluster::{NodeId, Topology, WantedSettings};
 use crate::config::{Appendfsync, Config, ConfigTable, LoadedConfig};
 use crate::metrics::Rendered;
+use crate::platform;
 use crate::raft::power_loss::{self, LOG_DIRECTORY, Resolution};
 use crate::raft::{
     self, FormationConfig, Fsync, JOIN_ANEW, LogOptions, NodeFile, NodeLog, RealDisk, Recovered, Replication, Tcp,
@@ -32,8 +33,8 @@ use crate::rebalance;
 use crate::server::{Listener, Shared, notify_clients};
 use crate::workers::Workers;
 
-use assembly::host_towards;
 pub use assembly::{Ground, formation_config, start_replication};
+use assembly::{host_towards, warn_of_loopback};
 use pages::{keep_metrics, serve_pages, tell_waits, watch_health};
 
 /// Reasons to stop that wait to be heard.
@@ -140,6 +141,7 @@ async fn serve(
     background.spawn(watch_health(replication.clone(), health, shared.stop_requested.subscribe()));
     background.spawn(raft::watch_space(replication.space().clone(), config.data_dir.clone(), config.disk_free_min.0));
     background.spawn(keep_metrics(rendered.clone(), shared.clone()));
+    background.spawn(warn_of_loopback(config.clone(), replication.clone()));
     background.spawn(meeting::answer(shared.clone()));
     background.spawn(notify_clients(shared.clone()));
     background.spawn(follow_log_level(parameters.clone(), logs));
@@ -171,10 +173,8 @@ fn check_ports(config: &Config) -> Result<(), NodeError> {
         );
     }
     for (port, flag) in [(config.port, "port"), (config.peer_port(), "peer-port")] {
-        for host in &config.bind {
-            let address = SocketAddr::new(*host, port);
-            std::net::TcpListener::bind(address)
-                .map_err(|error| format!("cannot listen on {address} ({flag}): {error}"))?;
+        for address in config.listen_addresses(port) {
+            platform::listen(address, 1).map_err(|error| format!("cannot listen on {address} ({flag}): {error}"))?;
         }
     }
     Ok(())
@@ -309,7 +309,7 @@ async fn find_cluster(
     formation: &FormationConfig,
 ) -> Result<(NodeLog, NodeFile, Topology), NodeError> {
     raft::check_no_copy(&opened.1.record).await?;
-    let listen: Vec<SocketAddr> = config.bind.iter().map(|host| (*host, config.port).into()).collect();
+    let listen = config.listen_addresses(config.port);
     let (log, mut file) = settle_power_loss(config, opened, formation, &listen).await?;
     let formed = raft::form(&mut file, formation, &listen).await?;
     Ok((log, file, formed.topology))

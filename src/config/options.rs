@@ -2,14 +2,15 @@
 //! the TOML file and, in capitals after `KVORUM_`, the environment variable. A new setting is one field here and one
 //! entry in `conf/kvorum.toml`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
 
 use super::units::{
-    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, ReadMode, Secret, YesNo, percentiles,
+    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, ReadMode, Secret, YesNo, is_wildcard,
+    normalized_host, percentiles,
 };
 
 /// Round-trip time between nodes that the timers allow for.
@@ -59,11 +60,14 @@ pub struct Config {
     pub http_port: Option<u16>,
     /// Host name or IP address at which clients and other nodes reach this node [default: its entry in
     /// --initial-cluster, else the first --bind address; a restarted member keeps its host].
-    #[arg(long, value_name = "HOST", help_heading = "Network")]
+    #[arg(long, value_name = "HOST", value_parser = parse_announced_host, help_heading = "Network")]
     pub announce_host: Option<String>,
     /// Client port to announce, if a proxy or container maps it [default: port].
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..), help_heading = "Network")]
     pub announce_port: Option<u16>,
+    /// Peer port to announce, if a proxy or container maps it [default: peer-port].
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..), help_heading = "Network")]
+    pub announce_peer_port: Option<u16>,
     /// Maximum number of client connections.
     #[arg(long, default_value_t = 10_000, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=1_000_000),
           help_heading = "Network")]
@@ -202,7 +206,20 @@ fn parse_bind(text: &str) -> Result<IpAddr, String> {
     match text.trim() {
         "*" => Ok(IpAddr::from([0, 0, 0, 0])),
         "localhost" => Ok(IpAddr::from([127, 0, 0, 1])),
-        address => address.parse().map_err(|_| format!("'{address}' is not an IP address")),
+        address => normalized_host(address)
+            .and_then(|host| host.parse().ok())
+            .ok_or_else(|| format!("'{address}' is not an IP address")),
+    }
+}
+
+fn parse_announced_host(text: &str) -> Result<String, String> {
+    match (normalized_host(text), text.parse::<HostPort>()) {
+        (Some(host), _) if is_wildcard(&host) => Err(format!("{host} is not an address that others can connect to")),
+        (Some(host), _) => Ok(host),
+        (None, Ok(HostPort { host, port })) => {
+            Err(format!("give the port separately: --announce-host {host} --announce-port {port}"))
+        }
+        (None, Err(_)) => Err("not a host name or an IP address".to_owned()),
     }
 }
 
@@ -241,6 +258,24 @@ impl Config {
         self.peer_port.unwrap_or_else(|| self.port.saturating_add(PEER_PORT_OFFSET))
     }
 
+    /// The port that other nodes are told to connect to.
+    pub fn announced_peer_port(&self) -> u16 {
+        self.announce_peer_port.unwrap_or_else(|| self.peer_port())
+    }
+
+    /// The sockets to open for one port: the --bind addresses, without repeats and without those that a wildcard covers.
+    pub fn listen_addresses(&self, port: u16) -> Vec<SocketAddr> {
+        let mut addresses = Vec::new();
+        for host in &self.bind {
+            let wildcard = self.bind.iter().find(|other| other.is_unspecified() && other.is_ipv4() == host.is_ipv4());
+            let address = SocketAddr::new(*wildcard.unwrap_or(host), port);
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        addresses
+    }
+
     /// `None` when the HTTP server is off.
     pub fn http_port(&self) -> Option<u16> {
         let port = self.http_port.unwrap_or_else(|| self.port.saturating_add(HTTP_PORT_OFFSET));
@@ -248,10 +283,10 @@ impl Config {
     }
 
     /// What others are told: --announce-host; else the one entry of --initial-cluster that has our port, if only one
-    /// has; else the first --bind address, unless that is a wildcard; else 127.0.0.1.
+    /// has; else the first --bind address, unless that is a wildcard; else a loopback address.
     pub fn announce(&self) -> HostPort {
         let host = self.named_host().or_else(|| self.bound_host().map(|host| host.to_string()));
-        HostPort { host: host.unwrap_or_else(|| "127.0.0.1".to_string()), port: self.announced_port() }
+        HostPort { host: host.unwrap_or_else(|| self.local_host().to_string()), port: self.announced_port() }
     }
 
     /// What a member announces that the others know by the host `registered`: --announce-host or its entry in --initial-cluster, if they are
@@ -356,6 +391,9 @@ impl Config {
             return Err("bind: give 1 to 16 addresses".to_string());
         }
         check_addresses("initial-cluster", &self.initial_cluster)?;
+        if let Some(address) = self.initial_cluster.iter().find(|address| is_wildcard(&address.host)) {
+            return Err(format!("initial-cluster: {address} is not an address that others can connect to"));
+        }
         check_addresses("join", &self.join)?;
         match (self.join.is_empty(), self.initial_cluster.is_empty()) {
             (false, false) => {

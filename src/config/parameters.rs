@@ -190,6 +190,8 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("appendfsync", |config| config.appendfsync.to_string()),
     started_with("cluster-announce-ip", |config| config.announce_host.clone().unwrap_or_default()).or("announce-host"),
     started_with("cluster-announce-port", |config| config.announce_port.unwrap_or(0).to_string()).or("announce-port"),
+    started_with("cluster-announce-bus-port", |config| config.announce_peer_port.unwrap_or(0).to_string())
+        .or("announce-peer-port"),
     started_with("cluster-port", |config| config.peer_port().to_string()),
     started_with("io-threads", |config| config.thread_count().to_string()).or("threads"),
     started_with("initial-cluster", |config| {
@@ -253,7 +255,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     row("latency-tracking", Kind::Only("yes"), Initial::Text("yes"), Change::Allowed),
     // Clients are told addresses, which `announce-host` names.
     row("cluster-announce-hostname", Kind::Only(""), Initial::Text(""), Change::Allowed),
-    row("cluster-announce-bus-port", Kind::Only("0"), Initial::Text("0"), Change::Allowed),
     row("cluster-announce-human-nodename", Kind::Only(""), Initial::Text(""), Change::Allowed),
     row("cluster-announce-tls-port", Kind::Only("0"), Initial::Text("0"), Change::Allowed),
     row("replica-announce-ip", Kind::Only(""), Initial::Text(""), Change::Allowed).or("slave-announce-ip"),

@@ -2,6 +2,7 @@
 //! prints as something that parses again.
 
 use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
 use clap::ValueEnum;
@@ -85,6 +86,8 @@ pub enum EvictionPolicy {
 }
 
 const PERCENTILES_MAX: usize = 16;
+/// The longest name that the DNS allows.
+const HOST_BYTES_MAX: usize = 253;
 const UNITS: [(&str, u64); 7] =
     [("gb", 1 << 30), ("mb", 1 << 20), ("kb", 1 << 10), ("g", 1_000_000_000), ("m", 1_000_000), ("k", 1000), ("b", 1)];
 
@@ -94,6 +97,31 @@ pub(super) fn percentiles(text: &str) -> Result<Vec<f64>, String> {
     let numbers: Option<Vec<f64>> = numbers.collect();
     let numbers = numbers.filter(|all| all.len() <= PERCENTILES_MAX);
     numbers.ok_or_else(|| format!("argument(s) must be at most {PERCENTILES_MAX} numbers from 0 to 100"))
+}
+
+/// A host name as written, or an IP address in its standard form and without brackets. `None` for anything else.
+pub(super) fn normalized_host(text: &str) -> Option<String> {
+    let text = text.trim();
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    if let Ok(ip) = bare.parse::<IpAddr>() {
+        return Some(ip.to_canonical().to_string());
+    }
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+    };
+    if let Some((address, interface)) = bare.split_once('%') {
+        let address: Ipv6Addr = address.parse().ok()?;
+        return interface.split('.').all(is_label).then(|| format!("{address}%{interface}"));
+    }
+    let name = text.strip_suffix('.').unwrap_or(text);
+    // No name consists of numbers only: that is a port or a mistyped IPv4 address.
+    let is_numeric = name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    (name.len() <= HOST_BYTES_MAX && name.split('.').all(is_label) && !is_numeric).then(|| text.to_owned())
+}
+
+/// True for `0.0.0.0` and `::`.
+pub(super) fn is_wildcard(host: &str) -> bool {
+    host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
 }
 
 impl YesNo {
@@ -149,12 +177,11 @@ impl FromStr for HostPort {
     fn from_str(text: &str) -> Result<Self, String> {
         let malformed = || format!("'{text}' is not host:port");
         let (host, port) = text.trim().rsplit_once(':').ok_or_else(malformed)?;
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        if host.is_empty() || bare.is_none() && host.contains([':', '[', ']', '/', ' ']) {
-            return Err(malformed());
-        }
+        // Without brackets, the last group of an IPv6 address could be taken for the port.
+        let is_ambiguous = host.contains(':') && !host.starts_with('[');
+        let host = normalized_host(host).filter(|_| !is_ambiguous).ok_or_else(malformed)?;
         match port.parse() {
-            Ok(port) if port > 0 => Ok(Self { host: bare.unwrap_or(host).to_string(), port }),
+            Ok(port) if port > 0 => Ok(Self { host, port }),
             Ok(_) | Err(_) => Err(malformed()),
         }
     }
@@ -250,6 +277,24 @@ mod tests {
         assert_eq!(address("[::1]:7001"), Ok(("::1".to_string(), 7001)));
         for text in ["", "host", ":7001", "host:0", "host:70000", "::1:7001", "[::1:7001", "a b:1", "http://a:1"] {
             assert!(address(text).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_host_is_normalized_or_refused() {
+        for (text, expected) in [
+            ("Node_1.example.", "Node_1.example."),
+            (" localhost ", "localhost"),
+            ("123456789012a", "123456789012a"),
+            ("[0:0::1]", "::1"),
+            ("::ffff:10.0.0.1", "10.0.0.1"),
+            ("[fe80:0::1%eth0]", "fe80::1%eth0"),
+        ] {
+            assert_eq!(normalized_host(text).as_deref(), Some(expected));
+        }
+        for text in ["", ".", "a..b", "a:1", "a b", "a,b", "a@b", "[a]", "7001", "10.0.0.256", "a%b", &"a".repeat(254)]
+        {
+            assert_eq!(normalized_host(text), None, "{text:?}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! What a node's configuration means to the layers below, and starting them on it.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU16;
 use std::sync::{Arc, OnceLock, Weak};
@@ -39,7 +39,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
     let info = NodeInfo {
         host: announced.host.clone(),
         port: announced.port,
-        peer_port: config.peer_port(),
+        peer_port: config.announced_peer_port(),
         http_port: config.http_port().unwrap_or(0),
     };
     let addresses_of = |listed: &[HostPort]| -> BTreeSet<Address> {
@@ -70,6 +70,25 @@ pub(super) fn host_towards(config: &Config, host: &str, port: u16) -> Option<Str
         socket.connect((host, port)).ok()?;
         Some(socket.local_addr().ok()?.ip().to_canonical().to_string())
     })
+}
+
+/// Warns once if this node has peers, accepts clients from other machines, and is registered under a loopback address.
+/// Those clients would be redirected to their own machine. An operator who sets --announce-host is taken at their word.
+pub(super) async fn warn_of_loopback(config: Config, replication: Arc<Replication>) {
+    if config.announce_host.is_some() || config.bind.iter().all(IpAddr::is_loopback) {
+        return;
+    }
+    let has_peers = |topology: &Option<Arc<Topology>>| topology.as_ref().is_some_and(|known| known.nodes().len() > 1);
+    if replication.newest_topologies().wait_for(has_peers).await.is_err() {
+        return;
+    }
+    let host = formation_config(&config, replication.newest_topology().node(replication.node())).info.host;
+    if host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
+        tracing::warn!(
+            "this node accepts connections from other machines but announces {host}, so their clients cannot follow \
+             redirections to it: set --announce-host on every node"
+        );
+    }
 }
 
 pub type Running = (Coordinator, Arc<Replication>, Transport, JoinSet<()>);
@@ -197,7 +216,7 @@ fn transport_config(
 ) -> TransportConfig {
     let Settings { groups, replicas, hash_check: _ } = topology.settings();
     TransportConfig {
-        listen: config.bind.iter().map(|host| SocketAddr::new(*host, config.peer_port())).collect(),
+        listen: config.listen_addresses(config.peer_port()),
         node: file.record.node,
         cluster: topology.cluster_id(),
         hash_secret: HashSecret(topology.hash_secret()),

@@ -1,6 +1,5 @@
 //! What a node shows of itself on the HTTP port, from its start on.
 
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -9,8 +8,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::admin::{self, Health, HttpPages, NodeError};
-use crate::config::Config;
+use crate::config::{Config, TCP_BACKLOG};
 use crate::metrics::Rendered;
+use crate::platform;
 use crate::raft::Replication;
 use crate::server::Shared;
 
@@ -54,10 +54,9 @@ pub(super) async fn serve_pages(
             Some(Box::pin(async move { replication.status().await }))
         }),
     });
-    for host in &config.bind {
-        let address = SocketAddr::new(*host, port);
-        let listener = tokio::net::TcpListener::bind(address)
-            .await
+    for address in config.listen_addresses(port) {
+        let listener = platform::listen(address, TCP_BACKLOG)
+            .and_then(tokio::net::TcpListener::from_std)
             .map_err(|error| format!("cannot listen on {address} (http-port): {error}"))?;
         serving.spawn(admin::serve_http(listener, pages.clone(), stopped.clone()));
     }

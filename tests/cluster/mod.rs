@@ -2,6 +2,7 @@
 
 pub mod absences;
 mod addresses;
+mod announcing;
 mod bitmaps;
 mod clocks;
 mod commands;

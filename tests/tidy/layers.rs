@@ -11,6 +11,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("clock", 0),
     ("random", 0),
     ("planted", 0),
+    ("platform", 0),
     ("config", 0),
     ("metrics", 0),
     ("workers", 0),
@@ -58,7 +59,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
 /// Layers 0 to 2 know neither tasks nor sockets nor files; these crates would bring them in.
 const PURE_LAYER_MAX: u32 = 2;
 const IMPURE: &[&str] = &["tokio::", "std::fs", "std::net::Tcp", "std::net::Udp", "hyper::"];
-const IMPURE_EXCEPTIONS: &[&str] = &["workers"];
+const IMPURE_EXCEPTIONS: &[&str] = &["platform", "workers"];
 
 fn layer(module: &str) -> Option<u32> {
     LAYERS.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer)

@@ -103,8 +103,8 @@ pub async fn form(
     let answers = Answers { probe: answer.clone(), password: config.password.clone(), others };
     let mut answering = JoinSet::new();
     for address in listen {
-        let listener = TcpListener::bind(address)
-            .await
+        let listener = crate::platform::listen(*address, crate::config::TCP_BACKLOG)
+            .and_then(TcpListener::from_std)
             .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
         answering.spawn(answer_probes(listener, answers.clone()));
     }

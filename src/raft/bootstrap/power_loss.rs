@@ -78,8 +78,8 @@ pub async fn resolve(
     let probe = Arc::new(Mutex::new(Probe::Member { cluster: topology.cluster_id() }));
     let answers = Answers { probe, password: config.password.clone(), others: Arc::new(|| WAITING_TEXT.to_owned()) };
     for address in listen {
-        let listener = TcpListener::bind(address)
-            .await
+        let listener = crate::platform::listen(*address, crate::config::TCP_BACKLOG)
+            .and_then(TcpListener::from_std)
             .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
         answering.spawn(answer_probes(listener, answers.clone()));
     }

@@ -8,6 +8,8 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::platform;
+
 const LISTEN_BACKLOG: i32 = 256;
 /// Unsent bytes the kernel holds per connection: what a control frame can have to wait behind besides one write.
 const UNSENT_BYTES_MAX: u32 = 256 * 1024;
@@ -37,16 +39,7 @@ impl Wire for Tcp {
     }
 
     fn listen(&self, address: SocketAddr) -> io::Result<Arc<dyn Listener>> {
-        let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
-        socket.set_reuse_address(true)?;
-        if address.is_ipv6() {
-            // So that a configuration may name 0.0.0.0 and [::] side by side.
-            socket.set_only_v6(true)?;
-        }
-        socket.bind(&address.into())?;
-        socket.listen(LISTEN_BACKLOG)?;
-        socket.set_nonblocking(true)?;
-        Ok(Arc::new(TcpListener::from_std(socket.into())?))
+        Ok(Arc::new(TcpListener::from_std(platform::listen(address, LISTEN_BACKLOG)?)?))
     }
 }
 

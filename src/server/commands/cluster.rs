@@ -25,7 +25,11 @@ const READ_TRIES_MAX: usize = 5;
 pub async fn run(command: ClusterCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let replication = context.shared.replication.clone();
     let (topology, hints) = (replication.topology(), replication.hints());
-    let reached = as_reached(&topology, replication.node(), context.session.client.laddr.ip().to_canonical());
+    let reached = match context.shared.config.announce_host {
+        // Behind a port mapping, the announced loopback address is right and the connection's own address is not.
+        Some(_) => None,
+        None => as_reached(&topology, replication.node(), context.session.client.laddr.ip().to_canonical()),
+    };
     let absent = replication.absent();
     let view = || ClusterView::new(reached.as_ref().unwrap_or(&topology), &hints, &absent);
     let reply = &mut *context.reply;
@@ -216,11 +220,13 @@ fn node(id: &str, info: &NodeInfo, reply: &mut Reply) {
     reply.map(0);
 }
 
-/// A node that listens on all addresses and was not told its own is registered as 127.0.0.1, which is another machine for a client from elsewhere: that
-/// one is told the address by which it came.
+/// A node that listens on all addresses and was not told its own is registered under a loopback address, which a client on
+/// another machine cannot use. Such a client, and every client of a lone node, is told the address that it connected to.
 fn as_reached(topology: &Topology, own: NodeId, reached: IpAddr) -> Option<Topology> {
     let registered = topology.node(own)?.host.parse::<IpAddr>().ok()?;
-    (registered.is_loopback() && !reached.is_loopback()).then(|| topology.with_host(own, reached.to_string()))
+    let is_better = !reached.is_loopback() || topology.nodes().len() == 1;
+    (registered.is_loopback() && reached != registered && is_better)
+        .then(|| topology.with_host(own, reached.to_string()))
 }
 
 fn shards(view: &ClusterView<'_>, reply: &mut Reply) {

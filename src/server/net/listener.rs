@@ -1,13 +1,13 @@
 //! Accepts clients: one loop per bound address, one task per client, spread over the runtimes in turn.
 
 use std::io::{self, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use socket2::{Domain, Protocol as SocketProtocol, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use crate::command::WireError;
 use crate::config::TCP_BACKLOG;
 use crate::metrics::NodeMetrics;
+use crate::platform;
 use crate::server::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
 use crate::server::net::connection;
 use crate::server::state::{Shared, Signal};
@@ -35,7 +36,7 @@ impl Listener {
     /// Binds all addresses of the configuration; clients can connect from here on and are served once `run` is.
     pub fn bind(shared: Arc<Shared>, runtimes: Vec<Handle>) -> io::Result<Self> {
         assert!(!runtimes.is_empty(), "connections need a runtime");
-        let sockets = shared.config.bind.iter().map(|host| bind_one(*host, shared.config.port));
+        let sockets = shared.config.listen_addresses(shared.config.port).into_iter().map(bind_one);
         let sockets = sockets.collect::<io::Result<Vec<_>>>()?;
         Ok(Self { sockets, shared, runtimes })
     }
@@ -93,19 +94,9 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-fn bind_one(host: IpAddr, port: u16) -> io::Result<std::net::TcpListener> {
-    let address = SocketAddr::new(host, port);
-    let named = |error: io::Error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"));
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(SocketProtocol::TCP)).map_err(named)?;
-    socket.set_reuse_address(true).map_err(named)?;
-    if address.is_ipv6() {
-        // 0.0.0.0 may be bound beside it.
-        socket.set_only_v6(true).map_err(named)?;
-    }
-    socket.set_nonblocking(true).map_err(named)?;
-    socket.bind(&address.into()).map_err(named)?;
-    socket.listen(TCP_BACKLOG).map_err(named)?;
-    Ok(socket.into())
+fn bind_one(address: SocketAddr) -> io::Result<std::net::TcpListener> {
+    platform::listen(address, TCP_BACKLOG)
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))
 }
 
 /// Which runtime the next connection goes to.
