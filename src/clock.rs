@@ -34,8 +34,16 @@ impl Timestamp {
     }
 }
 
-/// Nanoseconds of CLOCK_BOOTTIME, which, unlike CLOCK_MONOTONIC, goes on while the machine is suspended: a lease
-/// that outlived a suspend must look expired.
+/// On macOS, unlike on Linux, CLOCK_MONOTONIC keeps counting while the machine sleeps.
+#[cfg(any(target_os = "macos", test))]
+const MACOS_CLOCK: ClockId = ClockId::Monotonic;
+#[cfg(target_os = "macos")]
+const COUNTS_SLEEP: ClockId = MACOS_CLOCK;
+#[cfg(not(target_os = "macos"))]
+const COUNTS_SLEEP: ClockId = ClockId::Boottime;
+
+/// Nanoseconds since boot. § The clock keeps counting while the machine is suspended, because a lease that outlived a
+/// suspend must look expired.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Boottime(pub u64);
 
@@ -45,7 +53,11 @@ impl Boottime {
         if let Some(clocks) = simulated::clocks() {
             return clocks.boot;
         }
-        let now = clock_gettime(ClockId::Boottime);
+        Self::read(COUNTS_SLEEP)
+    }
+
+    fn read(clock: ClockId) -> Self {
+        let now = clock_gettime(clock);
         Self(now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64)
     }
 
@@ -187,6 +199,15 @@ mod tests {
     use super::*;
 
     const SECOND: u64 = 1_000_000_000;
+
+    #[test]
+    fn the_clock_of_each_platform_counts_at_least_the_time_that_passed() {
+        for clock in [COUNTS_SLEEP, MACOS_CLOCK] {
+            let (before, pause) = (Boottime::read(clock), Duration::from_millis(2));
+            std::thread::sleep(pause);
+            assert!(Boottime::read(clock).saturating_since(before) >= pause);
+        }
+    }
 
     #[test]
     fn a_new_leader_starts_at_the_later_of_log_and_wall() {

@@ -14,6 +14,7 @@
 //! | 0 | [`slot`], [`clock`], [`random`] | key hashing, time, random numbers |
 //! | 0 | [`config`], [`metrics`], [`workers`] | settings, metrics, worker threads |
 //! | 0 | `planted` | bugs that the simulation switches on to prove that it finds them |
+//! | 0 | `platform` | listening sockets, and Linux-only system calls with their fallbacks |
 //! | 1 | [`protocol`] | RESP2 and RESP3: bytes to requests, replies to bytes |
 //! | 1 | [`keyspace`] | one group's keys and values in memory |
 //! | 1 | [`cluster`] | the topology, the rules for changing it, routing |

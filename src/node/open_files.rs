@@ -35,13 +35,15 @@ fn raise_limit() -> u64 {
     if current >= wanted {
         return current;
     }
-    match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }) {
-        Ok(()) => wanted,
-        Err(error) => {
-            tracing::warn!(%error, current, wanted, "the limit of open files cannot be raised");
-            current
-        }
-    }
+    highest_accepted(current, wanted, |limit| {
+        setrlimit(Resource::Nofile, Rlimit { current: Some(limit), maximum }).is_ok()
+    })
+}
+
+/// Halves `wanted` until `set` accepts it. macOS reports no hard limit, but refuses more than `kern.maxfilesperproc`.
+fn highest_accepted(current: u64, wanted: u64, set: impl Fn(u64) -> bool) -> u64 {
+    let halves = std::iter::successors(Some(wanted), |limit| Some(limit / 2));
+    halves.take_while(|limit| *limit > current).find(|limit| set(*limit)).unwrap_or(current)
 }
 
 fn clients_max(limit: u64) -> Result<u32, NodeError> {
@@ -58,6 +60,13 @@ fn clients_max(limit: u64) -> Result<u32, NodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_limit_that_the_kernel_refuses_is_halved() {
+        assert_eq!(highest_accepted(256, 80_000, |_| true), 80_000);
+        assert_eq!(highest_accepted(256, 80_000, |limit| limit <= 10_240), 10_000);
+        assert_eq!(highest_accepted(256, 80_000, |_| false), 256);
+    }
 
     #[test]
     fn clients_get_what_the_reserve_leaves() {

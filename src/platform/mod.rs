@@ -1,5 +1,7 @@
-//! Calls to the operating system that differ between platforms, or whose defaults do.
+//! Calls to the operating system that differ between platforms, or whose defaults do. `clock.rs` selects its own clock.
 
+mod linux;
 mod listen;
 
+pub use linux::{boot_id, direct_write_flags, limit_unsent_bytes, proc_text, reserve_space};
 pub use listen::listen;

@@ -18,6 +18,7 @@ pub mod harness;
 mod moves;
 mod open_files;
 mod passwords;
+mod portable;
 mod power_loss;
 mod probes;
 mod recovery;

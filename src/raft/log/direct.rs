@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rustix::fs::OFlags;
 
+use crate::platform;
 use crate::raft::log::disk::DiskFile;
 use crate::raft::log::removal::mark_open;
 
@@ -43,7 +43,8 @@ impl DirectFile {
         let mut options = OpenOptions::new();
         options.read(true).write(true);
         let cached = mark_open(options.clone().create_new(true).open(path)?)?;
-        match options.custom_flags(OFlags::DIRECT.bits().cast_signed()).open(path).and_then(mark_open) {
+        let Some(flags) = platform::direct_write_flags() else { return Ok(Arc::new(cached)) };
+        match options.custom_flags(flags).open(path).and_then(mark_open) {
             Ok(direct) => Ok(Arc::new(Self::new(direct, cached))),
             Err(_) => Ok(Arc::new(cached)),
         }
@@ -150,7 +151,7 @@ mod tests {
         let mut options = OpenOptions::new();
         options.read(true).write(true);
         let cached = options.clone().create_new(true).open(&path).expect("creates");
-        let direct = options.custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path).ok()?;
+        let direct = options.custom_flags(platform::direct_write_flags()?).open(&path).ok()?;
         Some(DirectFile::new(direct, cached))
     }
 

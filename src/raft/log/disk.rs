@@ -8,9 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::FallocateFlags;
-use rustix::io::{Errno, retry_on_intr};
-
+use crate::platform;
 use crate::raft::disk::{create_directory, sync_directory};
 use crate::raft::log::direct::DirectFile;
 use crate::raft::log::removal::{self, mark_open};
@@ -106,10 +104,7 @@ impl DiskFile for File {
     }
 
     fn reserve(&self, offset: u64, bytes: u64) -> io::Result<()> {
-        match retry_on_intr(|| rustix::fs::fallocate(self, FallocateFlags::KEEP_SIZE, offset, bytes)) {
-            Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        platform::reserve_space(self, offset, bytes)
     }
 
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {

@@ -1,7 +1,7 @@
 //! Opening the node's log, handing out its replicas' logs, closing it.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -29,7 +29,6 @@ use crate::raft::log::writer::Writer;
 use crate::raft::types::LogId;
 
 const LOCK_FILE: &str = "lock";
-const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 /// When batches reach the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -272,7 +271,7 @@ pub(super) fn boot_id() -> Vec<u8> {
     // Tests restart the machine by this.
     match std::env::var("KVORUM_TEST_BOOT_ID") {
         Ok(boot_id) => boot_id.into_bytes(),
-        Err(_) => fs::read(BOOT_ID_PATH).unwrap_or_default(),
+        Err(_) => crate::platform::boot_id(),
     }
 }
 

@@ -58,6 +58,6 @@ impl Listener for TcpListener {
 
 fn boxed(stream: TcpStream) -> io::Result<Stream> {
     stream.set_nodelay(true)?;
-    socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+    platform::limit_unsent_bytes(&(&stream).into(), UNSENT_BYTES_MAX)?;
     Ok(Box::new(stream))
 }

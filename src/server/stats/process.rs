@@ -2,7 +2,7 @@
 //!
 //! Reads a few hundred bytes that the kernel makes up on the spot; no disk is touched.
 
-use std::fs;
+use crate::platform::proc_text as text;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct UsageFigures {
@@ -22,7 +22,6 @@ pub struct UsageFigures {
 
 impl UsageFigures {
     pub fn read() -> Self {
-        let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let ticks_per_second = rustix::param::clock_ticks_per_second() as f64;
         Self::parse(&text("/proc/self/status"), &text("/proc/self/stat"), &text("/proc/meminfo"), ticks_per_second)
     }
