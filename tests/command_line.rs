@@ -22,8 +22,12 @@ fn help_and_version_go_to_standard_output() {
 #[test]
 fn the_examples_at_the_end_of_the_help_are_not_wrapped() {
     let (_, shown, _) = kvorum(&["--help"]);
-    let is_whole = |line: &str| line.starts_with("  kvorum server --bind") && line.ends_with("10.0.0.3:6379");
-    assert!(shown.lines().any(is_whole), "{shown}");
+    let footer = shown.split_once("Try it:").expect("a footer").1;
+    let is_whole = |line: &str| {
+        let is_command = ["  kvorum ", "  redis-cli ", "  export "].iter().any(|start| line.starts_with(start));
+        line.is_empty() || is_command || line.ends_with(['.', ':'])
+    };
+    assert!(footer.lines().all(is_whole), "{footer}");
 }
 
 #[test]
