@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::failures::{Written, check_nothing_lost, write_at_ease};
 use super::growing::{AT_EASE, LIMIT, address, operate};
-use super::harness::{Cluster, Node, Reply, eventually};
+use super::harness::{Cluster, Node, Reply, encode, eventually};
 use super::stored_data::{check_keys, unpack};
 
 const REFUSAL: &str = "the cluster is at feature level 2, this version knows 1: upgrade this node";
@@ -167,6 +167,55 @@ fn nodes_are_upgraded_one_by_one_under_load_and_can_go_back_until_the_last_one_i
     let (errors, unknown) = (sum(|written| written.errors.len() as u64), sum(|written| written.unknown as u64));
     println!("{writes} writes, {errors} answered with an error, {unknown} with an unknown outcome, none lost");
     assert!(writes > 100 && !cluster.nodes.iter().any(|node| node.log().contains("requirepass differs")));
+}
+
+#[test]
+fn a_write_of_level_2_is_refused_alone_until_the_last_node_is_upgraded() {
+    let mut cluster = start_cluster(&[Build::Current, Build::Previous]);
+    let mut keys = (0..).map(|number| format!("key:{number}"));
+    let key = keys.find(|key| cluster.nodes[0].ask(&["GET", key]) == Reply::Null).unwrap();
+    let refusal = "ERR this command needs feature level 2, but the cluster is at level 1: upgrade every node, and the \
+                   level rises by itself";
+    let pipeline: [(&[&str], &str); 8] = [
+        (&["GET", &key], "(nil)"),
+        (&["SET", &key, "a"], "OK"),
+        (&["SETBIT", &key, "6", "1"], refusal),
+        (&["APPEND", &key, "b"], "2"),
+        (&["SET", &key, "other", "IFEQ", "ab"], refusal),
+        (&["DELIFEQ", &key, "ab"], refusal),
+        (&["GETBIT", &key, "7"], "1"),
+        (&["GET", &key], "ab"),
+    ];
+    let mut connection = cluster.nodes[0].connect();
+    connection.send_raw(&pipeline.iter().flat_map(|(words, _)| encode(words)).collect::<Vec<_>>()).unwrap();
+    for (words, expected) in pipeline {
+        assert_eq!(connection.receive().unwrap().text(), expected, "{words:?}");
+    }
+
+    // The old node has not stopped at any entry: this write needs it for a quorum.
+    assert_eq!(cluster.client().call(&["APPEND", &key, "c"]).unwrap().text(), "3");
+    restart_as(&mut cluster, 1, Build::Current);
+    assert_eq!(cluster.client().call(&["SETBIT", &key, "6", "1"]).unwrap().text(), "0");
+    assert_eq!(cluster.client().call(&["GET", &key]).unwrap().text(), "cbc");
+}
+
+#[test]
+fn the_first_write_of_level_2_after_a_start_is_never_refused() {
+    let (upgraded, _) = unpack("single.tar.xz", 1);
+    for mut cluster in [upgraded, Cluster::prepare(1, &[]), Cluster::prepare(3, &[])] {
+        // The first start founds or upgrades the cluster; the second is a restart.
+        for bit in ["0", "1"] {
+            cluster.nodes.iter_mut().for_each(Node::start);
+            let (mut client, mut answer) = (cluster.client(), String::new());
+            let is_served = || {
+                answer = client.call(&["SETBIT", "bits", bit, "1"]).map_or(String::new(), |reply| reply.text());
+                !answer.is_empty() && !answer.starts_with("LOADING") && !answer.starts_with("CLUSTERDOWN")
+            };
+            eventually(LIMIT, || cluster.nodes[0].log(), is_served);
+            assert!(answer.parse::<u8>().is_ok(), "{answer}");
+            cluster.nodes.iter_mut().for_each(Node::kill);
+        }
+    }
 }
 
 #[test]

@@ -98,7 +98,6 @@ impl Chunk {
         bytes: usize,
         plan: impl FnOnce(&mut OpWriter<'_>) -> Result<(), WireError>,
     ) -> Result<(), WireError> {
-        self.check_level(code)?;
         let needed = bytes + OP_OVERHEAD_BYTES;
         if self.ops.is_empty() && bytes >= ENTRY_BYTES_MIN {
             self.room = batch::HEADER_BYTES;
@@ -107,26 +106,35 @@ impl Chunk {
         } else {
             self.ops.reserve(needed);
         }
-        op::encode(&mut self.ops, code, key_slot, plan)?;
+        self.encode(code, key_slot, plan)?;
         self.op_count += 1;
         self.items.push(Item::Op);
         Ok(())
     }
 
-    /// § Every logged op passes this check. A node of an older release would stop at an op that it does not know.
-    fn check_level(&self, code: OpCode) -> Result<(), WireError> {
-        let (needed, current) = (code.level(), self.level);
-        if needed <= current { Ok(()) } else { Err(WireError::FeatureLevel { needed, current }) }
+    /// § Every logged op passes this check of the feature level, because a node of an older release would stop at an op
+    /// that it does not know. The check follows the plan, which may choose another code than `code`.
+    fn encode(
+        &mut self,
+        code: OpCode,
+        key_slot: KeySlot,
+        plan: impl FnOnce(&mut OpWriter<'_>) -> Result<(), WireError>,
+    ) -> Result<(), WireError> {
+        let current = self.level;
+        op::encode(&mut self.ops, code, key_slot, |writer| {
+            plan(writer)?;
+            let needed = writer.recoded().unwrap_or(code).level();
+            if needed <= current { Ok(()) } else { Err(WireError::FeatureLevel { needed, current }) }
+        })
     }
 
     /// Like `push_op`, without a reply. Panics if the chunk's feature level does not allow the op.
     pub fn push_silent(&mut self, code: OpCode, key_slot: KeySlot, body: impl FnOnce(&mut OpWriter<'_>)) {
-        self.check_level(code).expect("the node makes no op of its own above the feature level");
         let plan = |writer: &mut OpWriter<'_>| {
             body(writer);
             Ok(())
         };
-        op::encode(&mut self.ops, code, key_slot, plan).expect("this body cannot be refused");
+        self.encode(code, key_slot, plan).expect("the node makes no op of its own above the feature level");
         self.op_count += 1;
         self.items.push(Item::Silent);
     }
@@ -231,6 +239,11 @@ mod tests {
         let push = |chunk: &mut Chunk, code| chunk.push_op(OpCode(code), KeySlot::of_key(b"key"), 0, |_| Ok(()));
         let (mut first, mut second) = (Chunk::new(Protocol::Resp2), Chunk::at_level(Protocol::Resp2, 2));
         assert_eq!(push(&mut first, 31), Err(WireError::FeatureLevel { needed: 2, current: 1 }));
+        let recoded = first.push_op(OpCode::SET, KeySlot::of_key(b"key"), 0, |op| {
+            op.recode(OpCode(31));
+            Ok(())
+        });
+        assert_eq!(recoded, Err(WireError::FeatureLevel { needed: 2, current: 1 }));
         assert!(first.is_empty() && first.bytes() == 0);
         assert_eq!((push(&mut first, 30), push(&mut second, 31)), (Ok(()), Ok(())));
     }
