@@ -11,13 +11,13 @@ COPY Cargo.toml Cargo.lock ./
 RUN mkdir -p src tests && echo '//! empty' > src/lib.rs && echo 'fn main() {}' > src/main.rs && echo '' > tests/main.rs \
     && for bench in $(sed -n 's|^path = "\(bench/.*\.rs\)"|\1|p' Cargo.toml); do \
            mkdir -p "$(dirname "$bench")" && echo 'fn main() {}' > "$bench"; done \
-    && cargo build --release --locked
+    && cargo build --profile dist --locked
 COPY . .
-RUN touch src/lib.rs src/main.rs && cargo build --release --locked
+RUN touch src/lib.rs src/main.rs && cargo build --profile dist --locked
 
 FROM debian:trixie-slim
 RUN useradd --system --uid 10001 --home-dir /data kvorum && install -d -o kvorum -g kvorum /data
-COPY --from=build /source/target/release/kvorum /usr/local/bin/kvorum
+COPY --from=build /source/target/dist/kvorum /usr/local/bin/kvorum
 COPY conf/kvorum.toml /etc/kvorum/kvorum.toml
 ENV KVORUM_BIND=0.0.0.0 KVORUM_DATA_DIR=/data KVORUM_CONFIG=/etc/kvorum/kvorum.toml
 USER kvorum

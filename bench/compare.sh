@@ -9,5 +9,5 @@ done
 case " $* " in
   *" --kvorum "* | *" --kvorum="*) exec python3 bench/compare.py "$@" ;;
 esac
-cargo build --release --quiet
-exec python3 bench/compare.py --kvorum "${CARGO_TARGET_DIR:-target}/release/kvorum" "$@"
+cargo build --profile dist --quiet
+exec python3 bench/compare.py --kvorum "${CARGO_TARGET_DIR:-target}/dist/kvorum" "$@"

@@ -29,10 +29,10 @@ def build(name, flags):
     host = subprocess.run(["rustc", "-vV"], capture_output=True, text=True, check=True).stdout.split("host: ")[1].split()[0]
     directory = os.path.join(TARGET, "pgo", name)
     # With a target named, the flags do not reach build scripts and macros.
-    command = ["cargo", "build", "--release", "--bin", "kvorum", "--target", host, "--target-dir", directory]
+    command = ["cargo", "build", "--profile", "dist", "--bin", "kvorum", "--target", host, "--target-dir", directory]
     environment = dict(os.environ, RUSTFLAGS=f"{os.environ.get('RUSTFLAGS', '')} {flags}".strip())
     subprocess.run(command, check=True, cwd=os.path.join(HERE, ".."), env=environment)
-    return os.path.join(directory, host, "release/kvorum")
+    return os.path.join(directory, host, "dist/kvorum")
 
 
 def profdata():
