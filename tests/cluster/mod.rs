@@ -15,6 +15,7 @@ mod formation;
 mod full_disk;
 mod growing;
 pub mod harness;
+mod low_disk;
 mod moves;
 mod open_files;
 mod passwords;

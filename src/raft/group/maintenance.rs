@@ -51,9 +51,12 @@ impl Upkeep {
     pub async fn run(self) {
         let mut resume = KeySlot::new(0).expect("0 is a key slot");
         loop {
+            // § Also on a disk that is short of space: a group without its slots cannot even answer reads.
+            if self.group.leads() {
+                self.found().await;
+            }
             // What space is left is for what clients wait for.
             let more_due = if self.group.leads() && !self.group.refuses_writes() {
-                self.found().await;
                 self.stamp().await;
                 self.expire(&mut resume).await
             } else {

@@ -372,6 +372,15 @@ impl Replication {
         if let Some(group) = topology.groups_in_use().find(|group| !self.is_led(*group)) {
             return Err(format!("group {group} has no leader now"));
         }
+        // A group serves its first slots only once it has logged them. Replicas that were added later copy a group that has.
+        let lacks_slots = |group: &&Arc<Group>| {
+            let is_founder =
+                topology.group(group.id()).is_some_and(|info| info.founding.contains_key(&group.replica()));
+            is_founder && !group.is_founded() && topology.slots_of(group.id()).next().is_some()
+        };
+        if let Some(group) = self.groups().iter().find(lacks_slots) {
+            return Err(format!("group {} has not logged its slots yet", group.id()));
+        }
         // One that is to leave its group may never hear of what is committed.
         let stays =
             |group: &Group| topology.group(group.id()).is_some_and(|info| info.replicas.contains_key(&group.replica()));
