@@ -10,6 +10,10 @@ pub const WORD_COUNT_MAX: usize = 1024 * 1024;
 pub const WORD_COUNT_MAX_UNAUTHENTICATED: usize = 10;
 /// Bytes of one word before AUTH.
 pub const WORD_BYTES_MAX_UNAUTHENTICATED: u64 = 16384;
+/// Bytes of one request before AUTH: the longest word, which may be a password, and the rest of a HELLO.
+pub const REQUEST_BYTES_MAX_UNAUTHENTICATED: usize = 20 * 1024;
+/// An unfinished line that announces a count or length, before AUTH. A valid one has at most 20 bytes.
+pub const NUMBER_LINE_BYTES_MAX_UNAUTHENTICATED: usize = 64;
 /// An inline request, or the line that announces a count or length. The byte that ends it, LF or CR, is not counted.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 /// One request, line breaks and announced lengths included: offsets of words are 32 bits wide.
@@ -23,13 +27,15 @@ pub const KEPT_WORD_COUNT_MAX: usize = 16 * 1024;
 pub struct ReadLimits {
     /// `proto-max-bulk-len`, in bytes.
     pub word_bytes_max: u64,
+    /// `client-query-buffer-limit`: bytes of one array as it is sent, line breaks and announced lengths included.
+    pub request_bytes_max: usize,
     /// Requests decoded at a time.
     pub requests_max: usize,
 }
 
 impl Default for ReadLimits {
     fn default() -> Self {
-        Self { word_bytes_max: 512 * 1024 * 1024, requests_max: 1024 }
+        Self { word_bytes_max: 512 * 1024 * 1024, request_bytes_max: REQUEST_BYTES_MAX, requests_max: 1024 }
     }
 }
 
@@ -54,4 +60,6 @@ pub enum ProtocolError {
     Length,
     #[error("Protocol error: unauthenticated bulk length")]
     LengthUnauthenticated,
+    #[error("Protocol error: request exceeds client-query-buffer-limit")]
+    RequestTooBig,
 }

@@ -11,4 +11,4 @@ pub use args::{ArgRange, Args, OwnedArgs};
 pub use client::{FRAME_BYTES_MAX, FRAME_DEPTH_MAX, Frame, FrameError, decode_frame, encode_command};
 pub use limits::{LINE_BYTES_MAX, ProtocolError, ReadLimits};
 pub use reply::{Cursor, Protocol, REPLY_BYTES_MAX, Replies, Reply, byte_char};
-pub use request::{RequestReader, Requests};
+pub use request::{AwaitedWord, RequestReader, Requests};

@@ -3,12 +3,16 @@
 //! A direct reader of this small grammar costs a fraction of a general frame decoder (31 ns against redis-protocol's 104,
 //! or 175 with frames built, for a SET of 64 bytes); tests hold it equal to that decoder. It copies nothing but the words of
 //! inline requests, allocates nothing by an announced length, and looks at no byte twice when a request arrives in pieces.
+//!
+//! Limits are checked when a count or length is announced. Those that depend on the command are the caller's: it asks
+//! for the [`AwaitedWord`] and may have the rest of the request discarded.
 
 use crate::protocol::args::{ArgRange, Args};
 use crate::protocol::inline;
 use crate::protocol::limits::{
-    KEPT_WORD_COUNT_MAX, LINE_BYTES_MAX, ProtocolError, REQUEST_BYTES_MAX, ReadLimits, WORD_BYTES_MAX_UNAUTHENTICATED,
-    WORD_COUNT_MAX, WORD_COUNT_MAX_UNAUTHENTICATED,
+    KEPT_WORD_COUNT_MAX, LINE_BYTES_MAX, NUMBER_LINE_BYTES_MAX_UNAUTHENTICATED, ProtocolError, REQUEST_BYTES_MAX,
+    REQUEST_BYTES_MAX_UNAUTHENTICATED, ReadLimits, WORD_BYTES_MAX_UNAUTHENTICATED, WORD_COUNT_MAX,
+    WORD_COUNT_MAX_UNAUTHENTICATED,
 };
 
 /// Requests decoded from one read buffer; offsets are from its start. Reused from turn to turn.
@@ -70,6 +74,27 @@ struct Begun {
     length: Option<usize>,
 }
 
+/// What is left of an array that is being discarded.
+#[derive(Debug, Clone, Copy)]
+struct Discarded {
+    /// Bytes up to the next announced length.
+    bytes: usize,
+    /// Words behind those bytes.
+    words: usize,
+}
+
+/// A word whose length has been announced and whose bytes have not all arrived.
+#[derive(Debug, Clone, Copy)]
+pub struct AwaitedWord<'a> {
+    /// The words of the request before this one.
+    pub before: Args<'a>,
+    pub length: usize,
+    /// The lengths of this word and of those before it, added up.
+    pub total_length: usize,
+    /// The announced number of words of the whole request.
+    pub word_count: usize,
+}
+
 #[derive(Debug)]
 pub struct RequestReader {
     limits: ReadLimits,
@@ -77,13 +102,24 @@ pub struct RequestReader {
     begun: Option<Begun>,
     /// Words of the array that has begun.
     partial: Vec<ArgRange>,
+    /// The sum of their lengths; only up to date between calls of `decode`.
+    partial_bytes: usize,
+    discarded: Option<Discarded>,
     /// Bytes of the unfinished line at the end already searched for its end.
     searched: usize,
 }
 
 impl RequestReader {
     pub fn new(limits: ReadLimits) -> Self {
-        Self { limits, authenticated: true, begun: None, partial: Vec::new(), searched: 0 }
+        Self {
+            limits,
+            authenticated: true,
+            begun: None,
+            partial: Vec::new(),
+            partial_bytes: 0,
+            discarded: None,
+            searched: 0,
+        }
     }
 
     /// Before AUTH the limits are Redis's small ones.
@@ -104,6 +140,12 @@ impl RequestReader {
         // What lies past the reach of an offset is looked at once the requests before it are gone.
         let bytes = &bytes[..bytes.len().min(REQUEST_BYTES_MAX)];
         let mut consumed = 0;
+        if self.discarded.is_some() {
+            consumed = self.skip(bytes)?;
+            if self.discarded.is_some() {
+                return Ok(consumed);
+            }
+        }
         while out.len() < self.limits.requests_max {
             let complete = match (&self.begun, bytes.get(consumed)) {
                 (Some(_), _) | (None, Some(b'*')) => self.array(bytes, consumed, out)?,
@@ -123,6 +165,52 @@ impl RequestReader {
     /// Offsets are from the start of the unconsumed bytes.
     pub fn wanted(&self) -> usize {
         self.begun.and_then(|begun| Some(begun.next + begun.length? + 2)).unwrap_or(0)
+    }
+
+    /// The word that `decode` is waiting for, if any. `bytes` are the unconsumed bytes.
+    pub fn awaited_word<'a>(&'a self, bytes: &'a [u8]) -> Option<AwaitedWord<'a>> {
+        let Begun { remaining, length, .. } = self.begun?;
+        let (length, before) = (length?, Args::new(bytes, &self.partial));
+        Some(AwaitedWord {
+            before,
+            length,
+            total_length: self.partial_bytes + length,
+            word_count: before.len() + remaining,
+        })
+    }
+
+    /// Gives up the request of the [`awaited_word`](Self::awaited_word). `decode` consumes its bytes as they arrive,
+    /// and goes on with the request behind it.
+    pub fn discard_request(&mut self) {
+        let bytes = self.wanted();
+        assert!(bytes > 0, "a word is awaited");
+        self.discarded = self.begun.take().map(|begun| Discarded { bytes, words: begun.remaining - 1 });
+        self.partial = Vec::new();
+    }
+
+    /// True until the end of a discarded request has been consumed.
+    pub fn is_discarding(&self) -> bool {
+        self.discarded.is_some()
+    }
+
+    /// Returns how many of `bytes` belong to the discarded request.
+    #[cold]
+    fn skip(&mut self, bytes: &[u8]) -> Result<usize, ProtocolError> {
+        let mut consumed = 0;
+        while let Some(left) = self.discarded {
+            if left.bytes > bytes.len() - consumed {
+                self.discarded = Some(Discarded { bytes: left.bytes - (bytes.len() - consumed), ..left });
+                return Ok(bytes.len());
+            }
+            consumed += left.bytes;
+            self.discarded = (left.words > 0).then_some(Discarded { bytes: 0, ..left });
+            if left.words > 0 {
+                let Some((length, next)) = self.length(bytes, consumed)? else { break };
+                consumed = next;
+                self.discarded = Some(Discarded { bytes: length + 2, words: left.words - 1 });
+            }
+        }
+        Ok(consumed)
     }
 
     /// The caller is about to drop `consumed` bytes from the front. Touches the words of a long array once, not at every packet:
@@ -150,6 +238,7 @@ impl RequestReader {
                 None => return Ok(None),
             },
         };
+        let known_words = self.partial.len();
         while begun.remaining > 0 {
             let length = match begun.length {
                 Some(length) => length,
@@ -165,9 +254,7 @@ impl RequestReader {
             // The word and its CRLF, which Redis does not look at either.
             let after = begun.next + length + 2;
             if bytes.len() < after {
-                if after - start > REQUEST_BYTES_MAX {
-                    return Err(ProtocolError::Length);
-                }
+                self.check_awaited(after - start)?;
                 break;
             }
             self.partial.push(ArgRange { start: begun.next as u32, end: (begun.next + length) as u32 });
@@ -175,12 +262,33 @@ impl RequestReader {
         }
         if begun.remaining > 0 {
             self.begun = Some(begun);
+            self.add_up_lengths(known_words);
             return Ok(None);
         }
         out.ranges.append(&mut self.partial);
         self.partial.shrink_to(KEPT_WORD_COUNT_MAX);
         out.finish(begun.next);
         Ok(Some(begun.next))
+    }
+
+    /// Whether a request may take `bytes` of the buffer. A request that has arrived whole needs no more memory, and is
+    /// not checked.
+    #[cold]
+    fn check_awaited(&self, bytes: usize) -> Result<(), ProtocolError> {
+        if !self.authenticated && bytes > REQUEST_BYTES_MAX_UNAUTHENTICATED {
+            return Err(ProtocolError::LengthUnauthenticated);
+        }
+        if bytes > self.limits.request_bytes_max.min(REQUEST_BYTES_MAX) {
+            return Err(ProtocolError::RequestTooBig);
+        }
+        Ok(())
+    }
+
+    /// Brings `partial_bytes` up to date. It covers the first `known_words` already, so no word is added twice.
+    #[cold]
+    fn add_up_lengths(&mut self, known_words: usize) {
+        let added: usize = self.partial[known_words..].iter().map(|range| (range.end - range.start) as usize).sum();
+        self.partial_bytes = if known_words == 0 { added } else { self.partial_bytes + added };
     }
 
     /// `*<count>\r\n`: the count and the offset past it.
@@ -197,6 +305,7 @@ impl RequestReader {
     }
 
     /// `$<length>\r\n`: the length and the offset past it.
+    #[inline(always)]
     fn length(&mut self, bytes: &[u8], start: usize) -> Result<Option<(usize, usize)>, ProtocolError> {
         let Some((line, next)) = self.line(bytes, start).map_err(|TooLong| ProtocolError::LengthTooBig)? else {
             return Ok(None);
@@ -221,7 +330,7 @@ impl RequestReader {
         let rest = &bytes[start.min(bytes.len())..];
         let window = &rest[..rest.len().min(LINE_BYTES_MAX + 1)];
         let Some(unsearched) = window[self.searched..].iter().position(|byte| *byte == b'\r') else {
-            if rest.len() > LINE_BYTES_MAX {
+            if rest.len() > if self.authenticated { LINE_BYTES_MAX } else { NUMBER_LINE_BYTES_MAX_UNAUTHENTICATED } {
                 return Err(TooLong);
             }
             self.searched = rest.len();
@@ -240,7 +349,7 @@ impl RequestReader {
         let rest = &bytes[start..];
         let window = &rest[..rest.len().min(LINE_BYTES_MAX + 1)];
         let Some(unsearched) = window[self.searched..].iter().position(|byte| *byte == b'\n') else {
-            if rest.len() > LINE_BYTES_MAX {
+            if rest.len() > if self.authenticated { LINE_BYTES_MAX } else { REQUEST_BYTES_MAX_UNAUTHENTICATED } {
                 return Err(ProtocolError::InlineTooBig);
             }
             self.searched = rest.len();
@@ -255,6 +364,10 @@ impl RequestReader {
         if !inline::split(text, &mut out.unquoted, &mut out.ranges) {
             out.ranges.truncate(words);
             return Err(ProtocolError::UnbalancedQuotes);
+        }
+        if !self.authenticated && out.ranges.len() - words > WORD_COUNT_MAX_UNAUTHENTICATED {
+            out.ranges.truncate(words);
+            return Err(ProtocolError::CountUnauthenticated);
         }
         if out.ranges.len() > words {
             out.inline.push(out.ends.len() as u32);

@@ -128,7 +128,46 @@ fn the_requests_before_a_malformed_one_are_kept() {
 fn a_request_beyond_the_reach_of_an_offset_is_refused() {
     let mut reader = RequestReader::new(ReadLimits { word_bytes_max: u64::MAX, ..ReadLimits::default() });
     let bytes = format!("*2\r\n$3\r\nSET\r\n${REQUEST_BYTES_MAX}\r\n");
-    assert_eq!(reader.decode(bytes.as_bytes(), &mut Requests::default()), Err(ProtocolError::Length));
+    assert_eq!(reader.decode(bytes.as_bytes(), &mut Requests::default()), Err(ProtocolError::RequestTooBig));
+}
+
+#[test]
+fn an_awaited_word_tells_the_sum_of_lengths_wherever_the_stream_is_cut() {
+    let stream = b"*2\r\n$4\r\nECHO\r\n$2\r\nhi\r\n*5\r\n$4\r\nMSET\r\n$1\r\na\r\n$2\r\nbc\r\n$900\r\n";
+    for packet_bytes in 1..=stream.len() {
+        let (mut reader, mut buffer) = (RequestReader::new(ReadLimits::default()), Vec::new());
+        for packet in stream.chunks(packet_bytes) {
+            buffer.extend(packet);
+            let consumed = reader.decode(&buffer, &mut Requests::default()).unwrap();
+            buffer.drain(..consumed);
+        }
+        let word = reader.awaited_word(&buffer).unwrap();
+        assert_eq!((word.length, word.total_length, word.word_count), (900, 907, 5), "packets of {packet_bytes}");
+        assert_eq!(word.before.iter().collect::<Vec<_>>(), [&b"MSET"[..], b"a", b"bc"]);
+    }
+}
+
+#[test]
+fn a_discarded_request_is_not_buffered_and_the_next_one_is_decoded() {
+    let word = |word: &str| word.as_bytes().to_vec();
+    let (head, ping) = (b"*4\r\n$3\r\nDEL\r\n$60\r\n", encode(&[word("PING")]));
+    // The discarded words look like requests.
+    let stream = [encode(&[word("DEL"), b"PING\r\n".repeat(10), Vec::new(), ping.clone()]), ping].concat();
+    for packet_bytes in 1..=stream.len() {
+        let (mut reader, mut buffer) = (RequestReader::new(ReadLimits::default()), head.to_vec());
+        assert_eq!(reader.decode(&buffer, &mut Requests::default()), Ok(0));
+        reader.discard_request();
+        let mut all = Vec::new();
+        for packet in stream[head.len()..].chunks(packet_bytes) {
+            buffer.extend(packet);
+            let mut requests = Requests::default();
+            let consumed = reader.decode(&buffer, &mut requests).unwrap();
+            all.extend(words(&requests, &buffer));
+            buffer.drain(..consumed);
+            assert!(!reader.is_discarding() || buffer.len() < "$60\r\n".len(), "packets of {packet_bytes}");
+        }
+        assert_eq!((all, buffer.len()), (vec![vec![word("PING")]], 0), "packets of {packet_bytes}");
+    }
 }
 
 #[test]

@@ -25,6 +25,7 @@ mod probes;
 mod recovery;
 mod redisraft;
 mod settings;
+mod request_limits;
 pub mod shim;
 mod stored_data;
 mod tools;

@@ -428,13 +428,16 @@ pub(super) async fn answer_probes(listener: TcpListener, answers: Answers) {
 
 async fn answer_connection(mut stream: TcpStream, answers: Answers) -> io::Result<()> {
     let mut authenticated = answers.password.is_none();
-    let mut reader = RequestReader::new(ReadLimits { word_bytes_max: 1 << 20, ..ReadLimits::default() });
+    // One request at a time, since AUTH lifts the limits for the next one.
+    let mut reader =
+        RequestReader::new(ReadLimits { word_bytes_max: 1 << 20, request_bytes_max: 2 << 20, requests_max: 1 });
     let (mut requests, mut buffer) = (Requests::default(), Vec::new());
     loop {
-        if stream.read_buf(&mut buffer).await? == 0 {
+        if requests.is_empty() && stream.read_buf(&mut buffer).await? == 0 {
             return Ok(());
         }
         requests.clear();
+        reader.set_authenticated(authenticated);
         let Ok(consumed) = reader.decode(&buffer, &mut requests) else { return Ok(()) };
         let mut reply = Reply::new(Protocol::Resp2);
         for index in 0..requests.len() {

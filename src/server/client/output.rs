@@ -149,6 +149,11 @@ impl<'a> Output<'a> {
         self.client_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// Bytes of earlier turns' replies that the socket has not taken.
+    pub fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
     /// True if more replies may be made before the client has read some.
     pub fn has_room(&self, bytes_max: usize) -> bool {
         let small = self.waiting_bytes < SMALL_BYTES;

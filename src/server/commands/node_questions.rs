@@ -51,7 +51,7 @@ pub async fn serve(
 
 async fn answer(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
     let mut reader = RequestReader::new(ReadLimits { requests_max: 1, ..ReadLimits::default() });
-    // Ten words of 16 KiB are more than any question has.
+    // The limits before AUTH are enough for any question.
     reader.set_authenticated(false);
     let (mut requests, mut buffer) = (Requests::default(), Vec::new());
     let from = stream.peer_addr()?.ip();

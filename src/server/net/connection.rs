@@ -3,6 +3,10 @@
 //! One task per connection, which owns all of this; others reach it through `server/state/clients.rs`. What a client can make it hold is
 //! bounded: the read buffer by `client-query-buffer-limit`, and grown as bytes arrive or have arrived before, never by an announced length alone;
 //! replies by `server/client/output.rs`; requests per turn by `REQUEST_COUNT_MAX`.
+//!
+//! § A client that has not authenticated can hold one request of 20 KiB (`protocol/limits.rs`) and
+//! `UNREAD_BYTES_MAX_UNAUTHENTICATED` of replies. Beyond either it is closed. Its requests are decoded one at a time,
+//! so whatever it has pipelined behind a successful AUTH is under the ordinary limits.
 
 use std::io;
 use std::sync::Arc;
@@ -17,22 +21,25 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
 use crate::server::client::{Flow, Output, ReplyMode, Session};
+use crate::server::net::size_limits;
 use crate::server::pipeline::{Stretch, Turn};
 use crate::server::state::{Client, Meeting, Shared, Signal};
+use crate::server::stats::Verdict;
 
 /// Requests of one turn; the rest of what has arrived makes the next.
 const REQUEST_COUNT_MAX: usize = 1024;
 /// Bytes read at a time; more once a client has filled this.
 const READ_BYTES_MIN: usize = 16 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
+const READ_BYTES_UNAUTHENTICATED: usize = 4 << 10;
+/// Replies to requests without AUTH that may wait for a full socket.
+const UNREAD_BYTES_MAX_UNAUTHENTICATED: usize = 4 << 10;
 /// A read buffer larger than this is given back when it is empty.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 /// Beyond this, doubling costs little.
 const BROUGHT_BYTES_MAX: usize = 8 << 20;
 /// How long a client that has sent MULTI may stop between two requests of what follows.
 const TRANSACTION_SILENCE_MAX: Duration = Duration::from_secs(1);
-/// Offsets of words are 32 bits wide.
-const QUERY_BYTES_MAX: usize = 4 << 30;
 /// § A connection that a stopping node closes must have been silent for so long: a client never learns what became of a request that is on
 /// its way then. Clients with a slot map notice by their next requests that this node leads nothing any more, and leave by
 /// themselves; one that was not told in time fails at the closed port (redis-rs's synchronous one does not ask for a new map there).
@@ -59,6 +66,7 @@ pub async fn serve(stream: std::net::TcpStream, client: Arc<Client>, shared: Arc
         buffer: BytesMut::new(),
         read_bytes: READ_BYTES_MIN,
         brought: 0,
+        unread_unauthenticated: 0,
         reader: RequestReader::new(ReadLimits::default()),
         requests: Requests::default(),
         stretch: Stretch::default(),
@@ -97,6 +105,8 @@ struct Connection<'a> {
     read_bytes: usize,
     /// Bytes of the largest turn so far: another of the kind may be given its memory at once.
     brought: usize,
+    /// How many of the waiting reply bytes were made without AUTH. Replies from before a RESET do not count.
+    unread_unauthenticated: usize,
     reader: RequestReader,
     requests: Requests,
     stretch: Stretch,
@@ -177,7 +187,7 @@ impl Connection<'_> {
 
     /// Between two requests of a client whose transaction is refused.
     fn refuses_transaction(&self) -> bool {
-        self.session.refused.is_some() && self.buffer.is_empty()
+        self.session.refused.is_some() && self.buffer.is_empty() && !self.reader.is_discarding()
     }
 
     fn has_unread(&self) -> bool {
@@ -202,14 +212,16 @@ impl Connection<'_> {
     async fn answer(&mut self) -> io::Result<Flow> {
         self.read_bytes = if self.buffer.len() >= READ_BYTES_MIN { READ_BYTES_MAX } else { READ_BYTES_MIN };
         loop {
-            let requests_max = self.turn_requests_max();
+            let is_stranger = self.session.must_authenticate(self.shared);
+            // AUTH lifts the limits for the very next request.
+            let requests_max = if is_stranger { 1 } else { REQUEST_COUNT_MAX };
             let (consumed, malformed) = self.decode(requests_max);
             if !self.requests.is_empty() && self.answer_turn().await? == Flow::Close {
                 return Ok(Flow::Close);
             }
             let last = self.requests.len() < requests_max;
             if let Some(error) = malformed {
-                self.refuse(&error);
+                self.refuse(&format!("ERR {error}"));
                 return Ok(Flow::Close);
             }
             self.consume(consumed);
@@ -219,8 +231,13 @@ impl Connection<'_> {
                 self.is_kept = is_plain && !self.shared.config.exit_with_parent && self.output.withhold(b"+OK\r\n");
                 return Ok(Flow::Close);
             }
+            let discards = last && self.refuse_oversized();
+            let reply_bytes = self.output.reply.len();
             self.send()?;
-            if last {
+            if is_stranger {
+                self.limit_stranger(reply_bytes).await?;
+            }
+            if last && !discards {
                 break;
             }
             let (client, bytes_max) = (&self.session.client, self.shared.parameters.tunables().client_output_limit);
@@ -232,15 +249,42 @@ impl Connection<'_> {
             }
         }
         self.publish_memory();
-        let query_bytes_max = self.shared.parameters.tunables().client_query_buffer_limit;
-        if self.buffer.len() > query_bytes_max.min(QUERY_BYTES_MAX) {
-            tracing::debug!(client = self.session.client.id, "closing a connection over its query buffer limit");
-            return Ok(Flow::Close);
-        }
         Ok(Flow::Continue)
     }
 
+    /// Answers the unfinished request with an error if its announced lengths are too large. The rest of it is read and
+    /// discarded, so that a client which sends a whole request before it reads keeps its connection.
+    fn refuse_oversized(&mut self) -> bool {
+        let Some(word) = self.reader.awaited_word(&self.buffer) else { return false };
+        let Err(error) = size_limits::check_announced(&word) else { return false };
+        if let Some(row) = size_limits::row_of(&word.before) {
+            self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO);
+        }
+        self.reader.discard_request();
+        self.refuse(&error.to_string());
+        true
+    }
+
+    /// After a turn that began without AUTH and made `reply_bytes`. Err closes the connection without a farewell.
+    async fn limit_stranger(&mut self, reply_bytes: usize) -> io::Result<()> {
+        if !self.session.must_authenticate(self.shared) {
+            self.unread_unauthenticated = 0;
+            return Ok(());
+        }
+        self.unread_unauthenticated = (self.unread_unauthenticated + reply_bytes).min(self.output.waiting_bytes());
+        if self.unread_unauthenticated > UNREAD_BYTES_MAX_UNAUTHENTICATED {
+            tracing::debug!(client = self.session.client.id, "closing a client that neither authenticates nor reads");
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        // Each of its requests costs a system call, and one read can bring hundreds of them.
+        tokio::task::consume_budget().await;
+        Ok(())
+    }
+
     fn next_read_bytes(&self) -> usize {
+        if self.session.must_authenticate(self.shared) {
+            return READ_BYTES_UNAUTHENTICATED;
+        }
         next_read_bytes(self.reader.wanted(), self.buffer.len(), self.brought).max(self.read_bytes)
     }
 
@@ -254,14 +298,11 @@ impl Connection<'_> {
         }
     }
 
-    /// Before AUTH requests are taken one by one, since AUTH itself lifts the limits for what follows it.
-    fn turn_requests_max(&self) -> usize {
-        if self.session.must_authenticate(self.shared) { 1 } else { REQUEST_COUNT_MAX }
-    }
-
     fn decode(&mut self, requests_max: usize) -> (usize, Option<ProtocolError>) {
-        let word_bytes_max = self.shared.parameters.tunables().proto_max_bulk_len as u64;
-        self.reader.set_limits(ReadLimits { word_bytes_max, requests_max });
+        let tunables = self.shared.parameters.tunables();
+        let (word_bytes_max, request_bytes_max) =
+            (tunables.proto_max_bulk_len as u64, tunables.client_query_buffer_limit);
+        self.reader.set_limits(ReadLimits { word_bytes_max, request_bytes_max, requests_max });
         self.reader.set_authenticated(!self.session.must_authenticate(self.shared));
         self.requests.clear();
         match self.reader.decode(&self.buffer, &mut self.requests) {
@@ -289,12 +330,18 @@ impl Connection<'_> {
         }
     }
 
-    fn refuse(&mut self, error: &ProtocolError) {
+    /// Answers a request that does not reach the pipeline. CLIENT REPLY applies as to any other.
+    fn refuse(&mut self, error: &str) {
         let mark = self.output.reply.len();
-        self.output.reply.error(&format!("ERR {error}"));
+        self.output.reply.error(error);
         self.shared.stats.count_error(&self.output.reply.buffer()[mark..]);
-        if self.session.reply_mode != ReplyMode::On {
-            self.output.reply.truncate(mark);
+        match self.session.reply_mode {
+            ReplyMode::On => (),
+            ReplyMode::Off => self.output.reply.truncate(mark),
+            ReplyMode::SkipNext | ReplyMode::SkipThis => {
+                self.output.reply.truncate(mark);
+                self.session.reply_mode = ReplyMode::On;
+            }
         }
     }
 

@@ -1,12 +1,13 @@
 //! Client sockets.
 //!
-//! `listener` accepts clients, and `connection` reads requests and writes replies. `simulated` is a connection without
-//! a socket, for the simulation.
+//! `listener` accepts clients, and `connection` reads requests and writes replies. `size_limits` refuses a request by
+//! the lengths that it announces. `simulated` is a connection without a socket, for the simulation.
 
 mod connection;
 mod listener;
 #[cfg(test)]
 mod simulated;
+mod size_limits;
 
 pub use listener::{Listener, serve_again};
 #[cfg(test)]
