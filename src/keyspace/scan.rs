@@ -75,7 +75,8 @@ impl Keyspace {
         ScanCursor::default()
     }
 
-    fn cursor_tag(&self) -> u32 {
+    /// The low 12 bits of the hash in every cursor that `scan` returns, unless that hash is zero.
+    pub fn cursor_tag(&self) -> u32 {
         self.context.hash(b"cursor tag") & TAG_MASK
     }
 

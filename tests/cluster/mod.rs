@@ -26,6 +26,7 @@ mod recovery;
 mod redisraft;
 mod settings;
 mod request_limits;
+mod scan_cursors;
 pub mod shim;
 mod stored_data;
 mod tools;

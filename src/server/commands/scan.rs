@@ -4,8 +4,10 @@
 //! every replica of a group (see `keyspace/scan.rs`), so a scan survives leadership that leaves and comes back.
 //!
 //! ```text
-//! 0 (1 bit) | mark of the groups led at the start (17 bits) | key slot (14 bits) | hash to go on from (32 bits)
+//! 0 (11 bits) | mark of the groups led at the start (18 bits) | key slot (14 bits) | place in the key slot (21 bits)
 //! ```
+//!
+//! § Every cursor is below 2^53, because clients in JavaScript and Lua keep it in a double.
 //!
 //! § A scan never ends early: the cursor names the groups led when the scan began, and if one of them is led elsewhere by now,
 //! so that its keys would be missing, or a slot of one has left, the answer is an error. Groups that have joined since are passed from the cursor on.
@@ -21,6 +23,7 @@ use crate::raft::Group;
 use crate::server::client::whole_reply_bytes_max;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{ReadAllError, read_all, read_led};
+use crate::server::state::{LedGroup, ScanMarks};
 use crate::slot::KeySlot;
 
 /// Keys looked at without letting other tasks run.
@@ -31,13 +34,10 @@ const COUNT_DEFAULT: usize = 10;
 /// Of matching, before others on the same thread get a turn: about a millisecond.
 const STEPS_AT_ONCE: usize = 1 << 20;
 
-const MARK_SHIFT: u32 = 46;
-/// Groups with ids up to this are marked by a bit each.
-const MARKED_GROUPS_MAX: u32 = 16;
-/// Set when the other sixteen bits are a checksum of the groups' ids.
-const MARK_IS_SUM: u64 = 1 << 16;
-/// The topmost bit of a cursor, which none has that was given here.
-const MARK_OF_NONE: u64 = 1 << 17;
+const PLACE_BITS: u32 = 21;
+const MARK_SHIFT: u32 = PLACE_BITS + 14;
+/// The low bits of a hash at which the keyspace stops are its cursor tag, and are left out of a client's cursor.
+const TAG_BITS: u32 = 12;
 
 /// A run of keys, in the order of key slots.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,8 +49,7 @@ pub struct Slice {
 
 #[derive(Debug, PartialEq, Eq)]
 struct ScanOptions<'a> {
-    mark: u64,
-    position: u64,
+    cursor: u64,
     pattern: Option<&'a [u8]>,
     count: usize,
     /// False when TYPE names a type that no key has.
@@ -60,7 +59,7 @@ struct ScanOptions<'a> {
 pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let outcome = async {
         let options = parse(args)?;
-        read_all(context.shared, |groups| collect(&options, groups)).await
+        read_all(context.shared, |groups| collect(&options, &context.shared.scan_marks, groups)).await
     };
     match outcome.await {
         Ok(Slice { keys, next }) => {
@@ -80,30 +79,35 @@ pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
 }
 
-async fn collect(options: &ScanOptions<'_>, groups: Vec<Arc<Group>>) -> Result<Slice, ReadAllError> {
+async fn collect(options: &ScanOptions<'_>, marks: &ScanMarks, groups: Vec<Arc<Group>>) -> Result<Slice, ReadAllError> {
     // As Redis does at -1.
-    if options.mark & MARK_OF_NONE != 0 {
+    if options.cursor.cast_signed() < 0 {
         return Ok(Slice { keys: Vec::new(), next: 0 });
     }
-    let led = led_now(&groups);
-    let mark = mark_on(options.mark, &led).ok_or(WireError::LeadershipMoved)?;
-    let mut all = collect_from(options, &groups).await?;
+    // All groups of a cluster hash alike.
+    let (led, tag) = (led_now(&groups), groups.first().map_or(0, |group| group.keyspace().cursor_tag()));
+    let mark = match options.cursor >> MARK_SHIFT {
+        0 => marks.begin(tag, &led),
+        mark if marks.is_covered(mark, tag, &led) => mark,
+        _ => return Err(WireError::LeadershipMoved.into()),
+    };
+    let mut all = collect_from(position_of(options.cursor, tag), options, &groups).await?;
     // § A slot that has left meanwhile may be in none of the slices: not in its group's any more, and not yet in that of where it went.
     if led != led_now(&groups) {
         return Err(WireError::LeadershipMoved.into());
     }
     if all.next != 0 {
-        all.next |= mark << MARK_SHIFT;
+        all.next = cursor_of(mark, all.next, tag);
     }
     Ok(all)
 }
 
-fn led_now(groups: &[Arc<Group>]) -> Vec<Led> {
-    groups.iter().map(|group| Led { id: group.id().0, departures: group.departures() }).collect()
+fn led_now(groups: &[Arc<Group>]) -> Vec<LedGroup> {
+    groups.iter().map(|group| LedGroup { id: group.id().0, departures: group.departures() }).collect()
 }
 
-async fn collect_from(options: &ScanOptions<'_>, groups: &[Arc<Group>]) -> Result<Slice, ReadAllError> {
-    let mut all = Slice { keys: Vec::new(), next: options.position };
+async fn collect_from(position: u64, options: &ScanOptions<'_>, groups: &[Arc<Group>]) -> Result<Slice, ReadAllError> {
+    let mut all = Slice { keys: Vec::new(), next: position };
     let mut left = options.count;
     while left > 0 {
         let step = left.min(SLICE_KEYS);
@@ -195,32 +199,21 @@ fn merge(parts: Vec<Slice>) -> Slice {
     Slice { keys, next: if first == u64::MAX { 0 } else { first } }
 }
 
-/// A group, and how many slots have left it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Led {
-    id: u32,
-    departures: u64,
+/// A client's cursor for a position of the keyspace. Place 0 is the start of the key slot, and place n its nth tagged
+/// hash.
+fn cursor_of(mark: u64, position: u64, tag: u32) -> u64 {
+    let (key_slot, hash) = (position >> 32, position as u32);
+    let place = if hash == 0 { 0 } else { u64::from(hash >> TAG_BITS) + 1 };
+    let cursor = mark << MARK_SHIFT | key_slot << PLACE_BITS | place;
+    assert_eq!(position_of(cursor, tag), position, "the keyspace stops at tagged hashes only");
+    cursor
 }
 
-/// Names a set of groups in 17 bits: exactly when all ids are small and no slot has ever left one, else by a checksum.
-fn mark_of(groups: &[Led]) -> u64 {
-    if groups.iter().all(|group| (1..=MARKED_GROUPS_MAX).contains(&group.id) && group.departures == 0) {
-        return groups.iter().fold(0, |bits, group| bits | 1 << (group.id - 1));
-    }
-    let numbers = |group: &Led| [u64::from(group.id), group.departures];
-    let bytes: Vec<u8> = groups.iter().flat_map(numbers).flat_map(u64::to_be_bytes).collect();
-    MARK_IS_SUM | u64::from(crc32fast::hash(&bytes) & 0xFFFF)
-}
-
-/// The mark to go on with, or `None` if a group of the old mark is missing. Zero is a new scan's.
-fn mark_on(mark: u64, groups: &[Led]) -> Option<u64> {
-    let now = mark_of(groups);
-    if mark == 0 {
-        return Some(now);
-    }
-    let exact = (mark | now) & MARK_IS_SUM == 0;
-    // The old mark is kept: only the groups led at the start are owed to the client.
-    (mark == now || (exact && mark & now == mark)).then_some(mark)
+/// The inverse of `cursor_of`. A place beyond the last, which no node gives out, counts as the last.
+fn position_of(cursor: u64, tag: u32) -> u64 {
+    let (key_slot, place) = ((cursor % (1 << MARK_SHIFT)) >> PLACE_BITS, cursor % (1 << PLACE_BITS));
+    let tagged = |index: u64| index.min(u64::from(u32::MAX >> TAG_BITS)) << TAG_BITS | u64::from(tag);
+    key_slot << 32 | place.checked_sub(1).map_or(0, tagged)
 }
 
 fn parse<'a>(args: &Args<'a>) -> Result<ScanOptions<'a>, WireError> {
@@ -228,10 +221,7 @@ fn parse<'a>(args: &Args<'a>) -> Result<ScanOptions<'a>, WireError> {
     let word = if args[1].is_empty() { &b"0"[..] } else { &args[1] };
     let parse = |text: &str| text.parse().or_else(|_| text.parse::<i64>().map(i64::cast_unsigned)).ok();
     let cursor: u64 = std::str::from_utf8(word).ok().and_then(parse).ok_or(WireError::InvalidCursor)?;
-    let position = cursor & ((1 << MARK_SHIFT) - 1);
-    // The topmost bit is never set, so that clients may keep a cursor as a signed number.
-    let mark = cursor >> MARK_SHIFT;
-    let mut options = ScanOptions { mark, position, pattern: None, count: COUNT_DEFAULT, any_type: true };
+    let mut options = ScanOptions { cursor, pattern: None, count: COUNT_DEFAULT, any_type: true };
     let mut index = 2;
     while let Some(word) = args.get(index) {
         let Some(value) = args.get(index + 1) else { return Err(WireError::Syntax) };

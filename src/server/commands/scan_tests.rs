@@ -31,10 +31,10 @@ fn key(text: &str) -> Bytes {
 fn options_are_read_in_any_order_and_case() {
     with_args("SCAN 17 type String COUNT 5 match a*", |args| {
         let options = parse(args).unwrap();
-        let expected = ScanOptions { mark: 0, position: 17, pattern: Some(b"a*"), count: 5, any_type: true };
+        let expected = ScanOptions { cursor: 17, pattern: Some(b"a*"), count: 5, any_type: true };
         assert_eq!(options, expected);
     });
-    with_args("SCAN ", |args| assert_eq!(parse(args).unwrap().position, 0));
+    with_args("SCAN ", |args| assert_eq!(parse(args).unwrap().cursor, 0));
     with_args("SCAN 0 TYPE hash", |args| assert!(!parse(args).unwrap().any_type));
     with_args("SCAN 0 COUNT 9223372036854775807", |args| assert_eq!(parse(args).unwrap().count, SCAN_KEYS_MAX));
 }
@@ -72,48 +72,26 @@ fn keys_that_make_too_large_a_reply_are_refused() {
 }
 
 #[test]
-fn a_scan_goes_on_only_while_every_group_it_began_with_is_led_here() {
-    let begun = mark_on(0, &led(&[1, 3])).unwrap();
-    assert_eq!(mark_on(begun, &led(&[1, 3])), Some(begun));
-    assert_eq!(mark_on(begun, &led(&[1, 2, 3])), Some(begun), "a group that has joined since does no harm");
-    assert_eq!(mark_on(begun, &led(&[1, 2])), None);
-    assert_eq!(mark_on(begun, &led(&[])), None);
-    assert_eq!(mark_on(begun, &led(&[1, 3, 40])), None, "an inexact mark cannot be compared");
-    let summed = mark_on(0, &led(&[1, 40])).unwrap();
-    assert_eq!(mark_on(summed, &led(&[1, 40])), Some(summed));
-    assert_eq!(mark_on(summed, &led(&[1, 41])), None);
-}
-
-#[test]
-fn a_scan_ends_with_an_error_when_a_slot_has_left_a_group_of_it() {
-    let after = |departures| [Led { id: 1, departures }];
-    for before in [0, 1, 7] {
-        let begun = mark_on(0, &after(before)).unwrap();
-        assert_eq!(mark_on(begun, &after(before)), Some(begun));
-        assert_eq!(mark_on(begun, &after(before + 1)), None);
+fn a_cursor_carries_mark_and_position_and_fits_a_double() {
+    let mark = (1 << 18) - 1;
+    for tag in [0, 1, 0xFFF] {
+        for hash in [0, tag, 0x1000 | tag, 0xFFFF_F000 | tag] {
+            for key_slot in [0, 16383] {
+                let position = key_slot << 32 | u64::from(hash);
+                let cursor = cursor_of(mark, position, tag);
+                assert!(cursor < 1 << 53, "{cursor}");
+                assert_eq!((cursor >> MARK_SHIFT, position_of(cursor, tag)), (mark, position));
+            }
+        }
     }
-}
-
-fn led(ids: &[u32]) -> Vec<Led> {
-    ids.iter().map(|id| Led { id: *id, departures: 0 }).collect()
-}
-
-#[test]
-fn a_cursor_carries_mark_and_position_and_stays_a_positive_signed_number() {
-    let mark = mark_of(&led(&[1, 900]));
-    let position = (16383 << 32) | u64::from(u32::MAX);
-    let cursor = mark << MARK_SHIFT | position;
-    assert!(i64::try_from(cursor).is_ok());
-    with_args(&format!("SCAN {cursor}"), |args| {
-        let options = parse(args).unwrap();
-        assert_eq!((options.mark, options.position), (mark, position));
-    });
+    assert_eq!(position_of((1 << PLACE_BITS) - 1, 5), 0xFFFF_F005, "stays in its key slot");
 }
 
 #[test]
 fn a_cursor_that_was_never_given_ends_a_scan() {
     for text in ["SCAN -1", "SCAN 18446744073709551615"] {
-        let scanned = with_args(text, |args| collect(&parse(args).unwrap(), Vec::new()).now_or_never());
+        let scanned =
+            with_args(text, |args| collect(&parse(args).unwrap(), &ScanMarks::default(), Vec::new()).now_or_never());
         assert!(matches!(scanned, Some(Ok(Slice { keys, next: 0 })) if keys.is_empty()), "{text}");
     }
 }

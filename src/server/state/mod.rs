@@ -2,13 +2,14 @@
 //!
 //! `shared` holds all of it. `clients` lists who is connected, `pause` implements CLIENT PAUSE, `route` waits for a key
 //! slot's leader within the limits of `parking`, and `migrations` and `slot_intents` track the slot moves that clients
-//! have requested or announced.
+//! have requested or announced. `scan_marks` remembers which groups each SCAN began with.
 
 mod clients;
 mod migrations;
 mod parking;
 mod pause;
 mod route;
+mod scan_marks;
 mod shared;
 mod slot_intents;
 
@@ -16,5 +17,6 @@ pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clie
 pub use migrations::{KeySlotRange, Migration, MigrationState};
 pub use pause::Paused;
 pub use route::{Routed, moved, wait_for_route};
+pub use scan_marks::{LedGroup, ScanMarks};
 pub use shared::{Meeting, Shared};
 pub use slot_intents::Stay;

@@ -17,6 +17,7 @@ use crate::server::state::clients::Clients;
 use crate::server::state::migrations::Migrations;
 use crate::server::state::parking::Parking;
 use crate::server::state::pause::Pause;
+use crate::server::state::scan_marks::ScanMarks;
 use crate::server::state::slot_intents::SlotIntents;
 use crate::server::stats::{Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
 
@@ -43,6 +44,7 @@ pub struct Shared {
     pub latency: Latency,
     pub pause: Pause,
     pub parking: Parking,
+    pub scan_marks: ScanMarks,
     /// Permits for long computations.
     pub computing: Arc<Semaphore>,
     /// Pushes for the clients that asked for them; see `server/client/notifications.rs`.
@@ -91,6 +93,7 @@ impl Shared {
             slowlog: SlowLog::default(),
             latency: Latency::default(),
             pause: Pause::default(),
+            scan_marks: ScanMarks::default(),
             notifications: broadcast::Sender::new(NOTIFICATIONS_KEPT),
             slot_intents: SlotIntents::default(),
             migrations: Migrations::default(),
