@@ -9,6 +9,7 @@ mod meeting;
 mod open_files;
 mod pages;
 mod password;
+mod rollback;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -63,9 +64,11 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
     workers.stop();
     // Blocking work that outlives its deadline must not hold the exit up.
     runtime.shutdown_background();
-    match result? {
-        End::Stop => Ok(()),
-        End::StartAgain(owed) => Err(meeting::start_again(owed).into()),
+    match result {
+        Ok(End::Stop) => Ok(()),
+        Ok(End::StartAgain(owed)) => Err(meeting::start_again(owed).into()),
+        Err(error) if error.is::<rollback::RolledBack>() => Err(meeting::start_again(None).into()),
+        Err(error) => Err(error),
     }
 }
 
@@ -109,6 +112,7 @@ async fn serve(
     let Some(opened) = open_unless_stopped(&config, &mut signal).await? else { return Ok(End::Stop) };
     password::check(&loaded, &opened.1.record)?;
     loaded.names_bind.then(|| bind_file::keep(&config)).transpose()?;
+    let suspect = rollback::suspect(&config, &opened)?;
     let formation = formation_config(&config, opened.1.record.info());
     let (log, file, topology) = tokio::select! {
         formed = find_cluster(&config, opened, &formation) => formed?,
@@ -126,24 +130,16 @@ async fn serve(
     let (known, log_used) = (parameters.clone(), log.clone());
     let ground = Ground { file, parameters: known, topology, log: log_used, failed, started, runtimes, wire, disk };
     let (coordinator, replication, transport, mut background) = start_replication(&config, ground).await?;
+    rollback::check_at_start(&config, suspect, &replication, &transport, &log).await?;
     let coordinating = tokio::spawn(coordinator.run(stopped.clone()));
     let shared = Arc::new(Shared::new(replication.clone(), config.clone(), loaded.file, parameters.clone()));
     let listener = Listener::bind(shared.clone(), workers.handles().to_vec())?;
     let (stop_clients, clients_stopped) = watch::channel(false);
     let serving = tokio::spawn(listener.run(clients_stopped, DRAIN_MAX));
-    // It is set once, here.
-    let _ = node.set(Arc::downgrade(&shared));
-    background.spawn(rebalance::drive(replication.clone()));
-    background.spawn(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
-    background.spawn(raft::watch_membership(replication.clone()));
-    background.spawn(raft::find_peers(replication.clone(), formation.intent.addresses.clone()));
-    background.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
+    node.get_or_init(|| Arc::downgrade(&shared));
+    start_upkeep(&mut background, &shared, &formation);
     background.spawn(watch_health(replication.clone(), health, shared.stop_requested.subscribe()));
-    background.spawn(raft::watch_space(replication.space().clone(), config.data_dir.clone(), config.disk_free_min.0));
     background.spawn(keep_metrics(rendered.clone(), shared.clone()));
-    background.spawn(warn_of_loopback(config.clone(), replication.clone()));
-    background.spawn(meeting::answer(shared.clone()));
-    background.spawn(notify_clients(shared.clone()));
     background.spawn(follow_log_level(parameters.clone(), logs));
     tracing::info!(port = config.port, address = %replication.address(), "serving clients");
 
@@ -154,6 +150,7 @@ async fn serve(
         }
         outcome = must_stop(&shared, &mut failures, &log) => outcome.map(|()| None),
         meeting = meeting::asked(&shared) => Ok(Some(meeting)),
+        error = rollback::reported(&config, &replication) => Err(error),
     };
     let running = RunningNode { shared, coordinating, serving, background, stop, stop_clients, transport, log };
     let alone = running.stop(outcome.is_ok(), &config).await;
@@ -162,6 +159,22 @@ async fn serve(
         owed = meeting::meet(&config, &formation, meeting, alone) => Ok(End::StartAgain(owed)),
         _ = &mut signal => Ok(End::Stop),
     }
+}
+
+/// Starts the background tasks that need nothing but the running node.
+fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &FormationConfig) {
+    let (replication, config) = (&shared.replication, &shared.config);
+    background.spawn(rebalance::drive(replication.clone()));
+    background.spawn(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
+    background.spawn(raft::watch_membership(replication.clone()));
+    background.spawn(raft::find_peers(replication.clone(), formation.intent.addresses.clone()));
+    background.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
+    background.spawn(raft::watch_space(replication.space().clone(), config.data_dir.clone(), config.disk_free_min.0));
+    background.spawn(warn_of_loopback(config.clone(), replication.clone()));
+    background.spawn(raft::watch_stalls(replication.clone()));
+    background.spawn(raft::report_rollbacks(replication.clone()));
+    background.spawn(meeting::answer(shared.clone()));
+    background.spawn(notify_clients(shared.clone()));
 }
 
 /// § Before anything is founded or joined: a node that then could not serve would be a member that is down. The ports are free again afterwards.
@@ -323,7 +336,7 @@ async fn settle_power_loss(
     listen: &[SocketAddr],
 ) -> Result<(NodeLog, NodeFile), NodeError> {
     let directory = &config.data_dir;
-    if !recovered.power_loss_suspected {
+    if !power_loss::is_suspected(directory, file.record.node, &recovered)? {
         power_loss::settled(directory)?;
         return Ok((log, file));
     }

@@ -98,9 +98,9 @@ enum ClusterCommand {
     MoveSlots(MoveSlotsFlags),
     /// Restart a cluster that may have lost writes in a power failure.
     ///
-    /// This is needed only with --appendfsync everysec or no. A node that may have lost acknowledged writes normally
-    /// rejoins and copies the data from a majority of intact nodes. If no such majority is left, the affected nodes
-    /// wait.
+    /// This is needed only with --appendfsync everysec or no, or after a data directory was restored from an older
+    /// copy. A node that may have lost acknowledged writes normally rejoins and copies the data from a majority of
+    /// intact nodes. If no such majority is left, the affected nodes wait.
     ///
     /// Run this command on just enough nodes to form a majority, choosing those with the newest log entries. The others
     /// then rejoin automatically. Writes that none of the chosen nodes has are lost for good.

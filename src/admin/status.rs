@@ -64,6 +64,7 @@ pub fn table(status: &ClusterStatus) -> String {
     let groups = status.groups.iter().map(|group| group_row(group, &names));
     let titles = ["GROUP", "LEADER", "TERM", "KEYS", "SLOTS", "REPLICAS (entries behind)"];
     line(format_args!("{}", columns(&titles, groups.collect()).trim_end()));
+    stalls(status).for_each(|stall| line(format_args!("{stall}")));
     if !status.moves.is_empty() {
         line(format_args!(""));
         line(format_args!("{}", columns(&["SLOTS", "FROM", "TO", "MOVE"], move_rows(status)).trim_end()));
@@ -192,6 +193,22 @@ fn group_row(group: &GroupStatus, names: &BTreeMap<&str, &str>) -> Vec<String> {
     ]
 }
 
+/// One sentence for each replica that makes no progress. That its node is down is said elsewhere.
+fn stalls(status: &ClusterStatus) -> impl Iterator<Item = String> + '_ {
+    let replicas = status.groups.iter().flat_map(|group| group.replicas.iter().map(|replica| (group.id, replica)));
+    replicas.filter_map(|(group, replica)| {
+        let (seconds, node) = (replica.stalled_seconds?, status.nodes.iter().find(|node| node.id == replica.node)?);
+        let group = if group == 0 { "the meta group".to_owned() } else { format!("group {group}") };
+        let named = format!("the replica of {group} on {}", node.address);
+        if replica.lost_entries {
+            Some(format!("{named} has lost entries that it acknowledged and has to be rebuilt: see that node's log"))
+        } else {
+            (!is_down(node.state))
+                .then(|| format!("{named} has made no progress for {seconds} s: check that node's disk"))
+        }
+    })
+}
+
 /// Why slots that are to move do not.
 pub fn troubles(status: &ClusterStatus) -> impl Iterator<Item = String> + '_ {
     let is_source = |id| {
@@ -254,6 +271,10 @@ fn verdict(status: &ClusterStatus) -> String {
     if lacking > 0 {
         troubles.push(format!("{lacking} group(s) with a REPLICA DOWN"));
     }
+    let stalled = stalls(status).count();
+    if stalled > 0 {
+        troubles.push(format!("{stalled} replica(s) STALLED"));
+    }
     if full > 0 {
         troubles.push(format!("{full} node(s) with a FULL DISK"));
     }
@@ -302,6 +323,8 @@ pub(super) fn example() -> ClusterStatus {
         voter: number != 3,
         leaving: false,
         lag_entries: lag,
+        stalled_seconds: None,
+        lost_entries: false,
     };
     let group = |number, leader: Option<u32>, slot_count, slot_ranges| GroupStatus {
         id: number,

@@ -127,4 +127,10 @@ pub struct ReplicaStatus {
     pub leaving: bool,
     /// Log entries that the replica is behind the leader; `None` if the leader does not answer.
     pub lag_entries: Option<u64>,
+    /// For how long the replica has been behind without storing an entry; `None` while it makes progress.
+    #[serde(default)]
+    pub stalled_seconds: Option<u32>,
+    /// It no longer has entries that it acknowledged, and has to be rebuilt.
+    #[serde(default)]
+    pub lost_entries: bool,
 }

@@ -55,7 +55,7 @@ pub use proposal::{Chunk, ChunkJob, ChunkOutcome};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, Coordinator, LedGroup, MoveAnswer, PART_BYTES, PeerInbox, Question, Replication,
     Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions, check_name, check_no_copy, find_peers,
-    join_other, watch_membership,
+    join_other, report_rollbacks, watch_membership, watch_stalls,
 };
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! A start after which entries that this node acknowledged may be gone: the log was not synced before each acknowledgement (`appendfsync` everysec or
 //! no), and either the kernel was restarted and the log had not been stopped cleanly, or a sync of it failed (`log/failed_sync.rs`).
+//! Or a leader has found entries missing here, as after a restore from an older copy (`replication/rollback.rs`).
 //!
 //! § Such a node must not come back as the replicas it was: a quorum that counted on its copy would be none. It joins anew, with new
 //! replica ids, through a quorum of nodes that are whole; what it had is set aside and brought back by the others. Each group that it has
@@ -37,11 +38,17 @@ pub use crate::raft::disk::SET_ASIDE;
 
 const REPORT_FILE: &str = "power-loss.txt";
 const MARKER_FILE: &str = "accept-loss";
+/// Holds the id of the node that was found to be rolled back.
+const ROLLBACK_FILE: &str = "rolled-back";
+const ROLLBACK_TEXT: &str = "A leader has found that entries which this node acknowledged are missing here: the data directory was \
+    restored from an older copy, or the disk lost them.";
+const POWER_LOSS_TEXT: &str = "This machine was restarted while the node ran with appendfsync everysec or no and had not been stopped, or its disk failed \
+    to sync the log in such a mode. Writes that it acknowledged before may be missing here: about the last second's with everysec, about the last half minute's with no.";
 pub const LOG_DIRECTORY: &str = "log";
 /// All that a node has.
 const MOVED: [&str; 3] = ["groups", LOG_DIRECTORY, node_file::FILE_NAME];
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-const WAITING_TEXT: &str = "CLUSTERDOWN this node may have lost acknowledged writes in a power failure or a failed sync, and waits for the others to take it in; \
+const WAITING_TEXT: &str = "CLUSTERDOWN this node may have lost acknowledged writes in a power failure, a failed sync or a restore, and waits for the others to take it in; \
      if they cannot, see `kvorum cluster accept-loss --help`";
 
 /// What is to become of the data.
@@ -120,7 +127,7 @@ async fn wait(
             }
         }
         reporter.note(&format!(
-            "acknowledged writes may be missing here after a power failure or one of the disk; not taken in anew ({}). If the others are up and that stays so, a quorum \
+            "acknowledged writes may be missing here after a power failure, a disk failure or a restore; not taken in anew ({}). If the others are up and that stays so, a quorum \
              has lost what is missing or is gone: run `kvorum cluster accept-loss --data-dir {}`, on as few nodes as make a quorum",
             reasons.join("; "),
             directory.display()
@@ -137,10 +144,8 @@ pub fn held(recovered: &Recovered) -> BTreeSet<GroupId> {
 }
 
 fn report_text(recovered: &Recovered) -> String {
-    let mut text = "This machine was restarted while the node ran with appendfsync everysec or no and had not been stopped, or its disk failed \
-        to sync the log in such a mode. Writes that it acknowledged before may be missing here: about the last second's with everysec, about the last half minute's with no. \
-        What is here:"
-        .to_owned();
+    let cause = if recovered.power_loss_suspected { POWER_LOSS_TEXT } else { ROLLBACK_TEXT };
+    let mut text = format!("{cause} What is here:");
     for ((group, replica), last) in &recovered.replicas {
         let last = last
             .map_or_else(|| "nothing".to_owned(), |id| format!("up to term {} entry {}", id.leader_id.term, id.index));
@@ -148,6 +153,21 @@ fn report_text(recovered: &Recovered) -> String {
         write!(text, "\n  {name}, replica {replica}: {last}").expect("writing to a string does not fail");
     }
     text
+}
+
+/// § Durably, so that no later start takes part as the replicas that `node` was.
+pub fn mark_rolled_back(directory: &Path, node: NodeId) -> io::Result<()> {
+    replace_file(&directory.join(ROLLBACK_FILE), &[node.to_string().as_bytes()])
+}
+
+/// Whether `node` may lack entries that it acknowledged, so that [`resolve`] has to decide. A mark that a crash has
+/// left behind does not count against the new member in the same directory.
+pub fn is_suspected(directory: &Path, node: NodeId, recovered: &Recovered) -> io::Result<bool> {
+    match fs::read(directory.join(ROLLBACK_FILE)) {
+        Ok(marked) => Ok(recovered.power_loss_suspected || NodeId::parse(&marked) == Some(node)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(recovered.power_loss_suspected),
+        Err(error) => Err(named(&directory.join(ROLLBACK_FILE), &error)),
+    }
 }
 
 /// What a node that waits in this directory says about it; `None` if none does.
@@ -172,7 +192,7 @@ pub fn announce_new_member(directory: &Path) -> io::Result<()> {
 
 /// Forgets what was waited for, once a log that is not under suspicion any more is begun.
 pub fn settled(directory: &Path) -> io::Result<()> {
-    for name in [REPORT_FILE, MARKER_FILE] {
+    for name in [ROLLBACK_FILE, REPORT_FILE, MARKER_FILE] {
         match fs::remove_file(directory.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(&directory.join(name), &error)),
             Ok(()) | Err(_) => (),

@@ -139,7 +139,7 @@ impl Replica {
         begin(&log, replica, &founding).await?;
         let received = snapshots.directory().to_owned();
         let machine = GroupMachine { state: state.clone(), log: log.clone(), snapshots };
-        let (acks, (floor, floor_seen)) = (Arc::new(Acks::default()), watch::channel(0));
+        let (acks, (floor, floor_seen)) = (Arc::new(Acks::new(&seed.raft_config)), watch::channel(0));
         let network = seed.transport.network(group, acks.clone(), floor_seen);
         let (mut config, store) = (seed.raft_config.clone(), log.clone());
         if planted::leadership_goes_on() {
@@ -331,7 +331,7 @@ impl MetaReplica {
         }
         let received = machine.files.directory().to_owned();
         // Nothing is read under a lease of the meta group, and its log stays small.
-        let acks = Arc::<Acks>::default();
+        let acks = Arc::new(Acks::new(&seed.raft_config));
         let network = seed.transport.network(group, acks.clone(), watch::channel(0).1);
         let (config, store) = (seed.raft_config.clone(), log);
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };

@@ -7,7 +7,7 @@
 //! answered request itself was queued.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +28,10 @@ struct State {
     front: Vec<ReplicaId>,
     /// Snapshots on their way.
     snapshots: BTreeMap<ReplicaId, Sent>,
+    /// Followers sync entries before they acknowledge them.
+    are_durable: bool,
+    /// Followers that have lost entries which they had acknowledged.
+    rolled_back: BTreeSet<ReplicaId>,
 }
 
 #[derive(Debug)]
@@ -80,6 +84,41 @@ impl Acked {
 }
 
 impl Acks {
+    /// For a group that runs with this configuration.
+    pub fn new(config: &openraft::Config) -> Self {
+        Self(Mutex::new(State { are_durable: config.allow_log_reversion != Some(true), ..State::default() }))
+    }
+
+    /// The last leader here that `replica` has acknowledged entries to, and the index of the last of them. The replica
+    /// must keep that entry for as long as it follows that leader.
+    pub fn last_durable(&self, replica: ReplicaId) -> Option<(LeaderId, u64)> {
+        let state = self.0.lock();
+        let acked = state.followers.get(&replica).filter(|acked| state.are_durable && acked.last > 0)?;
+        Some((acked.leader, acked.last))
+    }
+
+    /// `replica` lacks an entry that it must keep. True if that was not known yet.
+    pub fn record_rollback(&self, replica: ReplicaId) -> bool {
+        self.0.lock().rolled_back.insert(replica)
+    }
+
+    pub fn rolled_back(&self) -> BTreeSet<ReplicaId> {
+        self.0.lock().rolled_back.clone()
+    }
+
+    /// Drops what `replica` has acknowledged, and that it was rolled back.
+    pub fn forget(&self, replica: ReplicaId) {
+        let mut state = self.0.lock();
+        state.followers.remove(&replica);
+        state.rolled_back.remove(&replica);
+    }
+
+    /// Whether a snapshot is on its way to `replica`, or has only just arrived.
+    pub fn sends_snapshot(&self, replica: ReplicaId) -> bool {
+        let is_held = |sent: &Sent| sent.ended.is_none_or(|ended| Boottime::now().saturating_since(ended) < HELD_AFTER);
+        self.0.lock().snapshots.get(&replica).is_some_and(is_held)
+    }
+
     /// `replica` has accepted a request of `leader` that was sent at or after `sent` and ended with entry `last`, if it had any.
     pub fn record(&self, replica: ReplicaId, leader: LeaderId, sent: Boottime, last: Option<u64>) {
         let took = last.map(|_| Boottime::now().saturating_since(sent).as_nanos() as u64);

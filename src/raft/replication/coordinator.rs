@@ -26,6 +26,7 @@ use crate::raft::group::{Founding, LeaderSighting, MetaReplica, Replica, Replica
 use crate::raft::log::{WRITTEN_AGAIN_MAX, remove_directory};
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::page_parts::PageParts;
+use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::transport::Transport;
 
@@ -120,26 +121,31 @@ fn founding_of_meta(topology: &Topology, initializer: ReplicaId) -> Founding {
     Founding { initializer, members: voters.map(|(replica, (node, _))| (replica, node)).collect() }
 }
 
+fn no_longer_member() -> io::Error {
+    io::Error::other(format!("this node is no longer a member of its cluster: {JOIN_ANEW}"))
+}
+
 impl Coordinator {
     /// Starts the meta replica and returns; data replicas follow in `run`.
     pub async fn start(start: Start) -> io::Result<Self> {
-        let (node, topology) = (start.file.record.node, Arc::new(start.topology));
-        let removed = || io::Error::other(format!("this node is no longer a member of its cluster: {JOIN_ANEW}"));
-        let replica = topology.meta_replica_on(node).ok_or_else(removed)?;
-        set_peers(&start.transport, &topology);
+        let Start { file, announced, topology, seed, transport, parameters, runtimes, sightings, hints, connections } =
+            start;
+        let (node, topology) = (file.record.node, Arc::new(topology));
+        let replica = topology.meta_replica_on(node).ok_or_else(no_longer_member)?;
+        set_peers(&transport, &topology);
         // § The founder alone begins the meta group, and does so after a crash in between if its log is still empty.
-        let plan = start.file.plan().cloned();
+        let plan = file.plan().cloned();
         let founding = plan.iter().find(|plan| plan.founder() == node).map(|_| founding_of_meta(&topology, replica));
-        let meta = MetaReplica::start(&start.seed, &start.runtimes[0], replica, topology.clone(), founding).await?;
+        let meta = MetaReplica::start(&seed, &runtimes[0], replica, topology.clone(), founding).await?;
         let leaderless: BTreeMap<_, _> = all_groups(&topology).map(|group| (group, Instant::now())).collect();
         let replication = Arc::new(Replication {
             node,
-            announced: start.announced,
+            announced,
             meta_raft: meta.raft.clone(),
             meta_acks: meta.acks.clone(),
             meta: meta.state.clone(),
-            transport: start.transport,
-            parameters: start.parameters,
+            transport,
+            parameters,
             routes: ArcSwap::from_pointee(RouteTable::new(&topology, &Hints::default(), node, &BTreeSet::new())),
             topology: ArcSwap::new(topology),
             hints: ArcSwap::default(),
@@ -148,22 +154,25 @@ impl Coordinator {
             lost: ArcSwap::default(),
             leaving: ArcSwap::default(),
             leaves: AtomicBool::new(false),
-            late: start.seed.late.clone(),
+            late: seed.late.clone(),
             page_parts: PageParts::default(),
-            changes: start.seed.changes.clone(),
+            changes: seed.changes.clone(),
             removed: watch::Sender::new(false),
             hearsay: Mutex::default(),
-            space: start.seed.space.clone(),
-            walls: start.seed.walls.clone(),
-            leaderships: start.seed.leaderships.clone(),
-            level: start.seed.level.clone(),
+            space: seed.space.clone(),
+            walls: seed.walls.clone(),
+            leaderships: seed.leaderships.clone(),
+            level: seed.level.clone(),
             levels: Mutex::default(),
             connected: Mutex::default(),
             slot_requests: SlotRequests::default(),
             served: Mutex::default(),
-            log_bytes_max: start.seed.log_bytes_max,
-            election_timeout: start.seed.timers.election_max,
+            progress: ArcSwap::default(),
+            rollback: Rollback::default(),
+            log_bytes_max: seed.log_bytes_max,
+            election_timeout: seed.timers.election_max,
         });
+        let file = Arc::new(Mutex::new(file));
         Ok(Self {
             replication,
             meta,
@@ -176,14 +185,7 @@ impl Coordinator {
             leaderless,
             leaderless_told: BTreeSet::new(),
             parting: BTreeMap::new(),
-            start: StartRest {
-                file: Arc::new(Mutex::new(start.file)),
-                seed: start.seed,
-                runtimes: start.runtimes,
-                sightings: start.sightings,
-                hint_messages: start.hints,
-                connections: start.connections,
-            },
+            start: StartRest { file, seed, runtimes, sightings, hint_messages: hints, connections },
             starting: BTreeSet::new(),
             stopped: BTreeMap::new(),
             early: BTreeMap::new(),

@@ -26,7 +26,9 @@ use crate::raft::level::known_level;
 use crate::raft::log::Space;
 use crate::raft::replication::discovered_peers::Hearsay;
 use crate::raft::replication::page_parts::PageParts;
+use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::slot_requests::SlotRequests;
+use crate::raft::replication::stalls::GroupProgress;
 use crate::raft::state_machine::Held;
 use crate::raft::transport::{PeerState, Transport};
 use crate::slot::{KeySlot, Slot};
@@ -87,6 +89,9 @@ pub struct Replication {
     pub(super) slot_requests: SlotRequests,
     /// Slots that this node has served at some time since it started.
     pub(super) served: Mutex<BTreeSet<Slot>>,
+    /// Of the groups that are led here.
+    pub(super) progress: ArcSwap<BTreeMap<GroupId, GroupProgress>>,
+    pub(super) rollback: Rollback,
     /// What a group's log may have before there is a snapshot.
     pub(super) log_bytes_max: u64,
     /// The greatest.
@@ -372,7 +377,19 @@ impl Replication {
         if let Some(group) = topology.groups_in_use().find(|group| !self.is_led(*group)) {
             return Err(format!("group {group} has no leader now"));
         }
-        // A group serves its first slots only once it has logged them. Replicas that were added later copy a group that has.
+        // A group that is short of disk space answers reads, and writes with an error.
+        let progress = self.progress.load();
+        let is_stuck = |group: &&Arc<Group>| {
+            !group.refuses_writes() && progress.get(&group.id()).is_some_and(GroupProgress::is_stuck)
+        };
+        if let Some(group) = self.led_groups().iter().find(is_stuck) {
+            return Err(format!(
+                "group {} commits no writes: `kvorum cluster status` names the stalled replicas",
+                group.id()
+            ));
+        }
+        // A group serves its first slots only once it has logged them. Replicas that were added later copy a group that
+        // has.
         let lacks_slots = |group: &&Arc<Group>| {
             let is_founder =
                 topology.group(group.id()).is_some_and(|info| info.founding.contains_key(&group.replica()));

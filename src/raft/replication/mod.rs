@@ -7,6 +7,7 @@
 //! | requests between nodes, other than Raft's | `peers` |
 //! | nodes that join, leave or change address | `members`, `addresses`, `membership_discovery`, `discovered_peers` |
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
+//! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
 //! | moving slots | `move_calls`, `page_parts` |
 //! | figures for operators and the scheduler | `status`, `slot_loads`, `slot_requests` |
 
@@ -21,8 +22,10 @@ mod move_calls;
 mod new_replicas;
 mod page_parts;
 mod peers;
+mod rollback;
 mod slot_loads;
 mod slot_requests;
+mod stalls;
 mod status;
 
 pub use addresses::{announce_address, check_name, check_no_copy, find_peers};
@@ -33,5 +36,7 @@ pub use membership_discovery::watch_membership;
 pub use move_calls::{CallMoveError, MoveAnswer, PART_BYTES, STEP_WAIT_MAX};
 pub use new_replicas::AwaitedSnapshot;
 pub use peers::{PeerInbox, Question, answer_questions};
+pub use rollback::report_rollbacks;
 pub use slot_loads::SlotLoad;
+pub use stalls::watch_stalls;
 pub use status::LedGroup;

@@ -35,6 +35,10 @@ const ASK_COMMIT: u8 = 7;
 pub(super) const ASK_SLOT_RATES: u8 = 8;
 /// The body is postcard of a join's meta op, encoded, and what the newcomer is: admit it.
 const ASK_JOIN: u8 = 9;
+/// The body is postcard of (group, replica): that replica has lost acknowledged entries; see `rollback.rs`.
+pub(super) const ASK_ROLLED_BACK: u8 = 10;
+/// The body is postcard of a list of (group, replica): what have those replicas acknowledged to leaders there?
+pub(super) const ASK_ACKNOWLEDGED: u8 = 11;
 /// Beyond it questions are dropped, and asked again.
 const ANSWERED_AT_ONCE: usize = 64;
 /// Groups that are asked for a commit at a time.
@@ -106,6 +110,8 @@ async fn answer(replication: &Arc<Replication>, kind: u8, body: &Bytes) -> Vec<u
         ASK_PROPOSE => encode(&propose_for(replication, body).await),
         ASK_COMMIT => encode(&commit_for(replication, body).await),
         ASK_JOIN => encode(&join_for(replication, body).await),
+        ASK_ROLLED_BACK => encode(&replication.hear_of_rollback(body)),
+        ASK_ACKNOWLEDGED => encode(&replication.acknowledged(body)),
         ASK_LED_GROUPS => replication.encoded_led_groups().await,
         ASK_MOVE => replication.answer_move(body).await,
         ASK_MOVE_PART => encode(&replication.take_part(body)),

@@ -14,6 +14,8 @@ use crate::cluster::{
 use crate::raft::group::{Group, MembershipStatus, membership};
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::peers::ASK_LED_GROUPS;
+use crate::raft::replication::stalls::Stall;
+use crate::raft::transport::ASK_BYTES_MAX;
 
 /// A leader that does not answer by then is shown without its figures.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -40,6 +42,9 @@ pub struct LedGroup {
     move_trouble: Option<String>,
     /// By which it refuses writes (`Space::of_group`). The leader says it, since nobody else knows the voters while they change.
     pub space: DiskSpace,
+    /// Travels apart from the other fields; see `encode_led`.
+    #[serde(skip)]
+    stalls: BTreeMap<ReplicaId, Stall>,
 }
 
 impl LedGroup {
@@ -48,7 +53,8 @@ impl LedGroup {
         // In the middle of a change the old voters still count.
         let voters = if status.joint { BTreeSet::new() } else { status.voters.clone() };
         let (members, departing, space) = (BTreeSet::new(), BTreeSet::new(), DiskSpace::Enough);
-        Self { voters, lag: lag.collect(), members, departing, keys, moved: (0, 0), move_trouble: None, space }
+        let stalls = BTreeMap::new();
+        Self { voters, lag: lag.collect(), members, departing, keys, moved: (0, 0), move_trouble: None, space, stalls }
     }
 
     fn of_group(replication: &Replication, group: &Group) -> Self {
@@ -113,7 +119,7 @@ impl Replication {
 
     /// The answer to a peer that makes a status.
     pub(super) async fn encoded_led_groups(&self) -> Vec<u8> {
-        postcard::to_stdvec(&self.led_here().await).expect("numbers encode")
+        encode_led(&self.led_here().await)
     }
 
     async fn led_here(&self) -> BTreeMap<GroupId, LedGroup> {
@@ -124,12 +130,17 @@ impl Replication {
         };
         let groups = join_all(self.led_groups().into_iter().map(confirmed)).await;
         let meta = self.leads_meta().then(|| (GroupId::META, LedGroup::of_meta(self)));
-        groups.into_iter().flatten().chain(meta).collect()
+        let progress = self.progress.load();
+        let with_stalls = |(group, led): (GroupId, LedGroup)| {
+            let stalls = progress.get(&group).map(|progress| progress.stalls.clone()).unwrap_or_default();
+            (group, LedGroup { stalls, ..led })
+        };
+        groups.into_iter().flatten().chain(meta).map(with_stalls).collect()
     }
 
     async fn ask_led_groups(&self, node: NodeId) -> BTreeMap<GroupId, LedGroup> {
         match self.ask(node, ASK_LED_GROUPS, &[], ANSWER_WAIT_MAX).await {
-            Ok(answer) => postcard::from_bytes(&answer).unwrap_or_default(),
+            Ok(answer) => decode_led(&answer),
             Err(_) => BTreeMap::new(),
         }
     }
@@ -204,6 +215,8 @@ impl Replication {
                     leaving: topology.group(id).is_some_and(|info| info.departing.contains_key(replica)),
                     // A leader that is alone counts on as it knew them last.
                     lag_entries: led.filter(|_| is_led).and_then(|led| led.lag.get(replica).copied()),
+                    stalled_seconds: known.stalls.get(replica).map(|stall| stall.seconds),
+                    lost_entries: known.stalls.get(replica).is_some_and(|stall| stall.lost_entries),
                 })
                 .collect(),
             slot_count: slot_ranges.iter().map(|(first, last)| u32::from(last - first) + 1).sum(),
@@ -214,6 +227,32 @@ impl Replication {
             move_trouble: known.move_trouble,
         }
     }
+}
+
+/// The groups, and behind them (group, replica, stall) for as many stalled replicas as fit into an answer. Release 0.1
+/// reads the groups and ignores the rest.
+fn encode_led(led: &BTreeMap<GroupId, LedGroup>) -> Vec<u8> {
+    let mut bytes = postcard::to_stdvec(led).expect("numbers encode");
+    for (group, led) in led {
+        for (replica, stall) in &led.stalls {
+            let record = postcard::to_stdvec(&(group, replica, stall)).expect("numbers encode");
+            if bytes.len() + record.len() <= ASK_BYTES_MAX {
+                bytes.extend(record);
+            }
+        }
+    }
+    bytes
+}
+
+fn decode_led(bytes: &[u8]) -> BTreeMap<GroupId, LedGroup> {
+    let (mut led, mut rest): (BTreeMap<GroupId, LedGroup>, _) = postcard::take_from_bytes(bytes).unwrap_or_default();
+    while let Ok(((group, replica, stall), after)) = postcard::take_from_bytes::<(GroupId, ReplicaId, Stall)>(rest) {
+        if let Some(led) = led.get_mut(&group) {
+            led.stalls.insert(replica, stall);
+        }
+        rest = after;
+    }
+    led
 }
 
 /// What moves from `source` wait for. Told as it is now, and not as the last step failed: that text would stay when there is space again.
@@ -282,6 +321,10 @@ mod tests {
             voters: replicas.clone().map(|(replica, _)| replica).collect(),
             lag: replicas.clone().collect(),
             members: replicas.clone().map(|(replica, _)| replica).collect(),
+            stalls: replicas
+                .clone()
+                .map(|(replica, _)| (replica, Stall { seconds: u32::MAX, lost_entries: true }))
+                .collect(),
             departing: replicas.map(|(replica, _)| replica).collect(),
             keys: Some(u64::MAX),
             moved: (u64::MAX, u64::MAX),
@@ -289,6 +332,10 @@ mod tests {
             space: DiskSpace::Ended,
         };
         let all: BTreeMap<GroupId, LedGroup> = (0..=1024).map(|group| (GroupId(group), led.clone())).collect();
-        assert!(postcard::to_stdvec(&all).unwrap().len() < crate::raft::transport::ASK_BYTES_MAX);
+        let encoded = encode_led(&all);
+        assert!(encoded.len() <= ASK_BYTES_MAX);
+        assert_eq!((decode_led(&encoded).len(), &decode_led(&encoded)[&GroupId(0)]), (all.len(), &led));
+        let as_release_0_1_reads_it: BTreeMap<GroupId, LedGroup> = postcard::from_bytes(&encoded).unwrap();
+        assert_eq!(decode_led(&postcard::to_stdvec(&all).unwrap()), as_release_0_1_reads_it);
     }
 }

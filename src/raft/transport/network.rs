@@ -12,7 +12,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesResponse, SnapshotResponse, StreamAppendError, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -138,6 +139,8 @@ impl PeerNetwork {
             place = Arc::clone(&self.window).acquire_many_owned(size_kib) => Ok(place),
         };
         let (leader, sent) = (request.vote.leader_id, Boottime::now());
+        // § Read before the request is queued: a later acknowledgement proves nothing about the answer to this request.
+        let durable = self.acks.last_durable(self.target).and_then(|(to, index)| (to == leader).then_some(index));
         let last = request.entries.last().map(|entry| entry.log_id);
         let queued = place.and_then(|place| match self.shared.link_for(self.node, &request.entries) {
             Some(link) => Ok((place, link.request_append(self.header(kind), body)?)),
@@ -151,13 +154,30 @@ impl PeerNetwork {
             let result = tokio::select! {
                 biased;
                 answer = reply => answer.map_err(unreachable)?,
-                () = is_below(self.floor, begins) => return Err(unreachable(CallError::Behind)),
+                () = is_below(self.floor.clone(), begins) => return Err(unreachable(CallError::Behind)),
             };
+            if matches!(&result, Err(StreamAppendError::Conflict(missing)) if Some(missing.index) <= durable) {
+                return Err(self.refuse_rollback());
+            }
             if let Ok(acked) = &result {
                 self.acks.record(self.target, leader, sent, last.and(*acked).map(|acked| acked.index));
             }
             Ok(result)
         }
+    }
+
+    /// § The replica has lost entries that it acknowledged (`replication/rollback.rs`). openraft must not hear of the
+    /// conflict, which breaks its invariants, so the replica counts as unreachable until it is replaced.
+    #[cold]
+    fn refuse_rollback(&self) -> RPCError<TypeConfig> {
+        if self.acks.record_rollback(self.target) {
+            tracing::error!(
+                group = %self.group, replica = %self.target, node = %self.node,
+                "a replica has lost entries that it acknowledged, as when its directory is restored from an older copy; \
+                 it gets no more entries and has to be rebuilt"
+            );
+        }
+        Unreachable::new(&std::io::Error::other("the replica has lost acknowledged entries")).into()
     }
 
     async fn call<Q: Serialize, A: DeserializeOwned>(

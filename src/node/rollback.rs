@@ -1,0 +1,55 @@
+//! How a node gives up its replicas when it has lost acknowledged entries; see `raft/replication/rollback.rs`.
+//!
+//! It marks its data directory and starts again. That start finds the mark and joins the cluster as a new member.
+
+use std::io;
+
+use crate::admin::NodeError;
+use crate::cluster::NodeId;
+use crate::config::Config;
+use crate::raft::{NodeFile, NodeLog, Recovered, Replication, Transport, power_loss};
+
+/// The directory is marked, and the process has to start again.
+#[derive(Debug, thiserror::Error)]
+#[error("entries that this node acknowledged are missing here, as after a restore from an older copy")]
+pub struct RolledBack;
+
+/// The node in the data directory, if it has to be replaced or have its loss accepted before it starts.
+pub fn suspect(config: &Config, (_, file, recovered): &(NodeLog, NodeFile, Recovered)) -> io::Result<Option<NodeId>> {
+    let node = file.record.node;
+    Ok(power_loss::is_suspected(&config.data_dir, node, recovered)?.then_some(node))
+}
+
+/// To be called before the data replicas start. On an error the node has been stopped.
+pub async fn check_at_start(
+    config: &Config,
+    suspect: Option<NodeId>,
+    replication: &Replication,
+    transport: &Transport,
+    log: &NodeLog,
+) -> Result<(), NodeError> {
+    // A suspect keeps its id only by the operator's word.
+    if suspect == Some(replication.node()) {
+        replication.accept_rollback();
+    } else if replication.lacks_acknowledged(log).await {
+        transport.shutdown().await;
+        log.close();
+        return Err(mark(config, replication));
+    }
+    Ok(())
+}
+
+/// Resolves when a leader has reported a loss and the node has to stop. Cancel-safe.
+pub async fn reported(config: &Config, replication: &Replication) -> NodeError {
+    replication.rolled_back().await;
+    mark(config, replication)
+}
+
+/// [`RolledBack`], or the reason why the directory could not be marked.
+fn mark(config: &Config, replication: &Replication) -> NodeError {
+    tracing::error!(directory = %config.data_dir.display(), "{RolledBack}; it starts again and joins as a new member");
+    match power_loss::mark_rolled_back(&config.data_dir, replication.node()) {
+        Ok(()) => RolledBack.into(),
+        Err(error) => error.into(),
+    }
+}

@@ -1,0 +1,188 @@
+//! A node that has lost entries which it acknowledged, as when its directory was restored from an older copy.
+//!
+//! The node cannot tell by itself, but leaders remember what it acknowledged. Before its data replicas start, it asks
+//! the peers that it reaches and compares their answers with its log. If it reached none that knows, a leader finds out
+//! later: the replica denies having an entry that it acknowledged to this same leader (`transport/network.rs`), and the
+//! leader tells the node. § Both are proof and not a guess, so a node that is merely behind is never accused.
+//!
+//! § Such a replica is not caught up. It may also have forgotten a vote, and the node's other replicas are just as old.
+//! The node joins as a new member with new replica ids, as after a power loss (`bootstrap/power_loss.rs`). Only if the
+//! operator has accepted the loss does it keep its replicas, and the leaders then send the missing entries again.
+//!
+//! Acknowledgements are remembered in memory, and count only with `appendfsync always`. Without a running node that
+//! remembers a lost one, the replicas are caught up like any that were away.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::storage::RaftStateMachine;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::cluster::{GroupId, NodeId, ReplicaId};
+use crate::raft::group::membership;
+use crate::raft::lease::Acks;
+use crate::raft::log::NodeLog;
+use crate::raft::replication::handle::Replication;
+use crate::raft::replication::peers::{ASK_ACKNOWLEDGED, ASK_ROLLED_BACK};
+use crate::raft::types::{LeaderId, TypeConfig};
+
+const TELL_INTERVAL: Duration = Duration::from_millis(100);
+/// A peer that hangs delays a start by this much.
+const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
+/// Nodes that do not know this feature level cannot be told. `kvorum cluster status` names their replicas.
+const LEVEL_MIN: u16 = 2;
+
+/// What this node has heard about itself.
+#[derive(Debug, Default)]
+pub(super) struct Rollback {
+    told: Notify,
+    is_accepted: AtomicBool,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Answer {
+    NoSuchReplica,
+    JoinsAnew,
+    LossAccepted,
+}
+
+/// The last entry that a replica has acknowledged to one leader.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Acknowledged {
+    group: GroupId,
+    replica: ReplicaId,
+    leader: LeaderId,
+    index: u64,
+}
+
+impl Acknowledged {
+    /// Whether a replica with this stored vote and this last entry has forgotten it. § A later leader may have
+    /// truncated the entry, so the log says nothing once the vote has moved on.
+    fn is_forgotten(&self, voted_for: Option<LeaderId>, last_index: Option<u64>) -> bool {
+        (voted_for, last_index) < (Some(self.leader), Some(self.index))
+    }
+}
+
+/// Tells the nodes whose replicas were found to be rolled back, until those replicas are gone. Runs until aborted.
+pub async fn report_rollbacks(replication: Arc<Replication>) {
+    loop {
+        tokio::time::sleep(TELL_INTERVAL).await;
+        let mut groups = replication.groups();
+        groups.retain(|group| !group.acks.rolled_back().is_empty());
+        tokio::join!(
+            replication.report_in(GroupId::META, &replication.meta_raft, &replication.meta_acks),
+            join_all(groups.iter().map(|group| replication.report_in(group.id(), group.raft(), &group.acks))),
+        );
+    }
+}
+
+impl Replication {
+    /// Whether a connected peer remembers an acknowledgement that `log` has lost. § To be asked before the data
+    /// replicas start: with their old logs they could elect a leader that lacks committed entries.
+    pub async fn lacks_acknowledged(&self, log: &NodeLog) -> bool {
+        let topology = self.topology();
+        if topology.level() < LEVEL_MIN {
+            return false;
+        }
+        let own: Vec<(GroupId, ReplicaId)> = topology.replicas_on(self.node).collect();
+        let body = postcard::to_stdvec(&own).expect("numbers encode");
+        let peers = topology.nodes().keys().filter(|node| **node != self.node);
+        let answers = join_all(peers.map(|node| self.ask(*node, ASK_ACKNOWLEDGED, &body, ANSWER_WAIT_MAX))).await;
+        let decode = |answer: bytes::Bytes| postcard::from_bytes::<Vec<Acknowledged>>(&answer).unwrap_or_default();
+        let all = answers.into_iter().flatten().flat_map(decode);
+        all.filter(|acked| own.contains(&(acked.group, acked.replica))).any(|acked| {
+            let log = log.group(acked.group, acked.replica);
+            let last_index = log.last_log_id().map(|last| last.index).max(log.snapshot_index());
+            acked.is_forgotten(log.vote().map(|vote| vote.leader_id), last_index)
+        })
+    }
+
+    /// The answer to a peer that starts. A replica that no longer leads still remembers.
+    pub(super) fn acknowledged(&self, body: &[u8]) -> Vec<Acknowledged> {
+        let asked: Vec<(GroupId, ReplicaId)> = postcard::from_bytes(body).unwrap_or_default();
+        let last = |(group, replica)| {
+            let (leader, index) = self.group(group)?.acks.last_durable(replica)?;
+            Some(Acknowledged { group, replica, leader, index })
+        };
+        asked.into_iter().filter_map(last).collect()
+    }
+
+    /// The operator has decided that this node goes on with what it has. Holds until the process ends.
+    pub fn accept_rollback(&self) {
+        self.rollback.is_accepted.store(true, Ordering::Release);
+    }
+
+    /// Resolves when this node has to give up its replicas. For one waiter.
+    pub async fn rolled_back(&self) {
+        self.rollback.told.notified().await;
+        if self.rollback.is_accepted.load(Ordering::Acquire) {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Takes a leader's report. § It names a replica id, so a late report cannot hit the replica's successor.
+    pub(super) fn hear_of_rollback(&self, body: &[u8]) -> Answer {
+        let is_here = |(group, replica): (GroupId, ReplicaId)| match self.group(group) {
+            Some(group) => group.replica() == replica,
+            None => (group, replica) == (GroupId::META, self.meta.replica),
+        };
+        if !postcard::from_bytes(body).is_ok_and(is_here) {
+            Answer::NoSuchReplica
+        } else if self.rollback.is_accepted.load(Ordering::Acquire) {
+            Answer::LossAccepted
+        } else {
+            self.rollback.told.notify_one();
+            Answer::JoinsAnew
+        }
+    }
+
+    async fn report_in<SM: RaftStateMachine<TypeConfig>>(
+        &self,
+        group: GroupId,
+        raft: &openraft::Raft<TypeConfig, SM>,
+        acks: &Acks,
+    ) {
+        for replica in acks.rolled_back() {
+            match membership::status(raft).members.get(&replica) {
+                Some(node) if self.tell(*node, group, replica).await == Some(Answer::LossAccepted) => {
+                    // Refused only if this replica no longer leads. A new leader expects nothing of the follower.
+                    let _ = raft.trigger().allow_next_revert(&replica.0, true).await;
+                    acks.forget(replica);
+                }
+                Some(_) => (),
+                None => acks.forget(replica),
+            }
+        }
+    }
+
+    async fn tell(&self, node: NodeId, group: GroupId, replica: ReplicaId) -> Option<Answer> {
+        if self.levels.lock().get(&node).is_none_or(|level| *level < LEVEL_MIN) {
+            return None;
+        }
+        let body = postcard::to_stdvec(&(group, replica)).expect("two numbers encode");
+        postcard::from_bytes(&self.ask(node, ASK_ROLLED_BACK, &body, ANSWER_WAIT_MAX).await.ok()?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acknowledgement_is_forgotten_if_the_vote_is_older_or_the_same_with_a_shorter_log() {
+        let leader = |term| LeaderId { term, node_id: 1 };
+        let acked = Acknowledged { group: GroupId(1), replica: ReplicaId(2), leader: leader(5), index: 100 };
+        for (term, last_index, expected) in [
+            (None, None, true),
+            (Some(4), Some(200), true),
+            (Some(5), Some(99), true),
+            (Some(5), Some(100), false),
+            (Some(6), Some(10), false),
+        ] {
+            assert_eq!(acked.is_forgotten(term.map(leader), last_index), expected, "{term:?} {last_index:?}");
+        }
+    }
+}
