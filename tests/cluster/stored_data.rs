@@ -21,17 +21,18 @@ pub struct StoredKey {
 pub fn unpack(fixture: &str, node_count: usize) -> (Cluster, Vec<StoredKey>) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/release-0.1").join(fixture);
     let mut archive = Vec::new();
-    lzma_rs::xz_decompress(&mut &fs::read(path).unwrap()[..], &mut archive).unwrap();
+    lzma_rs::xz_decompress(&mut &fs::read(path).expect("the fixture is there")[..], &mut archive)
+        .expect("the fixture is an xz file");
     let cluster = Cluster::prepare(node_count, &[]);
     let mut keys = Vec::new();
     for (name, content) in tar_files(&archive) {
         match name.strip_prefix("node-").and_then(|rest| rest.split_once('/')) {
             Some((number, inner)) => {
-                let path = cluster.nodes[number.parse::<usize>().unwrap()].directory.join(inner);
-                fs::create_dir_all(path.parent().unwrap()).unwrap();
-                fs::write(path, content).unwrap();
+                let path = cluster.nodes[number.parse::<usize>().expect("a node number")].directory.join(inner);
+                fs::create_dir_all(path.parent().expect("a parent")).expect("creates");
+                fs::write(path, content).expect("writes");
             }
-            None => keys.extend(str::from_utf8(content).unwrap().lines().map(parse_key)),
+            None => keys.extend(str::from_utf8(content).expect("text").lines().map(parse_key)),
         }
     }
     (cluster, keys)
@@ -42,8 +43,9 @@ fn tar_files(mut archive: &[u8]) -> Vec<(&str, &[u8])> {
     let mut files = Vec::new();
     while archive[0] != 0 {
         let (header, rest) = archive.split_at(TAR_BLOCK_BYTES);
-        let field = |start: usize, end: usize| str::from_utf8(&header[start..end]).unwrap().trim_end_matches('\0');
-        let size = usize::from_str_radix(field(124, 136), 8).unwrap();
+        let field =
+            |start: usize, end: usize| str::from_utf8(&header[start..end]).expect("text").trim_end_matches('\0');
+        let size = usize::from_str_radix(field(124, 136), 8).expect("an octal size");
         files.push((field(0, 100), &rest[..size]));
         archive = &rest[size.next_multiple_of(TAR_BLOCK_BYTES)..];
     }
@@ -52,9 +54,10 @@ fn tar_files(mut archive: &[u8]) -> Vec<(&str, &[u8])> {
 
 fn parse_key(line: &str) -> StoredKey {
     let [key, value, expire_at_ms] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("not a key: {line}") };
-    let bytes =
-        |hex: &str| (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
-    StoredKey { key: bytes(key), value: bytes(value), expire_at_ms: expire_at_ms.parse().unwrap() }
+    let bytes = |hex: &str| {
+        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
+    };
+    StoredKey { key: bytes(key), value: bytes(value), expire_at_ms: expire_at_ms.parse().expect("a number") }
 }
 
 /// Every key has its value and its expiry, and the cluster has no other key.
@@ -69,7 +72,7 @@ pub fn check_keys(cluster: &Cluster, keys: &[StoredKey]) {
                 reply = client.call(&[command, key]).ok().filter(|reply| !matches!(reply, Reply::Error(_)));
                 reply.is_some()
             });
-            reply.unwrap()
+            reply.expect("it was read")
         };
         assert!(answer(b"GET") == Reply::Bulk(value.clone()), "the value of {}", key.escape_ascii());
         assert_eq!(answer(b"PEXPIRETIME"), Reply::Integer(*expire_at_ms), "{}", key.escape_ascii());

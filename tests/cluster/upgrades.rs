@@ -83,7 +83,7 @@ fn slot_led_by(node: &Node) -> (String, String) {
         found.is_some()
     };
     eventually(LIMIT, || format!("it leads a group\n{}", node.log()), finds);
-    found.unwrap()
+    found.expect("it was found")
 }
 
 /// Makes node `odd`, whose build differs from the others', exchange every kind of message with them.
@@ -92,7 +92,7 @@ fn exercise(cluster: &mut Cluster, odd: usize, round: &str) {
     // A slot moves in each direction.
     let [(odd_slot, odd_group), (slot, group)] = [odd, other].map(|node| slot_led_by(&cluster.nodes[node]));
     for (slot, to) in [(odd_slot, group), (slot, odd_group)] {
-        operate(&cluster.nodes[odd], &["move-slots", "--slots", &slot, "--to", &to]).unwrap();
+        operate(&cluster.nodes[odd], &["move-slots", "--slots", &slot, "--to", &to]).expect("the slot moves");
     }
 
     // An election that needs both builds.
@@ -124,7 +124,7 @@ fn exercise(cluster: &mut Cluster, odd: usize, round: &str) {
 fn check_rounds(cluster: &Cluster, rounds: &[&str]) {
     let mut client = cluster.client();
     for (round, number) in rounds.iter().flat_map(|round| (0..20).map(move |number| (round, number))) {
-        assert_eq!(client.call(&["GET", &format!("{round}:{number}")]).unwrap().text(), *round);
+        assert_eq!(client.call(&["GET", &format!("{round}:{number}")]).expect("answers").text(), *round);
     }
 }
 
@@ -274,7 +274,7 @@ fn directories_of_release_0_1_rise_to_level_2_and_open_again_whatever_the_builds
 
 /// Every file below `directory`, with its contents. A file that a running node has just removed is empty.
 fn files_in(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let paths = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
     let below = |path: PathBuf| match path.is_dir() {
         true => files_in(&path),
         false => [(path.clone(), fs::read(path).unwrap_or_default())].into(),
