@@ -83,7 +83,9 @@ enum ClusterCommand {
     RemoveNode(RemoveNodeFlags),
     /// Move a node's replicas to one other member, then remove it; the old node may be dead.
     ReplaceNode(ReplaceNodeFlags),
-    /// Show the planned moves and their reasons, and follow their progress.
+    /// Even out the cluster now: show the planned moves and their reasons, and follow their progress.
+    ///
+    /// This also lets the cluster move the slots that an operator has placed. With --dry-run it only shows the plan.
     Rebalance(RebalanceFlags),
     /// Stop starting new moves of replicas, leaders and slots.
     ///
