@@ -397,7 +397,7 @@ def replace(cluster):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kvorum", default="target/release/kvorum", help="the binary (target/release/kvorum)")
+    parser.add_argument("--kvorum", default="target/dist/kvorum", help="the binary (target/dist/kvorum)")
     parser.add_argument("--port", type=int, default=16000, help="first of nine ports (16000)")
     parser.add_argument("--keys", type=int, default=1_000_000, help="keys to begin with (1000000)")
     parser.add_argument("--tool", choices=["redis-benchmark", "load"], default="redis-benchmark", help="what makes the load (redis-benchmark)")
