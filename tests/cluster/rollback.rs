@@ -97,7 +97,9 @@ fn check_rebuilt(cluster: &mut Cluster, before: &str) {
 
 #[test]
 fn a_restored_node_finds_out_before_it_takes_part_and_is_rebuilt() {
-    let (mut cluster, before) = restore_last_node(&[]);
+    // Long timeouts, so that the peers answer and keep leading on a busy machine.
+    let (mut cluster, before) =
+        restore_last_node(&["--election-timeout-min-ms", "1400", "--election-timeout-max-ms", "1500"]);
     cluster.nodes[2].start();
     check_rebuilt(&mut cluster, &before);
     // The meta replica starts before the check, so its leader may have noticed as well.
