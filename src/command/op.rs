@@ -21,6 +21,8 @@ use crate::slot::KeySlot;
 
 /// Hashing a longer key takes longer than what it would save.
 const WARMED_KEY_BYTES_MAX: usize = 256;
+/// About what the words of one edit at a large offset take in a body, as `SET u1 1048576 1` does in a BITFIELD.
+const EDIT_BYTES_MIN: usize = 32;
 
 /// A batch that is not a run of ops.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -80,13 +82,21 @@ pub fn first_keys(batch: &[u8]) -> SmallVec<[(KeySlot, &[u8]); WARMED_AT_ONCE]> 
     keys
 }
 
-/// Whether `batch` holds an op whose work grows with the stored data rather than with its own size, such as BITOP.
-/// § The caller applies such a batch away from the thread that answers heartbeats.
-pub fn may_take_long(batch: &[u8]) -> bool {
-    frames(batch).any(|([code_0, code_1, ..], _)| {
-        let applier = table::applier(OpCode(u16::from_le_bytes([*code_0, *code_1])));
-        matches!(applier, Some(Applier::Logged { duration: Duration::Long, .. }))
-    })
+/// The most bytes that applying `batch` may copy or read beside its own; `usize::MAX` if that has no small bound.
+/// § The caller applies a batch with much such work away from the thread that answers heartbeats.
+pub fn extra_bytes_max(batch: &[u8]) -> usize {
+    let of_op = |([code_0, code_1, ..], body): (&[u8; HEADER_BYTES], &[u8])| {
+        let code = OpCode(u16::from_le_bytes([*code_0, *code_1]));
+        match table::applier(code) {
+            Some(Applier::Logged { duration: Duration::Long, .. }) => usize::MAX,
+            Some(Applier::Logged { duration: Duration::Edits, .. }) => {
+                body.len().div_ceil(EDIT_BYTES_MIN) * PIECE_BYTES
+            }
+            Some(Applier::Planned(_)) if code == OpCode::SETRANGE => PIECE_BYTES,
+            Some(Applier::Logged { duration: Duration::Short, .. } | Applier::Planned(_) | Applier::Group) | None => 0,
+        }
+    };
+    frames(batch).map(of_op).fold(0, usize::saturating_add)
 }
 
 /// Applies one op, not a group-wide one, under its bucket's lock, and appends its reply.
@@ -118,7 +128,11 @@ fn try_apply(
             let ranges = argument_ranges(&op.body)?;
             let args = Argv::of_logged(Args::new(&op.body, &ranges), &op.body);
             Ok(keyspace.apply_locked(op.key_slot, position, |bucket| {
-                reply_or_error(reply, |reply| run(args, &mut DbMut::new(bucket, stamp), reply));
+                let mut db = DbMut::new(bucket, stamp);
+                reply_or_error(reply, |reply| run(args, &mut db, reply));
+                if db.computed_bytes() > 0 {
+                    keyspace.count_computed(db.computed_bytes());
+                }
             }))
         }
         Some(Applier::Group) | None => {
@@ -133,6 +147,7 @@ mod tests {
     use crate::command::errors::WireError;
     use crate::command::parse::SHARED_VALUE_BYTES_MIN;
     use crate::keyspace::{Bucket, HashSecret, SlotState, Value};
+    use crate::protocol::OwnedArgs;
     use bytes::BytesMut;
     use proptest::prelude::*;
 
@@ -235,16 +250,25 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_may_take_long_if_any_of_its_ops_may() {
-        let (bitop, _) = table::lookup(b"bitop").unwrap().run.plan().unwrap();
+    fn the_extra_work_of_a_batch_adds_up() {
         let mut batch = BytesMut::new();
-        for (code, is_long) in [(OpCode::SET, false), (OpCode::FLUSH, false), (bitop, true), (OpCode::DEL, true)] {
-            encode(&mut batch, code, key_slot(), |op| {
-                op.bytes(b"body");
-                Ok(())
-            })
-            .unwrap();
-            assert_eq!(may_take_long(&batch), is_long, "{code:?}");
+        for (request, pieces) in [
+            ("SET k v", Some(0)),
+            ("DELIFEQ k v", Some(0)),
+            ("SETBIT k 4000000000 1", Some(1)),
+            ("SETRANGE k 4000000 v", Some(2)),
+            ("BITFIELD k SET u1 1048576 1 SET u1 2097152 1 SET u1 3145728 1", Some(5)),
+            ("BITOP NOT k k", None),
+            ("SETBIT k 0 1", None),
+        ] {
+            let request = OwnedArgs::from_words(&request.split(' ').collect::<Vec<_>>());
+            let (code, plan) = table::resolve(&request.args()).unwrap().run.plan().unwrap();
+            encode(&mut batch, code, key_slot(), |op| plan(&request.args(), Timestamp(1), op)).unwrap();
+            assert_eq!(
+                extra_bytes_max(&batch),
+                pieces.map_or(usize::MAX, |pieces| pieces * PIECE_BYTES),
+                "{request:?}"
+            );
         }
     }
 

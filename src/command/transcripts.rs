@@ -373,3 +373,19 @@ fn help_names_every_subcommand() {
         }
     }
 }
+
+#[test]
+fn a_large_compare_and_set_does_not_keep_the_old_value_in_memory() {
+    let mut executor = Executor::new();
+    let (old, new) = ("o".repeat(100_000), "n".repeat(100_000));
+    run_line(&mut executor, &format!("SET k {old}"));
+    let request = OwnedArgs::from_words(&["SET", "k", &new, "IFEQ", &old]);
+    let (code, plan) = table::lookup(b"set").unwrap().run.plan().unwrap();
+    let mut batch = BytesMut::new();
+    op::encode(&mut batch, code, KeySlot::of_key(b"k"), |op| plan(&request.args(), executor.now, op)).unwrap();
+    let op = op::decode(&mut batch.freeze()).unwrap().unwrap();
+    executor.position.op += 1;
+    let applied = op::apply(&op, executor.position, executor.now, &executor.keyspace, &mut Reply::discard());
+    assert!(applied == Applied::Done(()) && op.body.is_unique());
+    assert_eq!(run_line(&mut executor, "GET k"), [format!("\"{new}\"")]);
+}

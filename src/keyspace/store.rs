@@ -33,6 +33,7 @@ pub struct Keyspace {
     /// would stall whoever does it.
     graveyard: Mutex<Vec<Arc<SubTable>>>,
     graves: AtomicUsize,
+    computed_bytes: AtomicU64,
 }
 
 /// A bucket with what can be asked about it without its lock.
@@ -83,7 +84,15 @@ impl Keyspace {
         };
         let cells = KeySlot::all().map(cell).collect();
         let (graveyard, graves) = (Mutex::default(), AtomicUsize::new(0));
-        Self { cells, context, owned: Default::default(), totals: Totals::default(), graveyard, graves }
+        Self {
+            cells,
+            context,
+            owned: Default::default(),
+            totals: Totals::default(),
+            graveyard,
+            graves,
+            computed_bytes: AtomicU64::new(0),
+        }
     }
 
     pub fn read<R>(&self, key_slot: KeySlot, read: impl FnOnce(&Bucket) -> R) -> R {
@@ -221,6 +230,15 @@ impl Keyspace {
     /// Reads that found their key and reads that did not, since the process started.
     pub fn lookups(&self) -> (u64, u64) {
         (self.context.hits.load(Relaxed), self.context.misses.load(Relaxed))
+    }
+
+    /// Bytes that ops have computed on since the process started. Replaying those ops would take that work again.
+    pub fn computed_bytes(&self) -> u64 {
+        self.computed_bytes.load(Relaxed)
+    }
+
+    pub fn count_computed(&self, bytes: u64) {
+        self.computed_bytes.fetch_add(bytes, Relaxed);
     }
 
     pub fn keys_in_slot(&self, key_slot: KeySlot) -> usize {

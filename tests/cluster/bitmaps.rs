@@ -56,6 +56,17 @@ fn reads_are_answered_while_a_long_bitop_is_applied() {
 }
 
 #[test]
+fn work_that_a_restart_would_repeat_brings_the_next_snapshot_nearer() {
+    let cluster = Cluster::start(1, &["--log-bytes-max", "1mb"]);
+    assert_eq!(say(&cluster, "SETBIT k 33554431 1"), "0");
+    for _ in 0..3 {
+        assert_eq!(say(&cluster, "BITOP NOT {k}result k"), "4194304");
+    }
+    let log = || cluster.nodes[0].log();
+    eventually(Duration::from_secs(30), log, || log().contains("wrote a snapshot"));
+}
+
+#[test]
 fn role_agrees_with_info() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];

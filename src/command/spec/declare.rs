@@ -17,6 +17,7 @@
 //! | `acl(Category ..)`, `tips(Tip ..)` | ACL categories beside the block's and those that the flags imply; tips |
 //! | `read(function)` | `fn(Argv, &mut Db, &mut Reply) -> Result<(), WireError>` answers it |
 //! | `write(code, function)` | `fn(Argv, &mut DbMut, &mut Reply) -> Result<(), WireError>` applies it |
+//! | `edit(code, function)` | the same, for a function that calls `DbMut::edit_string` at a client's offsets |
 //! | `long_write(code, function)` | the same, for work that grows with the stored values |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
 //! | `node(NodeCommand)` | the server layer answers it |
@@ -103,6 +104,9 @@ macro_rules! clause {
     };
     ($line:ident $name:literal write($code:literal, $function:path)) => {
         clause!($line $name logged($code, $function, Short))
+    };
+    ($line:ident $name:literal edit($code:literal, $function:path)) => {
+        clause!($line $name logged($code, $function, Edits))
     };
     ($line:ident $name:literal long_write($code:literal, $function:path)) => {
         clause!($line $name logged($code, $function, Long))

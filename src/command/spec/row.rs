@@ -55,6 +55,8 @@ pub enum Run {
 pub enum Duration {
     /// In proportion to the op's own size.
     Short,
+    /// In proportion to its edits of a string, each of which may have to copy the piece that it falls into.
+    Edits,
     /// In proportion to the stored values that the op reads.
     Long,
 }

@@ -21,6 +21,7 @@ pub struct DbMut<'a, 'lock> {
     has_changed: bool,
     /// Work done by [`Self::compute`] since the lock was last taken.
     locked_bytes: usize,
+    computed_bytes: u64,
 }
 
 /// The expiry of a key that is being set.
@@ -34,7 +35,7 @@ pub enum Expiry {
 
 impl<'a, 'lock> DbMut<'a, 'lock> {
     pub fn new(bucket: &'a mut LockedBucket<'lock>, stamp: Timestamp) -> Self {
-        Self { bucket, stamp, has_changed: false, locked_bytes: 0 }
+        Self { bucket, stamp, has_changed: false, locked_bytes: 0, computed_bytes: 0 }
     }
 
     /// The time of the write: its entry's stamp, which is the same on every replica.
@@ -101,12 +102,18 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     /// § Panics after the command's first change: readers and snapshots must not see half of an op.
     pub fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> T {
         assert!(!self.has_changed, "a command computes before its first change");
+        self.computed_bytes += bytes as u64;
         self.locked_bytes = self.locked_bytes.saturating_add(bytes);
         if self.locked_bytes <= LOCKED_BYTES_MAX {
             return work();
         }
         self.locked_bytes = 0;
         self.bucket.unlocked(work)
+    }
+
+    /// All work that was given to [`Self::compute`].
+    pub fn computed_bytes(&self) -> u64 {
+        self.computed_bytes
     }
 }
 

@@ -31,6 +31,10 @@ pub const ENTRIES_PURGED_AT_ONCE: usize = 16 * 1024;
 const EARLIER_PART: u64 = 8;
 const EARLIER_STEPS: u64 = 4;
 
+/// An op such as BITOP logs a few bytes and reads megabytes, also when it is replayed. So many bytes of that work count
+/// as one byte of log towards the next snapshot, because they take about as long to replay.
+const COMPUTED_BYTES_PER_LOG_BYTE: u64 = 16;
+
 /// The slots a group was founded with.
 pub type FoundingSlots = Arc<dyn Fn(GroupId) -> Vec<Slot> + Send + Sync>;
 
@@ -46,10 +50,18 @@ pub struct Upkeep {
     pub floor: watch::Sender<u64>,
 }
 
+/// The newest snapshot that was noticed, and the keyspace's count of computed bytes at that time.
+#[derive(Default)]
+struct Covered {
+    index: Option<u64>,
+    computed_bytes: u64,
+}
+
 impl Upkeep {
     /// Runs until it is aborted with its group.
     pub async fn run(self) {
         let mut resume = KeySlot::new(0).expect("0 is a key slot");
+        let mut covered = Covered::default();
         loop {
             // § Also on a disk that is short of space: a group without its slots cannot even answer reads.
             if self.group.leads() {
@@ -62,7 +74,7 @@ impl Upkeep {
             } else {
                 false
             };
-            self.snapshot().await;
+            self.snapshot(&mut covered).await;
             self.purge().await;
             free_flushed(self.group.keyspace()).await;
             if !more_due {
@@ -109,14 +121,19 @@ impl Upkeep {
         matches!(self.group.submit(chunk).await, ChunkOutcome::Replied { .. }) && more
     }
 
-    async fn snapshot(&self) {
+    async fn snapshot(&self, covered: &mut Covered) {
         self.group.state().metrics.log_bytes.set(self.log.bytes() as f64);
         let Applied { log_id, membership, .. } = self.group.state().applied();
         let Some(applied) = log_id else { return };
         let before = membership.voter_ids().filter(|voter| *voter < self.group.replica().0).count();
         let log_bytes_wanted = snapshot_at(self.log_bytes_max, before as u64);
-        let covers_more = self.log.snapshot_index() < Some(applied.index);
-        if !covers_more || self.log.bytes_since_snapshot() < log_bytes_wanted || self.space.is_short() {
+        let (index, computed_bytes) = (self.log.snapshot_index(), self.group.keyspace().computed_bytes());
+        if index != covered.index {
+            *covered = Covered { index, computed_bytes };
+        }
+        let replay_bytes =
+            self.log.bytes_since_snapshot() + (computed_bytes - covered.computed_bytes) / COMPUTED_BYTES_PER_LOG_BYTE;
+        if index >= Some(applied.index) || replay_bytes < log_bytes_wanted || self.space.is_short() {
             return;
         }
         // openraft forgets the request while it builds one: asked for again at the next tick.

@@ -24,11 +24,11 @@ use crate::slot::KeySlot;
 /// So many bytes count for an op.
 const BYTES_PER_OP: usize = 4096;
 
-/// Whether applying the entry can take much longer than its size suggests.
-pub fn may_take_long(entry: &Entry) -> bool {
+/// The most work that the entry may take beyond what its size suggests, in ops.
+pub fn extra_ops_max(entry: &Entry) -> usize {
     match &entry.payload {
-        EntryPayload::Normal(batch) => batch.0.get(batch::HEADER_BYTES..).is_some_and(op::may_take_long),
-        EntryPayload::Blank | EntryPayload::Membership(_) => false,
+        EntryPayload::Normal(batch) => batch.0.get(batch::HEADER_BYTES..).map_or(0, op::extra_bytes_max) / BYTES_PER_OP,
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
 }
 

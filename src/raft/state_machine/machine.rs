@@ -12,7 +12,7 @@ use crate::raft::blocking::blocking;
 use crate::raft::failpoints;
 use crate::raft::log::GroupLog;
 use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, SnapshotFile};
-use crate::raft::state_machine::apply::{apply_entry, may_take_long};
+use crate::raft::state_machine::apply::{apply_entry, extra_ops_max};
 use crate::raft::state_machine::group_state::{Applied, GroupState};
 use crate::raft::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
 use crate::raft::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -68,12 +68,13 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             {
                 failpoints::before("joint", self.state.id.0).await;
             }
-            applied += if may_take_long(&entry) {
+            let extra_ops = extra_ops_max(&entry);
+            applied += if extra_ops > APPLIED_AT_ONCE {
                 // § This thread answers heartbeats: seconds of work here would cause an election.
                 let state = self.state.clone();
                 blocking(move || apply_entry(&state, &entry)).await??
             } else {
-                apply_entry(&self.state, &entry)?
+                apply_entry(&self.state, &entry)? + extra_ops
             };
             if let Some(responder) = responder {
                 responder.send(());

@@ -8,7 +8,7 @@ use crate::keyspace::Value;
 use crate::protocol::{Args, Reply};
 
 commands! { [Bitmap]
-    "bitfield"    -2 [Write DenyOom] key(1, Update) access_by(bitfield_access) write(33, bitfield);
+    "bitfield"    -2 [Write DenyOom] key(1, Update) access_by(bitfield_access) edit(33, bitfield);
     "bitfield_ro" -2 [Readonly Fast] key(1, Read) read(bitfield_ro);
 }
 

@@ -7,7 +7,7 @@ use crate::command::spec::{Db, DbMut, commands};
 use crate::protocol::Reply;
 
 commands! { [Bitmap]
-    "setbit" 4 [Write DenyOom] key(1, Update) write(31, setbit);
+    "setbit" 4 [Write DenyOom] key(1, Update) edit(31, setbit);
     "getbit" 3 [Readonly Fast] key(1, Read) read(getbit);
 }
 

@@ -1,5 +1,7 @@
 //! Compare-and-set and compare-and-delete: SET with IFEQ, and DELIFEQ.
 
+use bytes::Bytes;
+
 use crate::command::errors::WireError;
 use crate::command::families::string::options::{Form, GET, Options};
 use crate::command::parse::Argv;
@@ -18,7 +20,15 @@ pub fn set_if_equal(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Repl
     let (key, value) = (args.word()?, args.value()?);
     let options = Options::parse(args, Form::Set)?;
     let expiry = options.expiry(db.now(), "set")?;
-    let is_equal = holds(key, options.if_equal.ok_or(WireError::Syntax)?, db)?;
+    let expected = options.if_equal.ok_or(WireError::Syntax)?;
+    let is_equal = holds(key, expected, db)?;
+    let value = match value {
+        // A value that shared the entry's memory would keep the old one alive beside it, where nothing counts it.
+        Value::Shared(shared) if is_equal && expected.len() > shared.len() / 8 => {
+            Value::Shared(db.compute(shared.len(), || Bytes::copy_from_slice(&shared.to_bytes())).into())
+        }
+        Value::Shared(_) | Value::Slice(_) => value,
+    };
     if options.has(GET) {
         reply_value(db.read_string(key, reply)?.as_ref(), reply);
     } else if is_equal {
