@@ -240,7 +240,12 @@ impl Node {
     pub fn start(&mut self) {
         assert!(self.child.is_none(), "the node runs already");
         let log = File::options().create(true).append(true).open(self.log_path()).expect("a log file");
-        let child = Command::new(&self.program[0])
+        let mut command = Command::new(&self.program[0]);
+        // Variables that steer the tests, or the developer's own node, are not this node's settings.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"KVORUM_")) {
+            command.env_remove(name);
+        }
+        let child = command
             .args(&self.program[1..])
             .args(&self.flags)
             .envs(&self.environment)
