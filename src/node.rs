@@ -110,7 +110,7 @@ async fn serve(
     serve_pages(&config, node.clone(), rendered.clone(), health_seen, stopped.clone(), &mut from_start).await?;
 
     let Some(opened) = open_unless_stopped(&config, &mut signal).await? else { return Ok(End::Stop) };
-    password::check(&loaded, &opened.1.record)?;
+    password::check(&loaded, &opened.1.record).await?;
     loaded.names_bind.then(|| bind_file::keep(&config)).transpose()?;
     let suspect = rollback::suspect(&config, &opened)?;
     let formation = formation_config(&config, opened.1.record.info());

@@ -94,9 +94,13 @@ pub(crate) fn load_unchecked(
     let names_bind = layered.iter().chain(flags).any(is_bind);
     let strongest = layered.extract_if(.., |flag| is_bind(flag)).last();
     layered.extend(strongest.filter(|_| !flags.iter().any(is_bind)));
-    let config = ServerFlags::try_parse_from(words(&layered, flags))?.config;
+    let mut config = ServerFlags::try_parse_from(words(&layered, flags))?.config;
+    config.announce_host.take_if(|host| host.is_empty());
     let source = ServerFlags::command().try_get_matches_from(words(&[], flags))?.value_source("requirepass");
-    let removes_password = source == Some(ValueSource::CommandLine) && config.requirepass.0.is_empty();
+    // An empty flag beside a password from elsewhere is more likely an unset variable in a script than a decision.
+    let is_password = |flag: &String| flag.strip_prefix("--requirepass=").is_some_and(|password| !password.is_empty());
+    let removes_password =
+        source == Some(ValueSource::CommandLine) && config.requirepass.0.is_empty() && !layered.iter().any(is_password);
     Ok(LoadedConfig { config, file, names_bind, removes_password, warnings: Vec::new() })
 }
 

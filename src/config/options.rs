@@ -214,6 +214,8 @@ fn parse_bind(text: &str) -> Result<IpAddr, String> {
 
 fn parse_announced_host(text: &str) -> Result<String, String> {
     match (normalized_host(text), text.parse::<HostPort>()) {
+        // What an unset variable in a script leaves; `load` takes it as no host.
+        _ if text.is_empty() => Ok(String::new()),
         (Some(host), _) if is_wildcard(&host) => Err(format!("{host} is not an address that others can connect to")),
         (Some(host), _) => Ok(host),
         (None, Ok(HostPort { host, port })) => {

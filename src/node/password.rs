@@ -1,12 +1,18 @@
 //! Checks at startup that a member has not lost its password. `admin/password_record.rs` keeps the record.
 
+use futures_util::future::join_all;
+
 use crate::admin::{self, NodeError};
+use crate::cluster::{FIRST_LEVEL, Topology};
 use crate::config::LoadedConfig;
 use crate::raft::{self, Membership, NodeRecord};
 
+const ADVICE: &str = "was started without one: set --requirepass or KVORUM_REQUIREPASS. To remove the password on \
+                      purpose, take it out of the environment and the config file, and start once with --requirepass \"\"";
+
 /// Refuses to start a node that has peers and whose password is missing by accident; otherwise updates the record.
 /// Call it with the data directory locked, before the node talks to anybody.
-pub fn check(loaded: &LoadedConfig, record: &NodeRecord) -> Result<(), NodeError> {
+pub async fn check(loaded: &LoadedConfig, record: &NodeRecord) -> Result<(), NodeError> {
     let directory = &loaded.config.data_dir;
     if !loaded.config.requirepass.0.is_empty() {
         return match admin::record_password(directory) {
@@ -18,24 +24,33 @@ pub fn check(loaded: &LoadedConfig, record: &NodeRecord) -> Result<(), NodeError
             recorded => Ok(recorded?),
         };
     }
-    if !admin::had_password(directory)? {
-        return Ok(());
+    let had_password = admin::had_password(directory)?;
+    if let Some(topology) = topology_with_peers(record).filter(|_| !loaded.removes_password) {
+        if had_password {
+            return Err(format!("this node is a member of a cluster and had a password, but {ADVICE}").into());
+        }
+        // Release 0.1 kept no record, so until the upgrade is complete the peers have to tell.
+        if topology.level() == FIRST_LEVEL && any_peer_has_password(topology, record).await {
+            return Err(format!("this node's peers have a password, but it {ADVICE}").into());
+        }
     }
-    if has_peers(record) && !loaded.removes_password {
-        return Err(
-            "this node is a member of a cluster and had a password, but was started without one: set --requirepass or \
-             KVORUM_REQUIREPASS. To remove the password on purpose, start it once with --requirepass \"\""
-                .into(),
-        );
+    if had_password {
+        tracing::warn!("this node had a password and now runs without one");
+        admin::forget_password(directory)?;
     }
-    tracing::warn!("this node had a password and now runs without one");
-    Ok(admin::forget_password(directory)?)
+    Ok(())
 }
 
-fn has_peers(record: &NodeRecord) -> bool {
-    match &record.membership {
-        Membership::Empty => false,
-        Membership::Planned(plan) => plan.topology().nodes().len() > 1,
-        Membership::Member { topology, .. } => topology.nodes().len() > 1,
-    }
+fn topology_with_peers(record: &NodeRecord) -> Option<&Topology> {
+    let topology: &Topology = match &record.membership {
+        Membership::Empty => return None,
+        Membership::Planned(plan) => plan.topology(),
+        Membership::Member { topology, .. } => topology,
+    };
+    (topology.nodes().len() > 1).then_some(topology)
+}
+
+async fn any_peer_has_password(topology: &Topology, record: &NodeRecord) -> bool {
+    let peers = topology.nodes().iter().filter(|(node, _)| **node != record.node);
+    join_all(peers.map(|(_, info)| raft::demands_password(info.address()))).await.contains(&true)
 }

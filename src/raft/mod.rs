@@ -37,6 +37,7 @@ mod types;
 
 pub use batch::CHUNK_BYTES_MAX;
 pub use blocking::blocking;
+pub(crate) use bootstrap::formation::demands_password;
 pub use bootstrap::{FormationConfig, FormationError, Formed, Newcomer, form, power_loss};
 pub use disk::{JOIN_ANEW, Membership, NodeFile, NodeRecord, replace_file};
 pub(crate) use disk::{is_full, named, sync_directory};

@@ -21,7 +21,6 @@ fn an_address_that_nobody_could_connect_to_is_refused() {
         ("--announce-host", "localhost:7001", "--announce-host localhost --announce-port 7001"),
         ("--announce-host", "[::1]:7001", "--announce-host ::1 --announce-port 7001"),
         ("--announce-host", "redis://localhost", "not a host name"),
-        ("--announce-host", "", "not a host name"),
         ("--announce-host", "a,b", "not a host name"),
         ("--announce-host", "127.0.0.256", "not a host name"),
         ("--announce-host", "0.0.0.0", "not an address that others can connect to"),
@@ -35,10 +34,12 @@ fn an_address_that_nobody_could_connect_to_is_refused() {
 
 #[test]
 fn an_announced_address_is_normalized() {
-    let cluster = Cluster::start(1, &["--announce-host", "[0:0::1]"]);
-    let node = &cluster.nodes[0];
-    let told = nodes_told_at(node.host, node);
-    assert!(told.contains(&format!(" ::1:{}@", node.port)), "{told}");
+    for (given, announced) in [("[0:0::1]", "::1"), ("", "127.0.0.1")] {
+        let cluster = Cluster::start(1, &["--announce-host", given]);
+        let node = &cluster.nodes[0];
+        let told = nodes_told_at(node.host, node);
+        assert!(told.contains(&format!(" {announced}:{}@", node.port)), "{told}");
+    }
 }
 
 #[test]

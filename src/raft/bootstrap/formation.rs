@@ -364,6 +364,12 @@ pub(in crate::raft) async fn call(
     read_reply(&mut stream, &mut buffer).await
 }
 
+/// Whether the node at this client address answers, and asks for a password.
+pub(crate) async fn demands_password(address: Address) -> bool {
+    let answer = tokio::time::timeout(PROBE_WAIT_MAX, call(&address, None, &[b"ECHO", b"?"])).await;
+    matches!(answer, Ok(Ok(Err(text))) if text.starts_with("NOAUTH"))
+}
+
 fn put_request(request: &mut Vec<u8>, words: &[&[u8]]) {
     request.extend(format!("*{}\r\n", words.len()).as_bytes());
     for word in words {
