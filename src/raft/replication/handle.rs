@@ -398,6 +398,10 @@ impl Replication {
         if let Some(group) = self.groups().iter().find(lacks_slots) {
             return Err(format!("group {} has not logged its slots yet", group.id()));
         }
+        // A ready node never answers CLUSTER INFO with "fail" for this reason.
+        if !self.is_formed() {
+            return Err("the cluster is still being founded".to_owned());
+        }
         // One that is to leave its group may never hear of what is committed.
         let stays =
             |group: &Group| topology.group(group.id()).is_some_and(|info| info.replicas.contains_key(&group.replica()));
