@@ -98,7 +98,8 @@ async fn serve(
     let mut config = loaded.config.clone();
     let started = Instant::now();
     let clients_max = open_files::make_room_for_clients(&mut config)?;
-    let parameters = Arc::new(ConfigTable::new(&config).with_clients_max(clients_max));
+    let memory_bytes = platform::memory_bytes_max().unwrap_or(0);
+    let parameters = Arc::new(ConfigTable::new(&config).with_clients_max(clients_max).with_memory_bytes(memory_bytes));
     let (health, health_seen) = watch::channel(Health { ready: false, reason: "starting".to_owned() });
     let (stop, stopped) = watch::channel(false);
     let mut signal = Box::pin(admin::watch_shutdown(config.exit_with_parent)?);

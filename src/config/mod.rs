@@ -20,4 +20,6 @@ pub(crate) use load::{is_setting_variable, load_unchecked};
 pub use options::Config;
 pub use parameters::TCP_BACKLOG;
 pub use table::{ConfigTable, Tunables};
-pub use units::{Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, ReadMode, Secret, YesNo};
+pub use units::{
+    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, YesNo,
+};

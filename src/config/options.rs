@@ -9,8 +9,8 @@ use std::time::Duration;
 use clap::{Args, value_parser};
 
 use super::units::{
-    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, ReadMode, Secret, YesNo, is_wildcard,
-    normalized_host, percentiles,
+    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, YesNo,
+    is_wildcard, normalized_host, percentiles,
 };
 
 /// Round-trip time between nodes that the timers allow for.
@@ -162,10 +162,17 @@ pub struct Config {
     /// Pause a client whose unsent replies exceed this size, until it reads some of them.
     #[arg(long, default_value = "1gb", value_name = "SIZE", help_heading = "Limits")]
     pub client_output_limit: ByteSize,
-    /// Eviction policy. There is no memory limit yet, so this only selects whether OBJECT FREQ or OBJECT IDLETIME
-    /// works.
+    /// Most memory that data may take on each node: a size, or a percentage (60%) of the container's or machine's
+    /// memory; 0 means no limit.
+    #[arg(long, default_value = "0", value_name = "SIZE|PERCENT", help_heading = "Limits")]
+    pub maxmemory: MemoryLimit,
+    /// Which keys to evict at --maxmemory. With noeviction, writes that need more memory are refused.
     #[arg(long, value_enum, default_value = "noeviction", value_name = "POLICY", help_heading = "Limits")]
     pub maxmemory_policy: EvictionPolicy,
+    /// How many keys the lru, lfu and ttl policies compare for each eviction.
+    #[arg(long, default_value_t = 5, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=64),
+          help_heading = "Limits")]
+    pub maxmemory_samples: u32,
     /// Number of worker threads; 0 means one per two cores, up to 16.
     #[arg(long, default_value_t = 0, value_name = "COUNT", value_parser = value_parser!(u32).range(0..=256),
           help_heading = "Limits")]

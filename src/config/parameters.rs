@@ -25,6 +25,8 @@ pub(super) enum Kind {
         min: u64,
         max: u64,
     },
+    /// Bytes as for `Memory`, or a percentage, which is kept as such.
+    MemoryLimit,
     OneOf(&'static [&'static str]),
     /// Up to 16 percentiles from 0 to 100, separated by blanks.
     Percentiles,
@@ -71,6 +73,8 @@ const POLICIES: Kind = Kind::OneOf(&[
     "allkeys-lfu",
     "allkeys-random",
     "noeviction",
+    "volatile-weighted",
+    "allkeys-weighted",
 ]);
 const LOG_LEVELS: Kind = Kind::OneOf(&["debug", "verbose", "notice", "warning", "nothing"]);
 /// Whatever is said, each acknowledged write is on disk, and the stop has a deadline.
@@ -83,6 +87,7 @@ const MB: u64 = 1 << 20;
 /// Connections the kernel may complete before they are accepted; its own `somaxconn` may allow fewer.
 pub const TCP_BACKLOG: i32 = 4096;
 
+pub(super) const MAXMEMORY: &str = "maxmemory";
 pub(super) const OUTPUT_LIMIT: &str = "client-output-limit";
 pub(super) const OUTPUT_LIMITS: &str = "client-output-buffer-limit";
 pub(super) const OUTPUT_LIMIT_MIN: u64 = MB;
@@ -180,7 +185,9 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     live("latency-tracking-info-percentiles", Kind::Percentiles, |config| {
         config.latency_tracking_info_percentiles.clone()
     }),
+    live(MAXMEMORY, Kind::MemoryLimit, |config| config.maxmemory.to_string()),
     live("maxmemory-policy", POLICIES, |config| config.maxmemory_policy.to_string()),
+    live("maxmemory-samples", Kind::Integer { min: 1, max: 64 }, |config| config.maxmemory_samples.to_string()),
     // Settings that a restart changes.
     started_with("port", |config| config.port.to_string()),
     started_with("peer-port", |config| config.peer_port().to_string()),
@@ -244,7 +251,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     fixed("replicaof", "").or("slaveof"),
     row("save", Kind::Only(""), Initial::Text(""), Change::Allowed),
     row("appendonly", Kind::Only("yes"), Initial::Text("yes"), Change::Allowed),
-    row("maxmemory", Kind::Memory { min: 0, max: 0 }, Initial::Text("0"), Change::Allowed),
     row("replica-read-only", Kind::Only("yes"), Initial::Text("yes"), Change::Allowed).or("slave-read-only"),
     row("cluster-require-full-coverage", Kind::Only("no"), Initial::Text("no"), Change::Allowed),
     row("cluster-allow-reads-when-down", Kind::Only("no"), Initial::Text("no"), Change::Allowed),
@@ -296,7 +302,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     remembered("aof-rewrite-incremental-fsync", Kind::YesNo, "yes"),
     remembered("aof-timestamp-enabled", Kind::YesNo, "no"),
     remembered("stop-writes-on-bgsave-error", Kind::YesNo, "yes"),
-    remembered("maxmemory-samples", Kind::Integer { min: 1, max: 64 }, "5"),
     remembered("maxmemory-eviction-tenacity", Kind::Integer { min: 0, max: 100 }, "10"),
     remembered("lfu-log-factor", SECONDS, "10"),
     remembered("lfu-decay-time", SECONDS, "1"),

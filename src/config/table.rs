@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use super::load::text_flags;
 use super::options::Config;
 use super::parameters::{
-    Change, Initial, Kind, OUTPUT_LIMIT, OUTPUT_LIMIT_MAX, OUTPUT_LIMIT_MIN, OUTPUT_LIMITS, PARAMETERS, Parameter,
-    redis_hard_limit,
+    Change, Initial, Kind, MAXMEMORY, OUTPUT_LIMIT, OUTPUT_LIMIT_MAX, OUTPUT_LIMIT_MIN, OUTPUT_LIMITS, PARAMETERS,
+    Parameter, redis_hard_limit,
 };
 use super::rewrite::rewritten;
-use super::units::{ByteSize, EvictionPolicy, LogLevel, Secret, YesNo, percentiles};
+use super::units::{ByteSize, EvictionPolicy, LogLevel, MemoryLimit, Secret, YesNo, percentiles};
 
 /// Longest text of a parameter; keeps one CONFIG SET from holding 512 MB for ever.
 const TEXT_LEN_MAX: usize = 64 << 10;
@@ -46,6 +46,9 @@ pub struct Tunables {
     pub latency_percentiles: Vec<f64>,
     pub log_level: LogLevel,
     pub eviction_policy: EvictionPolicy,
+    /// `maxmemory` on this node, with a percentage resolved. 0 is no limit.
+    pub maxmemory_bytes: u64,
+    pub maxmemory_samples: usize,
 }
 
 /// Current values of all parameters of one node.
@@ -57,6 +60,8 @@ pub struct ConfigTable {
     tunables: ArcSwap<Tunables>,
     /// The process may open no more sockets.
     clients_max: u32,
+    /// The memory that a percentage in `maxmemory` refers to; 0 if unknown.
+    memory_bytes: u64,
 }
 
 impl ConfigTable {
@@ -66,12 +71,18 @@ impl ConfigTable {
             Initial::Setting(setting) => setting(config),
         };
         let values: Values = PARAMETERS.iter().map(|parameter| (parameter.name, initial_text(parameter))).collect();
-        let tunables = ArcSwap::from_pointee(Tunables::from_values(&values));
-        Self { values: Mutex::new(values), changed: Mutex::default(), tunables, clients_max: u32::MAX }
+        let tunables = ArcSwap::from_pointee(Tunables::from_values(&values, 0));
+        Self { values: Mutex::new(values), changed: Mutex::default(), tunables, clients_max: u32::MAX, memory_bytes: 0 }
     }
 
     pub fn with_clients_max(self, clients_max: u32) -> Self {
         Self { clients_max, ..self }
+    }
+
+    /// Sets the memory that a percentage in `maxmemory` refers to. Without it, a percentage means no limit.
+    pub fn with_memory_bytes(self, memory_bytes: u64) -> Self {
+        self.tunables.store(Arc::new(Tunables::from_values(&self.values.lock(), memory_bytes)));
+        Self { memory_bytes, ..self }
     }
 
     /// Hot path: one atomic load.
@@ -89,7 +100,12 @@ impl ConfigTable {
                 .chain(parameter.alias.map(|alias| (alias, parameter.name)))
         });
         let matching = names.filter(|(shown, _)| glob_matches(pattern.as_bytes(), shown.as_bytes()));
-        let mut found: Vec<_> = matching.map(|(shown, name)| (shown, values[name].clone())).collect();
+        let value = |name| match name {
+            // Tools parse this as a number of bytes.
+            MAXMEMORY => self.tunables.load().maxmemory_bytes.to_string(),
+            _ => values[name].clone(),
+        };
+        let mut found: Vec<_> = matching.map(|(shown, name)| (shown, value(name))).collect();
         found.sort_unstable();
         found
     }
@@ -116,7 +132,7 @@ impl ConfigTable {
             );
             align_output_limits(&mut next, parameter.name);
         }
-        let tunables = Tunables::from_values(&next);
+        let tunables = Tunables::from_values(&next, self.memory_bytes);
         let (asked_for, most) = (tunables.maxclients, self.clients_max as usize);
         if asked_for > most && asked_for != self.tunables.load().maxclients {
             return Err(format!(
@@ -160,7 +176,9 @@ impl Kind {
     /// As a person would write it in the file. A password of digits is no number.
     fn file_value(self, text: &str) -> toml_edit::Value {
         let number = match self {
-            Self::Integer { .. } | Self::Clamped { .. } | Self::Memory { .. } => text.parse::<i64>().ok(),
+            Self::Integer { .. } | Self::Clamped { .. } | Self::Memory { .. } | Self::MemoryLimit => {
+                text.parse::<i64>().ok()
+            }
             Self::YesNo | Self::OneOf(_) | Self::Percentiles | Self::Text | Self::OutputLimits | Self::Only(_) => None,
         };
         number.map_or_else(|| text.into(), Into::into)
@@ -179,6 +197,11 @@ impl Kind {
                 let size: ByteSize = text.parse().map_err(|_| "argument must be a memory value".to_string())?;
                 in_bounds(size.0, min, max)
             }
+            Self::MemoryLimit => match text.parse::<MemoryLimit>() {
+                Ok(limit) => Ok(limit.to_string()),
+                Err(reason) if text.ends_with('%') => Err(reason),
+                Err(_) => Err("argument must be a memory value".to_string()),
+            },
             Self::OneOf(words) => one_of(words, text)
                 .ok_or_else(|| format!("argument(s) must be one of the following: {}", words.join(", "))),
             Self::Percentiles => percentiles(text).map(|_| text.to_string()),
@@ -250,7 +273,7 @@ fn output_limits(text: &str, current: &str) -> Result<String, String> {
 
 impl Tunables {
     /// Every value was normalized by its row's kind, initial values included (a test holds them to it).
-    fn from_values(values: &Values) -> Self {
+    fn from_values(values: &Values, memory_bytes: u64) -> Self {
         fn number<N: TryFrom<i64>>(values: &Values, name: &str) -> N {
             let number = values[name].parse::<i64>().ok().and_then(|number| N::try_from(number).ok());
             number.expect("the row's bounds keep the number within its type")
@@ -258,6 +281,7 @@ impl Tunables {
         fn word<W: ValueEnum>(values: &Values, name: &str) -> W {
             W::from_str(&values[name], true).expect("the row lists only words of this type")
         }
+        let maxmemory: MemoryLimit = values[MAXMEMORY].parse().expect("the row takes only memory limits");
         let password = &values["requirepass"];
         Self {
             maxclients: number(values, "maxclients"),
@@ -274,6 +298,8 @@ impl Tunables {
             latency_percentiles: percentiles(&values["latency-tracking-info-percentiles"]).unwrap_or_default(),
             log_level: word(values, "loglevel"),
             eviction_policy: word(values, "maxmemory-policy"),
+            maxmemory_bytes: maxmemory.bytes_of(memory_bytes),
+            maxmemory_samples: number(values, "maxmemory-samples"),
         }
     }
 }

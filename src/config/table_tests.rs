@@ -107,7 +107,6 @@ fn what_would_promise_what_kvorum_does_not_do_is_refused() {
         ("min-slaves-to-write", "1"),
         ("cluster-allow-reads-when-down", "yes"),
         ("cluster-require-full-coverage", "yes"),
-        ("maxmemory", "1mb"),
         ("maxmemory-clients", "1mb"),
         ("cluster-announce-hostname", "a.example"),
         ("cluster-preferred-endpoint-type", "hostname"),
@@ -231,6 +230,29 @@ fn set_changes_what_tunables_and_get_show() {
 }
 
 #[test]
+fn maxmemory_is_answered_in_bytes_and_rewritten_as_it_was_given() {
+    let table = ConfigTable::new(&loaded("maxmemory = '60%'")).with_memory_bytes(1000);
+    assert_eq!((table.tunables().maxmemory_bytes, one(&table, "maxmemory")), (600, "600".to_owned()));
+    for (given, bytes, written) in [("25%", 250, "\"25%\""), ("2MB", 2 << 20, "2097152"), ("0%", 0, "0")] {
+        table.set(&[("maxmemory", given)]).unwrap();
+        assert_eq!((table.tunables().maxmemory_bytes, one(&table, "maxmemory")), (bytes, bytes.to_string()));
+        assert_eq!(table.rewritten("").unwrap(), format!("maxmemory = {written}\n"));
+    }
+    for wrong in ["101%", "-1%", "1.5%", "%", "1mb%", "-1", "", "much"] {
+        assert!(table.set(&[("maxmemory", wrong)]).is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn every_eviction_policy_can_be_set() {
+    let table = table();
+    for policy in EvictionPolicy::value_variants() {
+        table.set(&[("maxmemory-policy", &policy.to_string())]).unwrap();
+        assert_eq!(table.tunables().eviction_policy, *policy);
+    }
+}
+
+#[test]
 fn an_alias_sets_the_same_value() {
     let table = table();
     table.set(&[("hash-max-ziplist-entries", "7")]).unwrap();
@@ -242,7 +264,8 @@ fn refusals_are_in_the_words_of_redis() {
     let failed =
         |name: &str, reason: &str| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}");
     let policies = "argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, \
-                    volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction";
+                    volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, volatile-weighted, \
+                    allkeys-weighted";
     let table: [(&str, &str, String); 13] = [
         ("nope", "1", "ERR Unknown option or number of arguments for CONFIG SET - 'nope'".to_string()),
         ("port", "1", failed("port", "can't set immutable config")),
@@ -300,7 +323,9 @@ fn loaded(text: &str) -> Config {
 fn what_has_an_effect_is_the_same_after_a_rewrite_and_a_restart() {
     let table = table();
     let set = [
+        ("maxmemory", "100mb"),
         ("maxmemory-policy", "allkeys-lfu"),
+        ("maxmemory-samples", "9"),
         ("latency-tracking-info-percentiles", "50 99.99"),
         ("client-output-buffer-limit", "normal 0 0 0"),
         ("requirepass", "a\nb"),

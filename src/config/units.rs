@@ -11,6 +11,14 @@ use clap::ValueEnum;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
+/// The value of `maxmemory`: a size such as `4gb`, or a share such as `60%`. Zero means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemoryLimit {
+    Bytes(ByteSize),
+    /// A share, at most 100, of the memory that the node's container or machine has.
+    Percent(u8),
+}
+
 /// A TCP address whose host may be a name. IPv6 literals are written in brackets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPort {
@@ -72,7 +80,8 @@ pub enum YesNo {
     No,
 }
 
-/// Redis's eviction policies. Until a memory limit is set the choice only decides what OBJECT FREQ may answer.
+/// Which keys are evicted at the memory limit: Redis's policies, and the two weighted ones, which combine a key's idle
+/// time, size and hit count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum EvictionPolicy {
     Noeviction,
@@ -83,6 +92,8 @@ pub enum EvictionPolicy {
     VolatileLfu,
     VolatileRandom,
     VolatileTtl,
+    AllkeysWeighted,
+    VolatileWeighted,
 }
 
 const PERCENTILES_MAX: usize = 16;
@@ -167,6 +178,42 @@ impl fmt::Display for ByteSize {
         match exact {
             Some((suffix, unit)) => write!(f, "{}{suffix}", self.0 / unit),
             None => write!(f, "{}", self.0),
+        }
+    }
+}
+
+impl MemoryLimit {
+    /// The limit in bytes on a node that may use `memory_bytes`.
+    pub fn bytes_of(self, memory_bytes: u64) -> u64 {
+        match self {
+            Self::Bytes(size) => size.0,
+            Self::Percent(percent) => {
+                u64::try_from(u128::from(memory_bytes) * u128::from(percent) / 100).unwrap_or(u64::MAX)
+            }
+        }
+    }
+}
+
+impl FromStr for MemoryLimit {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let Some(digits) = text.trim().strip_suffix('%') else {
+            return text.parse().map(Self::Bytes).map_err(|error| format!("{error}; or give a percentage, like 60%"));
+        };
+        match digits.parse() {
+            Ok(0) => Ok(Self::Bytes(ByteSize(0))),
+            Ok(percent @ 1..=100) => Ok(Self::Percent(percent)),
+            Ok(_) | Err(_) => Err("a percentage must be a whole number from 0 to 100".to_string()),
+        }
+    }
+}
+
+impl fmt::Display for MemoryLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Bytes(size) => write!(f, "{}", size.0),
+            Self::Percent(percent) => write!(f, "{percent}%"),
         }
     }
 }

@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 
 use socket2::SockRef;
 
-fn is_native() -> bool {
+pub(super) fn is_native() -> bool {
     static PORTABLE: LazyLock<bool> = LazyLock::new(|| std::env::var_os("_KVORUM_PORTABLE").is_some());
     cfg!(target_os = "linux") && !(cfg!(debug_assertions) && *PORTABLE)
 }
@@ -54,7 +54,7 @@ pub fn limit_unsent_bytes(socket: &SockRef<'_>, bytes: u32) -> io::Result<()> {
     socket.set_send_buffer_size(bytes as usize)
 }
 
-/// The text of a file below /proc. Empty if it cannot be read, and in the fallback.
+/// The text of a file below /proc or /sys. Empty if it cannot be read, and in the fallback.
 pub fn proc_text(path: &str) -> String {
     if is_native() { fs::read_to_string(path).unwrap_or_default() } else { String::new() }
 }
@@ -68,7 +68,7 @@ pub fn boot_id() -> Vec<u8> {
 }
 
 /// Empty unless the command succeeds.
-fn output_of(command: &mut Command) -> Vec<u8> {
+pub(super) fn output_of(command: &mut Command) -> Vec<u8> {
     command.output().ok().filter(|output| output.status.success()).map(|output| output.stdout).unwrap_or_default()
 }
 

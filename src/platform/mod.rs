@@ -2,6 +2,8 @@
 
 mod linux;
 mod listen;
+mod memory;
 
 pub use linux::{boot_id, direct_write_flags, limit_unsent_bytes, proc_text, reserve_space};
 pub use listen::listen;
+pub use memory::memory_bytes_max;
