@@ -1,99 +1,178 @@
-//! The differential test: seeded random commands go to a Kvorum node and to a real Valkey or Redis, the *oracle*, and
-//! the replies must be the same bytes, in RESP2 and in RESP3. To cover a new command, add its template to `cases.rs`.
+//! The differential test: seeded random commands go to a Kvorum node and to a real Valkey or Redis, the *oracle*. The
+//! replies must agree, in RESP2 and in RESP3, and so must the contents of all keys after each pipeline. To cover a new
+//! command, add its template to its family's file in `cases/`.
 //!
 //! | variable | sets |
 //! |---|---|
 //! | `KVORUM_ORACLE` | the oracle's program; by default `valkey-server`, else `redis-server` |
+//! | `KVORUM_DIFFERENTIAL_FAMILY` | the one family to run; by default each in turn |
 //! | `KVORUM_DIFFERENTIAL_SEED` | the seed |
-//! | `KVORUM_DIFFERENTIAL_COMMANDS` | the number of commands per protocol |
+//! | `KVORUM_DIFFERENTIAL_COMMANDS` | the number of commands per family and protocol |
+//! | `KVORUM_DIFFERENTIAL_SECONDS` | instead of that number, the time per family and protocol |
 
 mod cases;
 pub mod oracle;
+mod reply;
 mod template;
 
-use std::io::{BufRead, Read};
+use std::collections::VecDeque;
+use std::time::Instant;
 
-use self::oracle::Oracle;
+use self::cases::{BACKGROUND, FAMILIES, Family};
+use self::oracle::{Oracle, Version};
+use self::reply::{Compare, Reply, SHOWN_ITEMS_MAX, exact, show, unordered};
+use self::template::Templates;
 use crate::cluster::harness::{Cluster, Connection, encode};
 use crate::faults::random::Random;
 
 const SEED: u64 = 1;
-const COMMAND_COUNT: u64 = 20_000;
-/// Commands are sent in pipelines of up to this many, so that reads also ride along behind writes.
+const COMMAND_COUNT: u64 = 6_000;
+/// Commands are sent in pipelines of up to this many templates, so that reads also ride along behind writes.
 const PIPELINE_MAX: usize = 24;
+/// One template in so many comes from [`BACKGROUND`].
+const BACKGROUND_ONE_IN: usize = 24;
+/// A failure shows this many commands, which covers a pipeline.
+const HISTORY_MAX: usize = 30;
 
 type Request = Vec<Vec<u8>>;
 
+/// Kvorum and the oracle.
+struct Servers {
+    connections: [Connection; 2],
+    /// The last requests drawn from templates.
+    history: VecDeque<Request>,
+    /// The variables that repeat this run.
+    replay: String,
+}
+
 #[test]
 fn random_commands_get_the_oracles_replies_in_resp2() {
-    compare("2");
+    compare_in("2");
 }
 
 #[test]
 fn random_commands_get_the_oracles_replies_in_resp3() {
-    compare("3");
+    compare_in("3");
 }
 
-fn compare(protocol: &str) {
+fn compare_in(protocol: &str) {
     let Some(oracle) = Oracle::start() else {
         return println!("SKIPPED: the differential test needs valkey-server or redis-server");
     };
     let cluster = Cluster::start(1, &["--appendfsync", "no"]);
-    let mut servers = [cluster.nodes[0].connect(), oracle.connect()];
-    let templates = cases::known_to(&mut servers[1]);
-    for server in &mut servers {
-        server.send(&["HELLO", protocol]).expect("sends");
-        assert_ne!(read_reply(server)[0], b'-', "HELLO {protocol}");
-    }
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
-    let seed = number("KVORUM_DIFFERENTIAL_SEED", SEED);
-    let mut random = Random::new(seed);
-    let mut history: Vec<Request> = Vec::new();
-    while (history.len() as u64) < number("KVORUM_DIFFERENTIAL_COMMANDS", COMMAND_COUNT) {
-        let length = 1 + random.below(PIPELINE_MAX);
-        let drawn = std::iter::repeat_with(|| template::draw(&templates, &mut random));
-        let pipeline: Vec<Request> = drawn.filter(|request| !cases::is_disputed(request)).take(length).collect();
-        let bytes: Vec<u8> = pipeline.iter().flat_map(|request| encode(request)).collect();
-        servers.iter_mut().for_each(|server| server.send_raw(&bytes).expect("sends"));
-        for request in pipeline {
-            history.push(request);
-            let [ours, theirs] = servers.each_mut().map(read_reply);
-            let recent = || history[history.len().saturating_sub(20)..].iter().map(show_request).collect::<Vec<_>>();
-            assert!(
-                ours == theirs,
-                "replay with KVORUM_DIFFERENTIAL_SEED={seed}; the last commands:\n{}\nKvorum: {}\noracle: {}",
-                recent().join("\n"),
-                show(&ours),
-                show(&theirs),
-            );
+    let chosen = std::env::var("KVORUM_DIFFERENTIAL_FAMILY").ok();
+    let is_chosen = |family: &&Family| chosen.as_ref().is_none_or(|name| name == family.name);
+    assert!(FAMILIES.iter().any(|family| is_chosen(&family)), "no family is named {chosen:?}");
+    for family in FAMILIES.iter().filter(is_chosen) {
+        let mut connections = [cluster.nodes[0].connect(), oracle.connect()];
+        for connection in &mut connections {
+            assert_eq!(connection.call(&["FLUSHALL"]).expect("answers").text(), "OK");
+            connection.send(&["HELLO", protocol]).expect("sends");
+            assert_ne!(Reply::read(connection.reader()).kind, b'-', "HELLO {protocol}");
         }
+        let count = compare_family(family, oracle.version(), connections);
+        println!("{}: {count} commands agree in RESP{protocol}", family.name);
     }
 }
 
-/// The bytes of one whole reply, in either protocol.
-fn read_reply(server: &mut Connection) -> Vec<u8> {
-    let (mut bytes, mut frames_left) = (Vec::new(), 1);
-    while frames_left > 0 {
-        let start = bytes.len();
-        assert!(server.reader().read_until(b'\n', &mut bytes).expect("answers") > 0, "the connection was closed");
-        let count = String::from_utf8_lossy(&bytes[start + 1..]).trim().parse::<u64>();
-        frames_left -= 1;
-        match (bytes[start], count) {
-            (b'$' | b'=', Ok(length)) => {
-                server.reader().take(length + 2).read_to_end(&mut bytes).expect("answers");
+/// Returns the number of commands drawn.
+fn compare_family(family: &Family, oracle: Version, connections: [Connection; 2]) -> u64 {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    let seed = number("KVORUM_DIFFERENTIAL_SEED").unwrap_or(SEED);
+    let (started, mut count) = (Instant::now(), 0);
+    let is_done = |count| match number("KVORUM_DIFFERENTIAL_SECONDS") {
+        Some(seconds) => started.elapsed().as_secs() >= seconds,
+        None => count >= number("KVORUM_DIFFERENTIAL_COMMANDS").unwrap_or(COMMAND_COUNT),
+    };
+    let own = known_templates(family, oracle);
+    let background: Vec<_> = BACKGROUND.templates.iter().map(|template| (*template, BACKGROUND.compare)).collect();
+    let mut templates = Templates { pools: family.pools, random: Random::new(seed) };
+    let mut servers = Servers { connections, history: VecDeque::new(), replay: String::new() };
+    while !own.is_empty() && !is_done(count) {
+        let mut pipeline = Vec::new();
+        for _ in 0..=templates.random.below(PIPELINE_MAX) {
+            let source = if templates.random.below(BACKGROUND_ONE_IN) == 0 { &background } else { &own };
+            let (template, compare) = source[templates.random.below(source.len())];
+            let requests = templates.draw(template);
+            let is_disputed =
+                |request: &Request| (family.is_disputed)(&request.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            if !requests.iter().any(is_disputed) {
+                pipeline.extend(requests.into_iter().map(|request| (request, compare)));
             }
-            (b'*' | b'~' | b'>', Ok(count)) => frames_left += count,
-            (b'%', Ok(count)) => frames_left += 2 * count,
-            _ => (),
+        }
+        count += pipeline.len() as u64;
+        servers.replay = [("FAMILY", family.name), ("SEED", &seed.to_string()), ("COMMANDS", &count.to_string())]
+            .map(|(name, value)| format!("KVORUM_DIFFERENTIAL_{name}={value}"))
+            .join(" ");
+        servers.compare_pipeline(pipeline);
+        servers.compare_contents(family, &mut templates);
+    }
+    count
+}
+
+/// The templates that this oracle can answer. Says which it cannot.
+fn known_templates(family: &Family, oracle: Version) -> Vec<(&'static str, Compare)> {
+    let mut known = Vec::new();
+    for cases in family.cases {
+        if cases.since.iter().any(|oldest| oracle.is_at_least(*oldest)) {
+            known.extend(cases.templates.iter().map(|template| (*template, cases.compare)));
+        } else {
+            println!("SKIPPED: {:?} need one of {:?}, and the oracle is {oracle:?}", cases.templates, cases.since);
         }
     }
-    bytes
+    known
+}
+
+impl Servers {
+    fn compare_pipeline(&mut self, pipeline: Vec<(Request, Compare)>) {
+        self.send(&pipeline.iter().flat_map(|(request, _)| encode(request)).collect::<Vec<_>>());
+        for (request, compare) in pipeline {
+            self.receive(&request, compare);
+            if self.history.len() == HISTORY_MAX {
+                self.history.pop_front();
+            }
+            self.history.push_back(request);
+        }
+    }
+
+    fn compare_contents(&mut self, family: &Family, templates: &mut Templates) {
+        let mut call = |template, key: &[u8], compare| {
+            let request = templates.expand(template, key);
+            self.send(&encode(&request));
+            self.receive(&request, compare)
+        };
+        for key in call("KEYS *", b"", unordered).items {
+            call("PEXPIRETIME $same", &key.text, exact);
+            let value_type = call("TYPE $same", &key.text, exact).text;
+            for (_, template, compare) in family.contents.iter().filter(|(name, ..)| name.as_bytes() == value_type) {
+                call(template, &key.text, *compare);
+            }
+        }
+    }
+
+    fn send(&mut self, bytes: &[u8]) {
+        self.connections.iter_mut().for_each(|connection| connection.send_raw(bytes).expect("sends"));
+    }
+
+    /// Reads both replies to `request`, which must agree.
+    fn receive(&mut self, request: &Request, compare: Compare) -> Reply {
+        let mut replies = self.connections.each_mut().map(|connection| Reply::read(connection.reader()));
+        replies.iter_mut().for_each(compare);
+        let [ours, theirs] = replies;
+        assert!(
+            ours == theirs,
+            "replay with {}; after\n{}\nthe replies differ to\n{}\nKvorum: {ours}\noracle: {theirs}\nfirst at {}",
+            self.replay,
+            self.history.iter().map(show_request).collect::<Vec<_>>().join("\n"),
+            show_request(request),
+            ours.first_difference(&theirs),
+        );
+        ours
+    }
 }
 
 fn show_request(request: &Request) -> String {
-    request.iter().map(|word| show(word)).collect::<Vec<_>>().join(" ")
-}
-
-fn show(bytes: &[u8]) -> String {
-    format!("\"{}\"{}", bytes[..bytes.len().min(200)].escape_ascii(), if bytes.len() > 200 { ".." } else { "" })
+    let shown: Vec<_> = request.iter().take(SHOWN_ITEMS_MAX).map(|word| show(word)).collect();
+    let rest = if request.len() > shown.len() { format!(" ..({} words)", request.len()) } else { String::new() };
+    shown.join(" ") + &rest
 }

@@ -12,6 +12,25 @@ pub struct Oracle {
     _directory: tempfile::TempDir,
 }
 
+/// A server with its major and minor version.
+#[derive(Debug, Clone, Copy)]
+pub enum Version {
+    Redis(u32, u32),
+    Valkey(u32, u32),
+}
+
+impl Version {
+    pub fn is_at_least(self, oldest: Self) -> bool {
+        match (self, oldest) {
+            (Self::Redis(major, minor), Self::Redis(oldest_major, oldest_minor))
+            | (Self::Valkey(major, minor), Self::Valkey(oldest_major, oldest_minor)) => {
+                (major, minor) >= (oldest_major, oldest_minor)
+            }
+            (Self::Redis(..), Self::Valkey(..)) | (Self::Valkey(..), Self::Redis(..)) => false,
+        }
+    }
+}
+
 impl Oracle {
     /// `None` if no oracle is installed. One that `KVORUM_ORACLE` names must exist.
     pub fn start() -> Option<Self> {
@@ -42,6 +61,20 @@ impl Oracle {
 
     pub fn port(&self) -> u16 {
         self.port
+    }
+
+    pub fn version(&self) -> Version {
+        let info = self.connect().call(&["INFO", "server"]).expect("answers").text();
+        let field = |name: &str| {
+            let mut numbers = info.lines().find_map(|line| line.strip_prefix(name))?.split('.').map(str::parse);
+            Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+        };
+        // Valkey also reports a `redis_version`.
+        match (field("valkey_version:"), field("redis_version:")) {
+            (Some((major, minor)), _) => Version::Valkey(major, minor),
+            (None, Some((major, minor))) => Version::Redis(major, minor),
+            (None, None) => panic!("no version in {info}"),
+        }
     }
 
     pub fn connect(&self) -> Connection {
