@@ -38,6 +38,8 @@ pub enum Bug {
     SnapshotAheadOfLog,
     /// Who is sent a snapshot gets the entries that its buckets hold already later, from whoever leads then.
     SnapshotSentAlone,
+    /// An op over several buckets changes them although a snapshot has captured only some of them.
+    JointOpSkipsCapture,
     ExpiryByLocalClock,
     /// Apply chooses by what is not replicated, as an SPOP by table order would.
     EachReplicaChooses,

@@ -10,7 +10,7 @@
 //!
 //! | part | holds |
 //! |---|---|
-//! | `errors.rs` | every error reply |
+//! | `errors/` | every error reply |
 //! | `parse/` | the argument cursor, numbers, expire times, glob patterns |
 //! | `spec/` | rows and their declaration, key specifications, the op codec, the views of the data |
 //! | `families/` | the commands |
@@ -26,7 +26,10 @@ mod parse;
 mod spec;
 pub mod table;
 
-pub use errors::WireError;
+pub use errors::{
+    DumpError, GeoError, HashError, HyperLogLogError, ListError, SetError, SortError, SortedSetError, StreamError,
+    WireError,
+};
 pub use families::plan_expire_due;
 pub use introspection::{command_reply, help_reply};
 pub use parse::{GLOB_STEPS_MAX, IntegerText, glob_matches, integer_argument, parse_integer};
@@ -34,8 +37,9 @@ pub use parse::{GLOB_STEPS_MAX, IntegerText, glob_matches, integer_argument, par
 pub use spec::Job as LcsJob;
 pub use spec::{
     Apply, ApplyFn, Category, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots,
-    CommandCommand, ConfigCommand, Flag, Group, Job, KeyRange, LatencyCommand, MemoryCommand, NodeCommand, OpCode,
-    PlanFn, ReadFn, ReadOutcome, Row, Run, SlowlogCommand, key_positions, key_slot_of, keys_of,
+    CommandCommand, ConfigCommand, Db, Flag, Group, Job, KeyRange, LatencyCommand, MemoryCommand, NodeCommand, OpCode,
+    PlanFn, ReadFn, ReadOutcome, Row, Run, SlowlogCommand, ViewFn, Wait, check_reply_size, key_positions, key_slot_of,
+    keys_of,
 };
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ pub use crate::command::spec::{
     ARGUMENT_BYTES_MAX, Apply, BODY_BYTES_MAX, DamagedBody, HEADER_BYTES, KEY_BYTES_MAX, Op, OpCode, OpReader,
     OpWriter, encode,
 };
-use crate::command::spec::{Applier, DbMut, Duration, argument_ranges, reply_or_error};
+use crate::command::spec::{Applier, DbMut, Duration, Occasion, WORK_PER_BODY_BYTE, argument_ranges, reply_or_error};
 use crate::command::table;
 use crate::keyspace::{Applied, Keyspace, PIECE_BYTES, Position, WARMED_AT_ONCE};
 use crate::protocol::{Args, Reply};
@@ -23,6 +23,9 @@ use crate::slot::KeySlot;
 const WARMED_KEY_BYTES_MAX: usize = 256;
 /// About what the words of one edit at a large offset take in a body, as `SET u1 1048576 1` does in a BITFIELD.
 const EDIT_BYTES_MIN: usize = 32;
+
+/// From here on, the elements of one op take about a millisecond.
+const LARGE_BODY_BYTES_MIN: usize = 32 << 10;
 
 /// A batch that is not a run of ops.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -93,10 +96,24 @@ pub fn extra_bytes_max(batch: &[u8]) -> usize {
                 body.len().div_ceil(EDIT_BYTES_MIN) * PIECE_BYTES
             }
             Some(Applier::Planned(_)) if code == OpCode::SETRANGE => PIECE_BYTES,
-            Some(Applier::Logged { duration: Duration::Short, .. } | Applier::Planned(_) | Applier::Group) | None => 0,
+            Some(Applier::Logged { duration: Duration::LongBeyond(count), .. }) if has_more_words(body, count) => {
+                usize::MAX
+            }
+            // Many small ops are applied between two turns of the other tasks, and one large op is not.
+            Some(Applier::Logged { .. }) if body.len() > LARGE_BODY_BYTES_MIN => body.len() * 8 * WORK_PER_BODY_BYTE,
+            Some(Applier::Logged { .. } | Applier::Planned(_) | Applier::Group) | None => 0,
         }
     };
     frames(batch).map(of_op).fold(0, usize::saturating_add)
+}
+
+fn has_more_words(mut body: &[u8], count: usize) -> bool {
+    for _ in 0..count {
+        let behind =
+            body.split_first_chunk().and_then(|(length, rest)| rest.get(u32::from_le_bytes(*length) as usize..));
+        body = behind.unwrap_or_default();
+    }
+    !body.is_empty()
 }
 
 /// Applies one op, not a group-wide one, under its bucket's lock, and appends its reply.
@@ -127,8 +144,8 @@ fn try_apply(
         Some(Applier::Logged { run, duration: _ }) => {
             let ranges = argument_ranges(&op.body)?;
             let args = Argv::of_logged(Args::new(&op.body, &ranges), &op.body);
-            Ok(keyspace.apply_locked(op.key_slot, position, |bucket| {
-                let mut db = DbMut::new(bucket, stamp);
+            Ok(keyspace.apply_together(&[op.key_slot], position, |buckets| {
+                let mut db = DbMut::new(buckets, Occasion { database: 0, position, stamp, body_bytes: op.body.len() });
                 reply_or_error(reply, |reply| run(args, &mut db, reply));
                 if db.computed_bytes() > 0 {
                     keyspace.count_computed(db.computed_bytes());

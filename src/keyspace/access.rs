@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use crate::clock::Timestamp;
+use crate::keyspace::terms::{KeyAddress, Time};
 
 const COUNTER_INITIAL: u32 = 5;
 const LOG_FACTOR: u32 = 10;
@@ -25,8 +26,40 @@ pub fn draw_anew() {
     DRAW.set(SEED);
 }
 
+/// What a keyspace knows for making and updating its keys' marks.
+#[derive(Debug, Default)]
+pub struct Marks {
+    /// Advanced by the stamps and clocks seen, since apply reads no clock.
+    seconds: AtomicU32,
+}
+
+impl Marks {
+    #[inline]
+    pub fn advance_clock(&self, now: Timestamp) {
+        // Only once a second, because a locked instruction waits for all memory that is being fetched.
+        if seconds(now) > self.seconds.load(Relaxed) {
+            self.seconds.fetch_max(seconds(now), Relaxed);
+        }
+    }
+
+    /// The mark of a key that is being created, and that takes `_bytes`.
+    pub fn new_mark(&self, _hash: u32, _bytes: usize) -> AccessMark {
+        AccessMark::new(self.seconds.load(Relaxed))
+    }
+
+    #[inline]
+    pub fn note_write(&self, mark: &AccessMark, stamp: Timestamp) {
+        mark.touch_by_second(seconds(stamp));
+    }
+
+    #[inline]
+    pub fn note_read(&self, mark: &AccessMark, _address: KeyAddress, time: Time) {
+        mark.touch(seconds(time.clock));
+    }
+}
+
 /// One entry's mark: seconds in the upper 24 bits, counter in the lower 8.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct AccessMark(AtomicU32);
 
 impl Clone for AccessMark {

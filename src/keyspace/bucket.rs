@@ -1,54 +1,51 @@
-//! One key slot's data: position, ownership and sub-tables, all under one lock.
+//! One key slot's data: position, ownership and sub-tables, all under one lock. Hot path.
 //!
-//! Hot path. Mutations are called from apply alone, through `Keyspace::apply`, which holds the write lock and afterwards
-//! takes the tally and the garbage out. Sub-tables lie in ascending order of hash and cover all hashes without gaps.
+//! Sub-tables lie in ascending order of hash and cover all hashes without gaps. Only apply changes a bucket, through
+//! `Keyspace::apply`, which holds the write lock and updates the keyspace's counters afterwards.
+//!
+//! A bucket holds the keys of database 0 itself. Each other database that has keys in this key slot is a nested bucket,
+//! so database 0 pays nothing for them. Position and ownership are those of the outer bucket.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use ahash::RandomState;
 use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
-use crate::keyspace::access::{self, AccessMark};
+use crate::keyspace::access::Marks;
+use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::entry::{Entry, Lookup};
+use crate::keyspace::graveyard::Graveyard;
 use crate::keyspace::prefetch::{prefetch, prefetch_shared};
 use crate::keyspace::record::{Discarded, Record, Traits};
 use crate::keyspace::rope::Patch;
 use crate::keyspace::table::{HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
-use crate::keyspace::terms::{Position, SlotState, Time, Value};
+use crate::keyspace::terms::{HashSecret, Position, SlotState, Time, Value};
+use crate::slot::KeySlot;
 
-/// What all buckets of a keyspace share.
+/// What all buckets of a keyspace share. The counts are of this process, and not replicated.
 #[derive(Debug)]
 pub struct Context {
     pub hasher: RandomState,
-    /// Seconds for the marks of new entries; advanced by stamps and clocks seen, since apply reads no clock.
-    pub seconds: AtomicU32,
-    /// Reads that found their key, and that did not. Of this process; not replicated.
+    pub member_hasher: MemberHasher,
+    pub marks: Marks,
+    pub graveyard: Graveyard,
+    /// Some collection has had an element that expires.
+    pub has_expiring_elements: AtomicBool,
+    /// Reads that found their key, and that did not.
     pub hits: AtomicU64,
     pub misses: AtomicU64,
+    pub expired: AtomicU64,
+    pub evicted: AtomicU64,
 }
 
-impl Context {
-    pub fn hash(&self, key: &[u8]) -> u32 {
-        (self.hasher.hash_one(key) >> 32) as u32
-    }
-}
-
-/// Changes to the counters during one apply.
-#[derive(Debug, Default)]
-pub struct Tally {
-    pub keys_with_ttl: i64,
-    pub bytes: i64,
-    pub expired: u64,
-}
-
-/// A bucket's part of the keyspace's counters: nothing unless it is owned.
-#[derive(Debug, Default)]
-pub struct Counted {
-    pub keys: i64,
-    pub keys_with_ttl: i64,
-    pub bytes: i64,
+/// How much one database of a bucket holds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Size {
+    pub keys: u32,
+    pub keys_with_ttl: u32,
+    pub bytes: u64,
 }
 
 #[derive(Debug)]
@@ -63,17 +60,19 @@ pub struct TableRef {
 pub struct Bucket {
     pub(super) position: Position,
     pub(super) state: SlotState,
-    /// Most buckets have one: that is found without another wait for memory.
+    pub(super) key_slot: KeySlot,
+    pub(super) database: u8,
+    /// Most buckets have one, which is then found without another wait for memory.
     pub(super) tables: SmallVec<[TableRef; 1]>,
-    pub(super) len: usize,
-    pub(super) tally: Tally,
-    /// Sums of the tallies of earlier applies: what a clear takes off the counters without visiting the records.
-    pub(super) totals: Tally,
-    pub(super) garbage: Vec<Arc<SubTable>>,
-    pub(super) discarded: Vec<Discarded>,
+    pub(super) size: Size,
+    /// What the keyspace's counters include of this bucket.
+    pub(super) reported: Size,
     /// Earliest expiry set during this apply.
     pub(super) earliest_noted: i64,
-    context: Arc<Context>,
+    /// The other databases, in ascending order.
+    #[expect(clippy::box_collection, reason = "most buckets have none, and there are 16384 buckets")]
+    pub(super) others: Option<Box<Vec<Bucket>>>,
+    pub(super) context: Arc<Context>,
 }
 
 /// In this order.
@@ -86,26 +85,46 @@ pub enum WarmStep {
 
 /// Where a key's record is.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+pub(super) struct RecordIndex {
     table: usize,
     record: usize,
 }
 
 /// Where a key is, or where it belongs.
-type Found = Result<Place, Place>;
+pub(super) type Found = Result<RecordIndex, RecordIndex>;
+
+impl Context {
+    pub fn new(secret: HashSecret) -> Self {
+        Self {
+            hasher: secret.hasher(),
+            member_hasher: MemberHasher::new(secret),
+            marks: Marks::default(),
+            graveyard: Graveyard::default(),
+            has_expiring_elements: AtomicBool::new(false),
+            hits: AtomicU64::new(0),
+            misses: AtomicU64::new(0),
+            expired: AtomicU64::new(0),
+            evicted: AtomicU64::new(0),
+        }
+    }
+
+    pub fn hash(&self, key: &[u8]) -> u32 {
+        (self.hasher.hash_one(key) >> 32) as u32
+    }
+}
 
 impl Bucket {
-    pub(super) fn new(context: Arc<Context>) -> Self {
+    pub(super) fn new(context: Arc<Context>, key_slot: KeySlot, database: u8) -> Self {
         Self {
             position: Position::default(),
             state: SlotState::Absent,
+            key_slot,
+            database,
             tables: SmallVec::new(),
-            len: 0,
-            tally: Tally::default(),
-            totals: Tally::default(),
-            garbage: Vec::new(),
-            discarded: Vec::new(),
+            size: Size::default(),
+            reported: Size::default(),
             earliest_noted: i64::MAX,
+            others: None,
             context,
         }
     }
@@ -119,13 +138,17 @@ impl Bucket {
         self.state
     }
 
-    /// Number of keys, those past due included.
+    /// Number of keys in this database, those past due included.
     pub fn len(&self) -> usize {
-        self.len
+        self.size.keys as usize
     }
 
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.size.keys == 0
+    }
+
+    pub fn member_hasher(&self) -> MemberHasher {
+        self.context.member_hasher
     }
 
     pub fn get(&self, key: &[u8], time: Time) -> Lookup<'_> {
@@ -133,50 +156,50 @@ impl Bucket {
             self.context.misses.fetch_add(1, Relaxed);
             Lookup::Miss
         };
-        let Ok(place) = self.find(self.hash(key), key) else { return miss() };
-        let record = self.record(place);
+        let Ok(index) = self.find(self.hash(key), key) else { return miss() };
+        let record = self.record(index);
         match record.expire_at() {
             Some(at) if at <= time.stamp => miss(),
             // Looked up again when the log has decided.
             Some(at) if at <= time.clock => Lookup::Due,
             Some(_) | None => {
                 self.context.hits.fetch_add(1, Relaxed);
-                Lookup::Hit(Entry::new(record))
+                Lookup::Hit(Entry::new(record, self))
             }
         }
     }
 
     /// As `get`, and not counted. Written out, since `get` by way of this takes more instructions.
     pub fn peek(&self, key: &[u8], time: Time) -> Lookup<'_> {
-        let Ok(place) = self.find(self.hash(key), key) else { return Lookup::Miss };
-        let record = self.record(place);
+        let Ok(index) = self.find(self.hash(key), key) else { return Lookup::Miss };
+        let record = self.record(index);
         match record.expire_at() {
             Some(at) if at <= time.stamp => Lookup::Miss,
             Some(at) if at <= time.clock => Lookup::Due,
-            Some(_) | None => Lookup::Hit(Entry::new(record)),
+            Some(_) | None => Lookup::Hit(Entry::new(record, self)),
         }
     }
 
-    /// Length of the key's value, 0 if there is none alive at `stamp`.
+    /// Length of the key's string, 0 if there is none alive at `stamp`.
     pub fn value_len(&self, key: &[u8], stamp: Timestamp) -> usize {
-        let record = self.find(self.hash(key), key).ok().map(|place| self.record(place));
+        let record = self.find(self.hash(key), key).ok().map(|index| self.record(index));
         let live = record.filter(|record| record.expire_at().is_none_or(|at| at > stamp));
         live.map_or(0, Record::value_len)
     }
 
-    /// The key's entry unless it is dead at `stamp`, in which case it is removed and counted as expired. Marks it as used, as Redis does,
-    /// whatever comes of the write.
+    /// The key's entry unless it is due at `stamp`, in which case it is removed and counted as expired. As in Redis the
+    /// key is marked as used, whatever comes of the write.
     pub fn live(&mut self, key: &[u8], stamp: Timestamp) -> Option<Entry<'_>> {
-        let place = self.find_live(key, stamp)?;
-        Some(Entry::new(self.record(place)))
+        let index = self.find_live(self.hash(key), key, stamp).ok()?;
+        Some(Entry::new(self.record(index), self))
     }
 
     /// The same for a write that answers with the value: counted as a read.
     pub fn live_read(&mut self, key: &[u8], stamp: Timestamp) -> Option<Entry<'_>> {
-        let place = self.find_live(key, stamp);
-        let counter = if place.is_some() { &self.context.hits } else { &self.context.misses };
+        let found = self.find_live(self.hash(key), key, stamp);
+        let counter = if found.is_ok() { &self.context.hits } else { &self.context.misses };
         counter.fetch_add(1, Relaxed);
-        Some(Entry::new(self.record(place?)))
+        Some(Entry::new(self.record(found.ok()?), self))
     }
 
     /// Creates or replaces the key, its value and its expiry.
@@ -188,65 +211,71 @@ impl Bucket {
     /// `live`, then `insert`, with one search.
     pub fn replace(&mut self, key: &[u8], value: Value<'_>, expire_at: Option<Timestamp>, stamp: Timestamp) {
         let hash = self.hash(key);
-        let found = self.find_live_by(hash, key, stamp);
+        let found = self.find_live(hash, key, stamp);
         self.put(found, hash, key, value, expire_at);
     }
 
     fn put(&mut self, found: Found, hash: u32, key: &[u8], value: Value<'_>, expire_at: Option<Timestamp>) {
-        let traits = Traits { expire_at, edited: false };
+        let traits = Traits { expire_at, ..Traits::default() };
         match found {
-            Ok(place) => self.change(place, |record| record.set_value(value, traits)),
-            Err(place) => {
-                let mark = AccessMark::new(self.context.seconds.load(Relaxed));
-                self.insert_record(place, Record::new(hash, mark, key, value, traits));
+            Ok(index) => {
+                if self.record_mut(index).overwrite(&value, traits) {
+                    self.note_expiry(index.table, expire_at);
+                } else {
+                    self.change(index, |record| record.set_value(value, traits));
+                }
             }
+            Err(index) => self.insert_new(index, Record::new(hash, Default::default(), key, value, traits)),
         }
     }
 
-    /// False when there is no such key. An expiry in the past leaves the key to its next touch or to the collection.
+    /// False when there is no such key. An expiry in the past leaves the key to its next touch or to active expiry.
     pub fn set_expire(&mut self, key: &[u8], expire_at: Option<Timestamp>) -> bool {
-        let Ok(place) = self.find(self.hash(key), key) else { return false };
-        self.change(place, |record| {
+        let Ok(index) = self.find(self.hash(key), key) else { return false };
+        self.change(index, |record| {
             record.set_expire(expire_at);
             None
         });
         true
     }
 
-    /// True when the key was there and alive at `stamp`; a dead one is removed too, and counted as expired.
+    /// True when the key was there and alive at `stamp`; a due one is removed too, and counted as expired.
     pub fn remove(&mut self, key: &[u8], stamp: Timestamp) -> bool {
-        let Some(place) = self.find_live(key, stamp) else { return false };
-        self.remove_at(place);
+        let Ok(index) = self.find_live(self.hash(key), key, stamp) else { return false };
+        self.remove_at(index);
         true
     }
 
-    /// Writes into the key's value, padding with zeroes up to the patch, creating the key; keeps its expiry. The new length.
+    /// Removes the key to make room, and says whether it was there.
+    pub fn evict(&mut self, key: &[u8]) -> bool {
+        let Ok(index) = self.find(self.hash(key), key) else { return false };
+        self.remove_at(index);
+        self.context.evicted.fetch_add(1, Relaxed);
+        true
+    }
+
+    /// Writes into the key's string, which is created and padded with zeros as needed and keeps its expiry. Returns the
+    /// new length. The caller has checked the type.
     pub fn write(&mut self, key: &[u8], stamp: Timestamp, patch: Patch<'_>) -> usize {
         let end = patch.end();
-        let Some(place) = self.find_live(key, stamp) else {
+        let Ok(index) = self.find_live(self.hash(key), key, stamp) else {
             self.insert(key, patch.into_value(), None);
             return end;
         };
-        self.change(place, |record| Some(record.write(patch)));
-        self.record(place).value_len()
+        self.change(index, |record| Some(record.write(patch)));
+        self.record(index).value_len()
     }
 
-    /// Removes all keys. § Nothing is freed here: the tables go to the keyspace's graveyard.
+    /// Removes the keys of all databases.
     pub fn clear(&mut self) {
-        self.tally.keys_with_ttl = -self.totals.keys_with_ttl;
-        self.tally.bytes = -self.totals.bytes;
-        self.len = 0;
-        self.garbage.extend(std::mem::take(&mut self.tables).into_iter().map(|table| table.table));
+        self.for_each_database(Self::clear_database);
     }
 
-    /// With every tally settled.
-    pub(super) fn counted(&self) -> Counted {
-        match self.state {
-            SlotState::Absent => Counted::default(),
-            SlotState::Owned => {
-                let Tally { keys_with_ttl, bytes, expired: _ } = self.totals;
-                Counted { keys: self.len as i64, keys_with_ttl, bytes }
-            }
+    /// Removes the keys of this database. § Nothing is freed here: the tables go to the graveyard.
+    pub fn clear_database(&mut self) {
+        self.size = Size::default();
+        if !self.tables.is_empty() {
+            self.context.graveyard.bury_tables(std::mem::take(&mut self.tables).into_iter().map(|table| table.table));
         }
     }
 
@@ -279,115 +308,100 @@ impl Bucket {
         }
     }
 
-    fn find(&self, hash: u32, key: &[u8]) -> Found {
+    pub(super) fn find(&self, hash: u32, key: &[u8]) -> Found {
         let table = self.table_of(hash);
-        let Some(reference) = self.tables.get(table) else { return Err(Place { table, record: 0 }) };
+        let Some(reference) = self.tables.get(table) else { return Err(RecordIndex { table, record: 0 }) };
         match reference.table.find(self.range(table), hash, key) {
-            Ok(record) => Ok(Place { table, record }),
-            Err(record) => Err(Place { table, record }),
+            Ok(record) => Ok(RecordIndex { table, record }),
+            Err(record) => Err(RecordIndex { table, record }),
         }
     }
 
-    fn find_live(&mut self, key: &[u8], stamp: Timestamp) -> Option<Place> {
-        self.find_live_by(self.hash(key), key, stamp).ok()
-    }
-
-    fn find_live_by(&mut self, hash: u32, key: &[u8], stamp: Timestamp) -> Found {
-        let seconds = access::seconds(stamp);
-        // Once a second: a locked instruction waits for all memory that is on its way.
-        if seconds > self.context.seconds.load(Relaxed) {
-            self.context.seconds.fetch_max(seconds, Relaxed);
-        }
-        let place = self.find(hash, key)?;
-        let record = self.record(place);
-        if record.expire_at().is_some_and(|at| at <= stamp) {
-            self.remove_at(place);
-            self.tally.expired += 1;
+    /// Finds the key for a write. § What is due at `stamp`, the key or some of its elements, is removed first.
+    pub(super) fn find_live(&mut self, hash: u32, key: &[u8], stamp: Timestamp) -> Found {
+        self.context.marks.advance_clock(stamp);
+        let index = self.find(hash, key)?;
+        let record = self.record(index);
+        if record.next_expiry().is_some_and(|at| at <= stamp) {
+            self.remove_due(index, stamp);
             // Sub-tables may have been merged.
             return self.find(hash, key);
         }
-        record.mark.touch_by_second(seconds);
-        Ok(place)
+        self.context.marks.note_write(&record.mark, stamp);
+        Ok(index)
     }
 
-    fn record(&self, place: Place) -> &Record {
-        &self.tables[place.table].table.records()[place.record]
-    }
-
-    fn change(&mut self, place: Place, change: impl FnOnce(&mut Record) -> Option<Discarded>) {
-        let reference = &mut self.tables[place.table];
-        let record = SubTable::make_mut(&mut reference.table).get_mut(place.record);
-        self.tally.subtract(record);
-        if let Some(discarded) = change(record)
-            && discarded.is_slow_to_free()
-        {
-            self.discarded.push(discarded);
-        }
-        self.tally.add(record);
-        let expire_at = record.expire_at();
-        self.earliest_noted = self.earliest_noted.min(reference.note_expiry(expire_at));
-    }
-
-    pub(super) fn insert_restored(&mut self, record: Record) {
-        match self.find(record.hash, record.key()) {
-            Ok(place) => self.change(place, |old| Some(std::mem::replace(old, record).discard())),
-            Err(place) => self.insert_record(place, record),
+    #[cold]
+    fn remove_due(&mut self, index: RecordIndex, stamp: Timestamp) {
+        if self.record(index).expire_at().is_some_and(|at| at <= stamp) {
+            self.remove_at(index);
+            self.context.expired.fetch_add(1, Relaxed);
+        } else {
+            self.update_collection_at(index, &mut |mut collection| {
+                collection.remove_due(stamp);
+                collection
+            });
         }
     }
 
-    /// A further part of a value that comes in parts, the first of which was restored as a record.
-    pub(super) fn write_restored(&mut self, key: &[u8], mark: AccessMark, patch: Patch<'_>, traits: Traits) {
-        let hash = self.hash(key);
-        match self.find(hash, key) {
-            Ok(place) => self.change(place, |record| {
-                record.mark = mark;
-                Some(record.write_part(patch, traits))
-            }),
-            Err(place) => self.insert_record(place, Record::new(hash, mark, key, patch.into_value(), traits)),
+    pub(super) fn record(&self, index: RecordIndex) -> &Record {
+        &self.tables[index.table].table.records()[index.record]
+    }
+
+    /// Every change of an existing record goes through here.
+    #[inline]
+    fn record_mut(&mut self, index: RecordIndex) -> &mut Record {
+        SubTable::make_mut(&mut self.tables[index.table].table).get_mut(index.record)
+    }
+
+    /// Changes a record, and accounts for its new size and expiry.
+    pub(super) fn change(&mut self, index: RecordIndex, change: impl FnOnce(&mut Record) -> Option<Discarded>) {
+        let mut size = self.size;
+        let record = self.record_mut(index);
+        size.subtract(record);
+        let discarded = change(record);
+        size.add(record);
+        self.size = size;
+        self.note_expiries_of(index);
+        if let Some(discarded) = discarded {
+            self.context.graveyard.bury(discarded);
         }
     }
 
-    pub(super) fn remove_restored(&mut self, key: &[u8]) {
-        if let Ok(place) = self.find(self.hash(key), key) {
-            self.remove_at(place);
-        }
+    /// Inserts the record of a key that is being created.
+    pub(super) fn insert_new(&mut self, index: RecordIndex, mut record: Record) {
+        record.mark = self.context.marks.new_mark(record.hash, record.memory_bytes());
+        self.insert_at(index, record);
     }
 
-    fn insert_record(&mut self, place: Place, record: Record) {
+    pub(super) fn insert_at(&mut self, index: RecordIndex, record: Record) {
         if self.tables.is_empty() {
             self.tables.push(TableRef::new(0, Arc::default()));
         }
-        self.tally.add(&record);
-        self.len += 1;
-        let reference = &mut self.tables[place.table];
-        self.earliest_noted = self.earliest_noted.min(reference.note_expiry(record.expire_at()));
-        let table = SubTable::make_mut(&mut reference.table);
-        table.insert(place.record, record);
-        if table.len() > RECORDS_MAX
-            && let Some(upper) = table.split()
+        self.size.add(&record);
+        SubTable::make_mut(&mut self.tables[index.table].table).insert(index.record, record);
+        self.note_expiries_of(index);
+        let reference = &mut self.tables[index.table];
+        if reference.table.len() > RECORDS_MAX
+            && let Some(upper) = SubTable::make_mut(&mut reference.table).split()
         {
-            let next_expiry = reference.next_expiry.load(Relaxed);
             let upper = TableRef::new(upper.records()[0].hash, Arc::new(upper));
             // The bound of the whole is a bound of its half, and needs no look at the records.
-            upper.next_expiry.store(next_expiry, Relaxed);
-            self.tables.insert(place.table + 1, upper);
+            upper.next_expiry.store(reference.next_expiry.load(Relaxed), Relaxed);
+            self.tables.insert(index.table + 1, upper);
         }
     }
 
-    fn remove_at(&mut self, place: Place) {
-        let table = SubTable::make_mut(&mut self.tables[place.table].table);
-        let record = table.remove(place.record);
+    pub(super) fn remove_at(&mut self, index: RecordIndex) {
+        let table = SubTable::make_mut(&mut self.tables[index.table].table);
+        let record = table.remove(index.record);
         let len = table.len();
-        self.tally.subtract(&record);
-        self.len -= 1;
-        let discarded = record.discard();
-        if discarded.is_slow_to_free() {
-            self.discarded.push(discarded);
-        }
-        if self.len == 0 {
+        self.size.subtract(&record);
+        self.context.graveyard.bury(record.discard());
+        if self.is_empty() {
             self.tables = SmallVec::new();
         } else if len < MERGE_RECORDS_MAX / 2 {
-            self.merge(place.table);
+            self.merge(index.table);
         }
     }
 
@@ -400,11 +414,29 @@ impl Bucket {
         }
         let upper = self.tables.remove(lower + 1);
         self.tables[lower].next_expiry.fetch_min(upper.next_expiry.load(Relaxed), Relaxed);
-        let records = Arc::try_unwrap(upper.table).unwrap_or_else(|shared| (*shared).clone());
-        SubTable::make_mut(&mut self.tables[lower].table).append(records);
+        SubTable::make_mut(&mut self.tables[lower].table).append(Arc::unwrap_or_clone(upper.table));
     }
 
-    /// Lower bound of the earliest expiry in the bucket, in milliseconds.
+    fn note_expiries_of(&mut self, index: RecordIndex) {
+        let record = self.record(index);
+        let next_expiry = record.next_expiry();
+        if next_expiry.is_some() && record.expire_at().is_none() {
+            self.context.has_expiring_elements.store(true, Relaxed);
+        }
+        self.note_expiry(index.table, next_expiry);
+    }
+
+    /// Lowers the bounds by which active expiry finds due keys.
+    #[inline]
+    fn note_expiry(&mut self, table: usize, expire_at: Option<Timestamp>) {
+        if let Some(Timestamp(at)) = expire_at {
+            let bound = self.tables[table].next_expiry.get_mut();
+            *bound = at.min(*bound);
+            self.earliest_noted = at.min(self.earliest_noted);
+        }
+    }
+
+    /// Lower bound of the earliest expiry in this database, in milliseconds.
     pub(super) fn next_expiry(&self) -> i64 {
         self.tables.iter().map(|table| table.next_expiry.load(Relaxed)).min().unwrap_or(i64::MAX)
     }
@@ -414,24 +446,18 @@ impl TableRef {
     fn new(first: u32, table: Arc<SubTable>) -> Self {
         Self { first, next_expiry: AtomicI64::new(i64::MAX), table }
     }
-
-    /// Lowers the bound; the expiry in milliseconds, `i64::MAX` without one.
-    fn note_expiry(&mut self, expire_at: Option<Timestamp>) -> i64 {
-        let at = expire_at.map_or(i64::MAX, |at| at.0);
-        let bound = self.next_expiry.get_mut();
-        *bound = at.min(*bound);
-        at
-    }
 }
 
-impl Tally {
+impl Size {
     fn add(&mut self, record: &Record) {
-        self.bytes += record.memory_bytes() as i64;
-        self.keys_with_ttl += i64::from(record.expire_at().is_some());
+        self.keys += 1;
+        self.keys_with_ttl += u32::from(record.expire_at().is_some());
+        self.bytes += record.memory_bytes() as u64;
     }
 
     fn subtract(&mut self, record: &Record) {
-        self.bytes -= record.memory_bytes() as i64;
-        self.keys_with_ttl -= i64::from(record.expire_at().is_some());
+        self.keys -= 1;
+        self.keys_with_ttl -= u32::from(record.expire_at().is_some());
+        self.bytes -= record.memory_bytes() as u64;
     }
 }

@@ -1,26 +1,35 @@
 //! What has changed in a bucket between two exports: what a slot that moves sends to its new group.
 //!
 //! ```text
-//! change:  flags u8 (1 expires, 2 edited, 4 removed, 8 part) | key length u32 | mark u32 | offset u32 | length u32 | [expire_at i64] | key | bytes
+//! change:  flags u8 | database << 28 + key length u32 | mark u32 | offset u32 | length u32 | [expire_at i64] | key | bytes
+//! flags:   1 expires, 2 edited, 4 removed, 8 part, shape << 4
 //! ```
-//! Integers are little-endian. A value longer than [`PIECE_BYTES`] comes as its first piece, then as parts that are written into it. `stage.rs` reads
-//! this back. An empty part carries nothing but the key's access mark.
+//! Integers are little-endian. A string longer than [`PIECE_BYTES`] comes as its first piece, then as parts that are
+//! written into it. The bytes of a collection are splices (`splice.rs`): a part applies them to the collection that is
+//! there, and any other change to an empty one. An empty part carries nothing but the key's access mark and expiry.
+//! `stage.rs` reads this back.
 //!
-//! The older export holds what was sent, so sub-tables that nobody has written since are still the same memory and are passed over
-//! without a look, and so are the pieces of a large value that was edited. Of one that was written a few times, only those keys are looked at. A bucket of millions of keys costs what was changed in it.
+//! The older export holds what was sent. Whatever nobody has written since is still the same memory, and is passed over
+//! without a look: sub-tables, the pieces of a long string, the subtrees of a collection. So a bucket of millions of
+//! keys, or a list of millions of items, costs what was changed in it.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::clock::Timestamp;
-use crate::keyspace::export::{BucketExport, FLAG_EDITED, FLAG_EXPIRES};
+use crate::keyspace::databases::DATABASE_COUNT;
+use crate::keyspace::export::{BucketExport, FLAG_PART};
 use crate::keyspace::record::Record;
 use crate::keyspace::rope::{PIECE_BYTES, SharedValue};
+use crate::keyspace::shape::Shape;
+use crate::keyspace::splice::{SPLICE_EXCESS_BYTES_MAX, Splices};
 use crate::keyspace::table::SubTable;
 use crate::keyspace::terms::Value;
 
 pub const FLAG_REMOVED: u8 = 4;
-pub const FLAG_PART: u8 = 8;
+/// The database lies above the key's length.
+pub const DATABASE_SHIFT: u32 = 28;
 const HEADER_BYTES_MAX: usize = 25;
 
 /// Records compared before others get a turn.
@@ -42,12 +51,16 @@ pub enum Encoded {
 pub struct Delta {
     older: Option<BucketExport>,
     newer: BucketExport,
+    /// The one that is being compared.
+    database: u8,
     older_at: Cursor,
     newer_at: Cursor,
     /// Found and not yet encoded.
     found: VecDeque<Change>,
     /// Where the value of the first of `found` goes on.
     offset: usize,
+    /// The rest of the first of `found`, if that is a collection.
+    splices: Option<Splices>,
     used_since: Option<Timestamp>,
 }
 
@@ -68,9 +81,8 @@ enum Change {
 impl Delta {
     /// `older` of `None`: everything.
     pub fn new(older: Option<BucketExport>, newer: BucketExport) -> Self {
-        let older = older.filter(|older| !older.tables().is_empty());
-        let (older_at, newer_at) = (Cursor::default(), Cursor::default());
-        Self { older, newer, older_at, newer_at, found: VecDeque::new(), offset: 0, used_since: None }
+        let (older_at, newer_at, found) = (Cursor::default(), Cursor::default(), VecDeque::new());
+        Self { older, newer, database: 0, older_at, newer_at, found, offset: 0, splices: None, used_since: None }
     }
 
     /// Also the access marks of keys that were read since then, if that is given. Reads leave no other trace, so this looks at every record.
@@ -102,12 +114,19 @@ impl Delta {
             if self.encode(change, page) {
                 self.found.pop_front();
                 self.offset = 0;
+            } else if self.splices.is_some() {
+                // Comparing collections takes time, however little it finds.
+                return Encoded::Paused;
             }
         }
     }
 
     fn older_tables(&self) -> &[Arc<SubTable>] {
-        self.older.as_ref().map_or(&[], BucketExport::tables)
+        self.older.as_ref().map_or(&[], |older| older.tables_of(self.database))
+    }
+
+    fn newer_tables(&self) -> &[Arc<SubTable>] {
+        self.newer.tables_of(self.database)
     }
 
     fn older_record(&self, at: Cursor) -> &Record {
@@ -115,7 +134,7 @@ impl Delta {
     }
 
     fn newer_record(&self, at: Cursor) -> &Record {
-        &self.newer.tables()[at.table].records()[at.record]
+        &self.newer_tables()[at.table].records()[at.record]
     }
 
     fn key_of(&self, change: Change) -> &[u8] {
@@ -129,7 +148,11 @@ impl Delta {
         match change {
             Change::Put { newer, .. } => {
                 let record = self.newer_record(newer);
-                (record.value_len() - self.offset).min(part_bytes(record))
+                if record.shape() == Shape::STRING {
+                    (record.value_len() - self.offset).min(part_bytes(record))
+                } else {
+                    splice_budget(record) + SPLICE_EXCESS_BYTES_MAX
+                }
             }
             Change::Used { .. } | Change::Removed { .. } => 0,
         }
@@ -137,8 +160,8 @@ impl Delta {
 
     /// Goes on to the next hash, or past a sub-table that is as it was: how many looks that took. `None` at the end.
     fn find(&mut self) -> Option<usize> {
-        let older = settle(&mut self.older_at, self.older.as_ref().map_or(&[], BucketExport::tables));
-        let newer = settle(&mut self.newer_at, self.newer.tables());
+        let older = settle(&mut self.older_at, self.older.as_ref().map_or(&[], |older| older.tables_of(self.database)));
+        let newer = settle(&mut self.newer_at, self.newer.tables_of(self.database));
         match (older, newer) {
             (Some(older), Some(newer)) if self.at_same_table(&older, &newer) => {
                 self.pass_tables();
@@ -153,7 +176,12 @@ impl Delta {
                 self.pass_tables();
                 Some(hashes.len())
             }
-            (None, None) => None,
+            (None, None) if usize::from(self.database) + 1 == DATABASE_COUNT => None,
+            (None, None) => {
+                (self.database, self.older_at, self.newer_at) =
+                    (self.database + 1, Cursor::default(), Cursor::default());
+                Some(0)
+            }
             (_, _) => {
                 self.find_in_runs(self.next_hash());
                 Some(1)
@@ -184,14 +212,14 @@ impl Delta {
     /// The smallest on either side.
     fn next_hash(&self) -> u32 {
         let hash_at = |tables: &[Arc<SubTable>], at: Cursor| Some(tables.get(at.table)?.records()[at.record].hash);
-        let hashes = [hash_at(self.older_tables(), self.older_at), hash_at(self.newer.tables(), self.newer_at)];
+        let hashes = [hash_at(self.older_tables(), self.older_at), hash_at(self.newer_tables(), self.newer_at)];
         hashes.into_iter().flatten().min().expect("one side has a record")
     }
 
     /// Compares the records of this hash, from the cursors on. Those of one hash are in one sub-table.
     fn find_in_runs(&mut self, hash: u32) {
         let older_run = run(self.older_tables(), self.older_at, hash);
-        let newer_run = run(self.newer.tables(), self.newer_at, hash);
+        let newer_run = run(self.newer_tables(), self.newer_at, hash);
         for newer in newer_run.clone() {
             let record = self.newer_record(newer);
             let older = older_run.clone().find(|older| self.older_record(*older).key() == record.key());
@@ -215,16 +243,19 @@ impl Delta {
     fn encode(&mut self, change: Change, page: &mut Vec<u8>) -> bool {
         let (newer, older) = match change {
             Change::Removed { older } => {
-                head(self.older_record(older), FLAG_REMOVED, 0, 0, page);
+                self.head(self.older_record(older), FLAG_REMOVED, 0..0, page);
                 return true;
             }
             Change::Used { newer } => {
-                head(self.newer_record(newer), FLAG_PART, 0, 0, page);
+                self.head(self.newer_record(newer), FLAG_PART, 0..0, page);
                 return true;
             }
             Change::Put { newer, older } => (newer, older),
         };
         let record = self.newer_record(newer);
+        if record.shape() != Shape::STRING {
+            return self.encode_collection(newer, older, page);
+        }
         let length = record.value_len();
         // Written into only where it was changed, if it can have been.
         let edited = older.map(|older| self.older_record(older)).filter(|older| {
@@ -239,7 +270,7 @@ impl Delta {
         }
         let end = length.min(at + part_bytes(record));
         let part = if at > 0 || edited.is_some() { FLAG_PART } else { 0 };
-        head(record, part, at, end - at, page);
+        self.head(record, part, at..end, page);
         match record.value() {
             Value::Slice(bytes) => page.extend_from_slice(&bytes[at..end]),
             Value::Shared(value) => value.pieces(at..end).for_each(|piece| page.extend_from_slice(&piece)),
@@ -247,11 +278,45 @@ impl Delta {
         self.offset = end;
         end == length
     }
+
+    fn encode_collection(&mut self, newer: Cursor, older: Option<Cursor>, page: &mut Vec<u8>) -> bool {
+        let (begun, hasher) = (self.splices.take(), self.newer.member_hasher());
+        let record = self.newer_record(newer);
+        let older = older.and_then(|older| self.older_record(older).collection(hasher));
+        let part = if begun.is_some() || older.is_some() { FLAG_PART } else { 0 };
+        let collection = || record.collection(hasher).expect("the record is no string");
+        let (mut splices, mut bytes) = (begun.unwrap_or_else(|| Splices::new(older, collection())), Vec::new());
+        splices.encode_into(&mut bytes, splice_budget(record));
+        self.head(record, part, 0..bytes.len(), page);
+        page.extend_from_slice(&bytes);
+        self.splices = (!splices.is_done()).then_some(splices);
+        self.splices.is_none()
+    }
+
+    /// Appends a change up to its `bytes`, which are given as a range of the value.
+    fn head(&self, record: &Record, flags: u8, bytes: Range<usize>, page: &mut Vec<u8>) {
+        let traits = record.traits();
+        let number = |number: usize| u32::try_from(number).expect("strings are limited to 512 MB");
+        page.push(flags | traits.flags());
+        let key_field = u32::from(self.database) << DATABASE_SHIFT | number(record.key().len());
+        for field in [key_field, record.mark.bits(), number(bytes.start), number(bytes.len())] {
+            page.extend_from_slice(&field.to_le_bytes());
+        }
+        if let Some(at) = traits.expire_at {
+            page.extend_from_slice(&at.0.to_le_bytes());
+        }
+        page.extend_from_slice(record.key());
+    }
 }
 
 /// How much of a value goes into one change. Each names the key, so a long key takes as much of its value along.
 fn part_bytes(record: &Record) -> usize {
     PIECE_BYTES * (record.key().len() / PIECE_BYTES).max(1)
+}
+
+/// The same for a collection. A small one gets a small budget, so that many fit a page.
+fn splice_budget(record: &Record) -> usize {
+    (part_bytes(record) - SPLICE_EXCESS_BYTES_MAX).min(SPLICE_EXCESS_BYTES_MAX + 2 * record.memory_bytes())
 }
 
 /// Moves a cursor past the end of its sub-table; the sub-table it is in then.
@@ -279,7 +344,11 @@ fn is_same(older: &Record, newer: &Record) -> bool {
         }
         (Value::Slice(_), Value::Shared(_)) | (Value::Shared(_), Value::Slice(_)) => false,
     };
-    older.traits() == newer.traits() && same_value()
+    let same_trees = || match (older.big_collection(), newer.big_collection()) {
+        (Some(older), Some(newer)) => older.is_same(newer),
+        (older, newer) => older.is_none() && newer.is_none(),
+    };
+    older.traits() == newer.traits() && same_value() && same_trees()
 }
 
 fn is_same_part(older: &Record, newer: &Record, at: usize) -> bool {
@@ -297,19 +366,4 @@ fn is_same_memory(older: &SharedValue, newer: &SharedValue, start: usize, end: u
         let (older, newer) = (older.pieces(range.clone()), newer.pieces(range));
         older.map(place).eq(newer.map(place))
     })
-}
-
-fn head(record: &Record, flags: u8, offset: usize, length: usize, page: &mut Vec<u8>) {
-    let traits = record.traits();
-    let expires = if traits.expire_at.is_some() { FLAG_EXPIRES } else { 0 };
-    page.push(flags | expires | if traits.edited { FLAG_EDITED } else { 0 });
-    let number = |number: usize| u32::try_from(number).expect("strings are limited to 512 MB").to_le_bytes();
-    page.extend_from_slice(&number(record.key().len()));
-    page.extend_from_slice(&record.mark.bits().to_le_bytes());
-    page.extend_from_slice(&number(offset));
-    page.extend_from_slice(&number(length));
-    if let Some(at) = traits.expire_at {
-        page.extend_from_slice(&at.0.to_le_bytes());
-    }
-    page.extend_from_slice(record.key());
 }

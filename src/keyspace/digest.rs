@@ -2,6 +2,8 @@
 //!
 //! For telling replicas that have diverged, not for defence: who chooses the data can make two keyspaces look alike.
 
+use crate::keyspace::collection::MemberHasher;
+use crate::keyspace::dice::mix;
 use crate::keyspace::record::Record;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{SlotState, Value};
@@ -15,32 +17,34 @@ impl Keyspace {
             if export.state() != SlotState::Owned {
                 return sum;
             }
-            let records = export.tables().iter().flat_map(|table| table.records());
-            records.fold(sum, |sum, record| sum.wrapping_add(digest_of(record)))
+            let digests =
+                export.records().map(|(database, record)| digest_of(record, database, export.member_hasher()));
+            digests.fold(sum, u64::wrapping_add)
         })
     }
 }
 
 /// A checksum alone is linear: two keys that swapped their values would cancel each other out.
-fn digest_of(record: &Record) -> u64 {
+fn digest_of(record: &Record, database: u8, hasher: MemberHasher) -> u64 {
     let traits = record.traits();
     let mut key = crc32fast::Hasher::new();
     key.update(&traits.expire_at.map_or(i64::MIN, |at| at.0).to_le_bytes());
-    key.update(&[u8::from(traits.edited)]);
+    key.update(&[u8::from(traits.edited) | traits.shape.flags()]);
     key.update(record.key());
     let mut value = crc32fast::Hasher::new();
-    match record.value() {
-        Value::Slice(bytes) => value.update(bytes),
-        Value::Shared(shared) => shared.pieces(0..shared.len()).for_each(|piece| value.update(&piece)),
+    match (record.collection(hasher), record.value()) {
+        (None, Value::Slice(bytes)) => value.update(bytes),
+        (None, Value::Shared(shared)) => shared.slices(0..shared.len()).for_each(|slice| value.update(slice)),
+        (Some(collection), _) => {
+            for (part, tree) in (0u64..).zip(collection.parts()) {
+                for element in tree.iter() {
+                    value.update(&(part << 56 | element.len() as u64).to_le_bytes());
+                    value.update(element);
+                }
+            }
+        }
     }
-    mix(u64::from(key.finalize()) << 32 | u64::from(value.finalize()))
-}
-
-/// SplitMix64's finalizer (Steele, Lea and Flood, 2014).
-fn mix(number: u64) -> u64 {
-    let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ number >> 31
+    mix((u64::from(key.finalize()) << 32 | u64::from(value.finalize())) ^ mix(database.into()))
 }
 
 #[cfg(test)]

@@ -3,9 +3,13 @@
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::keyspace::access;
+use crate::keyspace::access::{self, AccessMark};
+use crate::keyspace::bucket::Bucket;
+use crate::keyspace::collection::Collection;
 use crate::keyspace::record::Record;
-use crate::keyspace::terms::{Time, Value};
+use crate::keyspace::rope::SharedValue;
+use crate::keyspace::shape::{Encoding, Shape, ValueType};
+use crate::keyspace::terms::{KeyAddress, Time, Value};
 
 /// Longest value Redis embeds in its object header (OBJ_ENCODING_EMBSTR_SIZE_LIMIT).
 const EMBSTR_BYTES_MAX: usize = 44;
@@ -22,27 +26,38 @@ pub enum Lookup<'a> {
     Due,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ValueType {
-    String,
-}
-
-/// What OBJECT ENCODING shows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Encoding {
-    Int,
-    Embstr,
-    Raw,
-}
-
 #[derive(Debug, Clone, Copy)]
 pub struct Entry<'a> {
     record: &'a Record,
+    bucket: &'a Bucket,
+}
+
+/// A value of any type, held without its bucket's lock.
+#[derive(Debug, Clone)]
+pub enum AnyValue {
+    String(SharedValue),
+    Collection(Collection),
 }
 
 impl<'a> Entry<'a> {
-    pub(super) fn new(record: &'a Record) -> Self {
-        Self { record }
+    pub(super) fn new(record: &'a Record, bucket: &'a Bucket) -> Self {
+        Self { record, bucket }
+    }
+
+    pub(super) fn record(&self) -> &'a Record {
+        self.record
+    }
+
+    pub(super) fn bucket(&self) -> &'a Bucket {
+        self.bucket
+    }
+
+    pub fn address(&self) -> KeyAddress {
+        KeyAddress { key_slot: self.bucket.key_slot, database: self.bucket.database, hash: self.record.hash }
+    }
+
+    pub fn mark(&self) -> &'a AccessMark {
+        &self.record.mark
     }
 
     pub fn key(&self) -> &'a [u8] {
@@ -54,7 +69,9 @@ impl<'a> Entry<'a> {
         self.record.shared_key()
     }
 
-    /// The value. § A large one is there by refcount: reply with it instead of copying under the lock.
+    /// The string, if `is_string`. § A large one comes by reference count: reply with it instead of copying it under the
+    /// lock.
+    #[inline]
     pub fn value(&self) -> Value<'a> {
         self.record.value()
     }
@@ -68,11 +85,28 @@ impl<'a> Entry<'a> {
     }
 
     pub fn value_type(&self) -> ValueType {
-        ValueType::String
+        self.record.shape().value_type()
+    }
+
+    #[inline]
+    pub fn is_string(&self) -> bool {
+        self.record.shape() == Shape::STRING
+    }
+
+    /// A clone of the collection, in O(1); `None` for a string.
+    pub fn collection(&self) -> Option<Collection> {
+        self.record.collection(self.bucket.member_hasher())
+    }
+
+    /// § A large value is shared, not copied under the lock.
+    pub fn any_value(&self) -> AnyValue {
+        self.collection().map_or_else(|| AnyValue::String(self.value().into_shared()), AnyValue::Collection)
     }
 
     pub fn encoding(&self) -> Encoding {
-        if self.record.traits().edited {
+        if !self.is_string() {
+            self.record.shape().encoding()
+        } else if self.record.traits().edited {
             Encoding::Raw
         } else if self.value().as_slice().is_some_and(is_canonical_i64) {
             Encoding::Int
@@ -98,15 +132,16 @@ impl<'a> Entry<'a> {
     }
 
     /// Notes a read, relaxed, for eviction.
+    #[inline]
     pub fn note_read(&self, time: Time) {
         if !time.marking.untouched {
-            self.touch(time.clock);
+            self.bucket.context.marks.note_read(&self.record.mark, self.address(), time);
         }
     }
 
     /// Notes an access in any case.
     pub fn touch(&self, now: Timestamp) {
-        self.record.mark.touch(access::seconds(now));
+        self.note_read(Time::new(now, now));
     }
 
     pub fn memory_bytes(&self) -> usize {

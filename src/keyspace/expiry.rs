@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
+use crate::keyspace::bucket::Bucket;
 use crate::keyspace::scan::KEY_BYTES_PER_LOCK;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::SlotState;
@@ -16,12 +17,34 @@ use crate::slot::{KEY_SLOT_COUNT, KeySlot};
 /// § Tables searched per hold of a read lock.
 const TABLES_PER_LOCK: usize = 4;
 
+/// A key that is past due, or that has an element which is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DueKey {
+    pub key_slot: KeySlot,
+    pub database: u8,
+    pub key: Bytes,
+}
+
+/// Where in a bucket the search goes on.
+#[derive(Debug, Clone, Copy, Default)]
+struct Resume {
+    database: u8,
+    hash: u32,
+}
+
 impl Keyspace {
+    /// Like [`Self::collect_due_keys`], keeping only the keys of database 0.
+    pub fn collect_due(&self, clock: Timestamp, budget: usize, resume: &mut KeySlot, out: &mut Vec<(KeySlot, Bytes)>) {
+        let mut due = Vec::new();
+        self.collect_due_keys(clock, budget, resume, &mut due);
+        out.extend(due.into_iter().filter(|due| due.database == 0).map(|due| (due.key_slot, due.key)));
+    }
+
     /// Adds up to `budget` keys due at `clock` to `out`, from `resume` on and once around; `resume` is left where to go
     /// on. When nothing is due this is one relaxed load per bucket, and none if no key expires.
-    pub fn collect_due(&self, clock: Timestamp, budget: usize, resume: &mut KeySlot, out: &mut Vec<(KeySlot, Bytes)>) {
+    pub fn collect_due_keys(&self, clock: Timestamp, budget: usize, resume: &mut KeySlot, out: &mut Vec<DueKey>) {
         self.set_access_clock(clock);
-        if self.counters().keys_with_ttl == 0 {
+        if self.counters().keys_with_ttl == 0 && !self.context.has_expiring_elements.load(Relaxed) {
             return;
         }
         let end = out.len() + budget;
@@ -32,12 +55,12 @@ impl Keyspace {
             if self.cells[key_slot.index()].next_expiry.load(Relaxed) > clock.0 {
                 continue;
             }
-            let mut hash = 0;
-            while let ControlFlow::Break(next) = self.collect_from(key_slot, hash, clock, end, out) {
+            let mut from = Resume::default();
+            while let ControlFlow::Break(next) = self.collect_from(key_slot, from, clock, end, out) {
                 if out.len() >= end {
                     return;
                 }
-                hash = next;
+                from = next;
             }
         }
     }
@@ -45,39 +68,41 @@ impl Keyspace {
     fn collect_from(
         &self,
         key_slot: KeySlot,
-        hash: u32,
+        from: Resume,
         clock: Timestamp,
         end: usize,
-        out: &mut Vec<(KeySlot, Bytes)>,
-    ) -> ControlFlow<u32> {
+        out: &mut Vec<DueKey>,
+    ) -> ControlFlow<Resume> {
         let cell = &self.cells[key_slot.index()];
-        let bucket = cell.bucket.read();
+        let outer = cell.bucket.read();
         // What is not served expires where it is.
-        if bucket.state != SlotState::Owned {
+        if outer.state != SlotState::Owned {
             return ControlFlow::Continue(());
         }
-        let first = bucket.table_of(hash);
         let (mut searched, mut key_bytes) = (0, 0);
-        for reference in bucket.tables.iter().skip(first) {
-            if reference.next_expiry.load(Relaxed) > clock.0 {
-                continue;
-            }
-            if searched == TABLES_PER_LOCK || key_bytes >= KEY_BYTES_PER_LOCK || out.len() >= end {
-                return ControlFlow::Break(reference.first);
-            }
-            searched += 1;
-            for record in reference.table.records() {
-                // What is passed over for its size is found the next time around.
-                let has_room = out.len() < end && key_bytes < KEY_BYTES_PER_LOCK;
-                if has_room && record.expire_at().is_some_and(|at| at <= clock) {
-                    key_bytes += record.key().len();
-                    out.push((key_slot, record.shared_key()));
+        for bucket in outer.databases().filter(|bucket| bucket.database >= from.database) {
+            let (database, hash) = (bucket.database, if bucket.database == from.database { from.hash } else { 0 });
+            for reference in bucket.tables.iter().skip(bucket.table_of(hash)) {
+                if reference.next_expiry.load(Relaxed) > clock.0 {
+                    continue;
                 }
+                if searched == TABLES_PER_LOCK || key_bytes >= KEY_BYTES_PER_LOCK || out.len() >= end {
+                    return ControlFlow::Break(Resume { database, hash: reference.first });
+                }
+                searched += 1;
+                for record in reference.table.records() {
+                    // What is passed over for its size is found the next time around.
+                    let has_room = out.len() < end && key_bytes < KEY_BYTES_PER_LOCK;
+                    if has_room && record.next_expiry().is_some_and(|at| at <= clock) {
+                        key_bytes += record.key().len();
+                        out.push(DueKey { key_slot, database, key: record.shared_key() });
+                    }
+                }
+                // Writers are shut out by the read lock, so the bound cannot be raised past an expiry set meanwhile.
+                reference.next_expiry.store(reference.table.next_expiry(), Relaxed);
             }
-            // Writers are shut out by the read lock, so the bound cannot be raised past an expiry set meanwhile.
-            reference.next_expiry.store(reference.table.next_expiry(), Relaxed);
         }
-        cell.next_expiry.store(bucket.next_expiry(), Relaxed);
-        if out.len() >= end { ControlFlow::Break(0) } else { ControlFlow::Continue(()) }
+        cell.next_expiry.store(outer.databases().map(Bucket::next_expiry).fold(i64::MAX, i64::min), Relaxed);
+        if out.len() >= end { ControlFlow::Break(Resume::default()) } else { ControlFlow::Continue(()) }
     }
 }

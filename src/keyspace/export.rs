@@ -1,15 +1,20 @@
-//! Snapshots: a bucket's state, taken under the read lock in a few microseconds and encoded outside it.
+//! A bucket's state, taken under the read lock in a few microseconds and encoded outside it, for snapshots.
 //!
 //! ```text
-//! piece:   key slot u16 | state u8 (0 absent, 1 owned) | position index u64 | position op u32 | records u32 | record ...
-//! record:  flags u8 (1 expires, 2 edited) | key length u32 | value length u32 | mark u32 | [expire_at i64] | key | value
+//! piece:   key slot u16 | database << 4 + owned u8 | position index u64 | position op u32 | records u32 | record ...
+//! record:  flags u8 | key length u32 | value length u32 | mark u32 | [expire_at i64] | key | value
+//! flags:   1 expires, 2 edited, 8 part, shape << 4
 //! ```
-//! Integers are little-endian. A bucket is one piece or several, each complete in itself; hashes are not in it, since they
-//! differ between machines.
+//! Integers are little-endian. A bucket is one piece or several. The value of a collection is splices (`splice.rs`), and
+//! a large one goes on in further records that are flagged as parts. Hashes of keys are not stored, since they differ
+//! between builds. Below feature level 2 all databases and shapes are 0, and there are no parts.
 
 use std::sync::Arc;
 
+use crate::keyspace::bucket::Bucket;
+use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::record::Record;
+use crate::keyspace::splice::Splices;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::table::SubTable;
 use crate::keyspace::terms::{Position, SlotState, Value};
@@ -17,8 +22,8 @@ use crate::slot::KeySlot;
 
 /// A piece ends with the record that reaches this.
 const PIECE_BYTES: usize = 192 * 1024;
-pub const FLAG_EXPIRES: u8 = 1;
-pub const FLAG_EDITED: u8 = 2;
+/// The record goes on with the value that an earlier one began.
+pub const FLAG_PART: u8 = 8;
 
 /// A bucket as it was when exported. While it lives, writers copy the sub-tables they touch.
 #[derive(Debug, Clone)]
@@ -26,27 +31,39 @@ pub struct BucketExport {
     key_slot: KeySlot,
     position: Position,
     state: SlotState,
-    tables: Vec<Arc<SubTable>>,
+    hasher: MemberHasher,
+    /// Each database with its number, database 0 first.
+    databases: Vec<(u8, Vec<Arc<SubTable>>)>,
+    /// Indexes of the next record to encode.
+    database: usize,
     table: usize,
     record: usize,
-    started: bool,
+    /// The rest of that record, if it is a collection of which a part has been encoded.
+    splices: Option<Splices>,
 }
 
 impl Keyspace {
     pub fn export(&self, key_slot: KeySlot) -> BucketExport {
-        self.read(key_slot, |bucket| BucketExport {
-            key_slot,
-            position: bucket.position,
-            state: bucket.state,
-            tables: bucket.tables.iter().map(|reference| reference.table.clone()).collect(),
-            table: 0,
-            record: 0,
-            started: false,
-        })
+        self.read(key_slot, BucketExport::of)
     }
 }
 
 impl BucketExport {
+    pub(super) fn of(bucket: &Bucket) -> Self {
+        let tables_of = |bucket: &Bucket| bucket.tables.iter().map(|reference| reference.table.clone()).collect();
+        Self {
+            key_slot: bucket.key_slot,
+            position: bucket.position,
+            state: bucket.state,
+            hasher: bucket.member_hasher(),
+            databases: bucket.databases().map(|database| (database.database, tables_of(database))).collect(),
+            database: 0,
+            table: 0,
+            record: 0,
+            splices: None,
+        }
+    }
+
     pub fn key_slot(&self) -> KeySlot {
         self.key_slot
     }
@@ -59,73 +76,105 @@ impl BucketExport {
         self.state
     }
 
+    /// Those of database 0.
     pub fn tables(&self) -> &[Arc<SubTable>] {
-        &self.tables
+        self.tables_of(0)
     }
 
-    /// Appends the next piece, at most 256 KiB unless one large record is more; false when there is none left. A bucket
-    /// that was never written makes no piece, an emptied one makes a piece without records: its tombstone.
+    /// The keys of all databases.
+    pub fn key_count(&self) -> usize {
+        self.databases.iter().flat_map(|(_, tables)| tables).map(|table| table.len()).sum()
+    }
+
+    pub(super) fn tables_of(&self, database: u8) -> &[Arc<SubTable>] {
+        self.databases.iter().find(|(number, _)| *number == database).map_or(&[], |(_, tables)| tables)
+    }
+
+    /// All records, each with its database.
+    pub(super) fn records(&self) -> impl Iterator<Item = (u8, &Record)> {
+        self.databases.iter().flat_map(|(number, tables)| {
+            tables.iter().flat_map(|table| table.records()).map(move |record| (*number, record))
+        })
+    }
+
+    pub(super) fn member_hasher(&self) -> MemberHasher {
+        self.hasher
+    }
+
+    /// Appends the next piece, at most 256 KiB unless one large string is more; false when there is none left. A bucket
+    /// that was never written makes no piece. An emptied one makes a piece without records, which keeps its position.
     pub fn encode_into(&mut self, out: &mut Vec<u8>) -> bool {
-        let untouched = self.position == Position::default() && self.state == SlotState::Absent;
-        if self.table == self.tables.len() && (self.started || (self.tables.is_empty() && untouched)) {
+        let is_untouched = self.position == Position::default() && self.state == SlotState::Absent;
+        let Some((number, tables)) = self.databases.get(self.database) else { return false };
+        if is_untouched && tables.is_empty() {
             return false;
         }
-        self.started = true;
-        let start = out.len();
-        out.extend_from_slice(&self.key_slot.get().to_le_bytes());
-        out.push(match self.state {
-            SlotState::Absent => 0,
-            SlotState::Owned => 1,
-        });
-        out.extend_from_slice(&self.position.index.to_le_bytes());
-        out.extend_from_slice(&self.position.op.to_le_bytes());
-        let count_at = out.len();
-        out.extend_from_slice(&[0; 4]);
-        let mut count = 0u32;
-        while let Some(table) = self.tables.get(self.table)
-            && out.len() - start < PIECE_BYTES
-        {
+        let mut piece = Piece::begin(out, self.key_slot, *number, self.state, self.position);
+        while let Some(table) = tables.get(self.table) {
             match table.records().get(self.record) {
-                // A large record starts its own piece.
-                Some(record) if count > 0 && out.len() - start + record.value_len() > PIECE_BYTES + 8192 => break,
-                Some(record) => {
-                    encode(record, out);
-                    count += 1;
-                    self.record += 1;
-                }
+                Some(record) if !piece.has_room_for(record) => return true,
+                Some(record) => self.record += usize::from(piece.push(record, self.hasher, &mut self.splices)),
                 None => (self.table, self.record) = (self.table + 1, 0),
             }
         }
-        out[count_at..count_at + 4].copy_from_slice(&count.to_le_bytes());
-        self.skip_ended_tables();
+        (self.database, self.table) = (self.database + 1, 0);
         true
     }
+}
 
-    fn skip_ended_tables(&mut self) {
-        while self.tables.get(self.table).is_some_and(|table| self.record == table.len()) {
-            (self.table, self.record) = (self.table + 1, 0);
+/// A piece that is being written.
+pub(super) struct Piece<'a> {
+    out: &'a mut Vec<u8>,
+    /// Where its records begin in `out`, behind their count.
+    start: usize,
+    count: u32,
+}
+
+impl<'a> Piece<'a> {
+    pub fn begin(out: &'a mut Vec<u8>, key_slot: KeySlot, database: u8, state: SlotState, position: Position) -> Self {
+        out.extend_from_slice(&key_slot.get().to_le_bytes());
+        out.push(database << 4 | u8::from(state == SlotState::Owned));
+        out.extend_from_slice(&position.index.to_le_bytes());
+        out.extend_from_slice(&position.op.to_le_bytes());
+        out.extend_from_slice(&[0; 4]);
+        Self { start: out.len(), out, count: 0 }
+    }
+
+    /// A large string starts its own piece.
+    pub fn has_room_for(&self, record: &Record) -> bool {
+        let bytes = self.out.len() - self.start;
+        self.count == 0 || (bytes < PIECE_BYTES && bytes + record.value_len() <= PIECE_BYTES + 8192)
+    }
+
+    /// Appends the record, or the next part of its collection, whose rest `splices` keeps. True if it is complete.
+    pub fn push(&mut self, record: &Record, hasher: MemberHasher, splices: &mut Option<Splices>) -> bool {
+        let (traits, key) = (record.traits(), record.key());
+        let length_field = |length: usize| u32::try_from(length).expect("strings are limited to 512 MB").to_le_bytes();
+        // Every part repeats the key, so a long key takes as much of its value along.
+        let budget = PIECE_BYTES.saturating_sub(self.out.len() - self.start).max(key.len()).max(1);
+        self.out.push(traits.flags() | if splices.is_some() { FLAG_PART } else { 0 });
+        self.out.extend_from_slice(&length_field(key.len()));
+        let length_at = self.out.len();
+        self.out.extend_from_slice(&[0; 4]);
+        self.out.extend_from_slice(&record.mark.bits().to_le_bytes());
+        if let Some(at) = traits.expire_at {
+            self.out.extend_from_slice(&at.0.to_le_bytes());
         }
-    }
-}
-
-fn encode(record: &Record, out: &mut Vec<u8>) {
-    let (traits, key, value) = (record.traits(), record.key(), record.value());
-    let expires = if traits.expire_at.is_some() { FLAG_EXPIRES } else { 0 };
-    out.push(expires | if traits.edited { FLAG_EDITED } else { 0 });
-    for length in [key.len(), value.len()] {
-        out.extend_from_slice(&u32::try_from(length).expect("strings are limited to 512 MB").to_le_bytes());
-    }
-    out.extend_from_slice(&record.mark.bits().to_le_bytes());
-    if let Some(at) = traits.expire_at {
-        out.extend_from_slice(&at.0.to_le_bytes());
-    }
-    out.extend_from_slice(key);
-    encode_value(record, out);
-}
-
-fn encode_value(record: &Record, out: &mut Vec<u8>) {
-    match record.value() {
-        Value::Slice(bytes) => out.extend_from_slice(bytes),
-        Value::Shared(value) => value.pieces(0..value.len()).for_each(|piece| out.extend_from_slice(&piece)),
+        self.out.extend_from_slice(key);
+        let value_at = self.out.len();
+        let rest = splices.take().or_else(|| Some(Splices::new(None, record.collection(hasher)?)));
+        match (rest, record.value()) {
+            (None, Value::Slice(bytes)) => self.out.extend_from_slice(bytes),
+            (None, Value::Shared(value)) => value.slices(0..value.len()).for_each(|slice| self.out.extend(slice)),
+            (Some(mut rest), _) => {
+                rest.encode_into(self.out, budget);
+                *splices = (!rest.is_done()).then_some(rest);
+            }
+        }
+        let value_bytes = length_field(self.out.len() - value_at);
+        self.out[length_at..][..4].copy_from_slice(&value_bytes);
+        self.count += 1;
+        self.out[self.start - 4..self.start].copy_from_slice(&self.count.to_le_bytes());
+        splices.is_none()
     }
 }

@@ -1,107 +1,49 @@
 //! Reading back the pieces of `export.rs`. Damaged bytes give errors, and then nothing of the piece is stored.
 
-use crate::clock::Timestamp;
 use crate::keyspace::access::AccessMark;
-use crate::keyspace::bucket::Context;
-use crate::keyspace::export::{FLAG_EDITED, FLAG_EXPIRES};
-use crate::keyspace::record::{Record, Traits};
+use crate::keyspace::delta::FLAG_REMOVED;
+use crate::keyspace::export::FLAG_PART;
+use crate::keyspace::reader::{Cursor, ImportError};
+use crate::keyspace::restore::{Fields, Restored};
+use crate::keyspace::shape::Shape;
 use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{Position, Value};
+use crate::keyspace::terms::Position;
 use crate::slot::KeySlot;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ImportError {
-    #[error("a bucket's piece is cut short")]
-    Truncated,
-    #[error("a bucket's piece goes on for {0} bytes after its last record")]
-    Trailing(usize),
-    #[error("there is no key slot {0}")]
-    KeySlot(u16),
-    #[error("there is no slot state {0}")]
-    State(u8),
-    #[error("a record has unknown flags {0}")]
-    Flags(u8),
-    #[error("a key of another key slot than {0}")]
-    WrongKeySlot(KeySlot),
-    #[error("a key of key slot {0}, which is in another slot")]
-    WrongSlot(KeySlot),
-}
-
-/// What a piece begins with.
-struct Head {
-    key_slot: KeySlot,
-    position: Position,
-    records: u32,
-}
-
-impl Head {
-    fn read(bytes: &mut Cursor<'_>) -> Result<Self, ImportError> {
-        let number = u16::from_le_bytes(bytes.array()?);
-        let key_slot = KeySlot::new(number).ok_or(ImportError::KeySlot(number))?;
-        match bytes.array()? {
-            [0 | 1] => (),
-            [other] => return Err(ImportError::State(other)),
-        }
-        let position = Position { index: u64::from_le_bytes(bytes.array()?), op: u32::from_le_bytes(bytes.array()?) };
-        Ok(Self { key_slot, position, records: u32::from_le_bytes(bytes.array()?) })
-    }
-}
-
 impl Keyspace {
-    /// Adds one piece to its bucket and sets the bucket's position. § Ownership is the group's, and whoever imports sets it at the end:
-    /// until then the bucket stays absent, and refuses reads of what is there by halves.
+    /// Adds one piece to its bucket and sets the bucket's position. § Ownership is the group's, and the importer sets it
+    /// at the end. Until then the bucket stays absent, and refuses reads of its incomplete data.
     pub fn import(&self, piece: &[u8]) -> Result<(), ImportError> {
         let mut bytes = Cursor(piece);
-        let Head { key_slot, position, records: count } = Head::read(&mut bytes)?;
-        // Not reserved by the announced count: it may be damaged.
-        let mut records = Vec::new();
-        for _ in 0..count {
-            // § Copied here, outside the lock: a record may be 512 MB.
-            records.push(bytes.record(key_slot, &self.context)?);
+        let number = u16::from_le_bytes(bytes.array()?);
+        let key_slot = KeySlot::new(number).ok_or(ImportError::KeySlot(number))?;
+        let [state] = bytes.array()?;
+        if state & 0xF > 1 {
+            return Err(ImportError::State(state));
         }
+        let position = Position { index: bytes.u64()?, op: bytes.u32()? };
+        // Collected without reserving by the announced count, which may be damaged.
+        let records =
+            (0..bytes.u32()?).map(|_| self.read_record(&mut bytes, key_slot)).collect::<Result<Vec<_>, _>>()?;
         if !bytes.0.is_empty() {
             return Err(ImportError::Trailing(bytes.0.len()));
         }
         self.change(key_slot, |bucket| {
-            records.into_iter().for_each(|record| bucket.insert_restored(record));
+            let database = bucket.database_mut(state >> 4);
+            records.into_iter().for_each(|record| record.make(database));
             bucket.position = position;
         });
         Ok(())
     }
-}
 
-pub(super) struct Cursor<'a>(pub &'a [u8]);
-
-impl<'a> Cursor<'a> {
-    pub fn take(&mut self, length: usize) -> Result<&'a [u8], ImportError> {
-        let (taken, rest) = self.0.split_at_checked(length).ok_or(ImportError::Truncated)?;
-        self.0 = rest;
-        Ok(taken)
-    }
-
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], ImportError> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or(ImportError::Truncated)?;
-        self.0 = rest;
-        Ok(*taken)
-    }
-
-    fn record(&mut self, key_slot: KeySlot, context: &Context) -> Result<Record, ImportError> {
-        let [flags] = self.array()?;
-        if flags & !(FLAG_EXPIRES | FLAG_EDITED) != 0 {
+    fn read_record<'a>(&self, bytes: &mut Cursor<'a>, key_slot: KeySlot) -> Result<Restored<'a>, ImportError> {
+        let [flags] = bytes.array()?;
+        if flags & FLAG_REMOVED != 0 || (flags & FLAG_PART != 0 && Shape::of_flags(flags) == Shape::STRING) {
             return Err(ImportError::Flags(flags));
         }
-        let key_bytes = u32::from_le_bytes(self.array()?) as usize;
-        let value_bytes = u32::from_le_bytes(self.array()?) as usize;
-        let mark = AccessMark::from_bits(u32::from_le_bytes(self.array()?));
-        let expire_at = match flags & FLAG_EXPIRES {
-            0 => None,
-            _ => Some(Timestamp(i64::from_le_bytes(self.array()?))),
-        };
-        let (key, value) = (self.take(key_bytes)?, self.take(value_bytes)?);
-        if KeySlot::of_key(key) != key_slot {
-            return Err(ImportError::WrongKeySlot(key_slot));
-        }
-        let traits = Traits { expire_at, edited: flags & FLAG_EDITED != 0 };
-        Ok(Record::new(context.hash(key), mark, key, Value::Slice(value), traits))
+        let (key_bytes, value_bytes) = (bytes.u32()? as usize, bytes.u32()? as usize);
+        let fields = Fields { flags, mark: AccessMark::from_bits(bytes.u32()?), key_bytes, value_bytes, offset: 0 };
+        let record = Restored::read(fields, bytes, &self.context)?;
+        if KeySlot::of_key(record.key()) == key_slot { Ok(record) } else { Err(ImportError::WrongKeySlot(key_slot)) }
     }
 }

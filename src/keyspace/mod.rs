@@ -1,38 +1,73 @@
-//! One group's data: 16384 buckets of packed entries, readable under a shared lock, written by apply alone.
+//! One group's data: 16384 buckets of packed records, readable under a shared lock, written by apply alone.
 //!
 //! Pure: no clock, no file, no task. Time, budgets and positions come from the callers; the only shared mutable state
 //! outside the locks are counters and access marks, and neither is replicated.
+//!
+//! | files | hold |
+//! |---|---|
+//! | `store`, `locked` | the keyspace, its counters, and the ways to lock buckets |
+//! | `bucket*`, `databases`, `table`, `record` | how keys lie in memory, from the outside in |
+//! | `rope`, `tree/`, `collection`, `types/` | long strings; the B+tree; collections as storage and as commands see them |
+//! | `export`, `import`, `capture` | snapshots |
+//! | `delta`, `stage` | slot moves |
+//! | `splice`, `restore`, `reader` | what snapshots and moves share |
+//! | `scan`, `expiry`, `digest` | walks over all keys |
 
 mod access;
 mod bucket;
+mod bucket_collections;
+mod capture;
+mod collection;
+#[cfg(test)]
+mod collection_tests;
+mod databases;
 mod delta;
 #[cfg(test)]
 mod delta_tests;
+mod dice;
 mod digest;
 mod entry;
 mod expiry;
 mod export;
+mod graveyard;
 mod import;
+mod locked;
 mod prefetch;
+mod reader;
 mod record;
+mod restore;
 mod rope;
 mod scan;
+mod shape;
+mod size_class;
+mod splice;
 mod stage;
 mod store;
 mod table;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod tree;
+pub mod types;
 
 #[cfg(test)]
 pub use access::draw_anew;
 pub use bucket::Bucket;
+pub use bucket_collections::WrongType;
+pub use capture::SnapshotCapture;
+pub use collection::{Collection, CollectionType, MemberHasher};
+pub use databases::DATABASE_COUNT;
 pub use delta::{Delta, Encoded};
-pub use entry::{Encoding, Entry, Lookup, ValueType};
+pub use dice::Dice;
+pub use entry::{AnyValue, Entry, Lookup};
+pub use expiry::DueKey;
 pub use export::BucketExport;
-pub use import::ImportError;
+pub use locked::{LockedBuckets, ReadBuckets};
+pub use reader::ImportError;
 pub use rope::{PIECE_BYTES, Patch, SharedValue};
 pub use scan::ScanCursor;
-pub use store::{Counters, Keyspace, LockedBucket, WARMED_AT_ONCE};
+pub use shape::{Encoding, ValueType};
+pub use store::{Counters, KeyCounts, Keyspace, WARMED_AT_ONCE};
 pub use table::SubTable;
-pub use terms::{Applied, HashSecret, Marking, Position, SlotState, Time, Value};
+pub use terms::{Applied, HashSecret, KeyAddress, Marking, Position, SlotState, Time, Value};
+pub use tree::{Elements, Tree};

@@ -12,9 +12,11 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::keyspace::bucket::Bucket;
+use crate::keyspace::dice::Dice;
 use crate::keyspace::entry::Entry;
 use crate::keyspace::store::Keyspace;
-use crate::keyspace::terms::{SlotState, Time};
+use crate::keyspace::terms::{KeyAddress, SlotState, Time};
 use crate::slot::{KEY_SLOT_COUNT, KeySlot};
 
 const RANDOM_TRIES_MAX: u64 = 100;
@@ -43,10 +45,22 @@ impl ScanCursor {
 }
 
 impl Keyspace {
-    /// Visits at least `count` keys of owned buckets that `owned` accepts (fewer only at the end), all keys of an equal
-    /// hash together, keys past due included. The cursor to go on from; zero at the end, and for one that is nonsense.
+    /// [`Self::scan_database`] of database 0.
     pub fn scan(
         &self,
+        cursor: ScanCursor,
+        owned: impl Fn(KeySlot) -> bool,
+        count: usize,
+        visit: &mut dyn FnMut(&[u8], Entry<'_>),
+    ) -> ScanCursor {
+        self.scan_database(0, cursor, owned, count, visit)
+    }
+
+    /// Visits at least `count` keys of owned buckets that `owned` accepts (fewer only at the end), all keys of an equal
+    /// hash together, keys past due included. The cursor to go on from; zero at the end, and for one that is nonsense.
+    pub fn scan_database(
+        &self,
+        database: u8,
         cursor: ScanCursor,
         owned: impl Fn(KeySlot) -> bool,
         count: usize,
@@ -60,7 +74,9 @@ impl Keyspace {
         let mut left = count.max(1);
         for key_slot in KeySlot::all().skip(start) {
             if self.keys_in_slot(key_slot) > 0 && owned(key_slot) {
-                while let ControlFlow::Break(next) = self.scan_table(key_slot, hash, &mut left, visit) {
+                while let ControlFlow::Break(next) =
+                    self.scan_table(KeyAddress { key_slot, database, hash }, &mut left, visit)
+                {
                     if left == 0 && next & TAG_MASK == tag {
                         return ScanCursor::at(key_slot.index(), next);
                     }
@@ -84,16 +100,14 @@ impl Keyspace {
     /// hash to go on from in this bucket.
     pub(super) fn scan_table(
         &self,
-        key_slot: KeySlot,
-        hash: u32,
+        KeyAddress { key_slot, database, hash }: KeyAddress,
         left: &mut usize,
         visit: &mut dyn FnMut(&[u8], Entry<'_>),
     ) -> ControlFlow<u32> {
-        let bucket = self.cells[key_slot.index()].bucket.read();
+        let outer = self.cells[key_slot.index()].bucket.read();
         // § Ownership is read under the same lock as the keys.
-        if bucket.state != SlotState::Owned || bucket.is_empty() {
-            return ControlFlow::Continue(());
-        }
+        let bucket = outer.database(database).filter(|bucket| outer.state == SlotState::Owned && !bucket.is_empty());
+        let Some(bucket) = bucket else { return ControlFlow::Continue(()) };
         let table = bucket.table_of(hash);
         let range = bucket.range(table);
         let records = bucket.tables[table].table.records();
@@ -108,7 +122,7 @@ impl Keyspace {
             if key_bytes >= KEY_BYTES_PER_LOCK && last != Some(record.hash) {
                 return ControlFlow::Break(record.hash);
             }
-            visit(record.key(), Entry::new(record));
+            visit(record.key(), Entry::new(record, bucket));
             *left = left.saturating_sub(1);
             key_bytes += record.key().len();
             last = Some(record.hash);
@@ -119,14 +133,20 @@ impl Keyspace {
         }
     }
 
-    /// Up to `count` keys of one key slot, in no order a client may count on.
+    /// [`Self::list_slot_of`] database 0.
     pub fn list_slot(&self, key_slot: KeySlot, count: usize) -> Vec<Bytes> {
+        self.list_slot_of(0, key_slot, count)
+    }
+
+    /// Up to `count` keys of one key slot, in no order a client may count on.
+    pub fn list_slot_of(&self, database: u8, key_slot: KeySlot, count: usize) -> Vec<Bytes> {
         let mut keys = Vec::new();
         let mut left = count;
         let mut hash = 0;
         let mut visit = |_: &[u8], entry: Entry<'_>| keys.push(entry.shared_key());
         while left > 0
-            && let ControlFlow::Break(next) = self.scan_table(key_slot, hash, &mut left, &mut visit)
+            && let ControlFlow::Break(next) =
+                self.scan_table(KeyAddress { key_slot, database, hash }, &mut left, &mut visit)
         {
             hash = next;
         }
@@ -134,37 +154,35 @@ impl Keyspace {
         keys
     }
 
-    /// A key alive at both times, about evenly drawn; `None` if a hundred draws find none.
+    /// [`Self::random_key_of`] database 0.
     pub fn random_key(&self, seed: u64, time: Time) -> Option<Bytes> {
-        (0..RANDOM_TRIES_MAX).find_map(|attempt| self.draw_key(draw(seed.wrapping_add(attempt)), time))
+        self.random_key_of(0, seed, time)
     }
 
-    fn draw_key(&self, draw: u64, time: Time) -> Option<Bytes> {
-        let total: usize = KeySlot::all().map(|key_slot| self.keys_in_slot(key_slot)).sum();
-        let mut index = usize::try_from(draw.checked_rem(total as u64)?).ok()?;
-        let key_slot = KeySlot::all().find(|key_slot| {
-            let keys = self.keys_in_slot(*key_slot);
-            let found = index < keys;
-            index -= if found { 0 } else { keys };
-            found
-        })?;
-        let bucket = self.cells[key_slot.index()].bucket.read();
-        if bucket.state != SlotState::Owned || bucket.is_empty() {
-            return None;
-        }
-        // § The sub-table of a random hash, not the one that counting through thousands of them would find: they cover as
-        // much of the hashes as they have of the keys.
-        let records = bucket.tables[bucket.table_of((draw >> 32) as u32)].table.records();
-        let record = &records[index.checked_rem(records.len())?];
-        let dead = record.expire_at().is_some_and(|at| at <= time.stamp.max(time.clock));
-        (!dead).then(|| record.shared_key())
+    /// A key alive at both times, about evenly drawn; `None` if a hundred draws find none.
+    pub fn random_key_of(&self, database: u8, seed: u64, time: Time) -> Option<Bytes> {
+        // Without keys in other databases the counts can be had without the locks.
+        let is_alone = self.key_counts(database).keys == self.counters().keys;
+        let keys_in = |key_slot| match self.keys_in_slot(key_slot) {
+            keys if is_alone || keys == 0 => keys,
+            _ => self.read_owned(key_slot, database, Bucket::len).unwrap_or(0),
+        };
+        let (counts, mut dice) = (KeySlot::all().map(keys_in).collect::<Vec<_>>(), Dice::new(seed));
+        let total = Some(counts.iter().sum()).filter(|total| *total > 0)?;
+        (0..RANDOM_TRIES_MAX).find_map(|_| {
+            let mut index = dice.below(total);
+            let mut holds_it = |keys: usize| index.checked_sub(keys).map(|rest| index = rest).is_none();
+            let (key_slot, _) = KeySlot::all().zip(&counts).find(|(_, keys)| holds_it(**keys))?;
+            self.read_owned(key_slot, database, |bucket| draw_key(bucket, &mut dice, time))?
+        })
     }
 }
 
-/// SplitMix64.
-fn draw(seed: u64) -> u64 {
-    let mut z = seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    z ^ (z >> 31)
+/// § Takes the sub-table of a random hash, not the one that counting through thousands of them would find. They cover
+/// as much of the hashes as they have of the keys.
+fn draw_key(bucket: &Bucket, dice: &mut Dice, time: Time) -> Option<Bytes> {
+    let records = bucket.tables.get(bucket.table_of(dice.roll() as u32))?.table.records();
+    let record = records.get(dice.below(records.len()))?;
+    let is_due = record.expire_at().is_some_and(|at| at <= time.stamp.max(time.clock));
+    (!is_due).then(|| record.shared_key())
 }

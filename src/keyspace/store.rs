@@ -1,62 +1,55 @@
-//! The keyspace: 16384 buckets behind their locks, counters, and the graveyard.
+//! The keyspace: 16384 buckets behind their locks, and their counters.
 //!
 //! Hot path. `apply` is the only way to change keys; it is called from `raft/` alone.
 
-use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 
-use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use parking_lot::RwLock;
 
 use crate::clock::Timestamp;
-use crate::keyspace::access;
-use crate::keyspace::bucket::{Bucket, Context, Counted, WarmStep};
+use crate::keyspace::bucket::{Bucket, Context, Size, WarmStep};
+use crate::keyspace::capture::Captures;
+use crate::keyspace::databases::DATABASE_COUNT;
 use crate::keyspace::prefetch::prefetch;
-use crate::keyspace::table::SubTable;
 use crate::keyspace::terms::{Applied, HashSecret, Position, SlotState};
 use crate::slot::{KeySlot, SLOT_COUNT, Slot};
 
 /// Keys whose memory is fetched together: about as many fetches as a core has under way.
 pub const WARMED_AT_ONCE: usize = 16;
-const CELL_LINES: usize = 4;
+const CELL_LINES: usize = 3;
 
 #[derive(Debug)]
 pub struct Keyspace {
     pub(super) cells: Box<[Cell]>,
     pub(super) context: Arc<Context>,
+    /// What a reader sees of a database that has no keys in a bucket.
+    pub(super) empty: Bucket,
+    pub(super) captures: Captures,
     /// One bit per slot, for those that route requests: what counts is the buckets' state, under their locks.
     owned: [AtomicU64; SLOT_COUNT / 64],
-    /// Of owned buckets.
-    totals: Totals,
-    /// § Tables of cleared buckets, freed one per apply and by [`Keyspace::reclaim`]: freeing millions of keys at once
-    /// would stall whoever does it.
-    graveyard: Mutex<Vec<Arc<SubTable>>>,
-    graves: AtomicUsize,
+    /// Of owned buckets, by database.
+    totals: [Totals; DATABASE_COUNT],
+    /// The bytes of all databases.
+    bytes: AtomicI64,
     computed_bytes: AtomicU64,
 }
 
 /// A bucket with what can be asked about it without its lock.
 #[derive(Debug)]
-#[repr(align(64))]
 pub struct Cell {
     pub bucket: RwLock<Bucket>,
-    /// None while it is not owned.
+    /// Of all databases; 0 while the bucket is not owned.
     pub keys: AtomicUsize,
     /// Lower bound of the bucket's earliest expiry.
     pub next_expiry: AtomicI64,
 }
 
-/// A bucket under its write lock.
-#[derive(Debug)]
-pub struct LockedBucket<'a>(RwLockWriteGuard<'a, Bucket>);
-
 #[derive(Debug, Default)]
 struct Totals {
     keys: AtomicI64,
     keys_with_ttl: AtomicI64,
-    bytes: AtomicI64,
-    expired: AtomicU64,
 }
 
 /// A relaxed reading of the counters; after writes have stopped they are exact.
@@ -64,35 +57,46 @@ struct Totals {
 pub struct Counters {
     pub keys: u64,
     pub keys_with_ttl: u64,
-    /// Keys, values and records, without allocator overhead and spare room.
+    /// What keys, values and their records take, at the allocator's size classes.
     pub bytes: u64,
     pub expired: u64,
+    pub evicted: u64,
+}
+
+/// How many keys one database has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct KeyCounts {
+    pub keys: u64,
+    pub keys_with_ttl: u64,
 }
 
 impl Keyspace {
     pub fn new(secret: HashSecret) -> Self {
-        let context = Arc::new(Context {
-            hasher: secret.hasher(),
-            seconds: AtomicU32::new(0),
-            hits: AtomicU64::new(0),
-            misses: AtomicU64::new(0),
-        });
-        let cell = |_| Cell {
-            bucket: RwLock::new(Bucket::new(context.clone())),
+        let context = Arc::new(Context::new(secret));
+        let cell = |key_slot| Cell {
+            bucket: RwLock::new(Bucket::new(context.clone(), key_slot, 0)),
             keys: AtomicUsize::new(0),
             next_expiry: AtomicI64::new(i64::MAX),
         };
-        let cells = KeySlot::all().map(cell).collect();
-        let (graveyard, graves) = (Mutex::default(), AtomicUsize::new(0));
         Self {
-            cells,
+            cells: KeySlot::all().map(cell).collect(),
+            empty: Bucket::new(context.clone(), KeySlot::of_key(b""), 0),
             context,
+            captures: Captures::default(),
             owned: Default::default(),
-            totals: Totals::default(),
-            graveyard,
-            graves,
+            totals: Default::default(),
+            bytes: AtomicI64::new(0),
             computed_bytes: AtomicU64::new(0),
         }
+    }
+
+    /// Reads one database of a bucket; `None` if the bucket is not owned. § Ownership is checked under the same lock.
+    #[inline]
+    pub fn read_owned<R>(&self, key_slot: KeySlot, database: u8, read: impl FnOnce(&Bucket) -> R) -> Option<R> {
+        self.read(key_slot, |bucket| match bucket.state {
+            SlotState::Owned => Some(read(bucket.database(database).unwrap_or(&self.empty))),
+            SlotState::Absent => None,
+        })
     }
 
     pub fn read<R>(&self, key_slot: KeySlot, read: impl FnOnce(&Bucket) -> R) -> R {
@@ -122,16 +126,6 @@ impl Keyspace {
     /// Runs one op on a bucket. § Replay skips an op at or below the bucket's position, and the position is set under the
     /// same lock as the op's effect, so that an export can never show one without the other.
     pub fn apply<R>(&self, key_slot: KeySlot, position: Position, run: impl FnOnce(&mut Bucket) -> R) -> Applied<R> {
-        self.apply_locked(key_slot, position, |bucket| run(bucket))
-    }
-
-    /// Like [`Self::apply`], for an op that may release the lock while it computes.
-    pub fn apply_locked<R>(
-        &self,
-        key_slot: KeySlot,
-        position: Position,
-        run: impl FnOnce(&mut LockedBucket<'_>) -> R,
-    ) -> Applied<R> {
         self.change(key_slot, |bucket| {
             if bucket.position >= position {
                 return Applied::Skipped;
@@ -201,8 +195,10 @@ impl Keyspace {
     /// Keys and bytes of a slot, owned or not.
     pub fn slot_size(&self, slot: Slot) -> (u64, u64) {
         slot.key_slots().fold((0, 0), |(keys, bytes), key_slot| {
-            let (len, size) = self.read(key_slot, |bucket| (bucket.len, bucket.totals.bytes));
-            (keys + len as u64, bytes + size.max(0) as u64)
+            self.read(key_slot, |bucket| {
+                let sizes = bucket.databases().map(|database| database.size);
+                sizes.fold((keys, bytes), |(keys, bytes), size| (keys + u64::from(size.keys), bytes + size.bytes))
+            })
         })
     }
 
@@ -214,17 +210,28 @@ impl Keyspace {
 
     /// Advances the seconds given to the access marks of new entries.
     pub fn set_access_clock(&self, now: Timestamp) {
-        self.context.seconds.fetch_max(access::seconds(now), Relaxed);
+        self.context.marks.advance_clock(now);
     }
 
+    /// Of all databases.
     pub fn counters(&self) -> Counters {
-        let read = |counter: &AtomicI64| counter.load(Relaxed).max(0) as u64;
         Counters {
-            keys: read(&self.totals.keys),
-            keys_with_ttl: read(&self.totals.keys_with_ttl),
-            bytes: read(&self.totals.bytes),
-            expired: self.totals.expired.load(Relaxed),
+            keys: self.totals.iter().map(|totals| count_of(&totals.keys)).sum(),
+            keys_with_ttl: self.totals.iter().map(|totals| count_of(&totals.keys_with_ttl)).sum(),
+            bytes: self.bytes(),
+            expired: self.context.expired.load(Relaxed),
+            evicted: self.context.evicted.load(Relaxed),
         }
+    }
+
+    /// [`Counters::bytes`] alone.
+    pub fn bytes(&self) -> u64 {
+        count_of(&self.bytes)
+    }
+
+    pub fn key_counts(&self, database: u8) -> KeyCounts {
+        let totals = &self.totals[usize::from(database)];
+        KeyCounts { keys: count_of(&totals.keys), keys_with_ttl: count_of(&totals.keys_with_ttl) }
     }
 
     /// Reads that found their key and reads that did not, since the process started.
@@ -245,82 +252,73 @@ impl Keyspace {
         self.cells[key_slot.index()].keys.load(Relaxed)
     }
 
-    /// Frees up to `tables` sub-tables (of at most 1,000 keys) of cleared buckets; true when more remain.
-    pub fn reclaim(&self, tables: usize) -> bool {
-        for _ in 0..tables {
-            let Some(table) = self.graveyard.lock().pop() else { return false };
-            self.graves.fetch_sub(1, Relaxed);
-            drop(table);
-        }
-        self.graves.load(Relaxed) > 0
+    /// Takes up to `steps` steps of freeing what was removed, each a sub-table of at most 1,000 keys or a few megabytes
+    /// of a collection; true when more remains.
+    pub fn reclaim(&self, steps: usize) -> bool {
+        let graveyard = &self.context.graveyard;
+        (0..steps).take_while(|_| graveyard.is_occupied()).for_each(|_| graveyard.free_step());
+        graveyard.is_occupied()
     }
 
-    /// Changes a bucket under its write lock and settles the books; what it threw away is freed after the lock.
-    pub(super) fn change<R>(&self, key_slot: KeySlot, change: impl FnOnce(&mut LockedBucket<'_>) -> R) -> R {
+    /// Changes a bucket under its write lock and updates the counters. What it discarded is freed after the lock.
+    #[inline]
+    pub(super) fn change<R>(&self, key_slot: KeySlot, change: impl FnOnce(&mut Bucket) -> R) -> R {
         let cell = &self.cells[key_slot.index()];
-        let mut bucket = LockedBucket(cell.bucket.write());
-        let before = bucket.counted();
+        let mut bucket = cell.bucket.write();
         let result = change(&mut bucket);
-        let tally = std::mem::take(&mut bucket.tally);
-        let (garbage, discarded) = (std::mem::take(&mut bucket.garbage), std::mem::take(&mut bucket.discarded));
-        bucket.totals.keys_with_ttl += tally.keys_with_ttl;
-        bucket.totals.bytes += tally.bytes;
-        let after = bucket.counted();
-        cell.keys.store(after.keys as usize, Relaxed);
-        if bucket.earliest_noted < cell.next_expiry.load(Relaxed) {
-            cell.next_expiry.store(bucket.earliest_noted, Relaxed);
-        }
-        bucket.earliest_noted = i64::MAX;
+        self.settle(cell, &mut bucket);
         drop(bucket);
-        drop(discarded);
-        self.totals.add(&before, &after, tally.expired);
-        if !garbage.is_empty() {
-            self.graves.fetch_add(garbage.len(), Relaxed);
-            self.graveyard.lock().extend(garbage);
-        } else if self.graves.load(Relaxed) > 0 {
-            self.reclaim(1);
+        if self.context.graveyard.is_occupied() {
+            self.context.graveyard.free_step();
         }
         result
     }
-}
 
-impl LockedBucket<'_> {
-    /// Runs `work` with the lock released. § Only before the op's first change: the position is set at the op's end, so
-    /// a snapshot taken meanwhile must find the bucket as it was. Removing keys that are due at the op's stamp is no such
-    /// change, since the op does the same when it is replayed.
-    pub fn unlocked<T>(&mut self, work: impl FnOnce() -> T) -> T {
-        RwLockWriteGuard::unlocked_fair(&mut self.0, work)
+    /// Brings the counters and the cell up to date with a bucket that was changed under its write lock.
+    #[inline]
+    pub(super) fn settle(&self, cell: &Cell, bucket: &mut Bucket) {
+        self.settle_database(cell, bucket, bucket.state);
+        if let Some(others) = &mut bucket.others {
+            others.retain_mut(|other| {
+                self.settle_database(cell, other, bucket.state);
+                !other.is_empty()
+            });
+            bucket.others.take_if(|others| others.is_empty());
+        }
     }
-}
 
-impl Deref for LockedBucket<'_> {
-    type Target = Bucket;
-
-    fn deref(&self) -> &Bucket {
-        &self.0
+    #[inline]
+    fn settle_database(&self, cell: &Cell, bucket: &mut Bucket, state: SlotState) {
+        if bucket.earliest_noted != i64::MAX {
+            cell.next_expiry.store(bucket.earliest_noted.min(cell.next_expiry.load(Relaxed)), Relaxed);
+            bucket.earliest_noted = i64::MAX;
+        }
+        let size = match state {
+            SlotState::Owned => bucket.size,
+            SlotState::Absent => Size::default(),
+        };
+        if size != bucket.reported {
+            self.report(cell, bucket, size);
+        }
     }
-}
 
-impl DerefMut for LockedBucket<'_> {
-    fn deref_mut(&mut self) -> &mut Bucket {
-        &mut self.0
-    }
-}
-
-impl Totals {
-    fn add(&self, before: &Counted, after: &Counted, expired: u64) {
-        let counters = [
-            (&self.keys, after.keys - before.keys),
-            (&self.keys_with_ttl, after.keys_with_ttl - before.keys_with_ttl),
-            (&self.bytes, after.bytes - before.bytes),
+    fn report(&self, cell: &Cell, bucket: &mut Bucket, size: Size) {
+        let before = std::mem::replace(&mut bucket.reported, size);
+        cell.keys.store(cell.keys.load(Relaxed) + size.keys as usize - before.keys as usize, Relaxed);
+        let totals = &self.totals[usize::from(bucket.database)];
+        let changes = [
+            (&totals.keys, i64::from(size.keys) - i64::from(before.keys)),
+            (&totals.keys_with_ttl, i64::from(size.keys_with_ttl) - i64::from(before.keys_with_ttl)),
+            (&self.bytes, size.bytes as i64 - before.bytes as i64),
         ];
-        for (counter, change) in counters {
+        for (counter, change) in changes {
             if change != 0 {
                 counter.fetch_add(change, Relaxed);
             }
         }
-        if expired != 0 {
-            self.expired.fetch_add(expired, Relaxed);
-        }
     }
+}
+
+fn count_of(counter: &AtomicI64) -> u64 {
+    counter.load(Relaxed).max(0) as u64
 }

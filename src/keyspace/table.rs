@@ -1,11 +1,13 @@
 //! A sub-table: up to 1,000 records in ascending order of hash.
 //!
 //! Hot path. A sorted vector instead of a hash table: hashes are uniform, so interpolation lands within a few records of
-//! the right one; SCAN and splits need the order anyway; and there are no empty slots to pay for (an eighth spare).
+//! the right one; SCAN and splits need the order anyway; and there are no empty slots to pay for (the spare places are
+//! those that the allocator's size class has anyway).
 
 use std::sync::{Arc, Weak};
 
 use crate::keyspace::record::Record;
+use crate::keyspace::size_class::allocated;
 
 /// § Splitting, copying or scanning one sub-table is the largest step taken under a bucket's lock.
 pub const RECORDS_MAX: usize = 1000;
@@ -72,6 +74,10 @@ impl SubTable {
         &self.records
     }
 
+    pub(super) fn into_records(self) -> Vec<Record> {
+        self.records
+    }
+
     pub fn len(&self) -> usize {
         self.records.len()
     }
@@ -125,7 +131,9 @@ impl SubTable {
 
     pub(super) fn insert(&mut self, index: usize, record: Record) {
         if self.records.len() == self.records.capacity() {
-            self.records.reserve_exact(self.records.len() / 8 + 4);
+            // As many records as the next size class holds.
+            let places = allocated((self.records.len() + 2) * size_of::<Record>()) / size_of::<Record>();
+            self.records.reserve_exact(places - self.records.len());
         }
         self.records.insert(index, record);
         self.note_change(index);
@@ -165,6 +173,6 @@ impl SubTable {
 
     /// Milliseconds of the earliest expiry, `i64::MAX` without any.
     pub(super) fn next_expiry(&self) -> i64 {
-        self.records.iter().filter_map(|record| record.expire_at()).map(|at| at.0).min().unwrap_or(i64::MAX)
+        self.records.iter().filter_map(Record::next_expiry).map(|at| at.0).min().unwrap_or(i64::MAX)
     }
 }

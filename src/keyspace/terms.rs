@@ -7,12 +7,21 @@ use bytes::Bytes;
 
 use crate::clock::Timestamp;
 use crate::keyspace::rope::SharedValue;
+use crate::slot::KeySlot;
 
 /// Where an op stands in the log: index of its entry, then its number in the entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     pub index: u64,
     pub op: u32,
+}
+
+/// Where a key lies, up to keys of equal hash. The hash means nothing to a node of another build.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyAddress {
+    pub key_slot: KeySlot,
+    pub database: u8,
+    pub hash: u32,
 }
 
 /// Per-cluster secret that seeds the key hash, so that nobody outside can aim keys at one sub-table.

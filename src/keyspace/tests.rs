@@ -9,7 +9,8 @@ use bytes::Bytes;
 use crate::clock::Timestamp;
 use crate::keyspace::scan::KEY_BYTES_PER_LOCK;
 use crate::keyspace::{
-    Applied, Bucket, Encoding, Entry, HashSecret, Keyspace, Lookup, Patch, Position, ScanCursor, SlotState, Time, Value,
+    Applied, Bucket, Encoding, Entry, HashSecret, KeyAddress, Keyspace, Lookup, Patch, Position, ScanCursor, SlotState,
+    Time, Value,
 };
 use crate::slot::{KeySlot, Slot};
 
@@ -462,11 +463,15 @@ fn one_hold_of_a_lock_touches_little_of_a_huge_bucket() {
     let (mut hash, mut left, mut holds, mut seen) = (0, usize::MAX, 0, 0);
     loop {
         let (mut keys, mut bytes) = (0, 0);
-        let next = keyspace.scan_table(tag_slot(), hash, &mut left, &mut |key, entry| {
-            assert_eq!(entry.shared_key(), key);
-            assert!(key.len() < 4096 || entry.shared_key().as_ptr() == key.as_ptr(), "a long key was copied");
-            (keys, bytes) = (keys + 1, bytes + key.len());
-        });
+        let next = keyspace.scan_table(
+            KeyAddress { key_slot: tag_slot(), database: 0, hash },
+            &mut left,
+            &mut |key, entry| {
+                assert_eq!(entry.shared_key(), key);
+                assert!(key.len() < 4096 || entry.shared_key().as_ptr() == key.as_ptr(), "a long key was copied");
+                (keys, bytes) = (keys + 1, bytes + key.len());
+            },
+        );
         assert!(keys <= 1000 && bytes <= KEY_BYTES_PER_LOCK + 5020, "{keys} keys of {bytes} bytes");
         (holds, seen) = (holds + 1, seen + keys);
         let ControlFlow::Break(next) = next else { break };

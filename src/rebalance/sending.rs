@@ -183,7 +183,7 @@ impl<'a> Sending<'a> {
                 self.sent[bucket].1 = older;
                 continue;
             }
-            let keys = newer.tables().iter().map(|table| table.len() as u64).sum();
+            let keys = newer.key_count() as u64;
             let fresh = if older.is_none() { keys } else { 0 };
             let mut delta = Delta::new(older, newer).with_marks(used_since);
             loop {

@@ -2,16 +2,39 @@
 //! family documents them in its `docs.txt`. `spec/declare.rs` explains the form.
 
 mod bitmap;
+mod dump;
 mod generic;
+mod geo;
+mod hash;
+mod hyperloglog;
+mod list;
 mod node;
+mod set;
+mod sort;
+mod stream;
 mod string;
+mod zset;
 
 use crate::command::spec::{Applier, Duration, Family, OpCode};
 
 pub use generic::plan_expire_due;
 pub use string::large_patch;
 
-pub const FAMILIES: &[Family] = &[string::FAMILY, bitmap::FAMILY, generic::FAMILY, node::FAMILY];
+pub const FAMILIES: &[Family] = &[
+    string::FAMILY,
+    bitmap::FAMILY,
+    hash::FAMILY,
+    list::FAMILY,
+    set::FAMILY,
+    zset::FAMILY,
+    stream::FAMILY,
+    hyperloglog::FAMILY,
+    geo::FAMILY,
+    generic::FAMILY,
+    sort::FAMILY,
+    dump::FAMILY,
+    node::FAMILY,
+];
 
 /// Ops that are no command's own.
 pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[

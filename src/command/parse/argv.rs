@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::command::errors::WireError;
 use crate::command::parse::number::integer_argument;
 use crate::keyspace::Value;
-use crate::protocol::Args;
+use crate::protocol::{Args, OwnedArgs};
 
 /// A value at least this long shares its log entry's memory instead of being copied under the bucket's lock. A whole
 /// batch of small ops is no longer than this, so a shared value pins at most about twice its own size.
@@ -40,6 +40,16 @@ impl<'a> Argv<'a> {
     /// The arguments of a logged op; `words` lie in `body` and lack the command's name.
     pub fn of_logged(words: Args<'a>, body: &'a Bytes) -> Self {
         Self { words, next: 0, body: Some(body) }
+    }
+
+    /// The arguments that [`Self::to_owned_words`] has copied.
+    pub fn of_words(words: Args<'a>) -> Self {
+        Self { words, next: 0, body: None }
+    }
+
+    /// A copy of the remaining words.
+    pub fn to_owned_words(&self) -> OwnedArgs {
+        OwnedArgs::from_words(&self.clone().collect::<Vec<_>>())
     }
 
     /// Skips the subcommand's word if `row_name` has one, as `object|freq` does.
@@ -123,7 +133,6 @@ pub fn stored_value<'a>(body: &Bytes, bytes: &'a [u8]) -> Value<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::OwnedArgs;
 
     #[test]
     fn words_are_taken_in_order_and_a_missing_one_is_a_syntax_error() {

@@ -117,6 +117,16 @@ impl Apply<'_> {
         if reply.is_discarded() { self.bucket.live(key, self.stamp) } else { self.bucket.live_read(key, self.stamp) }
     }
 
+    /// The key's entry if it is a string; an error if it has another type.
+    pub fn string(&mut self, key: &[u8]) -> Result<Option<Entry<'_>>, WireError> {
+        only_string(self.bucket.live(key, self.stamp))
+    }
+
+    /// Like [`Self::read`], with the check of [`Self::string`].
+    pub fn read_string(&mut self, key: &[u8], reply: &Reply) -> Result<Option<Entry<'_>>, WireError> {
+        only_string(self.read(key, reply))
+    }
+
     /// `bytes` to be written at `offset`. Panics if a large one was prepared for another place.
     pub fn patch<'a>(&mut self, offset: usize, bytes: &'a [u8]) -> Patch<'a>
     where
@@ -126,6 +136,16 @@ impl Apply<'_> {
         assert_eq!(patch.offset(), offset, "nothing but apply changes a value");
         patch
     }
+}
+
+fn only_string(entry: Option<Entry<'_>>) -> Result<Option<Entry<'_>>, WireError> {
+    if entry.is_some_and(|entry| !entry.is_string()) { Err(WireError::WrongType) } else { Ok(entry) }
+}
+
+/// Ends a hand-made op with an error reply. That is a result like any other, not damage.
+pub fn refuse(error: WireError, reply: &mut Reply) -> Result<(), DamagedBody> {
+    error.reply(reply);
+    Ok(())
 }
 
 /// Writes one op's body at the end of a batch.

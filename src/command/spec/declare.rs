@@ -19,6 +19,8 @@
 //! | `write(code, function)` | `fn(Argv, &mut DbMut, &mut Reply) -> Result<(), WireError>` applies it |
 //! | `edit(code, function)` | the same, for a function that calls `DbMut::edit_string` at a client's offsets |
 //! | `long_write(code, function)` | the same, for work that grows with the stored values |
+//! | `counted_write(code, function, n)` | the same, if that is so only with more than `n` arguments, such as a count |
+//! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
 //! | `node(NodeCommand)` | the server layer answers it |
 //!
@@ -28,6 +30,7 @@
 use crate::command::spec::docs::DocsLine;
 use crate::command::spec::flags::{Category, Flag, Tip};
 use crate::command::spec::keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
+use crate::command::spec::read_view::ViewFn;
 use crate::command::spec::row::{CheckFn, Row, Run};
 use crate::protocol::Args;
 
@@ -48,6 +51,8 @@ pub struct Declaration {
     tips: &'static [Tip],
     key_specs: Vec<KeySpec>,
     check_keys: Option<CheckFn>,
+    check_reach: Option<CheckFn>,
+    view: Option<ViewFn>,
     run: Run,
 }
 
@@ -97,7 +102,7 @@ macro_rules! clause {
         $line.tips(&[$(spec::Tip::$tip),*])
     };
     ($line:ident $name:literal read($function:path)) => {
-        $line.run(spec::Run::Read(|args, bucket, time, reply| {
+        $line.view($function).run(spec::Run::Read(|args, bucket, time, reply| {
             let args = $crate::command::parse::Argv::of_request(*args).behind_subcommand($name);
             spec::Db::new(bucket, time).answer($function, args, reply)
         }))
@@ -111,11 +116,17 @@ macro_rules! clause {
     ($line:ident $name:literal long_write($code:literal, $function:path)) => {
         clause!($line $name logged($code, $function, Long))
     };
-    ($line:ident $name:literal logged($code:literal, $function:path, $duration:ident)) => {
+    ($line:ident $name:literal counted_write($code:literal, $function:path, $count:literal)) => {
+        clause!($line $name logged($code, $function, LongBeyond($count)))
+    };
+    ($line:ident $name:literal reach($check:path)) => {
+        $line.check_reach($check)
+    };
+    ($line:ident $name:literal logged($code:literal, $function:path, $($duration:tt)*)) => {
         $line.run(spec::Run::Logged {
             code: spec::OpCode($code),
             run: |args, db, reply| $function(args.behind_subcommand($name), db, reply),
-            duration: spec::Duration::$duration,
+            duration: spec::Duration::$($duration)*,
         })
     };
     ($line:ident $name:literal raw_read($function:path)) => {
@@ -134,7 +145,18 @@ pub(crate) use {clause, commands};
 impl Declaration {
     pub fn new(name: &'static str, arity: i16, flags: &'static [Flag]) -> Self {
         let (categories, key_specs) = (Vec::new(), Vec::new());
-        Self { name, arity, flags, categories, tips: &[], key_specs, check_keys: None, run: Run::Container }
+        Self {
+            name,
+            arity,
+            flags,
+            categories,
+            tips: &[],
+            key_specs,
+            check_keys: None,
+            check_reach: None,
+            view: None,
+            run: Run::Container,
+        }
     }
 
     pub fn keys(self, KeyRange { first, last, step }: KeyRange, access: Access) -> Self {
@@ -149,6 +171,15 @@ impl Declaration {
 
     pub fn check_keys(self, check: CheckFn) -> Self {
         Self { check_keys: Some(check), ..self }
+    }
+
+    #[allow(dead_code, reason = "no command has the clause yet")]
+    pub fn check_reach(self, check: CheckFn) -> Self {
+        Self { check_reach: Some(check), ..self }
+    }
+
+    pub fn view(self, function: ViewFn) -> Self {
+        Self { view: Some(function), ..self }
     }
 
     pub fn access_by(mut self, access_of: fn(&Args<'_>) -> Access) -> Self {
@@ -193,6 +224,8 @@ impl Declaration {
             subcommands: subcommands.leak(),
             run: self.run,
             check_keys: self.check_keys,
+            view: self.view,
+            check_reach: self.check_reach,
         }
     }
 
@@ -206,7 +239,17 @@ impl Declaration {
             Category::Fast => has(Flag::Fast),
             Category::Slow => !has(Flag::Fast),
             Category::Blocking => has(Flag::Blocking),
-            Category::Keyspace | Category::String | Category::Bitmap | Category::Connection => false,
+            Category::Keyspace
+            | Category::String
+            | Category::Bitmap
+            | Category::Connection
+            | Category::Set
+            | Category::SortedSet
+            | Category::List
+            | Category::Hash
+            | Category::HyperLogLog
+            | Category::Geo
+            | Category::Stream => false,
         };
         is_implied || (self.categories.contains(&category) && !matches!(self.run, Run::Container))
     }

@@ -43,6 +43,13 @@ pub enum Group {
     Server,
     Cluster,
     Bitmap,
+    Hash,
+    List,
+    Set,
+    SortedSet,
+    Stream,
+    HyperLogLog,
+    Geo,
 }
 
 /// One command's line of a `docs.txt`.
@@ -59,8 +66,21 @@ pub struct DocsLine {
 
 impl Group {
     /// All groups, in the order of docs/commands.md.
-    pub const ALL: &[Self] =
-        &[Self::String, Self::Bitmap, Self::Generic, Self::Connection, Self::Server, Self::Cluster];
+    pub const ALL: &[Self] = &[
+        Self::String,
+        Self::Bitmap,
+        Self::Hash,
+        Self::List,
+        Self::Set,
+        Self::SortedSet,
+        Self::Stream,
+        Self::HyperLogLog,
+        Self::Geo,
+        Self::Generic,
+        Self::Connection,
+        Self::Server,
+        Self::Cluster,
+    ];
 
     pub fn text(self) -> &'static str {
         match self {
@@ -70,6 +90,13 @@ impl Group {
             Self::Server => "server",
             Self::Cluster => "cluster",
             Self::Bitmap => "bitmap",
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "sorted-set",
+            Self::Stream => "stream",
+            Self::HyperLogLog => "hyperloglog",
+            Self::Geo => "geo",
         }
     }
 }

@@ -34,6 +34,13 @@ pub enum Category {
     Admin,
     Connection,
     Bitmap,
+    Set,
+    SortedSet,
+    List,
+    Hash,
+    HyperLogLog,
+    Geo,
+    Stream,
 }
 
 /// Advice to cluster clients and proxies: <https://redis.io/docs/latest/develop/reference/command-tips/>.
@@ -87,8 +94,15 @@ impl Category {
         Self::Keyspace,
         Self::Read,
         Self::Write,
+        Self::Set,
+        Self::SortedSet,
+        Self::List,
+        Self::Hash,
         Self::String,
         Self::Bitmap,
+        Self::HyperLogLog,
+        Self::Geo,
+        Self::Stream,
         Self::Admin,
         Self::Fast,
         Self::Slow,
@@ -111,6 +125,13 @@ impl Category {
             Self::Admin => "@admin",
             Self::Connection => "@connection",
             Self::Bitmap => "@bitmap",
+            Self::Set => "@set",
+            Self::SortedSet => "@sortedset",
+            Self::List => "@list",
+            Self::Hash => "@hash",
+            Self::HyperLogLog => "@hyperloglog",
+            Self::Geo => "@geo",
+            Self::Stream => "@stream",
         }
     }
 }

@@ -13,25 +13,27 @@ mod replies;
 mod routing;
 mod row;
 mod syntax;
+mod wait;
 mod write_view;
 
 pub use codec::{
     ARGUMENT_BYTES_MAX, Apply, BODY_BYTES_MAX, DamagedBody, HEADER_BYTES, KEY_BYTES_MAX, Op, OpCode, OpReader,
-    OpWriter, STRING_BYTES_MAX, argument_ranges, encode, plan_arguments,
+    OpWriter, STRING_BYTES_MAX, argument_ranges, encode, plan_arguments, refuse,
 };
 pub use declare::{Declaration, Family};
 pub(crate) use declare::{clause, commands};
 pub use docs::{DocsLine, Group};
 pub use flags::{Category, Flag, Tip};
-pub use job::Job;
+pub use job::{Job, WORK_PER_BODY_BYTE};
 pub use keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
 pub use node_command::{
     ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
     LatencyCommand, MemoryCommand, NodeCommand, SlowlogCommand,
 };
-pub use read_view::{Db, ReadOutcome};
-pub use replies::{reply_or_error, reply_range, reply_value};
+pub use read_view::{Db, ReadOutcome, ViewFn};
+pub use replies::{check_reply_size, reply_or_error, reply_range, reply_value};
 pub use routing::{key_positions, key_slot_of, keys_of};
 pub use row::{Applier, ApplyFn, Duration, PlanFn, ReadFn, Row, Run};
 pub use syntax::{Argument, ArgumentType};
-pub use write_view::{DbMut, Expiry};
+pub use wait::Wait;
+pub use write_view::{DbMut, Expiry, Occasion};

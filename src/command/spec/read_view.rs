@@ -3,12 +3,19 @@
 //! The view does what every read would otherwise repeat: expiry, the check of the value's type, access marks, and
 //! moving long work out of the bucket's lock.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use smallvec::SmallVec;
+
 use crate::command::errors::WireError;
 use crate::command::parse::Argv;
 use crate::command::spec::job::{Job, LOCKED_BYTES_MAX};
 use crate::command::spec::replies::reply_or_error;
-use crate::keyspace::{Bucket, Entry, Lookup, Time, Value, ValueType};
+use crate::command::spec::wait::Wait;
+use crate::keyspace::{Bucket, Collection, CollectionType, Dice, Entry, Lookup, ReadBuckets, Time, Value};
 use crate::protocol::Reply;
+
+pub type ViewFn = fn(Argv<'_>, &mut Db<'_>, &mut Reply) -> Result<(), WireError>;
 
 /// What became of a read.
 #[derive(Debug)]
@@ -23,31 +30,51 @@ pub enum ReadOutcome {
     Compute(Box<Job>),
 }
 
-/// One bucket under its read lock, at one time.
+/// The buckets of a read under their read locks, at one time.
 #[derive(Debug)]
 pub struct Db<'a> {
-    bucket: &'a Bucket,
+    source: Source<'a>,
     time: Time,
     met_due_key: bool,
     job: Option<Job>,
+    /// The collections that were found, and the work announced on them.
+    found: SmallVec<[Entry<'a>; 2]>,
+    work_bytes: usize,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Source<'a> {
+    One(&'a Bucket),
+    Several(&'a ReadBuckets<'a>),
+    /// Clones of the collections, for the second run of a long read. No lock is held.
+    Detached(&'a Bucket),
 }
 
 impl<'a> Db<'a> {
     pub fn new(bucket: &'a Bucket, time: Time) -> Self {
-        Self { bucket, time, met_due_key: false, job: None }
+        Self::of(Source::One(bucket), time)
+    }
+
+    pub fn of_several(buckets: &'a ReadBuckets<'a>, time: Time) -> Self {
+        Self::of(Source::Several(buckets), time)
+    }
+
+    fn of(source: Source<'a>, time: Time) -> Self {
+        Self { source, time, met_due_key: false, job: None, found: SmallVec::new(), work_bytes: 0 }
     }
 
     /// Runs a read command's function.
-    pub fn answer(
-        mut self,
-        function: fn(Argv<'_>, &mut Db<'_>, &mut Reply) -> Result<(), WireError>,
-        args: Argv<'_>,
-        reply: &mut Reply,
-    ) -> ReadOutcome {
-        reply_or_error(reply, |reply| function(args, &mut self, reply));
+    #[inline]
+    pub fn answer(mut self, function: ViewFn, args: Argv<'_>, reply: &mut Reply) -> ReadOutcome {
+        let mark = reply.len();
+        reply_or_error(reply, |reply| function(args.clone(), &mut self, reply));
         // § The function saw a due key as missing. Its answer is thrown away, so no command can get this wrong.
         if self.met_due_key {
             return ReadOutcome::Due;
+        }
+        if self.work_bytes > LOCKED_BYTES_MAX {
+            reply.truncate(mark);
+            self.job = Some(self.run_again_later(function, &args));
         }
         self.job.map_or(ReadOutcome::Done, |job| ReadOutcome::Compute(Box::new(job)))
     }
@@ -63,14 +90,51 @@ impl<'a> Db<'a> {
         string_of(entry).map(Some)
     }
 
+    /// A clone of the key's collection, marked as used. That takes O(1), or copies a few kilobytes.
+    pub fn get<T: CollectionType>(&mut self, key: &[u8]) -> Result<Option<T>, WireError> {
+        match self.collection(key)? {
+            Some(collection) if collection.value_type() != T::TYPE => Err(WireError::WrongType),
+            found => Ok(found.map(T::from)),
+        }
+    }
+
+    /// Like [`Self::get`], for a collection of any type.
+    pub fn collection(&mut self, key: &[u8]) -> Result<Option<Collection>, WireError> {
+        let Some(entry) = self.entry(key) else { return Ok(None) };
+        entry.note_read(self.time);
+        let mut collection = entry.collection().ok_or(WireError::WrongType)?;
+        self.found.push(entry);
+        if collection.next_expiry().is_some_and(|at| at <= self.time.clock) {
+            // § An element's expiry follows a key's rules: only the log's stamp makes it absent.
+            collection.remove_due(self.time.stamp);
+            self.met_due_key |= collection.next_expiry().is_some_and(|at| at <= self.time.clock);
+        }
+        Ok(Some(collection).filter(|collection| !collection.is_empty()))
+    }
+
     /// The key's entry, of any type. It counts as a hit or a miss, and is not marked as used.
     pub fn entry(&mut self, key: &[u8]) -> Option<Entry<'a>> {
-        self.unless_due(self.bucket.get(key, self.time))
+        match self.source {
+            Source::Detached(_) => self.peek(key),
+            Source::One(_) | Source::Several(_) => self.unless_due(self.bucket_of(key).get(key, self.time)),
+        }
     }
 
     /// Like [`Self::entry`], without counting a hit or a miss.
     pub fn peek(&mut self, key: &[u8]) -> Option<Entry<'a>> {
-        self.unless_due(self.bucket.peek(key, self.time))
+        self.unless_due(self.bucket_of(key).peek(key, self.time))
+    }
+
+    /// Announces work on collections that takes about as long as copying `bytes` bytes (see `Tree::work_bytes`). If that
+    /// is too long for the lock, this fails, and the function is run again without the lock.
+    ///
+    /// The second run sees only the collections that were fetched before this call, so fetch all keys first.
+    pub fn work(&mut self, bytes: usize) -> Result<(), WireError> {
+        if !matches!(self.source, Source::Detached(_)) && !self.found.is_empty() {
+            self.work_bytes = self.work_bytes.saturating_add(bytes);
+        }
+        // `answer` takes this error back.
+        if self.work_bytes > LOCKED_BYTES_MAX { Err(WireError::TryAgain) } else { Ok(()) }
     }
 
     /// Lets `work`, which takes about as long as reading `bytes` bytes, write the whole reply: at once if that is short,
@@ -88,6 +152,37 @@ impl<'a> Db<'a> {
         self.job = Some(Job::new(work));
     }
 
+    /// Random numbers for a reply. They differ from call to call.
+    pub fn dice(&self) -> Dice {
+        static CALLS: AtomicU64 = AtomicU64::new(0);
+        Dice::new(Dice::new(self.time.clock.0.cast_unsigned()).roll() ^ CALLS.fetch_add(1, Relaxed))
+    }
+
+    /// Says that a blocking command has found nothing. The reply that it writes is the one for a timeout.
+    pub fn wait(&mut self, _wait: Wait) {}
+
+    #[cold]
+    fn run_again_later(&self, function: ViewFn, args: &Argv<'_>) -> Job {
+        let (bucket, words) = (Entry::detach(&self.found), args.to_owned_words());
+        let mut time = self.time;
+        time.marking.untouched = true;
+        Job::new(move |reply| {
+            match Db::of(Source::Detached(&bucket), time).answer(function, Argv::of_words(words.args()), reply) {
+                ReadOutcome::Done => (),
+                ReadOutcome::Compute(job) => job.run(reply),
+                ReadOutcome::Due => unreachable!("nothing was due at this time in the first run"),
+            }
+        })
+    }
+
+    #[inline]
+    fn bucket_of(&self, key: &[u8]) -> &'a Bucket {
+        match self.source {
+            Source::One(bucket) | Source::Detached(bucket) => bucket,
+            Source::Several(buckets) => buckets.of(key),
+        }
+    }
+
     fn unless_due(&mut self, found: Lookup<'a>) -> Option<Entry<'a>> {
         match found {
             Lookup::Hit(entry) => Some(entry),
@@ -101,8 +196,7 @@ impl<'a> Db<'a> {
 }
 
 /// The entry's value if it is a string, else WRONGTYPE.
+#[inline]
 pub(super) fn string_of(entry: Entry<'_>) -> Result<Value<'_>, WireError> {
-    match entry.value_type() {
-        ValueType::String => Ok(entry.value()),
-    }
+    if entry.is_string() { Ok(entry.value()) } else { Err(WireError::WrongType) }
 }

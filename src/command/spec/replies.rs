@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::command::errors::WireError;
 use crate::keyspace::Value;
-use crate::protocol::Reply;
+use crate::protocol::{REPLY_BYTES_MAX, Reply};
 
 /// Runs a command's function. If it fails, the error replaces whatever it has written to `reply`.
 pub fn reply_or_error(reply: &mut Reply, function: impl FnOnce(&mut Reply) -> Result<(), WireError>) {
@@ -15,6 +15,12 @@ pub fn reply_or_error(reply: &mut Reply, function: impl FnOnce(&mut Reply) -> Re
         }
         error.reply(reply);
     }
+}
+
+/// An error if `more` further bytes would make a read's reply too large. § A write must not decide anything by this,
+/// because only one replica builds its reply.
+pub fn check_reply_size(reply: &Reply, more: usize) -> Result<(), WireError> {
+    if reply.total_len().saturating_add(more) > REPLY_BYTES_MAX { Err(WireError::ReplyTooLarge) } else { Ok(()) }
 }
 
 /// The whole value as a bulk string, or null.

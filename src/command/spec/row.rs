@@ -10,7 +10,7 @@ use crate::command::spec::docs::Docs;
 use crate::command::spec::flags::{Category, Flag};
 use crate::command::spec::keys::{KeyRange, KeySpec};
 use crate::command::spec::node_command::NodeCommand;
-use crate::command::spec::read_view::ReadOutcome;
+use crate::command::spec::read_view::{ReadOutcome, ViewFn};
 use crate::command::spec::write_view::DbMut;
 use crate::keyspace::{Bucket, Time};
 use crate::protocol::{Args, Reply};
@@ -33,6 +33,11 @@ pub struct Row {
     pub run: Run,
     /// For a command whose arguments say where its keys are: finds the error of a request in which they do not.
     pub check_keys: Option<CheckFn>,
+    /// The function of a read that can take keys of several key slots.
+    pub view: Option<ViewFn>,
+    /// For a command whose options can make it read keys that the request does not name: fails if such keys may lie in
+    /// another key slot. The request then needs all slots, and gets this error unless the cluster has a single group.
+    pub check_reach: Option<CheckFn>,
 }
 
 /// How a command is carried out.
@@ -59,6 +64,8 @@ pub enum Duration {
     Edits,
     /// In proportion to the stored values that the op reads.
     Long,
+    /// Short with at most this many arguments, else long. The further ones ask for more than one element.
+    LongBeyond(usize),
 }
 
 /// What applies the ops of one code.

@@ -8,20 +8,34 @@
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::spec::codec::STRING_BYTES_MAX;
-use crate::command::spec::job::LOCKED_BYTES_MAX;
+use crate::command::spec::job::{LOCKED_BYTES_MAX, WORK_PER_BODY_BYTE};
 use crate::command::spec::read_view::string_of;
-use crate::keyspace::{Entry, LockedBucket, Patch, Value};
+use crate::command::spec::wait::Wait;
+use crate::keyspace::{AnyValue, Collection, CollectionType, Dice, Entry, LockedBuckets, Patch, Position, Value};
 use crate::protocol::Reply;
 
-/// One bucket under its write lock, at the entry's stamp. § A key that is due at the stamp counts as absent.
+/// An op's buckets under their write locks, at the entry's stamp. § A key that is due at the stamp counts as absent.
 #[derive(Debug)]
 pub struct DbMut<'a, 'lock> {
-    bucket: &'a mut LockedBucket<'lock>,
+    buckets: &'a mut LockedBuckets<'lock>,
+    database: u8,
+    position: Position,
     stamp: Timestamp,
+    /// The work that the op's own size suggests.
+    op_bytes: usize,
     has_changed: bool,
     /// Work done by [`Self::compute`] since the lock was last taken.
     locked_bytes: usize,
     computed_bytes: u64,
+}
+
+/// What a view needs to know of its op.
+#[derive(Debug, Clone, Copy)]
+pub struct Occasion {
+    pub database: u8,
+    pub position: Position,
+    pub stamp: Timestamp,
+    pub body_bytes: usize,
 }
 
 /// The expiry of a key that is being set.
@@ -34,8 +48,10 @@ pub enum Expiry {
 }
 
 impl<'a, 'lock> DbMut<'a, 'lock> {
-    pub fn new(bucket: &'a mut LockedBucket<'lock>, stamp: Timestamp) -> Self {
-        Self { bucket, stamp, has_changed: false, locked_bytes: 0, computed_bytes: 0 }
+    pub fn new(buckets: &'a mut LockedBuckets<'lock>, occasion: Occasion) -> Self {
+        let Occasion { database, position, stamp, body_bytes } = occasion;
+        let op_bytes = body_bytes.saturating_mul(WORK_PER_BODY_BYTE);
+        Self { buckets, database, position, stamp, op_bytes, has_changed: false, locked_bytes: 0, computed_bytes: 0 }
     }
 
     /// The time of the write: its entry's stamp, which is the same on every replica.
@@ -45,7 +61,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
 
     /// The key's entry, of any type, marked as used.
     pub fn entry(&mut self, key: &[u8]) -> Option<Entry<'_>> {
-        self.bucket.live(key, self.stamp)
+        self.buckets.of(key, self.database).live(key, self.stamp)
     }
 
     /// The key's string, marked as used.
@@ -56,7 +72,11 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     /// Like [`Self::string`], for a key that the command reads on the client's behalf. That counts as a hit or a miss,
     /// but only on the node that answers.
     pub fn read_string(&mut self, key: &[u8], reply: &Reply) -> Result<Option<Value<'_>>, WireError> {
-        let entry = if reply.is_discarded() { self.entry(key) } else { self.bucket.live_read(key, self.stamp) };
+        let entry = if reply.is_discarded() {
+            self.entry(key)
+        } else {
+            self.buckets.of(key, self.database).live_read(key, self.stamp)
+        };
         entry.map(string_of).transpose()
     }
 
@@ -71,7 +91,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         if expire_at.is_some_and(|at| at <= self.stamp) {
             self.remove(key);
         } else {
-            self.bucket.replace(key, value, expire_at, self.stamp);
+            self.buckets.of(key, self.database).replace(key, value, expire_at, self.stamp);
         }
     }
 
@@ -84,31 +104,128 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         }
         self.has_changed = true;
         if !exists {
-            self.bucket.insert(key, Value::Slice(b""), None);
+            self.buckets.of(key, self.database).insert(key, Value::Slice(b""), None);
         }
-        self.bucket.write(key, self.stamp, Patch::new(offset, bytes));
+        self.buckets.of(key, self.database).write(key, self.stamp, Patch::new(offset, bytes));
         Ok(())
     }
+
+    /// A clone of the key's collection, marked as used. Drop it before the key is updated, or the update has to copy.
+    pub fn get<T: CollectionType>(&mut self, key: &[u8]) -> Result<Option<T>, WireError> {
+        match self.entry(key) {
+            Some(entry) if entry.value_type() != T::TYPE => Err(WireError::WrongType),
+            entry => Ok(entry.and_then(|entry| entry.collection()).map(T::from)),
+        }
+    }
+
+    /// An empty collection, to be filled and stored.
+    pub fn empty<T: CollectionType>(&self) -> T {
+        Collection::new(T::TYPE, self.buckets.first().member_hasher()).into()
+    }
+
+    /// Lets `change` edit the key's collection, or an empty one if there is no key. The key keeps its expiry, and is
+    /// removed if the collection ends up empty. § An error does not undo what `change` has changed.
+    pub fn update<T: CollectionType, R>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut T) -> Result<R, WireError>,
+    ) -> Result<R, WireError> {
+        self.update_long(key, |_| 0, change)
+    }
+
+    /// Like [`Self::update`], for work that grows with the collection and that `bytes` estimates (see
+    /// `Tree::work_bytes`). If that or the op itself is large, and nothing has changed yet, `change` edits a clone with
+    /// the lock released, which then replaces the collection.
+    pub fn update_long<T: CollectionType, R>(
+        &mut self,
+        key: &[u8],
+        bytes: impl Fn(&T) -> usize,
+        change: impl FnOnce(&mut T) -> Result<R, WireError>,
+    ) -> Result<R, WireError> {
+        let (mut change, mut result, mut long, mut is_missing) = (Some(change), None, None, false);
+        let bucket = self.buckets.of(key, self.database);
+        let updated = bucket.update_collection(key, self.stamp, T::TYPE, &mut |collection| {
+            let was_empty = collection.is_empty();
+            let mut value = T::from(collection);
+            let work_bytes = bytes(&value).saturating_add(self.op_bytes);
+            if work_bytes > LOCKED_BYTES_MAX && !self.has_changed {
+                long = Some((work_bytes, value.clone()));
+            } else {
+                result = change.take().map(|change| change(&mut value));
+            }
+            let collection: Collection = value.into();
+            is_missing = was_empty && collection.is_empty();
+            collection
+        });
+        updated.map_err(|_| WireError::WrongType)?;
+        if let (Some((work_bytes, mut value)), Some(change)) = (long, change) {
+            let result = self.compute(work_bytes, || change(&mut value));
+            self.set_any(key, AnyValue::Collection(value.into()), Expiry::Keep);
+            return result;
+        }
+        self.has_changed |= !is_missing;
+        result.expect("the change has run")
+    }
+
+    /// Makes the key this collection, without an expiry, whatever it was. An empty collection deletes the key.
+    pub fn store(&mut self, key: &[u8], value: impl CollectionType) {
+        self.set_any(key, AnyValue::Collection(value.into()), Expiry::Never);
+    }
+
+    /// Like [`Self::set_string`], for a value of any type.
+    pub fn set_any(&mut self, key: &[u8], value: AnyValue, expiry: Expiry) {
+        let old_expire_at = self.entry(key).map(|entry| entry.expire_at());
+        let is_nothing = matches!(&value, AnyValue::Collection(collection) if collection.is_empty());
+        self.has_changed |= old_expire_at.is_some() || !is_nothing;
+        let expire_at = match expiry {
+            Expiry::Never => None,
+            Expiry::At(at) => Some(at),
+            Expiry::Keep => old_expire_at.flatten(),
+        };
+        if expire_at.is_some_and(|at| at <= self.stamp) {
+            self.remove(key);
+        } else {
+            self.buckets.of(key, self.database).insert_any(key, value, expire_at);
+        }
+    }
+
+    /// The database that keys are looked up in.
+    pub fn database(&self) -> u8 {
+        self.database
+    }
+
+    /// Looks keys up in another database from now on.
+    pub fn select(&mut self, database: u8) {
+        self.database = database;
+    }
+
+    /// § Random numbers that are the same on every replica: their seed is a keyed hash of the op's place in the log.
+    pub fn dice(&self) -> Dice {
+        let place = [self.position.index, self.position.op.into(), self.stamp.0.cast_unsigned()].map(u64::to_le_bytes);
+        Dice::new(self.buckets.first().member_hasher().hash(place.as_flattened()))
+    }
+
+    /// Says that a blocking command has found nothing. The reply that it writes is the one for a timeout.
+    pub fn wait(&mut self, _wait: Wait) {}
 
     /// Deletes the key, and says whether it existed.
     pub fn remove(&mut self, key: &[u8]) -> bool {
         self.has_changed = true;
-        self.bucket.remove(key, self.stamp)
+        self.buckets.of(key, self.database).remove(key, self.stamp)
     }
 
     /// Runs `work`, which takes about as long as reading `bytes` bytes. Once such work adds up to more than a moment, it
     /// runs with the lock released, so that reads go on. Only apply changes data, so nothing has changed afterwards.
     ///
-    /// § Panics after the command's first change: readers and snapshots must not see half of an op.
+    /// § After the command's first change the lock is kept: readers and snapshots must not see half of an op.
     pub fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> T {
-        assert!(!self.has_changed, "a command computes before its first change");
-        self.computed_bytes += bytes as u64;
+        self.computed_bytes = self.computed_bytes.saturating_add(bytes as u64);
         self.locked_bytes = self.locked_bytes.saturating_add(bytes);
-        if self.locked_bytes <= LOCKED_BYTES_MAX {
+        if self.locked_bytes <= LOCKED_BYTES_MAX || self.has_changed {
             return work();
         }
         self.locked_bytes = 0;
-        self.bucket.unlocked(work)
+        self.buckets.unlocked(work)
     }
 
     /// All work that was given to [`Self::compute`].
@@ -120,7 +237,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState};
+    use crate::keyspace::{Applied, HashSecret, Keyspace, SlotState};
     use crate::slot::KeySlot;
 
     #[test]
@@ -129,8 +246,8 @@ mod tests {
         keyspace.set_state(key_slot.slot(), SlotState::Owned);
         let look = || keyspace.read(key_slot, |bucket| (bucket.len(), bucket.position()));
         let position = Position { index: 1, op: 0 };
-        let applied = keyspace.apply_locked(key_slot, position, |bucket| {
-            let mut db = DbMut::new(bucket, Timestamp(1));
+        let applied = keyspace.apply_together(&[key_slot], position, |buckets| {
+            let mut db = DbMut::new(buckets, Occasion { database: 0, position, stamp: Timestamp(1), body_bytes: 0 });
             db.compute(LOCKED_BYTES_MAX, || ());
             // Under the lock, this read would never return.
             let seen = db.compute(1, look);

@@ -321,7 +321,7 @@ fn write(
     let mut writer = SnapshotWriter::create(disk, path)?;
     writer.block(&postcard::to_stdvec(head).map_err(io::Error::other)?)?;
     let (mut piece, mut began) = (Vec::new(), Instant::now());
-    for key_slot in KeySlot::all() {
+    for mut export in state.keyspace.begin_snapshot() {
         if !wanted() {
             return Ok(());
         }
@@ -330,7 +330,6 @@ fn write(
             rest_after(worked);
             began = Instant::now();
         }
-        let mut export = state.keyspace.export(key_slot);
         while export.encode_into(&mut piece) {
             writer.block(&piece)?;
             piece.clear();

@@ -4,7 +4,7 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::{Argv, integer_argument};
 use crate::command::spec::{Apply, DamagedBody, Db, OpReader, OpWriter, commands};
-use crate::keyspace::{Entry, SharedValue, Value, ValueType};
+use crate::keyspace::{AnyValue, Entry};
 use crate::protocol::{Args, Reply};
 
 commands! { [Keyspace]
@@ -52,10 +52,7 @@ fn touch(keys: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireE
 }
 
 fn type_of(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    reply.simple(match db.entry(args.word()?).map(|entry| entry.value_type()) {
-        None => "none",
-        Some(ValueType::String) => "string",
-    });
+    reply.simple(db.entry(args.word()?).map_or("none", |entry| entry.value_type().text()));
     Ok(())
 }
 
@@ -152,16 +149,16 @@ fn apply_copy(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -
 /// A value and its expire time on the way to another key. § A large value moves by reference count, not by copying it
 /// under the bucket's lock.
 struct Moved {
-    value: SharedValue,
+    value: AnyValue,
     expire_at: Option<Timestamp>,
 }
 
 impl Moved {
     fn of(entry: Entry<'_>) -> Self {
-        Self { value: entry.value().into_shared(), expire_at: entry.expire_at() }
+        Self { value: entry.any_value(), expire_at: entry.expire_at() }
     }
 
     fn insert(self, key: &[u8], apply: &mut Apply<'_>) {
-        apply.bucket.insert(key, Value::Shared(self.value), self.expire_at);
+        apply.bucket.insert_any(key, self.value, self.expire_at);
     }
 }

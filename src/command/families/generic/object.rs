@@ -24,9 +24,7 @@ const SHARED_DIGITS_MAX: usize = 4;
 fn encoding(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     match db.entry(args.word()?).map(|entry| entry.encoding()) {
         None => reply.null(),
-        Some(Encoding::Int) => reply.bulk(b"int"),
-        Some(Encoding::Embstr) => reply.bulk(b"embstr"),
-        Some(Encoding::Raw) => reply.bulk(b"raw"),
+        Some(encoding) => reply.bulk(encoding.text().as_bytes()),
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::Argv;
 use crate::command::spec::{
-    Apply, DamagedBody, Db, OpReader, OpWriter, ReadOutcome, commands, reply_range, reply_value,
+    Apply, DamagedBody, Db, OpReader, OpWriter, ReadOutcome, commands, refuse, reply_range, reply_value,
 };
 use crate::keyspace::{Bucket, Lookup, Time};
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
@@ -26,6 +26,7 @@ fn read_get(args: &Args<'_>, bucket: &Bucket, time: Time, reply: &mut Reply) -> 
     match bucket.get(&args[1], time) {
         Lookup::Due => return ReadOutcome::Due,
         Lookup::Miss => reply.null(),
+        Lookup::Hit(entry) if !entry.is_string() => WireError::WrongType.reply(reply),
         Lookup::Hit(entry) => {
             entry.note_read(time);
             reply_value(Some(&entry.value()), reply);
@@ -83,9 +84,10 @@ fn plan_getdel(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Resul
 
 fn apply_getdel(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let key = op.bytes()?;
-    match apply.read(key, reply) {
-        None => reply.null(),
-        Some(entry) => {
+    match apply.read_string(key, reply) {
+        Err(error) => return refuse(error, reply),
+        Ok(None) => reply.null(),
+        Ok(Some(entry)) => {
             reply_value(Some(&entry.value()), reply);
             apply.bucket.remove(key, apply.stamp);
         }

@@ -3,7 +3,7 @@
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::integer_argument;
-use crate::command::spec::{Apply, DamagedBody, Op, OpCode, OpReader, OpWriter, STRING_BYTES_MAX, commands};
+use crate::command::spec::{Apply, DamagedBody, Op, OpCode, OpReader, OpWriter, STRING_BYTES_MAX, commands, refuse};
 use crate::keyspace::{Keyspace, Patch, Value};
 use crate::protocol::{Args, Reply};
 
@@ -22,7 +22,8 @@ fn plan_append(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Resul
 fn apply_append(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
     let key = op.bytes()?;
     let value = op.bytes()?;
-    let old_length = apply.bucket.live(key, apply.stamp).map_or(0, |entry| entry.value_len());
+    let Ok(old) = apply.string(key) else { return refuse(WireError::WrongType, reply) };
+    let old_length = old.map_or(0, |entry| entry.value_len());
     let length = old_length as u64 + value.len() as u64;
     if length > STRING_BYTES_MAX {
         WireError::StringTooLong.reply(reply);
@@ -56,7 +57,8 @@ fn apply_setrange(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Repl
     if (offset + value.len()) as u64 > STRING_BYTES_MAX {
         return Err(DamagedBody);
     }
-    let old_length = apply.bucket.live(key, apply.stamp).map(|entry| entry.value_len());
+    let Ok(old) = apply.string(key) else { return refuse(WireError::WrongType, reply) };
+    let old_length = old.map(|entry| entry.value_len());
     // An empty value changes nothing and creates no key.
     let length = if value.is_empty() {
         old_length.unwrap_or(0)

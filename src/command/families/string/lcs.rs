@@ -23,7 +23,7 @@ enum Show {
 
 fn lcs(mut args: Argv<'_>, db: &mut Db<'_>, _reply: &mut Reply) -> Result<(), WireError> {
     let (key_a, key_b, show) = (args.word()?, args.word()?, parse(args)?);
-    let mut string = |key| Ok(db.string(key)?.map_or_else(|| Bytes::new().into(), Value::into_shared));
+    let mut string = |key| db.string(key).map(|found| found.map_or_else(|| Bytes::new().into(), Value::into_shared));
     let (a, b) = (string(key_a)?, string(key_b)?);
     let cells = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
     if cells.saturating_mul(size_of::<u32>() as u64) > STRING_BYTES_MAX {

@@ -5,7 +5,7 @@
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::{Float80, IntegerText, integer_argument, parse_integer};
-use crate::command::spec::{Apply, DamagedBody, OpReader, OpWriter, commands};
+use crate::command::spec::{Apply, DamagedBody, OpReader, OpWriter, commands, refuse};
 use crate::keyspace::Value;
 use crate::protocol::{Args, Reply};
 
@@ -48,7 +48,8 @@ fn apply_incrby(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply)
     let key = op.bytes()?;
     let increment = op.i64()?;
 
-    let (old, expire_at) = match apply.bucket.live(key, apply.stamp) {
+    let Ok(entry) = apply.string(key) else { return refuse(WireError::WrongType, reply) };
+    let (old, expire_at) = match entry {
         None => (Some(0), None),
         Some(entry) => (entry.value().as_slice().and_then(parse_integer), entry.expire_at()),
     };
@@ -78,7 +79,8 @@ fn apply_incrbyfloat(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut R
     let key = op.bytes()?;
     let increment = Float80::parse(op.bytes()?).ok_or(DamagedBody)?;
 
-    let (old, expire_at) = match apply.bucket.live(key, apply.stamp) {
+    let Ok(entry) = apply.string(key) else { return refuse(WireError::WrongType, reply) };
+    let (old, expire_at) = match entry {
         None => (Float80::parse(b"0"), None),
         Some(entry) => (entry.value().as_slice().and_then(Float80::parse), entry.expire_at()),
     };

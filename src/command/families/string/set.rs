@@ -10,7 +10,9 @@ use crate::command::errors::WireError;
 use crate::command::families::string::if_equal::SET_IF_EQUAL;
 use crate::command::families::string::options::{Form, GET, KEEP_TTL, NX, Options, PERSIST, XX};
 use crate::command::parse::ExpireUnit;
-use crate::command::spec::{Access, Apply, DamagedBody, OpReader, OpWriter, commands, plan_arguments, reply_value};
+use crate::command::spec::{
+    Access, Apply, DamagedBody, OpReader, OpWriter, commands, plan_arguments, refuse, reply_value,
+};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, Reply};
 use crate::random;
@@ -90,7 +92,8 @@ fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) ->
         reply.ok();
         return Ok(());
     }
-    let old = if flags & GET != 0 { apply.read(key, reply) } else { apply.bucket.live(key, stamp) };
+    let old = if flags & GET != 0 { apply.read_string(key, reply) } else { Ok(apply.bucket.live(key, stamp)) };
+    let Ok(old) = old else { return refuse(WireError::WrongType, reply) };
     let exists = old.is_some();
     let old_expire_at = old.as_ref().and_then(|entry| entry.expire_at());
     if flags & GET != 0 {
@@ -135,7 +138,8 @@ fn apply_getex(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) 
     let expire_at = op.optional_timestamp()?;
     let flags = op.u8()?;
 
-    let Some(entry) = apply.read(key, reply) else {
+    let Ok(entry) = apply.read_string(key, reply) else { return refuse(WireError::WrongType, reply) };
+    let Some(entry) = entry else {
         reply.null();
         return Ok(());
     };

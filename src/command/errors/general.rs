@@ -1,8 +1,11 @@
-//! Every error text that goes on the wire, word for word as Redis writes it. The only file that knows them.
+//! The error replies that belong to no one family. Those that clients match on are word for word as Redis writes them.
 //!
 //! `Display` gives the line without its leading `-` and without the line end.
 
 use crate::cluster::NodeId;
+use crate::command::errors::{
+    DumpError, GeoError, HashError, HyperLogLogError, ListError, SetError, SortError, SortedSetError, StreamError,
+};
 use crate::protocol::{Args, Reply, byte_char};
 use crate::slot::KeySlot;
 
@@ -51,6 +54,16 @@ pub enum WireError {
     OffsetOutOfRange,
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     StringTooLong,
+    #[error("ERR numkeys should be greater than 0")]
+    NumkeysNotPositive,
+    #[error("ERR Number of keys can't be greater than number of args")]
+    NumkeysTooLarge,
+    #[error("ERR count should be greater than 0")]
+    CountNotPositive,
+    #[error("ERR LIMIT can't be negative")]
+    LimitNegative,
+    #[error("ERR value is out of range")]
+    ValueOutOfRange,
     #[error("ERR invalid numkeys value")]
     InvalidNumkeys,
     #[error("ERR wrong number of key-value pairs")]
@@ -133,6 +146,26 @@ pub enum WireError {
          at runtime LRU and LFU data will take some time to adjust."
     )]
     LfuPolicy,
+
+    // Of one family.
+    #[error(transparent)]
+    Geo(#[from] GeoError),
+    #[error(transparent)]
+    Hash(#[from] HashError),
+    #[error(transparent)]
+    HyperLogLog(#[from] HyperLogLogError),
+    #[error(transparent)]
+    List(#[from] ListError),
+    #[error(transparent)]
+    Set(#[from] SetError),
+    #[error(transparent)]
+    Sort(#[from] SortError),
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+    #[error(transparent)]
+    SortedSet(#[from] SortedSetError),
+    #[error(transparent)]
+    Dump(#[from] DumpError),
 
     // Where a request belongs.
     #[error("MOVED {key_slot} {host}:{port}")]
@@ -283,6 +316,8 @@ pub enum WireError {
     NoSuchUser(String),
     #[error("ERR timeout is not an integer or out of range")]
     TimeoutNotAnInteger,
+    #[error("ERR timeout is not a float or out of range")]
+    TimeoutNotAFloat,
     #[error("ERR timeout is negative")]
     TimeoutNegative,
     #[error("ERR timeout is out of range")]

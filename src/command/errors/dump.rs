@@ -1,0 +1,4 @@
+//! The error replies of DUMP and RESTORE.
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DumpError {}

@@ -1,0 +1,23 @@
+//! Every error text that goes on the wire. `WireError` holds the general ones, and wraps those of one family.
+
+mod dump;
+mod general;
+mod geo;
+mod hash;
+mod hyperloglog;
+mod list;
+mod set;
+mod sort;
+mod stream;
+mod zset;
+
+pub use dump::DumpError;
+pub use general::WireError;
+pub use geo::GeoError;
+pub use hash::HashError;
+pub use hyperloglog::HyperLogLogError;
+pub use list::ListError;
+pub use set::SetError;
+pub use sort::SortError;
+pub use stream::StreamError;
+pub use zset::SortedSetError;

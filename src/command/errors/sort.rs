@@ -1,0 +1,4 @@
+//! The error replies of SORT.
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SortError {}

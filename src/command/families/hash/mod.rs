@@ -1,0 +1,5 @@
+//! Hash commands.
+
+use crate::command::spec::Family;
+
+pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[] };

@@ -1,0 +1,147 @@
+//! A value that is not a string, as storage sees it: a shape and a few trees of byte strings. Hot path.
+//!
+//! Snapshots, moves, digests and memory accounting know no more than this. What the elements mean is the business of
+//! the types in `types/`. A collection whose trees are all empty does not exist: its key is removed.
+
+use siphasher::sip::SipHasher13;
+use smallvec::SmallVec;
+
+use crate::clock::Timestamp;
+use crate::keyspace::shape::{Encoding, Shape, ValueType};
+use crate::keyspace::size_class::allocated;
+use crate::keyspace::terms::HashSecret;
+use crate::keyspace::tree::Tree;
+
+/// The most trees of one collection.
+pub const PARTS_MAX: usize = 8;
+
+/// Cloning takes O(1).
+#[derive(Debug, Clone)]
+pub struct Collection {
+    shape: Shape,
+    hasher: MemberHasher,
+    parts: SmallVec<[Tree; 2]>,
+}
+
+/// A view of a [`Collection`] as one of Redis's types.
+pub trait CollectionType: From<Collection> + Into<Collection> + Clone {
+    const TYPE: ValueType;
+}
+
+/// SipHash-1-3 under the cluster's secret. § Its output is specified and equal on every node, so the order of a large
+/// hash or set may follow it.
+#[derive(Clone, Copy)]
+pub struct MemberHasher([u64; 2]);
+
+impl MemberHasher {
+    pub fn new(HashSecret([a, b, c, d]): HashSecret) -> Self {
+        Self([a ^ c.rotate_left(32), b ^ d.rotate_left(32)])
+    }
+
+    pub fn hash(self, bytes: &[u8]) -> u64 {
+        SipHasher13::new_with_keys(self.0[0], self.0[1]).hash(bytes)
+    }
+}
+
+impl std::fmt::Debug for MemberHasher {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("MemberHasher(..)")
+    }
+}
+
+impl Collection {
+    /// An empty collection in the type's first encoding.
+    pub fn new(value_type: ValueType, hasher: MemberHasher) -> Self {
+        Self::of_shape(Shape::first_of(value_type), hasher)
+    }
+
+    pub(super) fn of_shape(shape: Shape, hasher: MemberHasher) -> Self {
+        Self { shape, hasher, parts: SmallVec::new() }
+    }
+
+    pub fn value_type(&self) -> ValueType {
+        self.shape.value_type()
+    }
+
+    pub fn encoding(&self) -> Encoding {
+        self.shape.encoding()
+    }
+
+    /// Panics if the type has no such encoding.
+    pub fn set_encoding(&mut self, encoding: Encoding) {
+        self.shape = Shape::new(self.value_type(), encoding);
+    }
+
+    pub fn hasher(&self) -> MemberHasher {
+        self.hasher
+    }
+
+    /// One of the trees. A collection that uses only the first, and fits one leaf, is stored inside its key's record.
+    pub fn part(&self, number: usize) -> &Tree {
+        static EMPTY: Tree = Tree::EMPTY;
+        self.parts.get(number).unwrap_or(&EMPTY)
+    }
+
+    pub fn part_mut(&mut self, number: usize) -> &mut Tree {
+        if number >= self.parts.len() {
+            assert!(number < PARTS_MAX, "part {number}");
+            self.parts.resize(number + 1, Tree::EMPTY);
+        }
+        &mut self.parts[number]
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.parts.iter().all(Tree::is_empty)
+    }
+
+    /// The earliest time at which an element expires. Only the fields of a hash do.
+    pub fn next_expiry(&self) -> Option<Timestamp> {
+        None
+    }
+
+    /// Removes the elements that are due at `stamp`.
+    pub fn remove_due(&mut self, _stamp: Timestamp) {}
+
+    pub(super) fn shape(&self) -> Shape {
+        self.shape
+    }
+
+    pub(super) fn set_shape(&mut self, shape: Shape) {
+        self.shape = shape;
+    }
+
+    pub(super) fn parts(&self) -> &[Tree] {
+        &self.parts
+    }
+
+    pub(super) fn into_parts(self) -> impl Iterator<Item = Tree> {
+        self.parts.into_iter()
+    }
+
+    /// The bytes to store inside a record, if the collection is one leaf.
+    pub(super) fn packed(&self) -> Option<&[u8]> {
+        let (first, others) = self.parts.split_first()?;
+        first.packed().filter(|_| others.iter().all(Tree::is_empty))
+    }
+
+    pub(super) fn from_packed(shape: Shape, hasher: MemberHasher, packed: &[u8]) -> Self {
+        let mut collection = Self::of_shape(shape, hasher);
+        collection.parts.push(Tree::from_packed(packed));
+        collection
+    }
+
+    /// Moves the content out, and leaves an empty collection.
+    pub(super) fn take(&mut self) -> Self {
+        Self { parts: std::mem::take(&mut self.parts), ..*self }
+    }
+
+    /// Whether the two are the same memory, and therefore equal.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        (0..PARTS_MAX).all(|number| self.part(number).is_same(other.part(number)))
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let spilled = if self.parts.spilled() { allocated(self.parts.capacity() * size_of::<Tree>()) } else { 0 };
+        allocated(size_of::<Self>()) + spilled + self.parts.iter().map(Tree::memory_bytes).sum::<usize>()
+    }
+}

@@ -1,0 +1,122 @@
+//! The buckets of one command under their locks: usually one, or several while the cluster has a single group.
+//!
+//! § Readers see all of an op or none of it: the op holds the write locks of all its buckets, and a reader holds its
+//! read locks together. Both take them in ascending order.
+
+use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
+use smallvec::SmallVec;
+
+use crate::keyspace::bucket::Bucket;
+use crate::keyspace::store::Keyspace;
+use crate::keyspace::terms::{Applied, Position, SlotState};
+use crate::slot::KeySlot;
+
+/// An op's buckets under their write locks.
+#[derive(Debug)]
+pub struct LockedBuckets<'a> {
+    keyspace: &'a Keyspace,
+    key_slots: &'a [KeySlot],
+    guards: SmallVec<[RwLockWriteGuard<'a, Bucket>; 1]>,
+}
+
+/// One database of a read's buckets, under their read locks.
+#[derive(Debug)]
+pub struct ReadBuckets<'a> {
+    keyspace: &'a Keyspace,
+    key_slots: &'a [KeySlot],
+    database: u8,
+    guards: Vec<RwLockReadGuard<'a, Bucket>>,
+}
+
+impl Keyspace {
+    /// Runs one op on the buckets of `key_slots`, which are ascending and distinct.
+    ///
+    /// § It runs only if all are owned, and sets the position of all, also of those that it only reads. Replay skips it
+    /// if any bucket has reached its position: `capture.rs` makes sure that all have then, unless it never ran.
+    pub fn apply_together<R>(
+        &self,
+        key_slots: &[KeySlot],
+        position: Position,
+        run: impl FnOnce(&mut LockedBuckets<'_>) -> R,
+    ) -> Applied<R> {
+        let mut locked = LockedBuckets { keyspace: self, key_slots, guards: SmallVec::new() };
+        locked.lock();
+        if locked.guards.iter().any(|bucket| bucket.position >= position) {
+            return Applied::Skipped;
+        }
+        if locked.guards.iter().any(|bucket| bucket.state == SlotState::Absent) {
+            return Applied::NotOwned;
+        }
+        let result = run(&mut locked);
+        for bucket in &mut locked.guards {
+            bucket.position = position;
+            self.settle(&self.cells[bucket.key_slot.index()], bucket);
+        }
+        drop(locked);
+        self.reclaim(1);
+        Applied::Done(result)
+    }
+
+    /// Reads one database of the buckets of `key_slots`, which are ascending and distinct; `None` unless all are owned.
+    pub fn read_together<R>(
+        &self,
+        key_slots: &[KeySlot],
+        database: u8,
+        read: impl FnOnce(&ReadBuckets<'_>) -> R,
+    ) -> Option<R> {
+        let guards: Vec<_> = key_slots.iter().map(|key_slot| self.cells[key_slot.index()].bucket.read()).collect();
+        let are_owned = guards.iter().all(|bucket| bucket.state == SlotState::Owned);
+        are_owned.then(|| read(&ReadBuckets { keyspace: self, key_slots, database, guards }))
+    }
+}
+
+impl LockedBuckets<'_> {
+    /// One database of the key's bucket.
+    #[inline]
+    pub fn of(&mut self, key: &[u8], database: u8) -> &mut Bucket {
+        self.guards[index_of(key, self.key_slots)].database_mut(database)
+    }
+
+    /// The first of the buckets, for what all of them share.
+    pub fn first(&self) -> &Bucket {
+        &self.guards[0]
+    }
+
+    /// Runs `work` with the locks released. § Only before the op's first change: the position is set at the op's end, so
+    /// a snapshot taken meanwhile must find the buckets as they were. Removing what is due at the op's stamp is no such
+    /// change, since the op does the same when it is replayed.
+    pub fn unlocked<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        self.guards.drain(..).for_each(RwLockWriteGuard::unlock_fair);
+        let result = work();
+        self.lock();
+        result
+    }
+
+    #[inline]
+    fn lock(&mut self) {
+        let cells = &self.keyspace.cells;
+        for key_slot in self.key_slots {
+            self.guards.push(cells[key_slot.index()].bucket.write());
+        }
+        // No snapshot can capture these buckets from here on, until the locks are released.
+        if self.guards.len() > 1 {
+            self.keyspace.captures.before_joint_change(self.guards.iter().map(|guard| &**guard));
+        }
+    }
+}
+
+impl ReadBuckets<'_> {
+    /// The key's bucket.
+    pub fn of(&self, key: &[u8]) -> &Bucket {
+        self.guards[index_of(key, self.key_slots)].database(self.database).unwrap_or(&self.keyspace.empty)
+    }
+}
+
+/// The index of the key's slot. A command with one key slot has had its keys checked already.
+#[inline]
+fn index_of(key: &[u8], key_slots: &[KeySlot]) -> usize {
+    match key_slots {
+        [_] => 0,
+        _ => key_slots.binary_search(&KeySlot::of_key(key)).expect("a command names the key slots of all its keys"),
+    }
+}

@@ -1,0 +1,229 @@
+//! The nodes of a tree, and reading it by rank and by key. Hot path. `write.rs` changes it.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use crate::keyspace::size_class::{ARC_BYTES, allocated};
+use crate::keyspace::tree::leaf::{Leaf, PACKED_ELEMENT_BYTES_MAX};
+
+/// Handling an element takes about as long as copying this many bytes, beside the element's own.
+const ELEMENT_WORK_BYTES: usize = 64;
+
+/// A sequence of byte strings. Every subtree is a `Tree` too, so a parent has its children's figures at hand.
+#[derive(Debug, Clone, Default)]
+pub struct Tree {
+    /// The first eight bytes of the first element, which decide most steps of a search without visiting a leaf.
+    pub(super) first: u64,
+    pub(super) len: usize,
+    pub(super) memory_bytes: usize,
+    pub(super) node: Node,
+}
+
+/// All leaves and single elements are at the same depth, and only a root is ever empty.
+#[derive(Debug, Clone, Default)]
+pub(super) enum Node {
+    #[default]
+    Empty,
+    Leaf(Leaf),
+    /// One element that is too long for a leaf.
+    Single(Arc<Vec<u8>>),
+    Inner(Arc<Vec<Tree>>),
+}
+
+impl Tree {
+    pub const EMPTY: Self = Self { first: 0, len: 0, memory_bytes: 0, node: Node::Empty };
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// An estimate of the work on `count` elements of average size, in the unit of the views' `work` and `compute`.
+    pub fn work_bytes(&self, count: usize) -> usize {
+        count.saturating_mul(ELEMENT_WORK_BYTES + self.memory_bytes / self.len.max(1))
+    }
+
+    pub fn get(&self, rank: usize) -> Option<&[u8]> {
+        (rank < self.len).then(|| {
+            let (leaf, start) = self.leaf_at(rank);
+            leaf.element(rank - start)
+        })
+    }
+
+    pub fn first(&self) -> Option<&[u8]> {
+        self.get(0)
+    }
+
+    pub fn last(&self) -> Option<&[u8]> {
+        self.get(self.len.checked_sub(1)?)
+    }
+
+    /// In a tree in bytewise order: the rank of the first element that is not below `key`.
+    pub fn lower_bound(&self, key: &[u8]) -> usize {
+        self.search(key).0
+    }
+
+    /// In a tree in bytewise order: the first element that starts with `prefix` and its rank, or else the rank at which
+    /// such an element belongs.
+    pub fn find(&self, prefix: &[u8]) -> Result<(usize, &[u8]), usize> {
+        let (rank, element) = self.search(prefix);
+        match element.or_else(|| self.get(rank)) {
+            Some(element) if element.starts_with(prefix) => Ok((rank, element)),
+            Some(_) | None => Err(rank),
+        }
+    }
+
+    /// The rank of the first element for which `is_before` is false. It must be false for all later elements too.
+    pub fn partition_point(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
+        self.descend(|child| child.first().is_some_and(&is_before), &is_before).0
+    }
+
+    fn search(&self, key: &[u8]) -> (usize, Option<&[u8]>) {
+        let key_prefix = prefix_of(key);
+        let starts_before = |child: &Self| match child.first.cmp(&key_prefix) {
+            Ordering::Less => true,
+            Ordering::Greater => false,
+            Ordering::Equal => child.first().is_some_and(|first| first < key),
+        };
+        self.descend(starts_before, |element| element < key)
+    }
+
+    /// The partition point, and the element there unless that is in the next leaf.
+    fn descend(
+        &self,
+        starts_before: impl Fn(&Self) -> bool,
+        is_before: impl Fn(&[u8]) -> bool,
+    ) -> (usize, Option<&[u8]>) {
+        let (mut tree, mut rank) = (self, 0);
+        while let Node::Inner(children) = &tree.node {
+            let index = children[1..].partition_point(&starts_before);
+            rank += children[..index].iter().map(|child| child.len).sum::<usize>();
+            tree = &children[index];
+        }
+        let index = match &tree.node {
+            Node::Leaf(leaf) => leaf.partition_point(is_before),
+            Node::Single(element) => usize::from(is_before(element)),
+            Node::Empty | Node::Inner(_) => 0,
+        };
+        (rank + index, (index < tree.len).then(|| tree.element(index)))
+    }
+
+    /// The leaf or single element that holds `rank`, and the rank at which it starts.
+    pub(super) fn leaf_at(&self, rank: usize) -> (&Self, usize) {
+        let (mut tree, mut within) = (self, rank);
+        while let Node::Inner(children) = &tree.node {
+            let (index, start) = child_at(children, tree.len, within);
+            (tree, within) = (&children[index], within - start);
+        }
+        (tree, rank - within)
+    }
+
+    /// An element of a leaf, or a single one.
+    pub(super) fn element(&self, index: usize) -> &[u8] {
+        match &self.node {
+            Node::Leaf(leaf) => leaf.get(index),
+            Node::Single(element) => element,
+            Node::Empty | Node::Inner(_) => unreachable!("only the lowest nodes hold elements"),
+        }
+    }
+
+    /// The tree's bytes if it is one leaf, for storing it inside a record.
+    pub(in crate::keyspace) fn packed(&self) -> Option<&[u8]> {
+        match &self.node {
+            Node::Leaf(leaf) => Some(leaf.packed()),
+            Node::Empty | Node::Single(_) | Node::Inner(_) => None,
+        }
+    }
+
+    pub(in crate::keyspace) fn from_packed(packed: &[u8]) -> Self {
+        Self::of_node(Node::Leaf(Leaf::from_packed(packed)))
+    }
+
+    /// Whether the two are the same memory, and therefore equal.
+    pub(in crate::keyspace) fn is_same(&self, other: &Self) -> bool {
+        self.address() == other.address()
+    }
+
+    pub(super) fn address(&self) -> usize {
+        match &self.node {
+            Node::Empty => 0,
+            Node::Leaf(leaf) => leaf.address(),
+            Node::Single(element) => Arc::as_ptr(element).addr(),
+            Node::Inner(children) => Arc::as_ptr(children).addr(),
+        }
+    }
+
+    /// Frees the root alone, and returns the subtrees that nobody else holds, to be freed one by one.
+    pub(in crate::keyspace) fn into_subtrees(self) -> Vec<Self> {
+        match self.node {
+            Node::Inner(children) => Arc::into_inner(children).unwrap_or_default(),
+            Node::Empty | Node::Leaf(_) | Node::Single(_) => Vec::new(),
+        }
+    }
+
+    pub(super) fn of_element(element: &[u8]) -> Self {
+        Self::of_node(if element.len() <= PACKED_ELEMENT_BYTES_MAX {
+            Node::Leaf(Leaf::of(element))
+        } else {
+            Node::Single(Arc::new(element.to_vec()))
+        })
+    }
+
+    pub(super) fn of_node(node: Node) -> Self {
+        let mut tree = Self { node, ..Self::EMPTY };
+        tree.recount();
+        tree
+    }
+
+    /// Computes the figures anew from the node.
+    pub(super) fn recount(&mut self) {
+        let shared_vector = |bytes| allocated(ARC_BYTES + size_of::<Vec<u8>>()) + allocated(bytes);
+        (self.first, self.len, self.memory_bytes) = match &self.node {
+            Node::Empty => (0, 0, 0),
+            Node::Leaf(leaf) => (prefix_of(leaf.get(0)), leaf.len(), leaf.memory_bytes()),
+            Node::Single(element) => (prefix_of(element), 1, shared_vector(element.capacity())),
+            Node::Inner(children) => {
+                let sum = |figure: fn(&Self) -> usize| children.iter().map(figure).sum::<usize>();
+                let own_bytes = shared_vector(children.len() * size_of::<Self>());
+                (children[0].first, sum(|child| child.len), own_bytes + sum(|child| child.memory_bytes))
+            }
+        };
+    }
+}
+
+/// The index of the child that holds `rank`, or of the last child for `len`, and the rank at which that child starts.
+pub(super) fn child_at(children: &[Tree], len: usize, rank: usize) -> (usize, usize) {
+    if rank < len / 2 {
+        let (mut index, mut start) = (0, 0);
+        while start + children[index].len <= rank {
+            (index, start) = (index + 1, start + children[index].len);
+        }
+        return (index, start);
+    }
+    let mut index = children.len() - 1;
+    let mut start = len - children[index].len;
+    while start > rank {
+        index -= 1;
+        start -= children[index].len;
+    }
+    (index, start)
+}
+
+/// A number that orders as the first eight bytes do.
+fn prefix_of(element: &[u8]) -> u64 {
+    element.first_chunk().copied().map_or_else(
+        || {
+            let mut padded = [0; 8];
+            padded[..element.len()].copy_from_slice(element);
+            u64::from_be_bytes(padded)
+        },
+        u64::from_be_bytes,
+    )
+}

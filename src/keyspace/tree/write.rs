@@ -1,0 +1,215 @@
+//! Changing a tree. Hot path. A node that a clone shares is copied before it is changed.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::keyspace::tree::leaf::{LEAF_BYTES_MAX, PACKED_ELEMENT_BYTES_MAX};
+use crate::keyspace::tree::node::{Node, Tree, child_at};
+
+/// The most children of an inner node.
+pub(super) const CHILDREN_MAX: usize = 32;
+
+/// Where in the whole tree an element is inserted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Site {
+    /// Before the first element or behind the last. More will follow there, so a full leaf is left full.
+    Edge,
+    Middle,
+}
+
+impl Tree {
+    /// Panics if `rank` is above the length.
+    pub fn insert(&mut self, rank: usize, element: &[u8]) {
+        assert!(rank <= self.len, "rank {rank} of {}", self.len);
+        let site = if rank == 0 || rank == self.len { Site::Edge } else { Site::Middle };
+        let mut siblings = self.insert_below(rank, element, site);
+        if !siblings.is_empty() {
+            siblings.insert(0, std::mem::take(self));
+            *self = Self::of_node(Node::Inner(Arc::new(siblings)));
+        }
+    }
+
+    pub fn push(&mut self, element: &[u8]) {
+        self.insert(self.len, element);
+    }
+
+    /// Removes a range in O(log n), apart from freeing it. Panics if it reaches beyond the length.
+    pub fn remove(&mut self, range: Range<usize>) {
+        assert!(range.end <= self.len, "ranks {range:?} of {}", self.len);
+        if range.is_empty() {
+            return;
+        }
+        self.remove_below(range);
+        while let Node::Inner(children) = &self.node
+            && let [only] = &children[..]
+        {
+            *self = only.clone();
+        }
+    }
+
+    /// Panics if there is no element at `rank`.
+    pub fn replace(&mut self, rank: usize, element: &[u8]) {
+        if self.get(rank).expect("the rank is within the tree").len() == element.len() {
+            self.edit(rank, &mut |lowest, index| match lowest {
+                Node::Leaf(leaf) => leaf.overwrite(index, element),
+                other => *other = Node::Single(Arc::new(element.to_vec())),
+            });
+        } else {
+            self.remove(rank..rank + 1);
+            self.insert(rank, element);
+        }
+    }
+
+    /// Appends bytes to the element at `rank`, which is how a long element arrives in parts.
+    pub(in crate::keyspace) fn extend_element(&mut self, rank: usize, bytes: &[u8]) {
+        let Some(element) = self.get(rank) else { return };
+        if element.len() <= PACKED_ELEMENT_BYTES_MAX {
+            let longer = [element, bytes].concat();
+            return self.replace(rank, &longer);
+        }
+        self.edit(rank, &mut |lowest, _| {
+            if let Node::Single(element) = lowest {
+                let element = Arc::make_mut(element);
+                if element.capacity() < element.len() + bytes.len() {
+                    element.reserve_exact(bytes.len().max(element.len() / 8));
+                }
+                element.extend_from_slice(bytes);
+            }
+        });
+    }
+
+    /// Lets `change` edit the element at `rank` within its node.
+    fn edit(&mut self, rank: usize, change: &mut dyn FnMut(&mut Node, usize)) {
+        let Node::Inner(children) = &mut self.node else {
+            change(&mut self.node, rank);
+            return self.recount();
+        };
+        let children = Arc::make_mut(children);
+        let (index, start) = child_at(children, self.len, rank);
+        self.memory_bytes -= children[index].memory_bytes;
+        children[index].edit(rank - start, change);
+        self.memory_bytes += children[index].memory_bytes;
+        self.first = children[0].first;
+    }
+
+    /// Returns the new nodes that belong behind this one, at its depth.
+    fn insert_below(&mut self, rank: usize, element: &[u8], site: Site) -> Vec<Self> {
+        let Node::Inner(children) = &mut self.node else { return self.insert_into_lowest(rank, element, site) };
+        let children = Arc::make_mut(children);
+        let (index, start) = child_at(children, self.len, rank);
+        let bytes_before = children[index].memory_bytes;
+        let siblings = children[index].insert_below(rank - start, element, site);
+        if siblings.is_empty() {
+            self.memory_bytes = self.memory_bytes - bytes_before + children[index].memory_bytes;
+            (self.first, self.len) = (children[0].first, self.len + 1);
+            return siblings;
+        }
+        let last = index + siblings.len();
+        children.splice(index + 1..=index, siblings);
+        merge_neighbours(children, index..last + 1);
+        let upper = (children.len() > CHILDREN_MAX).then(|| children.split_off(children.len() / 2));
+        children.shrink_to_fit();
+        self.recount();
+        upper.map(|upper| Self::of_node(Node::Inner(Arc::new(upper)))).into_iter().collect()
+    }
+
+    fn insert_into_lowest(&mut self, rank: usize, element: &[u8], site: Site) -> Vec<Self> {
+        let is_short = element.len() <= PACKED_ELEMENT_BYTES_MAX;
+        let siblings = match &mut self.node {
+            Node::Empty => {
+                *self = Self::of_element(element);
+                Vec::new()
+            }
+            Node::Leaf(leaf) if is_short && leaf.has_room_for(element) => {
+                leaf.insert(rank, element);
+                Vec::new()
+            }
+            Node::Leaf(leaf) if is_short && site == Site::Middle => {
+                let mut upper = Self::of_node(Node::Leaf(leaf.split()));
+                self.recount();
+                // Either half has room now.
+                match rank.checked_sub(self.len) {
+                    Some(rank) => upper.insert_into_lowest(rank, element, site),
+                    None => self.insert_into_lowest(rank, element, site),
+                };
+                vec![upper]
+            }
+            Node::Leaf(leaf) if 0 < rank && rank < leaf.len() => {
+                let mut upper = leaf.clone();
+                upper.remove(0..rank);
+                leaf.remove(rank..leaf.len());
+                vec![Self::of_element(element), Self::of_node(Node::Leaf(upper))]
+            }
+            Node::Leaf(_) | Node::Single(_) if rank == 0 => vec![std::mem::replace(self, Self::of_element(element))],
+            Node::Leaf(_) | Node::Single(_) => vec![Self::of_element(element)],
+            Node::Inner(_) => unreachable!("the caller descends through inner nodes"),
+        };
+        self.recount();
+        siblings
+    }
+
+    fn remove_below(&mut self, range: Range<usize>) {
+        match &mut self.node {
+            _ if range.len() == self.len => self.node = Node::Empty,
+            Node::Leaf(leaf) => leaf.remove(range),
+            Node::Inner(children) => {
+                let children = Arc::make_mut(children);
+                let (first, mut start) = child_at(children, self.len, range.start);
+                let mut index = first;
+                while start < range.end {
+                    let child = &mut children[index];
+                    let end = start + child.len;
+                    child.remove_below(range.start.saturating_sub(start)..range.end.min(end) - start);
+                    start = end;
+                    if child.is_empty() { drop(children.remove(index)) } else { index += 1 }
+                }
+                merge_neighbours(children, first..index);
+            }
+            Node::Empty | Node::Single(_) => unreachable!("a range within one element is the whole of it"),
+        }
+        self.recount();
+    }
+
+    /// Whether this node and its upper neighbour would together be at most three quarters full.
+    fn fits_with(&self, upper: &Self) -> bool {
+        match (&self.node, &upper.node) {
+            (Node::Leaf(lower), Node::Leaf(upper)) => {
+                lower.packed().len() + upper.packed().len() <= LEAF_BYTES_MAX / 4 * 3
+            }
+            (Node::Inner(lower), Node::Inner(upper)) => lower.len() + upper.len() <= CHILDREN_MAX / 4 * 3,
+            (Node::Empty | Node::Leaf(_) | Node::Single(_) | Node::Inner(_), _) => false,
+        }
+    }
+
+    fn absorb(&mut self, upper: Self) {
+        match (&mut self.node, upper.node) {
+            (Node::Leaf(lower), Node::Leaf(upper)) => lower.append(&upper),
+            (Node::Inner(lower), Node::Inner(upper)) => {
+                let (children, seam) = (Arc::make_mut(lower), Arc::unwrap_or_clone(upper));
+                let at = children.len();
+                children.extend(seam);
+                merge_neighbours(children, at..at);
+            }
+            (Node::Empty | Node::Leaf(_) | Node::Single(_) | Node::Inner(_), _) => unreachable!("`fits_with` said so"),
+        }
+        self.recount();
+    }
+}
+
+/// Merges the children in `changed`, and those next to them, where two neighbours are small.
+fn merge_neighbours(children: &mut Vec<Tree>, changed: Range<usize>) {
+    for upper in (changed.start.max(1)..=changed.end.min(children.len() - 1)).rev() {
+        if children[upper - 1].fits_with(&children[upper]) {
+            let absorbed = children.remove(upper);
+            children[upper - 1].absorb(absorbed);
+        }
+    }
+}
+
+impl<E: AsRef<[u8]>> FromIterator<E> for Tree {
+    fn from_iter<I: IntoIterator<Item = E>>(elements: I) -> Self {
+        let mut tree = Self::EMPTY;
+        elements.into_iter().for_each(|element| tree.push(element.as_ref()));
+        tree
+    }
+}

@@ -1,0 +1,15 @@
+//! Redis's collection types, each a view of a `Collection`: what its trees hold, in which order, and when a small
+//! collection becomes a large one.
+//!
+//! § The elements' bytes are stored in snapshots, and the order and the encoding are functions of the commands alone.
+//! The limits of the small encodings are constants, because replicas must agree on them.
+
+pub mod hash;
+
+pub mod list;
+
+pub mod set;
+
+pub mod stream;
+
+pub mod zset;
