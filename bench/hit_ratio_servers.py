@@ -1,0 +1,178 @@
+"""The servers of bench/hit_ratio, and the cache-aside client that replays a trace against them."""
+# mypy: allow-untyped-calls
+
+import contextlib
+import random
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+
+import systems
+from hit_ratio_traces import KEY_BYTES, Trace, key_name
+
+# How long a request may go unanswered, through a failover for example.
+OUTAGE_SECONDS_MAX = 60
+RETRIED_ERRORS = (b"-MOVED", b"-CLUSTERDOWN", b"-TRYAGAIN", b"-LOADING")
+# One group, so that a single connection serves all keys and a failover affects all of them.
+KVORUM_FLAGS = ["--appendfsync", "no", "--groups", "1", "--http-port", "0"]
+# Latency histograms are allocated on a command's first use, and would come out of the data's budget.
+PEER_FLAGS = ["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--latency-tracking", "no"]
+
+
+def encode(*words: bytes) -> bytes:
+    return b"*%d\r\n" % len(words) + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])
+
+
+class Cache:
+    """A server, or the nodes of a cluster with one group, and a client that follows its leader."""
+
+    def __init__(self, nodes: dict[int, subprocess.Popen[bytes]], batch: int) -> None:
+        self.nodes = nodes
+        self.batch = batch
+        self.port = next(iter(nodes))
+        self.connect()
+
+    def connect(self) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", self.port), OUTAGE_SECONDS_MAX)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.reader = self.socket.makefile("rb", 1 << 16)
+
+    def close(self) -> None:
+        self.reader.close()
+        self.socket.close()
+
+    def pipeline(self, requests: list[bytes]) -> list[bytes | None]:
+        """The replies: a string's bytes, None for a null, else the line. Sends again what a node has turned away."""
+        replies: list[bytes | None] = [None] * len(requests)
+        waiting = list(range(len(requests)))
+        deadline = time.monotonic() + OUTAGE_SECONDS_MAX
+        while True:
+            self.socket.sendall(b"".join([requests[index] for index in waiting]))
+            refused, error = [], b""
+            for index in waiting:
+                line = self.reader.readline()
+                if line.startswith(b"$"):
+                    length = int(line[1:])
+                    replies[index] = None if length < 0 else self.reader.read(length + 2)[:-2]
+                elif line.startswith((b"+", b":")):
+                    replies[index] = line[1:-2]
+                elif line.startswith(RETRIED_ERRORS) and time.monotonic() < deadline:
+                    refused.append(index)
+                    error = line
+                else:
+                    answer = line.decode(errors="replace").strip() or "the connection was closed"
+                    sys.exit(f"bench: port {self.port} answered {requests[index][:60]!r} with: {answer}")
+            if not refused:
+                return replies
+            waiting = refused
+            time.sleep(0.05)
+            # For a moment after a kill, the other nodes still name the dead leader.
+            if error.startswith(b"-MOVED") and (port := int(error.rsplit(b":", 1)[1])) in self.nodes:
+                self.move_to(port)
+
+    def move_to(self, port: int) -> None:
+        self.close()
+        self.port = port
+        self.connect()
+
+    def call(self, *words: str) -> str:
+        return (self.pipeline([encode(*map(str.encode, words))])[0] or b"").decode()
+
+    def info(self, section: str) -> dict[str, str]:
+        return dict(line.split(":", 1) for line in self.call("INFO", section).splitlines() if ":" in line)
+
+    def used_memory(self) -> int:
+        return int(self.info("memory")["used_memory"])
+
+    def empty_memory(self) -> int:
+        """`used_memory` without data, after this client's buffers have grown to hold a batch."""
+        self.pipeline([encode(b"SET", b"warm-up", bytes(512))] * self.batch)
+        self.pipeline([encode(b"GET", b"warm-up")] * self.batch)
+        self.call("DEL", "warm-up")
+        return self.used_memory()
+
+    def limit(self, budget: int) -> int:
+        """Leaves an empty cache `budget` bytes for data. Returns what it uses while empty."""
+        empty = self.empty_memory()
+        self.call("CONFIG", "SET", "maxmemory", str(empty + budget))
+        return empty
+
+    def store(self, trace: Trace, keys: list[int]) -> None:
+        self.pipeline([encode(b"SET", key_name(key), bytes(trace.value_bytes[key])) for key in keys])
+
+    def replay(self, trace: Trace, requests: list[int]) -> int:
+        """Returns the number of misses.
+
+        A batch's GETs are pipelined, and then the SETs of its misses. A key that a batch repeats must not miss twice,
+        so its further GETs are sent after those SETs, with the next batch.
+        """
+        gets = [encode(b"GET", key_name(key)) for key in range(len(trace.value_bytes))]
+        misses = 0
+        repeats: list[int] = []
+        # The last batch is empty, and sends the last repeats.
+        for start in range(0, len(requests) + self.batch, self.batch):
+            asked, repeats = repeats, []
+            seen: set[int] = set()
+            for key in requests[start : start + self.batch]:
+                (repeats if key in seen else asked).append(key)
+                seen.add(key)
+            replies = self.pipeline([gets[key] for key in asked])
+            missed = list(dict.fromkeys(key for key, reply in zip(asked, replies, strict=True) if reply is None))
+            if missed:
+                misses += len(missed)
+                self.store(trace, missed)
+        return misses
+
+    def overhead_per_key(self, trace: Trace, budget: int) -> float:
+        """What an empty cache without a limit charges beyond name and value, for a sample of `budget` bytes."""
+        empty = self.empty_memory()
+        sample: list[int] = []
+        payload = 0
+        for key in random.Random(0).sample(range(len(trace.value_bytes)), len(trace.value_bytes)):
+            sample.append(key)
+            payload += KEY_BYTES + trace.value_bytes[key]
+            if payload >= budget:
+                break
+        for start in range(0, len(sample), self.batch):
+            self.store(trace, sample[start : start + self.batch])
+        return (self.used_memory() - empty - payload) / len(sample)
+
+    def kill_leader(self) -> None:
+        # A read takes the connection to the leader.
+        self.call("GET", "absent")
+        self.nodes.pop(self.port).kill()
+        self.move_to(next(iter(self.nodes)))
+
+
+def accepts(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextlib.contextmanager
+def running(program: str, policy: str, port: int, batch: int, kvorum_nodes: int = 0) -> Iterator[Cache]:
+    """A new and empty Valkey or Redis, or that many Kvorum nodes."""
+    ports = range(port, port + max(1, kvorum_nodes))
+    # The benchmark would reconfigure and fill a server that it found there.
+    if any(map(accepts, ports)):
+        sys.exit(f"bench: a server already listens on one of the ports {list(ports)}; choose another --port")
+    policy_flags = ["--maxmemory-policy", policy]
+    with tempfile.TemporaryDirectory() as directory:
+        if kvorum_nodes:
+            processes = systems.start_kvorum(
+                program, directory, port, [*KVORUM_FLAGS, *policy_flags], kvorum_nodes
+            ).processes
+        else:
+            command = [program, "--port", str(port), "--dir", directory, *PEER_FLAGS, *policy_flags]
+            processes = [systems.start_process(command, subprocess.DEVNULL)]
+            systems.wait_for(lambda: accepts(port), f"{program} answering")
+        try:
+            with contextlib.closing(Cache(dict(zip(ports, processes, strict=True)), batch)) as cache:
+                yield cache
+        finally:
+            for process in processes:
+                process.kill()
+                process.wait()
