@@ -143,6 +143,11 @@ fn lcs_answers_as_redis_does() {
 }
 
 #[test]
+fn lists_answer_as_redis_does() {
+    check("lists");
+}
+
+#[test]
 fn command_and_form_errors_answer_as_redis_does() {
     check("command");
 }

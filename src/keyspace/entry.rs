@@ -10,6 +10,7 @@ use crate::keyspace::record::Record;
 use crate::keyspace::rope::SharedValue;
 use crate::keyspace::shape::{Encoding, Shape, ValueType};
 use crate::keyspace::terms::{KeyAddress, Time, Value};
+use crate::keyspace::types::list::List;
 
 /// Longest value Redis embeds in its object header (OBJ_ENCODING_EMBSTR_SIZE_LIMIT).
 const EMBSTR_BYTES_MAX: usize = 44;
@@ -104,7 +105,9 @@ impl<'a> Entry<'a> {
     }
 
     pub fn encoding(&self) -> Encoding {
-        if !self.is_string() {
+        if self.value_type() == ValueType::List {
+            self.collection().map_or(Encoding::Listpack, |collection| List::from(collection).encoding())
+        } else if !self.is_string() {
             self.record.shape().encoding()
         } else if self.record.traits().edited {
             Encoding::Raw

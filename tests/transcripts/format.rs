@@ -30,13 +30,14 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 7] = [
+pub const TRANSCRIPTS: [(&str, &str); 8] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
     ("conditions", include_str!("conditions.txt")),
     ("keys", include_str!("keys.txt")),
     ("lcs", include_str!("lcs.txt")),
+    ("lists", include_str!("lists.txt")),
     ("command", include_str!("command.txt")),
 ];
 

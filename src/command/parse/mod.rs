@@ -5,6 +5,8 @@ mod expire_time;
 mod float80;
 mod glob;
 mod number;
+mod pop;
+mod ranks;
 
 #[cfg(test)]
 pub use argv::SHARED_VALUE_BYTES_MIN;
@@ -15,3 +17,5 @@ pub use glob::{
     STEPS_MAX as GLOB_STEPS_MAX, matches as glob_matches, matches_ignoring_case as glob_matches_ignoring_case,
 };
 pub use number::{IntegerText, integer_argument, parse_integer};
+pub use pop::{MultiPop, blocking_multi_pop_keys, count_from, multi_pop_keys, pop_count};
+pub use ranks::{Ranks, rank_of};

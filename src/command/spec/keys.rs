@@ -58,6 +58,8 @@ pub enum Access {
     Edit,
     /// Only adds to the value (APPEND).
     Grow,
+    /// Removes parts of the value without revealing them (LTRIM).
+    Shrink,
     /// Reveals the value and deletes it (GETDEL).
     Take,
     /// Overwrites the value (MSET).
@@ -165,6 +167,7 @@ impl Access {
             Self::Update => &[KeyFlag::ReadWrite, KeyFlag::Access, KeyFlag::Update],
             Self::Edit => &[KeyFlag::ReadWrite, KeyFlag::Update],
             Self::Grow => &[KeyFlag::ReadWrite, KeyFlag::Insert],
+            Self::Shrink => &[KeyFlag::ReadWrite, KeyFlag::Delete],
             Self::Take => &[KeyFlag::ReadWrite, KeyFlag::Access, KeyFlag::Delete],
             Self::Replace => &[KeyFlag::Overwrite, KeyFlag::Update],
             Self::Create => &[KeyFlag::Overwrite, KeyFlag::Insert],

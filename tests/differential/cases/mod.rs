@@ -5,6 +5,7 @@
 
 mod bitmap;
 mod generic;
+mod list;
 mod string;
 
 use super::oracle::Version;
@@ -14,6 +15,7 @@ pub const FAMILIES: &[Family] = &[
     // One line per family.
     bitmap::FAMILY,
     generic::FAMILY,
+    list::FAMILY,
     string::FAMILY,
 ];
 

@@ -1,5 +1,14 @@
-//! List commands.
+//! List commands. They use op codes 140 to 169.
+
+mod edit;
+mod ends;
+mod moves;
+mod pop;
+mod read;
 
 use crate::command::spec::Family;
 
-pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[] };
+pub const FAMILY: Family = Family {
+    docs: include_str!("docs.txt"),
+    blocks: &[edit::commands, pop::commands, moves::commands, read::commands],
+};

@@ -1,0 +1,114 @@
+//! Writes to one list that return no elements: the pushes, LSET, LINSERT, LREM and LTRIM. Hot path.
+
+use crate::command::errors::{ListError, WireError};
+use crate::command::families::list::ends::parse_signed_count;
+use crate::command::parse::{Argv, Keyword, Ranks, rank_of};
+use crate::command::spec::{DbMut, commands};
+use crate::keyspace::types::list::{End, List};
+use crate::protocol::Reply;
+
+commands! { [List]
+    "lpush" -3 [Write DenyOom Fast] key(1, Grow) write(140, lpush);
+    "rpush" -3 [Write DenyOom Fast] key(1, Grow) write(141, rpush);
+    "lpushx" -3 [Write DenyOom Fast] key(1, Grow) write(142, lpushx);
+    "rpushx" -3 [Write DenyOom Fast] key(1, Grow) write(143, rpushx);
+    "lset" 4 [Write DenyOom] key(1, Edit) write(144, lset);
+    "linsert" 5 [Write DenyOom] key(1, Grow) long_write(145, linsert);
+    "lrem" 4 [Write] key(1, Shrink) long_write(146, lrem);
+    "ltrim" 4 [Write] key(1, Shrink) write(147, ltrim);
+}
+
+/// What a push does if there is no list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum IfMissing {
+    Create,
+    Skip,
+}
+
+fn lpush(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    push(End::Left, IfMissing::Create, args, db, reply)
+}
+
+fn rpush(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    push(End::Right, IfMissing::Create, args, db, reply)
+}
+
+fn lpushx(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    push(End::Left, IfMissing::Skip, args, db, reply)
+}
+
+fn rpushx(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    push(End::Right, IfMissing::Skip, args, db, reply)
+}
+
+fn push(
+    end: End,
+    if_missing: IfMissing,
+    mut args: Argv<'_>,
+    db: &mut DbMut<'_, '_>,
+    reply: &mut Reply,
+) -> Result<(), WireError> {
+    db.update(args.word()?, |list: &mut List| {
+        if if_missing == IfMissing::Create || !list.is_empty() {
+            args.for_each(|element| list.push(end, element));
+        }
+        reply.integer(list.len() as i64);
+        Ok(())
+    })
+}
+
+fn lset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    db.update(args.word()?, |list: &mut List| {
+        if list.is_empty() {
+            return Err(WireError::NoSuchKey);
+        }
+        let rank = rank_of(args.integer()?, list.len()).filter(|rank| *rank < list.len());
+        list.replace(rank.ok_or(ListError::IndexOutOfRange)?, args.word()?);
+        reply.ok();
+        Ok(())
+    })
+}
+
+fn linsert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let key = args.word()?;
+    let offset = match Keyword::new(args.word()?).as_bytes() {
+        b"before" => 0,
+        b"after" => 1,
+        _ => return Err(WireError::Syntax),
+    };
+    let (pivot, element) = (args.word()?, args.word()?);
+    db.update_long(key, search_bytes, |list| {
+        let found = list.find(pivot, 0..list.len()).next();
+        if let Some(rank) = found {
+            list.insert(rank + offset, element);
+        }
+        reply.integer(if found.is_some() || list.is_empty() { list.len() as i64 } else { -1 });
+        Ok(())
+    })
+}
+
+fn lrem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, (end, count), element) = (args.word()?, parse_signed_count(&mut args)?, args.word()?);
+    let limit = if count == 0 { usize::MAX } else { count };
+    let removed = db.update_long(key, search_bytes, |list| Ok(list.remove_equal(element, end, limit)))?;
+    reply.integer(removed as i64);
+    Ok(())
+}
+
+/// Cutting takes O(log n), and only freeing takes longer. A large cut is made in a clone, and the replaced list is then
+/// freed in steps, so LTRIM is never a long write.
+fn ltrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, ranks) = (args.word()?, Ranks::parse(&mut args)?);
+    let cut_bytes = |list: &List| list.work_bytes(list.len() - ranks.within(list.len()).len());
+    db.update_long(key, cut_bytes, |list| {
+        let kept = ranks.within(list.len());
+        list.remove(kept.end..list.len());
+        list.remove(0..kept.start);
+        reply.ok();
+        Ok(())
+    })
+}
+
+fn search_bytes(list: &List) -> usize {
+    list.work_bytes(list.len())
+}

@@ -1,0 +1,26 @@
+//! The ways in which a request names an end of a list.
+
+use crate::command::errors::WireError;
+use crate::command::parse::{Argv, Keyword};
+use crate::keyspace::types::list::End;
+
+/// `word` is in lower case.
+pub fn end_of(word: &[u8]) -> Option<End> {
+    match word {
+        b"left" => Some(End::Left),
+        b"right" => Some(End::Right),
+        _ => None,
+    }
+}
+
+/// Takes LEFT or RIGHT.
+pub fn parse_end(args: &mut Argv<'_>) -> Result<End, WireError> {
+    end_of(Keyword::new(args.word()?).as_bytes()).ok_or(WireError::Syntax)
+}
+
+/// Takes a count whose sign says where counting starts: a negative one starts at the right end.
+pub fn parse_signed_count(args: &mut Argv<'_>) -> Result<(End, usize), WireError> {
+    let count = args.integer()?;
+    let size = count.checked_abs().ok_or(WireError::OutOfRange { min: -i64::MAX, max: i64::MAX })?;
+    Ok((if count < 0 { End::Right } else { End::Left }, usize::try_from(size).unwrap_or(usize::MAX)))
+}

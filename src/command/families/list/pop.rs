@@ -1,0 +1,133 @@
+//! Taking elements from an end of a list: LPOP, RPOP, LMPOP and their blocking forms. Hot path.
+
+use crate::command::errors::WireError;
+use crate::command::families::list::ends::end_of;
+use crate::command::parse::{Argv, MultiPop, blocking_multi_pop_keys, multi_pop_keys, pop_count};
+use crate::command::spec::{DbMut, Wait, commands};
+use crate::keyspace::ValueType;
+use crate::keyspace::types::list::{End, List};
+use crate::protocol::Reply;
+
+// The multi-pops are long writes once they have enough arguments to hold a COUNT.
+commands! { [List]
+    "lpop" -2 [Write Fast] key(1, Take) counted_write(148, lpop, 1);
+    "rpop" -2 [Write Fast] key(1, Take) counted_write(149, rpop, 1);
+    "lmpop" -4 [Write] counted_keys(1, 1, Take, multi_pop_keys) counted_write(150, lmpop, 4);
+    "blpop" -3 [Write Blocking] keys(1, -2, 1, Take) write(151, blpop);
+    "brpop" -3 [Write Blocking] keys(1, -2, 1, Take) write(152, brpop);
+    "blmpop" -5 [Write Blocking] counted_keys(2, 1, Take, blocking_multi_pop_keys) counted_write(153, blmpop, 5);
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Pop {
+    end: End,
+    /// With a count the reply is an array. Without a count it is one element.
+    count: Option<usize>,
+    /// Whether the reply is a pair whose first half is the key.
+    names_key: bool,
+}
+
+fn lpop(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    pop_one_key(End::Left, args, db, reply)
+}
+
+fn rpop(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    pop_one_key(End::Right, args, db, reply)
+}
+
+fn pop_one_key(end: End, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    if args.len() > 2 {
+        return Err(WireError::WrongArity(if end == End::Left { "lpop" } else { "rpop" }));
+    }
+    let (key, count) = (args.word()?, args.next().map(pop_count).transpose()?);
+    match (Pop { end, count, names_key: false }.take([key], db, reply)?, count) {
+        (true, _) => (),
+        (false, Some(_)) => reply.null_array(),
+        (false, None) => reply.null(),
+    }
+    Ok(())
+}
+
+fn lmpop(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let MultiPop { keys, end, count } = MultiPop::parse(args, end_of)?;
+    if !(Pop { end, count: Some(count), names_key: true }).take(keys, db, reply)? {
+        reply.null_array();
+    }
+    Ok(())
+}
+
+fn blpop(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    blocking_pop(End::Left, args, db, reply)
+}
+
+fn brpop(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    blocking_pop(End::Right, args, db, reply)
+}
+
+fn blocking_pop(end: End, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let key_count = args.len().saturating_sub(1);
+    let (keys, timeout) = (args.clone().take(key_count), args.nth(key_count).ok_or(WireError::Syntax)?);
+    Pop { end, count: None, names_key: true }.take_or_wait(keys, timeout, db, reply)
+}
+
+fn blmpop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let timeout = args.word()?;
+    let MultiPop { keys, end, count } = MultiPop::parse(args, end_of)?;
+    Pop { end, count: Some(count), names_key: true }.take_or_wait(keys, timeout, db, reply)
+}
+
+impl Pop {
+    fn take_or_wait<'a>(
+        self,
+        keys: impl Iterator<Item = &'a [u8]> + Clone,
+        timeout: &[u8],
+        db: &mut DbMut<'_, '_>,
+        reply: &mut Reply,
+    ) -> Result<(), WireError> {
+        let timeout_ms = Wait::parse_seconds(timeout, db.now())?;
+        if !self.take(keys.clone(), db, reply)? {
+            db.wait(Wait::new(keys, ValueType::List, timeout_ms));
+            reply.null_array();
+        }
+        Ok(())
+    }
+
+    /// Pops from the first of `keys` that exists. If none does, this returns false and writes no reply.
+    fn take<'a>(
+        self,
+        keys: impl IntoIterator<Item = &'a [u8]>,
+        db: &mut DbMut<'_, '_>,
+        reply: &mut Reply,
+    ) -> Result<bool, WireError> {
+        let bytes = |list: &List| list.copy_bytes(list.ranks_at(self.end, self.count.unwrap_or(1)));
+        for key in keys {
+            if db.update_long(key, bytes, |list| Ok(self.take_from(key, list, reply)))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn take_from(self, key: &[u8], list: &mut List, reply: &mut Reply) -> bool {
+        if list.is_empty() {
+            return false;
+        }
+        let ranks = list.ranks_at(self.end, self.count.unwrap_or(1));
+        if !reply.is_discarded() {
+            if self.names_key {
+                reply.array(2);
+                reply.bulk(key);
+            }
+            if self.count.is_some() {
+                reply.array(ranks.len());
+            }
+            let items = list.range(ranks.clone());
+            match self.end {
+                End::Left => items.for_each(|item| reply.bulk(&item)),
+                End::Right => items.rev().for_each(|item| reply.bulk(&item)),
+            }
+        }
+        list.remove(ranks);
+        true
+    }
+}

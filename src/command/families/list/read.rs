@@ -1,0 +1,106 @@
+//! Reading a list: LLEN, LINDEX, LRANGE and LPOS. Hot path.
+
+use crate::command::errors::{ListError, WireError};
+use crate::command::families::list::ends::parse_signed_count;
+use crate::command::parse::{Argv, Ranks, count_from, rank_of};
+use crate::command::spec::{Db, check_reply_size, commands};
+use crate::keyspace::types::list::{End, List};
+use crate::protocol::Reply;
+
+commands! { [List]
+    "llen" 2 [Readonly Fast] key(1, Peek) read(llen);
+    "lindex" 3 [Readonly] key(1, Read) read(lindex);
+    "lrange" 4 [Readonly] key(1, Read) read(lrange);
+    "lpos" -3 [Readonly] key(1, Read) read(lpos);
+}
+
+/// An element of this length is announced as work of its own, since the list's average may hide it.
+const LONG_ELEMENT_BYTES_MIN: usize = 1024;
+
+/// The options of LPOS.
+#[derive(Debug, Clone, Copy)]
+struct Search {
+    from: End,
+    skipped_matches: usize,
+    /// With a count the reply is an array.
+    count: Option<usize>,
+    compared_max: usize,
+}
+
+fn llen(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply.integer(db.get::<List>(args.word()?)?.map_or(0, |list| list.len() as i64));
+    Ok(())
+}
+
+fn lindex(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    if let Some(list) = db.get::<List>(args.word()?)?
+        && let Some(item) = rank_of(args.integer()?, list.len()).and_then(|rank| list.get(rank))
+    {
+        return reply_element(&item, db, reply);
+    }
+    reply.null();
+    Ok(())
+}
+
+fn lrange(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, ranks) = (args.word()?, Ranks::parse(&mut args)?);
+    let Some(list) = db.get::<List>(key)? else {
+        reply.array(0);
+        return Ok(());
+    };
+    let mut items = list.range(ranks.within(list.len()));
+    db.work(list.work_bytes(items.len()))?;
+    reply.array(items.len());
+    items.try_for_each(|item| reply_element(&item, db, reply))
+}
+
+#[inline]
+fn reply_element(element: &[u8], db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    if element.len() >= LONG_ELEMENT_BYTES_MIN {
+        db.work(element.len())?;
+        check_reply_size(reply, element.len())?;
+    }
+    reply.bulk(element);
+    Ok(())
+}
+
+fn lpos(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, element, search) = (args.word()?, args.word()?, Search::parse(args)?);
+    let mut found = Vec::new();
+    if let Some(list) = db.get::<List>(key)? {
+        let ranks = list.ranks_at(search.from, search.compared_max);
+        db.work(list.work_bytes(ranks.len()).saturating_add(element.len()))?;
+        let (matches, count) = (list.find(element, ranks), search.count.unwrap_or(1));
+        match search.from {
+            End::Left => found.extend(matches.skip(search.skipped_matches).take(count)),
+            End::Right => found.extend(matches.rev().skip(search.skipped_matches).take(count)),
+        }
+    }
+    match search.count {
+        Some(_) => reply.array(found.len()),
+        None if found.is_empty() => reply.null(),
+        None => (),
+    }
+    found.into_iter().for_each(|rank| reply.integer(rank as i64));
+    Ok(())
+}
+
+impl Search {
+    fn parse(mut args: Argv<'_>) -> Result<Self, WireError> {
+        let mut search = Self { from: End::Left, skipped_matches: 0, count: None, compared_max: usize::MAX };
+        // 0 stands for no limit.
+        let limit = |word| count_from(0, word).map(|count| if count == 0 { usize::MAX } else { count });
+        while let Some(option) = args.keyword() {
+            match option.as_bytes() {
+                b"rank" => {
+                    let (from, rank) = parse_signed_count(&mut args)?;
+                    (search.from, search.skipped_matches) = (from, rank.checked_sub(1).ok_or(ListError::RankZero)?);
+                }
+                b"count" => search.count = Some(limit(args.word()?).ok_or(ListError::CountNegative)?),
+                b"maxlen" => search.compared_max = limit(args.word()?).ok_or(ListError::MaxlenNegative)?,
+                _ => return Err(WireError::Syntax),
+            }
+        }
+        Ok(search)
+    }
+}
