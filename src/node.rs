@@ -5,6 +5,7 @@
 
 mod assembly;
 mod bind_file;
+mod cluster_flags;
 mod meeting;
 mod open_files;
 mod pages;
@@ -36,6 +37,7 @@ use crate::workers::Workers;
 
 pub use assembly::{Ground, formation_config, start_replication};
 use assembly::{host_towards, warn_of_loopback};
+use cluster_flags::ClusterFlags;
 use pages::{keep_metrics, serve_pages, tell_waits, watch_health};
 
 /// Reasons to stop that wait to be heard.
@@ -97,9 +99,7 @@ async fn serve(
 ) -> Result<End, NodeError> {
     let mut config = loaded.config.clone();
     let started = Instant::now();
-    let clients_max = open_files::make_room_for_clients(&mut config)?;
-    let memory_bytes = platform::memory_bytes_max().unwrap_or(0);
-    let parameters = Arc::new(ConfigTable::new(&config).with_clients_max(clients_max).with_memory_bytes(memory_bytes));
+    let parameters = Arc::new(parameters_of(&mut config)?);
     let (health, health_seen) = watch::channel(Health { ready: false, reason: "starting".to_owned() });
     let (stop, stopped) = watch::channel(false);
     let mut signal = Box::pin(admin::watch_shutdown(config.exit_with_parent)?);
@@ -114,6 +114,7 @@ async fn serve(
     password::check(&loaded, &opened.1.record).await?;
     loaded.names_bind.then(|| bind_file::keep(&config)).transpose()?;
     let suspect = rollback::suspect(&config, &opened)?;
+    let is_restart = opened.1.record.is_member();
     let formation = formation_config(&config, opened.1.record.info());
     let (log, file, topology) = tokio::select! {
         formed = find_cluster(&config, opened, &formation) => formed?,
@@ -125,6 +126,7 @@ async fn serve(
         () = tell_waits(formation.waits.subscribe(), &health) => unreachable!("it tells for ever"),
     };
     check_settings(&config, &formation, &topology)?;
+    let flags = ClusterFlags::read(&loaded, &parameters, &file, &topology)?;
 
     let (failed, mut failures) = mpsc::channel(FAILURES_MAX);
     let (runtimes, wire, disk) = (workers.handles().to_vec(), Arc::new(Tcp), Arc::new(RealDisk));
@@ -132,16 +134,18 @@ async fn serve(
     let ground = Ground { file, parameters: known, topology, log: log_used, failed, started, runtimes, wire, disk };
     let (coordinator, replication, transport, mut background) = start_replication(&config, ground).await?;
     rollback::check_at_start(&config, suspect, &replication, &transport, &log).await?;
+    flags.start(&replication, &mut background).await;
     let coordinating = tokio::spawn(coordinator.run(stopped.clone()));
-    let shared = Arc::new(Shared::new(replication.clone(), config.clone(), loaded.file, parameters.clone()));
+    let shared = Arc::new(Shared::new(replication.clone(), config.clone(), loaded.file, parameters));
+    if is_restart {
+        replication.catch_up_config().await;
+    }
     let listener = Listener::bind(shared.clone(), workers.handles().to_vec())?;
     let (stop_clients, clients_stopped) = watch::channel(false);
     let serving = tokio::spawn(listener.run(clients_stopped, DRAIN_MAX));
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
-    background.spawn(watch_health(replication.clone(), health, shared.stop_requested.subscribe()));
-    background.spawn(keep_metrics(rendered.clone(), shared.clone()));
-    background.spawn(follow_log_level(parameters.clone(), logs));
+    start_reporting(&mut background, &shared, health, rendered, logs);
     tracing::info!(port = config.port, address = %replication.address(), "serving clients");
 
     let outcome = tokio::select! {
@@ -160,6 +164,29 @@ async fn serve(
         owed = meeting::meet(&config, &formation, meeting, alone) => Ok(End::StartAgain(owed)),
         _ = &mut signal => Ok(End::Stop),
     }
+}
+
+/// The settings as CONFIG shows them, within what the operating system allows.
+fn parameters_of(config: &mut Config) -> Result<ConfigTable, NodeError> {
+    let clients_max = open_files::make_room_for_clients(config)?;
+    let memory_bytes = platform::memory_bytes_max().unwrap_or_else(|| {
+        tracing::warn!("the size of this machine's memory is unknown, so a percentage in maxmemory means no limit");
+        0
+    });
+    Ok(ConfigTable::new(config).with_clients_max(clients_max).with_memory_bytes(memory_bytes))
+}
+
+/// Starts the background tasks that keep the health check, the metrics and the log level current.
+fn start_reporting(
+    background: &mut JoinSet<()>,
+    shared: &Arc<Shared>,
+    health: watch::Sender<Health>,
+    rendered: Rendered,
+    logs: admin::LogControl,
+) {
+    background.spawn(watch_health(shared.replication.clone(), health, shared.stop_requested.subscribe()));
+    background.spawn(keep_metrics(rendered, shared.clone()));
+    background.spawn(follow_log_level(shared.parameters.clone(), logs));
 }
 
 /// Starts the background tasks that need nothing but the running node.

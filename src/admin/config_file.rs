@@ -4,12 +4,18 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use crate::cluster::ConfigValues;
 use crate::config::ConfigTable;
 
 /// Writes changed settings into the file that the node was started with. Blocks on the disk: call it off the async
 /// workers. After a crash the file is the old one or the new one, whole.
 pub fn rewrite_config_file(table: &ConfigTable, path: &Path) -> io::Result<()> {
-    let text = table.rewritten(&fs::read_to_string(path)?).map_err(io::Error::other)?;
+    rewrite_settings(table, path).map(drop)
+}
+
+/// Like [`rewrite_config_file`], and returns the cluster-wide settings that it wrote.
+pub(crate) fn rewrite_settings(table: &ConfigTable, path: &Path) -> io::Result<ConfigValues> {
+    let (text, cluster_wide) = table.rewrite(&fs::read_to_string(path)?).map_err(io::Error::other)?;
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let fresh = path.with_extension("toml.new");
     let mut file = File::create(&fresh)?;
@@ -17,7 +23,8 @@ pub fn rewrite_config_file(table: &ConfigTable, path: &Path) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&fresh, path)?;
-    File::open(directory)?.sync_all()
+    File::open(directory)?.sync_all()?;
+    Ok(cluster_wide)
 }
 
 #[cfg(test)]

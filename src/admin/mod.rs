@@ -5,6 +5,7 @@
 mod cli;
 mod client;
 mod config_file;
+mod flag_record;
 mod http;
 mod local;
 mod local_directory;
@@ -18,6 +19,8 @@ mod status;
 
 pub use cli::{NodeError, RunNode, run, run_arguments};
 pub use config_file::rewrite_config_file;
+pub(crate) use config_file::rewrite_settings;
+pub(crate) use flag_record::FlagRecord;
 pub use http::{Health, HttpPages, serve_http};
 pub use logging::{LogControl, init_logging};
 pub(crate) use password_record::{forget_password, had_password, record_password};

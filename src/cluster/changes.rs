@@ -373,6 +373,9 @@ impl Topology {
         if level <= self.level {
             return MetaOutcome::Unchanged;
         }
+        if self.level < super::CONFIG_LEVEL {
+            self.config.await_leader();
+        }
         self.level = level;
         MetaOutcome::Changed
     }

@@ -170,21 +170,7 @@ impl Topology {
             MetaOp::Absent { node, counted_ms, given_up } => {
                 (self.absence_text(before, *node, *counted_ms, *given_up)?, "")
             }
-            MetaOp::Drain { node, successor, gone } => {
-                let name = self.name_of(*node);
-                let what = match successor {
-                    Some(new) => format!("{name} is to be replaced by {}", self.name_of(*new)),
-                    None => format!("{name} is to leave the cluster"),
-                };
-                (
-                    what,
-                    if *gone {
-                        "an operator asked for it, and said that it will not come back"
-                    } else {
-                        "an operator asked for it"
-                    },
-                )
-            }
+            MetaOp::Drain { node, successor, gone } => self.drained(*node, *successor, *gone),
             MetaOp::Stay { node } => {
                 (format!("{} is to stay after all", self.name_of(*node)), "an operator asked for it")
             }
@@ -211,8 +197,22 @@ impl Topology {
             MetaOp::EvenSlots => ("slots are to be evened out".to_owned(), "an operator asked for it"),
             MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), "an operator asked for it"),
             MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), "an operator asked for it"),
+            MetaOp::Configure(change) => {
+                let (what, why) = self.configured(before, change)?;
+                return Some(Event { at, epoch: self.epoch, what: bounded(&what), why: bounded(&why) });
+            }
         };
         Some(Event { at, epoch: self.epoch, what, why: bounded(why) })
+    }
+
+    fn drained(&self, node: NodeId, successor: Option<NodeId>, gone: bool) -> (String, &'static str) {
+        let name = self.name_of(node);
+        let what = match successor {
+            Some(new) => format!("{name} is to be replaced by {}", self.name_of(new)),
+            None => format!("{name} is to leave the cluster"),
+        };
+        let said_gone = "an operator asked for it, and said that it will not come back";
+        (what, if gone { said_gone } else { "an operator asked for it" })
     }
 
     fn joined(&self, before: &Self, node: NodeId, outcome: &MetaOutcome) -> String {

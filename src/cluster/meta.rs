@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Absence, Address, ClusterId, Epoch, FoundingPlan, GroupId, GroupInfo, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId,
-    SettingsMismatch, Topology, WantedSettings, events,
+    Absence, Address, CONFIG_LEVEL, ClusterId, ConfigChange, Epoch, FIRST_LEVEL, FoundingPlan, GroupId, GroupInfo,
+    MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, WantedSettings, events,
 };
 use crate::clock::Timestamp;
+use crate::cluster::config::CONFIG_BYTES_MAX;
 use crate::cluster::topology::NODE_COUNT_MAX;
 use crate::planted::{self, Bug};
 use crate::slot::{SLOT_COUNT, Slot};
@@ -145,6 +146,8 @@ pub enum MetaOp {
         epoch: Epoch,
         groups: BTreeSet<GroupId>,
     },
+    /// Changes cluster-wide parameters.
+    Configure(ConfigChange),
 }
 
 /// What an applied entry did.
@@ -229,9 +232,19 @@ pub enum MetaError {
     MoveAborted(MoveId),
     #[error("move {0} was committed")]
     MoveCommitted(MoveId),
+    #[error("this change needs feature level {needed}, which the cluster reaches when all nodes are upgraded")]
+    Level { needed: u16 },
+    #[error("the cluster-wide settings would take more than {CONFIG_BYTES_MAX} bytes")]
+    ConfigSize,
 }
 
 impl MetaOp {
+    /// The feature level that introduced this op. § It must not be logged or sent below that level, because older
+    /// releases cannot decode it.
+    pub fn level(&self) -> u16 {
+        if matches!(self, Self::Configure(_)) { CONFIG_LEVEL } else { FIRST_LEVEL }
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_stdvec(self).expect("a meta op holds nothing that postcard cannot encode")
     }
@@ -318,6 +331,7 @@ impl Topology {
                 self.keep(*group, *replica, *instead)?
             }
             MetaOp::Stay { node } => self.stay(*node)?,
+            MetaOp::Configure(change) => self.configure(change)?,
         };
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);

@@ -3,6 +3,7 @@
 mod changes;
 #[cfg(test)]
 mod changes_tests;
+mod config;
 mod events;
 #[cfg(test)]
 mod fixture;
@@ -28,6 +29,7 @@ mod topology;
 mod view;
 
 pub use changes::{Absence, Draining};
+pub use config::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues};
 pub use events::{Event, SLOTS_NAMED};
 #[cfg(test)]
 pub(crate) use fixture::{info as fixture_info, node as fixture_node, topology as fixture_topology};

@@ -7,8 +7,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Address, ClusterId, Epoch, FIRST_LEVEL, GroupId, MoveId, NodeId, NodeInfo, ReplicaId, Settings, Topology,
-    TopologyError, WantedSettings,
+    Address, ClusterConfig, ClusterId, Epoch, FIRST_LEVEL, GroupId, MoveId, NodeId, NodeInfo, ReplicaId, Settings,
+    Topology, TopologyError, WantedSettings,
 };
 use crate::planted::{self, Bug};
 use crate::slot::SLOT_COUNT;
@@ -219,6 +219,7 @@ fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed
         placed_by_hand: BTreeMap::new(),
         evening_asked: 0,
         level: FIRST_LEVEL,
+        config: ClusterConfig::default(),
     };
     for node in &order {
         let replica = topology.draw_replica_id();

@@ -9,7 +9,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Absence, ClusterId, Draining, Epoch, Event, GroupId, Move, MoveId, NodeId, ReplicaId, Settings};
+use super::{
+    Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, Move, MoveId, NodeId, ReplicaId, Settings,
+};
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// Voters of the meta group. More would slow its commits and protect nothing that five do not.
@@ -99,6 +101,9 @@ pub struct Topology {
     pub(super) evening_asked: u64,
     /// See `RaiseLevel`.
     pub(super) level: u16,
+    /// Encoded apart from the other fields; see `encode_trailer`.
+    #[serde(skip)]
+    pub(super) config: ClusterConfig,
 }
 
 /// Why bytes from the disk or a peer are not a topology.
@@ -240,12 +245,14 @@ impl Topology {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("a topology holds nothing that postcard cannot encode")
+        let bytes = postcard::to_stdvec(self).expect("a topology holds nothing that postcard cannot encode");
+        [bytes, self.encode_trailer()].concat()
     }
 
     /// Refuses what is not a consistent topology; never panics on damaged bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, TopologyError> {
-        let topology: Self = postcard::from_bytes(bytes)?;
+        let (mut topology, trailer): (Self, _) = postcard::take_from_bytes(bytes)?;
+        topology.decode_trailer(trailer)?;
         topology.validate()?;
         Ok(topology)
     }

@@ -4,6 +4,7 @@
 //! last occurrence wins, so one definition of each setting and one parser serve all three sources. File and environment
 //! are checked one setting at a time first, so that a message names the place that has to be changed.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -29,6 +30,10 @@ pub type ConfigFile<'a> = dyn Fn(&Path) -> io::Result<String> + 'a;
 pub struct LoadedConfig {
     pub config: Config,
     pub file: Option<PathBuf>,
+    /// The names of the settings that any source gave.
+    pub given: BTreeSet<String>,
+    /// Those of them that the command line or the environment gave, which override the file.
+    pub overriding: BTreeSet<String>,
     /// Whether `config.bind` was given, by any source.
     pub names_bind: bool,
     /// The command line has `--requirepass ""`. An empty value from another source may be an accident.
@@ -88,20 +93,30 @@ pub(crate) fn load_unchecked(
         Some(path) => file_flags(path, read_file)?,
         None => Vec::new(),
     };
-    layered.extend(environment_flags(environment)?);
+    let from_environment = environment_flags(environment)?;
+    let overriding = given_in(&from_environment, flags)?;
+    layered.extend(from_environment);
+    let given = given_in(&layered, flags)?;
     // Several of --bind add up, so those of weaker sources must go.
     let is_bind = |flag: &String| flag == "--bind" || flag.starts_with("--bind=");
-    let names_bind = layered.iter().chain(flags).any(is_bind);
+    let names_bind = given.contains("bind");
     let strongest = layered.extract_if(.., |flag| is_bind(flag)).last();
     layered.extend(strongest.filter(|_| !flags.iter().any(is_bind)));
     let mut config = ServerFlags::try_parse_from(words(&layered, flags))?.config;
     config.announce_host.take_if(|host| host.is_empty());
-    let source = ServerFlags::command().try_get_matches_from(words(&[], flags))?.value_source("requirepass");
     // An empty flag beside a password from elsewhere is more likely an unset variable in a script than a decision.
     let is_password = |flag: &String| flag.strip_prefix("--requirepass=").is_some_and(|password| !password.is_empty());
-    let removes_password =
-        source == Some(ValueSource::CommandLine) && config.requirepass.0.is_empty() && !layered.iter().any(is_password);
-    Ok(LoadedConfig { config, file, names_bind, removes_password, warnings: Vec::new() })
+    let removes_password = given_in(&[], flags)?.contains("requirepass")
+        && config.requirepass.0.is_empty()
+        && !layered.iter().any(is_password);
+    Ok(LoadedConfig { config, file, given, overriding, names_bind, removes_password, warnings: Vec::new() })
+}
+
+/// The names of the settings that these flags give.
+fn given_in(layered: &[String], flags: &[String]) -> Result<BTreeSet<String>, clap::Error> {
+    let matches = ServerFlags::command().try_get_matches_from(words(layered, flags))?;
+    let given = matches.ids().filter(|id| matches.value_source(id.as_str()) == Some(ValueSource::CommandLine));
+    Ok(given.map(|id| id.as_str().replace('_', "-")).collect())
 }
 
 /// Names of the settings that file and environment may give.

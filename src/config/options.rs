@@ -163,13 +163,13 @@ pub struct Config {
     #[arg(long, default_value = "1gb", value_name = "SIZE", help_heading = "Limits")]
     pub client_output_limit: ByteSize,
     /// Most memory that data may take on each node: a size, or a percentage (60%) of the container's or machine's
-    /// memory; 0 means no limit.
+    /// memory; 0 means no limit. Cluster-wide.
     #[arg(long, default_value = "0", value_name = "SIZE|PERCENT", help_heading = "Limits")]
     pub maxmemory: MemoryLimit,
-    /// Which keys to evict at --maxmemory. With noeviction, writes that need more memory are refused.
+    /// Which keys to evict at --maxmemory. With noeviction, writes that need more memory are refused. Cluster-wide.
     #[arg(long, value_enum, default_value = "noeviction", value_name = "POLICY", help_heading = "Limits")]
     pub maxmemory_policy: EvictionPolicy,
-    /// How many keys the lru, lfu and ttl policies compare for each eviction.
+    /// How many keys the lru, lfu and ttl policies compare for each eviction. Cluster-wide.
     #[arg(long, default_value_t = 5, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=64),
           help_heading = "Limits")]
     pub maxmemory_samples: u32,

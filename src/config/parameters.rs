@@ -62,6 +62,8 @@ pub(super) struct Parameter {
     pub change: Change,
     /// Key in the TOML file, for CONFIG REWRITE.
     pub file_key: Option<&'static str>,
+    /// The meta group holds the value for all nodes.
+    pub is_cluster_wide: bool,
 }
 
 const POLICIES: Kind = Kind::OneOf(&[
@@ -94,7 +96,7 @@ pub(super) const OUTPUT_LIMIT_MIN: u64 = MB;
 pub(super) const OUTPUT_LIMIT_MAX: u64 = MB << 20;
 
 const fn row(name: &'static str, kind: Kind, initial: Initial, change: Change) -> Parameter {
-    Parameter { name, alias: None, kind, initial, change, file_key: None }
+    Parameter { name, alias: None, kind, initial, change, file_key: None, is_cluster_wide: false }
 }
 
 const fn remembered(name: &'static str, kind: Kind, default: &'static str) -> Parameter {
@@ -121,6 +123,19 @@ impl Parameter {
     const fn or(mut self, alias: &'static str) -> Self {
         self.alias = Some(alias);
         self
+    }
+
+    /// Makes a `live` setting cluster-wide. Nothing else is needed for that.
+    const fn cluster_wide(mut self) -> Self {
+        self.is_cluster_wide = true;
+        self
+    }
+
+    pub fn initial_text(&self, config: &Config) -> String {
+        match self.initial {
+            Initial::Text(text) => text.to_string(),
+            Initial::Setting(setting) => setting(config),
+        }
     }
 
     const fn under(mut self, key: &'static str) -> Self {
@@ -185,9 +200,10 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     live("latency-tracking-info-percentiles", Kind::Percentiles, |config| {
         config.latency_tracking_info_percentiles.clone()
     }),
-    live(MAXMEMORY, Kind::MemoryLimit, |config| config.maxmemory.to_string()),
-    live("maxmemory-policy", POLICIES, |config| config.maxmemory_policy.to_string()),
-    live("maxmemory-samples", Kind::Integer { min: 1, max: 64 }, |config| config.maxmemory_samples.to_string()),
+    live(MAXMEMORY, Kind::MemoryLimit, |config| config.maxmemory.to_string()).cluster_wide(),
+    live("maxmemory-policy", POLICIES, |config| config.maxmemory_policy.to_string()).cluster_wide(),
+    live("maxmemory-samples", Kind::Integer { min: 1, max: 64 }, |config| config.maxmemory_samples.to_string())
+        .cluster_wide(),
     // Settings that a restart changes.
     started_with("port", |config| config.port.to_string()),
     started_with("peer-port", |config| config.peer_port().to_string()),

@@ -4,7 +4,7 @@
 //! then swaps the whole set, so no reader sees half a CONFIG SET.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arc_swap::ArcSwap;
 use clap::ValueEnum;
@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use super::load::text_flags;
 use super::options::Config;
 use super::parameters::{
-    Change, Initial, Kind, MAXMEMORY, OUTPUT_LIMIT, OUTPUT_LIMIT_MAX, OUTPUT_LIMIT_MIN, OUTPUT_LIMITS, PARAMETERS,
-    Parameter, redis_hard_limit,
+    Change, Kind, MAXMEMORY, OUTPUT_LIMIT, OUTPUT_LIMIT_MAX, OUTPUT_LIMIT_MIN, OUTPUT_LIMITS, PARAMETERS, Parameter,
+    redis_hard_limit,
 };
 use super::rewrite::rewritten;
 use super::units::{ByteSize, EvictionPolicy, LogLevel, MemoryLimit, Secret, YesNo, percentiles};
@@ -23,6 +23,10 @@ use super::units::{ByteSize, EvictionPolicy, LogLevel, MemoryLimit, Secret, YesN
 const TEXT_LEN_MAX: usize = 64 << 10;
 
 pub(super) type Values = BTreeMap<&'static str, String>;
+/// Names and values of cluster-wide parameters.
+type ClusterValues = BTreeMap<String, String>;
+/// A name and a value as a client gave them.
+type Setting<'a> = (&'a str, &'a str);
 
 /// The parameters that take effect while the node runs, swapped as a whole.
 #[derive(Debug, Clone, PartialEq)]
@@ -66,11 +70,8 @@ pub struct ConfigTable {
 
 impl ConfigTable {
     pub fn new(config: &Config) -> Self {
-        let initial_text = |parameter: &Parameter| match parameter.initial {
-            Initial::Text(text) => text.to_string(),
-            Initial::Setting(setting) => setting(config),
-        };
-        let values: Values = PARAMETERS.iter().map(|parameter| (parameter.name, initial_text(parameter))).collect();
+        let values: Values =
+            PARAMETERS.iter().map(|parameter| (parameter.name, parameter.initial_text(config))).collect();
         let tunables = ArcSwap::from_pointee(Tunables::from_values(&values, 0));
         Self { values: Mutex::new(values), changed: Mutex::default(), tunables, clients_max: u32::MAX, memory_bytes: 0 }
     }
@@ -110,10 +111,74 @@ impl ConfigTable {
         found
     }
 
-    /// Sets all or nothing. The error is Redis's reply, `ERR` included.
+    /// Sets all or nothing, on this node. The error is Redis's reply, `ERR` included.
     pub fn set(&self, changes: &[(&str, &str)]) -> Result<(), String> {
-        let parameters = changes.iter().map(|(name, _)| find(name)).collect::<Result<Vec<_>, _>>()?;
         let mut values = self.values.lock();
+        let next = self.validated(&values, changes)?;
+        self.store(&mut values, next);
+        Ok(())
+    }
+
+    /// Checks the changes as [`Self::set`] does, but changes nothing. Returns the cluster-wide ones, normalized, and the
+    /// rest as they were given.
+    pub(crate) fn split<'a>(&self, changes: &[Setting<'a>]) -> Result<(ClusterValues, Vec<Setting<'a>>), String> {
+        let next = self.validated(&self.values.lock(), changes)?;
+        let (mut shared, mut own) = (ClusterValues::new(), Vec::new());
+        for change in changes {
+            match find(change.0)? {
+                row if row.is_cluster_wide => drop(shared.insert(row.name.to_owned(), next[row.name].clone())),
+                _ => own.push(*change),
+            }
+        }
+        Ok((shared, own))
+    }
+
+    /// The current values of the cluster-wide parameters. A percentage stays a percentage.
+    pub(crate) fn cluster_values(&self) -> ClusterValues {
+        let values = self.values.lock();
+        cluster_wide().map(|row| (row.name.to_owned(), values[row.name].clone())).collect()
+    }
+
+    /// Sets every cluster-wide parameter to its value in `shared`, or else to its default. A newer release may have
+    /// written `shared`: unknown names are ignored, and the reasons for skipping invalid values are returned.
+    pub(crate) fn adopt(&self, shared: &ClusterValues) -> Vec<String> {
+        static DEFAULTS: LazyLock<Config> = LazyLock::new(Config::default);
+        let mut values = self.values.lock();
+        let (mut next, mut errors) = (values.clone(), Vec::new());
+        for row in cluster_wide() {
+            let text = shared.get(row.name).cloned().unwrap_or_else(|| row.initial_text(&DEFAULTS));
+            match row.kind.normalized(&text, &values[row.name]) {
+                Ok(text) => drop(next.insert(row.name, text)),
+                Err(reason) => errors.push(format!("{} {text}: {reason}", row.name)),
+            }
+        }
+        self.store(&mut values, next);
+        errors
+    }
+
+    /// The config file's text with every setting that has changed since the start written into it; comments and order
+    /// stay. Remembered parameters have no key in the file and are left out. An error says why the file would not load.
+    pub fn rewritten(&self, file_text: &str) -> Result<String, String> {
+        self.rewrite(file_text).map(|(text, _)| text)
+    }
+
+    /// Like [`Self::rewritten`], and also returns the cluster-wide values that it wrote.
+    pub(crate) fn rewrite(&self, file_text: &str) -> Result<(String, ClusterValues), String> {
+        let values = self.values.lock();
+        let changed = self.changed.lock();
+        let with_key = PARAMETERS
+            .iter()
+            .filter(|parameter| changed.contains(parameter.name))
+            .filter_map(|parameter| Some((parameter.file_key?, parameter.kind.file_value(&values[parameter.name]))));
+        let text = rewritten(file_text, with_key).map_err(|error| error.to_string())?;
+        text_flags(&text)?;
+        let shared = cluster_wide().filter(|row| changed.contains(row.name));
+        Ok((text, shared.map(|row| (row.name.to_owned(), values[row.name].clone())).collect()))
+    }
+
+    /// All values as they are after the changes.
+    fn validated(&self, values: &Values, changes: &[Setting<'_>]) -> Result<Values, String> {
+        let parameters = changes.iter().map(|(name, _)| find(name)).collect::<Result<Vec<_>, _>>()?;
         let mut next = values.clone();
         for (index, (parameter, (name, text))) in parameters.iter().zip(changes).enumerate() {
             let failed = |reason: &str| refused(&name.to_ascii_lowercase(), reason);
@@ -140,26 +205,19 @@ impl ConfigTable {
                  specified number of clients, try with {most}"
             ));
         }
-        self.tunables.store(Arc::new(tunables));
+        Ok(next)
+    }
+
+    fn store(&self, values: &mut Values, next: Values) {
+        self.tunables.store(Arc::new(Tunables::from_values(&next, self.memory_bytes)));
         let changed = next.iter().filter(|(name, value)| values[*name] != **value).map(|(name, _)| *name);
         self.changed.lock().extend(changed);
         *values = next;
-        Ok(())
     }
+}
 
-    /// The config file's text with every setting that CONFIG SET has changed since the start written into it; comments
-    /// and order stay. Remembered parameters have no key in the file and are left out. An error says why the file would not load.
-    pub fn rewritten(&self, file_text: &str) -> Result<String, String> {
-        let values = self.values.lock();
-        let changed = self.changed.lock();
-        let with_key = PARAMETERS
-            .iter()
-            .filter(|parameter| changed.contains(parameter.name))
-            .filter_map(|parameter| Some((parameter.file_key?, parameter.kind.file_value(&values[parameter.name]))));
-        let text = rewritten(file_text, with_key).map_err(|error| error.to_string())?;
-        text_flags(&text)?;
-        Ok(text)
-    }
+fn cluster_wide() -> impl Iterator<Item = &'static Parameter> {
+    PARAMETERS.iter().filter(|row| row.is_cluster_wide)
 }
 
 fn refused(name: &str, reason: &str) -> String {

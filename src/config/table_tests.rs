@@ -253,6 +253,21 @@ fn every_eviction_policy_can_be_set() {
 }
 
 #[test]
+fn the_clusters_values_replace_the_nodes_own_and_unusable_ones_are_skipped() {
+    let table = ConfigTable::new(&loaded("maxmemory = '1mb'\nmaxmemory-policy = 'allkeys-lru'\ntimeout = 3"));
+    let shared = [("maxmemory-samples", "9"), ("maxmemory-policy", "newer"), ("newer", "1"), ("timeout", "5")];
+    let errors = table.adopt(&shared.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+    assert!(matches!(&errors[..], [error] if error.starts_with("maxmemory-policy newer")), "{errors:?}");
+    let values = ["maxmemory", "maxmemory-policy", "maxmemory-samples", "timeout"].map(|name| one(&table, name));
+    assert_eq!(values, ["0", "allkeys-lru", "9", "3"]);
+}
+
+#[test]
+fn a_cluster_wide_parameter_has_a_flag_of_its_name() {
+    cluster_wide().for_each(|row| assert_eq!(row.file_key, Some(row.name)));
+}
+
+#[test]
 fn an_alias_sets_the_same_value() {
     let table = table();
     table.set(&[("hash-max-ziplist-entries", "7")]).unwrap();

@@ -54,9 +54,9 @@ pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Re
 pub use log::{SimulatedLog, SimulatedWriter};
 pub use proposal::{Chunk, ChunkJob, ChunkOutcome};
 pub use replication::{
-    AwaitedSnapshot, CallMoveError, Coordinator, LedGroup, MoveAnswer, PART_BYTES, PeerInbox, Question, Replication,
-    Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions, check_name, check_no_copy, find_peers,
-    join_other, report_rollbacks, watch_membership, watch_stalls,
+    AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, MoveAnswer, PART_BYTES, PeerInbox, Question,
+    Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions, check_name, check_no_copy,
+    find_peers, follow_config, join_other, report_rollbacks, watch_membership, watch_stalls,
 };
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod addresses;
 mod announcing;
 mod bitmaps;
 mod clocks;
+mod cluster_settings;
 mod commands;
 mod crashes;
 pub mod disks;

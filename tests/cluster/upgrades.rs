@@ -18,7 +18,7 @@ use super::stored_data::{check_keys, unpack};
 const REFUSAL: &str = "the cluster is at feature level 2, this version knows 1: upgrade this node";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Build {
+pub enum Build {
     Previous,
     Current,
     /// The current release with other key hashes, as with another ahash or `target-cpu=native`.
@@ -27,7 +27,7 @@ enum Build {
     Next,
 }
 
-fn start_as(node: &mut Node, build: Build) {
+pub fn start_as(node: &mut Node, build: Build) {
     let previous = std::env::var("KVORUM_PREVIOUS").ok().filter(|_| build == Build::Previous);
     node.program[0] = previous.unwrap_or_else(|| env!("CARGO_BIN_EXE_kvorum").to_owned());
     let (level, hash_variant) = match build {

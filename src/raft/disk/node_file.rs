@@ -2,7 +2,7 @@
 //! directory fsync. `node.kvn.next` takes its place when what the node had is set aside (`raft/bootstrap/power_loss.rs`).
 //!
 //! ```text
-//! "KVNODE01" | crc32 of the rest u32 | postcard of NodeRecord
+//! "KVNODE01" | crc32 of the rest u32 | postcard of NodeRecord | a member's `Topology::encode_trailer`
 //! ```
 //!
 //! The two digits are the format version. § This file speaks for the whole directory: a start reads it first and changes
@@ -177,11 +177,18 @@ fn decode(bytes: &[u8]) -> Option<NodeRecord> {
     let rest = bytes.strip_prefix(MAGIC)?;
     let (crc, body) = rest.split_first_chunk::<4>()?;
     (crc32fast::hash(body) == u32::from_le_bytes(*crc)).then_some(())?;
-    postcard::from_bytes(body).ok()
+    let (mut record, trailer): (NodeRecord, _) = postcard::take_from_bytes(body).ok()?;
+    if let Membership::Member { topology, .. } = &mut record.membership {
+        topology.decode_trailer(trailer).ok()?;
+    }
+    Some(record)
 }
 
 fn write(directory: &Path, name: &str, record: &NodeRecord) -> io::Result<()> {
-    let body = postcard::to_stdvec(record).map_err(io::Error::other)?;
+    let mut body = postcard::to_stdvec(record).map_err(io::Error::other)?;
+    if let Membership::Member { topology, .. } = &record.membership {
+        body.extend(topology.encode_trailer());
+    }
     replace_file(&directory.join(name), &[MAGIC, &crc32fast::hash(&body).to_le_bytes(), &body])
 }
 

@@ -46,12 +46,17 @@ struct MetaContent {
 
 impl MetaContent {
     fn encode(&self) -> postcard::Result<Vec<u8>> {
-        postcard::to_stdvec(&(self, &self.archive))
+        let trailer = self.topology.as_ref().map(Topology::encode_trailer).unwrap_or_default();
+        Ok([postcard::to_stdvec(&(self, &self.archive))?, trailer].concat())
     }
 
     fn decode(bytes: &[u8]) -> postcard::Result<Self> {
-        let (content, rest) = postcard::take_from_bytes(bytes)?;
-        Ok(if rest.is_empty() { content } else { Self { archive: postcard::from_bytes(rest)?, ..content } })
+        let (mut content, mut rest): (Self, _) = postcard::take_from_bytes(bytes)?;
+        if !rest.is_empty() {
+            (content.archive, rest) = postcard::take_from_bytes(rest)?;
+        }
+        content.topology.iter_mut().try_for_each(|topology| topology.decode_trailer(rest))?;
+        Ok(content)
     }
 }
 
@@ -161,6 +166,9 @@ pub async fn propose(
     let body = postcard::to_stdvec(op).expect("a meta op encodes");
     let (kind, stamp, origin) = (BatchKind::Meta, Timestamp::wall_now(), state.origin);
     let level = state.level.load(Ordering::Relaxed);
+    if op.level() > level {
+        return Err(MetaError::Level { needed: op.level() }.into());
+    }
     let header = BatchHeader { level, kind, count: 1, stamp, origin, seq, durable: true };
     let (answer, receiver) = oneshot::channel();
     state.waiting.lock().insert(seq, answer);
@@ -356,7 +364,7 @@ impl RaftStateMachine<TypeConfig> for MetaMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::fixture_topology;
+    use crate::cluster::{CONFIG_LEVEL, ConfigChange, ConfigSource, fixture_topology};
 
     #[test]
     fn snapshots_hold_the_archived_events_and_those_without_any_are_read() {
@@ -366,6 +374,18 @@ mod tests {
         assert_eq!(MetaContent::decode(&content.encode().unwrap()).unwrap().archive, content.archive);
         let older = MetaContent::decode(&postcard::to_stdvec(&content).unwrap()).unwrap();
         assert_eq!((older.topology, older.archive.len()), (content.topology, 0));
+    }
+
+    #[test]
+    fn snapshots_hold_the_cluster_wide_parameters() {
+        let mut topology = fixture_topology(3, 3, 3);
+        topology.apply(&MetaOp::RaiseLevel { level: CONFIG_LEVEL }).unwrap();
+        let values = [("maxmemory".to_owned(), "60%".to_owned())].into();
+        let change = ConfigChange { source: ConfigSource::Upgrade, values, node: String::new() };
+        topology.apply(&MetaOp::Configure(change)).unwrap();
+        let content = MetaContent { topology: Some(topology), ..MetaContent::default() };
+        let restored = MetaContent::decode(&content.encode().unwrap()).unwrap().topology.unwrap();
+        assert_eq!(restored.config().unwrap().values()["maxmemory"], "60%");
     }
 
     #[test]

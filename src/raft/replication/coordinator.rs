@@ -24,6 +24,7 @@ use crate::raft::blocking::blocking;
 use crate::raft::disk::{JOIN_ANEW, NodeFile, is_full};
 use crate::raft::group::{Founding, LeaderSighting, MetaReplica, Replica, ReplicaSeed, leader_transfer, retention};
 use crate::raft::log::{WRITTEN_AGAIN_MAX, remove_directory};
+use crate::raft::replication::cluster_config::ConfigInForce;
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::page_parts::PageParts;
 use crate::raft::replication::rollback::Rollback;
@@ -146,6 +147,7 @@ impl Coordinator {
             meta: meta.state.clone(),
             transport,
             parameters,
+            config: ConfigInForce::default(),
             routes: ArcSwap::from_pointee(RouteTable::new(&topology, &Hints::default(), node, &BTreeSet::new())),
             topology: ArcSwap::new(topology),
             hints: ArcSwap::default(),

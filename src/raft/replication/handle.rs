@@ -24,6 +24,7 @@ use crate::raft::group::{
 use crate::raft::lease::{Acks, Walls};
 use crate::raft::level::known_level;
 use crate::raft::log::Space;
+use crate::raft::replication::cluster_config::ConfigInForce;
 use crate::raft::replication::discovered_peers::Hearsay;
 use crate::raft::replication::page_parts::PageParts;
 use crate::raft::replication::rollback::Rollback;
@@ -60,6 +61,7 @@ pub struct Replication {
     pub(super) meta: Arc<MetaState>,
     pub(super) transport: Transport,
     pub(super) parameters: Arc<ConfigTable>,
+    pub(super) config: ConfigInForce,
     pub(super) topology: ArcSwap<Topology>,
     pub(super) hints: ArcSwap<Hints>,
     pub(super) groups: ArcSwap<BTreeMap<GroupId, Arc<Group>>>,
@@ -401,6 +403,9 @@ impl Replication {
         // A ready node never answers CLUSTER INFO with "fail" for this reason.
         if !self.is_formed() {
             return Err("the cluster is still being founded".to_owned());
+        }
+        if self.has_unlogged_flags() {
+            return Err("the meta group has not logged this node's cluster-wide settings yet".to_owned());
         }
         // One that is to leave its group may never hear of what is committed.
         let stays =

@@ -6,12 +6,14 @@
 //! |---|---|
 //! | requests between nodes, other than Raft's | `peers` |
 //! | nodes that join, leave or change address | `members`, `addresses`, `membership_discovery`, `discovered_peers` |
+//! | cluster-wide settings | `cluster_config` |
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
 //! | moving slots | `move_calls`, `page_parts` |
 //! | figures for operators and the scheduler | `status`, `slot_loads`, `slot_requests` |
 
 mod addresses;
+mod cluster_config;
 mod coordinator;
 mod discovered_peers;
 mod hand_over;
@@ -29,6 +31,7 @@ mod stalls;
 mod status;
 
 pub use addresses::{announce_address, check_name, check_no_copy, find_peers};
+pub use cluster_config::{ConfigureError, follow_config};
 pub use coordinator::{Coordinator, Start};
 pub use handle::{Replication, Route};
 pub use members::join_other;

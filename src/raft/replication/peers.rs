@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Address, GroupId, MetaError, MetaOp, NodeId, Probe, ReplicaId, Topology};
+use crate::cluster::{Address, FIRST_LEVEL, GroupId, MetaError, MetaOp, NodeId, Probe, ReplicaId, Topology};
 use crate::raft::bootstrap::Newcomer;
 use crate::raft::group::ProposeError;
 use crate::raft::replication::addresses::{check_reachable, check_same_side};
@@ -39,6 +39,8 @@ const ASK_JOIN: u8 = 9;
 pub(super) const ASK_ROLLED_BACK: u8 = 10;
 /// The body is postcard of a list of (group, replica): what have those replicas acknowledged to leaders there?
 pub(super) const ASK_ACKNOWLEDGED: u8 = 11;
+/// The body and the answer are postcard of the cluster-wide parameters that each side knows; see `cluster_config.rs`.
+pub(super) const ASK_CONFIG: u8 = 20;
 /// Beyond it questions are dropped, and asked again.
 const ANSWERED_AT_ONCE: usize = 64;
 /// Groups that are asked for a commit at a time.
@@ -112,6 +114,7 @@ async fn answer(replication: &Arc<Replication>, kind: u8, body: &Bytes) -> Vec<u
         ASK_JOIN => encode(&join_for(replication, body).await),
         ASK_ROLLED_BACK => encode(&replication.hear_of_rollback(body)),
         ASK_ACKNOWLEDGED => encode(&replication.acknowledged(body)),
+        ASK_CONFIG => encode(&replication.answer_config(body).await),
         ASK_LED_GROUPS => replication.encoded_led_groups().await,
         ASK_MOVE => replication.answer_move(body).await,
         ASK_MOVE_PART => encode(&replication.take_part(body)),
@@ -137,6 +140,8 @@ enum NotProposed {
 impl From<ProposeError> for NotProposed {
     fn from(error: ProposeError) -> Self {
         match error {
+            // The leader may be about to write with the level that the proposer has seen logged.
+            ProposeError::Refused(later @ MetaError::Level { .. }) => Self::Later(later.to_string()),
             ProposeError::Refused(refusal) => Self::Refused(refusal.to_string()),
             later @ (ProposeError::NotLeader | ProposeError::Unknown) => Self::Later(later.to_string()),
         }
@@ -211,6 +216,9 @@ impl Replication {
         let Some(leader) = self.hints().leader(GroupId::META) else {
             return Err(NotProposed::Later("the meta group has no leader now".to_owned()));
         };
+        if op.level() > FIRST_LEVEL && !self.transport.carries(leader.node, op.level()) {
+            return Err(NotProposed::Later("the leader of the meta group is not connected".to_owned()));
+        }
         let op = op.encode();
         let asked = self.ask(leader.node, ASK_PROPOSE, &op, TRANSFER_WAIT_MAX);
         let unanswered = |error| NotProposed::Later(format!("the leader of the meta group does not answer: {error}"));

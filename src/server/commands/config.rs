@@ -23,9 +23,13 @@ pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandC
             get(args, &shared.parameters, &topology, context.reply);
         }
         ConfigCommand::Set => {
-            set(args, &shared.parameters, context.reply);
-            if args.iter().skip(2).step_by(2).any(|name| name.eq_ignore_ascii_case(b"requirepass")) {
-                update_password_record(shared.clone()).await;
+            let result = match changes(args) {
+                Ok(changes) => set(shared, &changes).await,
+                Err(error) => return error.reply(context.reply),
+            };
+            match result {
+                Ok(()) => context.reply.ok(),
+                Err(text) => context.reply.error(&text),
             }
         }
         ConfigCommand::Resetstat => {
@@ -61,14 +65,25 @@ fn get(args: &Args<'_>, parameters: &ConfigTable, topology: &Topology, reply: &m
     }
 }
 
-fn set(args: &Args<'_>, parameters: &ConfigTable, reply: &mut Reply) {
-    match changes(args) {
-        Ok(changes) => match parameters.set(&changes) {
-            Ok(()) => reply.ok(),
-            Err(text) => reply.error(&text),
-        },
-        Err(error) => error.reply(reply),
-    }
+/// § All or nothing: every value is checked first, and the node's own parameters change only after the cluster-wide
+/// ones have. The error is the whole reply.
+async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), String> {
+    let (cluster_wide, own) = shared.parameters.split(changes)?;
+    let own: Vec<(String, String)> = own.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+    let shared = shared.clone();
+    // In a task of its own, which finishes even if the client's connection is closed in between.
+    let setting = tokio::spawn(async move {
+        if let Some(name) = cluster_wide.keys().next().cloned() {
+            let failed = |error| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {error}");
+            shared.replication.configure(cluster_wide).await.map_err(failed)?;
+        }
+        shared.parameters.set(&own.iter().map(|(name, value)| (&**name, &**value)).collect::<Vec<_>>())?;
+        if own.iter().any(|(name, _)| name.eq_ignore_ascii_case("requirepass")) {
+            update_password_record(shared).await;
+        }
+        Ok(())
+    });
+    setting.await.unwrap_or_else(|_| Err("ERR CONFIG SET was interrupted because this node is stopping".to_owned()))
 }
 
 /// Names and values. A value that is not text is refused: what is left of a password after repair would be another one.
@@ -118,10 +133,13 @@ async fn update_password_record(shared: Arc<Shared>) {
 
 /// The disk is waited for off the async workers; one rewrite at a time, since all use one temporary file.
 async fn rewrite(shared: Arc<Shared>) -> Result<(), WireError> {
+    let path = shared.config_file.clone().ok_or(WireError::NoConfigFile)?;
+    // The record of this start's flags is written first.
+    shared.replication.wait_for_flags().await.map_err(|error| WireError::ConfigRewrite(error.to_string()))?;
     let written = tokio::task::spawn_blocking(move || {
-        let path = shared.config_file.as_deref().ok_or(WireError::NoConfigFile)?;
         let _one_at_a_time = shared.rewriting.lock();
-        admin::rewrite_config_file(&shared.parameters, path)
+        admin::rewrite_settings(&shared.parameters, &path)
+            .and_then(|written| admin::FlagRecord::note_rewrite(&shared.config.data_dir, written))
             .map_err(|error| WireError::ConfigRewrite(error.to_string()))
     });
     written.await.unwrap_or_else(|error| Err(WireError::ConfigRewrite(error.to_string())))
@@ -143,6 +161,14 @@ mod tests {
 
     fn get_of_two(words: &Args<'_>, table: &ConfigTable, reply: &mut Reply) {
         get(words, table, &crate::cluster::fixture_topology(2, 5, 2), reply);
+    }
+
+    fn set(words: &Args<'_>, table: &ConfigTable, reply: &mut Reply) {
+        match changes(words).map(|changes| table.split(&changes).and_then(|(_, own)| table.set(&own))) {
+            Ok(Ok(())) => reply.ok(),
+            Ok(Err(text)) => reply.error(&text),
+            Err(error) => error.reply(reply),
+        }
     }
 
     #[test]

@@ -1,0 +1,222 @@
+//! Cluster-wide parameters such as `maxmemory`, as the meta group stores them: a map from name to text. This file does
+//! not know what the names mean; `config/parameters.rs` lists them.
+//!
+//! § The parameters exist from feature level 2 on. They are encoded behind everything that release 0.1 reads, and only
+//! if there are any, so a topology of level 1 has the bytes that it has in 0.1. Release 0.1 ignores trailing bytes, so
+//! it can still read a later topology far enough to say that its level is too new.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use super::{MetaError, MetaOutcome, Topology};
+
+/// The feature level that introduced cluster-wide parameters.
+pub const CONFIG_LEVEL: u16 = 2;
+/// Total bytes of all names and values. The parameters are part of every copy of the topology.
+pub(super) const CONFIG_BYTES_MAX: usize = 64 << 10;
+/// How many of the latest requests are remembered to detect duplicates.
+const REQUESTS_KEPT: usize = 256;
+
+/// Parameter names and their values.
+pub type ConfigValues = BTreeMap<String, String>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterConfig {
+    /// Rises with every change.
+    version: u64,
+    /// The cluster has risen to [`CONFIG_LEVEL`], and the meta leader has yet to contribute its values.
+    awaits_leader: bool,
+    /// A parameter that is missing has its default.
+    values: ConfigValues,
+    /// The ids of the latest [`ConfigSource::Command`] and [`ConfigSource::Restart`] changes, oldest first.
+    requests: VecDeque<u64>,
+}
+
+/// A change of some parameters, applied to all of them or none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigChange {
+    pub source: ConfigSource,
+    pub values: ConfigValues,
+    /// The client address of the node that the values come from, for the event.
+    pub node: String,
+}
+
+/// Where a change comes from. New variants go to the end: postcard numbers them in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConfigSource {
+    /// CONFIG SET. § The random `request` id keeps a late duplicate from undoing a later change.
+    Command { request: u64 },
+    /// A member was restarted with other flags.
+    Restart { request: u64 },
+    /// A founding node's flags. § They set only parameters without a value, because they may be logged after a CONFIG SET.
+    Founding,
+    /// The meta leader's values after the rise to [`CONFIG_LEVEL`]. They also set only parameters without a value.
+    Upgrade,
+}
+
+impl ClusterConfig {
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub fn values(&self) -> &ConfigValues {
+        &self.values
+    }
+
+    /// True if applying the change again would do nothing.
+    pub fn includes(&self, change: &ConfigChange) -> bool {
+        match change.source {
+            ConfigSource::Command { request } | ConfigSource::Restart { request } => self.requests.contains(&request),
+            ConfigSource::Founding => change.values.keys().all(|name| self.values.contains_key(name)),
+            ConfigSource::Upgrade => !self.awaits_leader,
+        }
+    }
+
+    /// The values as they are once the change has been applied.
+    pub fn values_after(&self, change: &ConfigChange) -> ConfigValues {
+        let (weaker, stronger) = match change.source {
+            _ if self.includes(change) => return self.values.clone(),
+            ConfigSource::Command { .. } | ConfigSource::Restart { .. } => (&self.values, &change.values),
+            ConfigSource::Founding | ConfigSource::Upgrade => (&change.values, &self.values),
+        };
+        weaker.iter().chain(stronger).map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+
+    pub(super) fn await_leader(&mut self) {
+        self.awaits_leader = true;
+    }
+}
+
+impl Topology {
+    /// The cluster-wide parameters. `None` while every node still has its own: below [`CONFIG_LEVEL`], and after the
+    /// rise until the meta leader's values are logged.
+    pub fn config(&self) -> Option<&ClusterConfig> {
+        (self.level >= CONFIG_LEVEL && !self.config.awaits_leader).then_some(&self.config)
+    }
+
+    /// The part of the topology that its `Serialize` form lacks. § Whoever stores or sends a topology appends this at
+    /// the very end. Empty below [`CONFIG_LEVEL`].
+    pub fn encode_trailer(&self) -> Vec<u8> {
+        if self.config == ClusterConfig::default() {
+            return Vec::new();
+        }
+        postcard::to_stdvec(&self.config).expect("numbers and texts encode")
+    }
+
+    /// Restores what [`Self::encode_trailer`] wrote. Ignores further bytes, which a later release may append.
+    pub fn decode_trailer(&mut self, bytes: &[u8]) -> Result<(), postcard::Error> {
+        if !bytes.is_empty() {
+            self.config = postcard::from_bytes(bytes)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn configure(&mut self, change: &ConfigChange) -> Result<MetaOutcome, MetaError> {
+        if self.level < CONFIG_LEVEL {
+            return Err(MetaError::Level { needed: CONFIG_LEVEL });
+        }
+        let config = &mut self.config;
+        if config.includes(change) {
+            return Ok(MetaOutcome::Unchanged);
+        }
+        let values = config.values_after(change);
+        if values.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > CONFIG_BYTES_MAX {
+            return Err(MetaError::ConfigSize);
+        }
+        config.values = values;
+        config.version += 1;
+        match change.source {
+            ConfigSource::Command { request } | ConfigSource::Restart { request } => config.requests.push_back(request),
+            ConfigSource::Founding => (),
+            ConfigSource::Upgrade => config.awaits_leader = false,
+        }
+        if config.requests.len() > REQUESTS_KEPT {
+            config.requests.pop_front();
+        }
+        Ok(MetaOutcome::Changed)
+    }
+
+    /// What a change did and why, for its event. `None` if every value stayed as it was.
+    pub(super) fn configured(&self, before: &Self, change: &ConfigChange) -> Option<(String, String)> {
+        let changed = self.config.values.iter().filter(|(name, value)| before.config.values.get(*name) != Some(value));
+        let changed: Vec<String> = changed.map(|(name, value)| format!("{name} is set to {value}")).collect();
+        let node = &change.node;
+        let why = match change.source {
+            ConfigSource::Command { .. } => format!("CONFIG SET on {node}"),
+            ConfigSource::Restart { .. } => format!("{node} was restarted with this setting"),
+            ConfigSource::Founding => format!("{node} founded the cluster with this setting"),
+            ConfigSource::Upgrade => format!("the meta leader {node} had this setting when the feature level rose"),
+        };
+        (!changed.is_empty()).then(|| (changed.join(", "), why))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{FIRST_LEVEL, MetaOp, fixture_topology};
+
+    fn at_level(level: u16) -> Topology {
+        Topology { level, ..fixture_topology(3, 3, 3) }
+    }
+
+    fn op(source: ConfigSource, values: &[(&str, &str)]) -> MetaOp {
+        let values = values.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        MetaOp::Configure(ConfigChange { source, values, node: "a:1".to_owned() })
+    }
+
+    fn values(topology: &Topology) -> Option<String> {
+        let pairs = topology.config()?.values().iter().map(|(name, value)| format!("{name}={value}"));
+        Some(pairs.collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn neither_a_late_duplicate_nor_a_late_founder_undoes_a_change() {
+        let mut topology = at_level(CONFIG_LEVEL);
+        let first = op(ConfigSource::Command { request: 7 }, &[("a", "1")]);
+        let founder = op(ConfigSource::Founding, &[("a", "3"), ("b", "3")]);
+        for op in [&first, &op(ConfigSource::Restart { request: 8 }, &[("a", "2")]), &founder] {
+            assert_eq!(topology.apply(op), Ok(MetaOutcome::Changed));
+        }
+        for op in [&first, &founder] {
+            assert_eq!(topology.apply(op), Ok(MetaOutcome::Unchanged));
+        }
+        assert_eq!(values(&topology).unwrap(), "a=2 b=3");
+    }
+
+    #[test]
+    fn after_the_rise_only_the_first_leaders_values_count() {
+        let mut topology = at_level(FIRST_LEVEL);
+        let leader = op(ConfigSource::Upgrade, &[("a", "1"), ("b", "1")]);
+        assert_eq!(topology.apply(&leader), Err(MetaError::Level { needed: CONFIG_LEVEL }));
+        topology.apply(&MetaOp::RaiseLevel { level: CONFIG_LEVEL }).unwrap();
+        topology.apply(&op(ConfigSource::Command { request: 1 }, &[("b", "2")])).unwrap();
+        assert_eq!(values(&topology), None);
+        topology.apply(&leader).unwrap();
+        topology.apply(&op(ConfigSource::Upgrade, &[("c", "3")])).unwrap();
+        topology.apply(&MetaOp::RaiseLevel { level: CONFIG_LEVEL + 1 }).unwrap();
+        assert_eq!(values(&topology).unwrap(), "a=1 b=2");
+    }
+
+    #[test]
+    fn the_parameters_are_encoded_behind_what_release_0_1_reads() {
+        let first = at_level(FIRST_LEVEL);
+        assert_eq!(first.encode(), postcard::to_stdvec(&first).unwrap());
+        let mut topology = at_level(CONFIG_LEVEL);
+        topology.apply(&op(ConfigSource::Founding, &[("a", "1")])).unwrap();
+        assert_eq!(Topology::decode(&topology.encode()).unwrap(), topology);
+        assert_eq!(postcard::from_bytes::<Topology>(&topology.encode()).unwrap().level(), CONFIG_LEVEL);
+    }
+
+    #[test]
+    fn values_and_remembered_requests_are_bounded() {
+        let mut topology = at_level(CONFIG_LEVEL);
+        let large = op(ConfigSource::Founding, &[("a", "1"), ("b", &"x".repeat(CONFIG_BYTES_MAX))]);
+        assert_eq!(topology.apply(&large), Err(MetaError::ConfigSize));
+        for request in 0..2 * REQUESTS_KEPT as u64 {
+            topology.apply(&op(ConfigSource::Command { request }, &[])).unwrap();
+        }
+        assert_eq!((values(&topology).unwrap().as_str(), topology.config.requests.len()), ("", REQUESTS_KEPT));
+    }
+}

@@ -1,0 +1,74 @@
+//! What this start's flags, environment and config file do to the cluster-wide settings.
+//!
+//! | the node | its given values |
+//! |---|---|
+//! | is in a cluster below feature level 2 | are its own |
+//! | founds the cluster | set what has no value yet |
+//! | joins the cluster | set nothing |
+//! | is restarted | set what differs from its record (`admin/flag_record.rs`) |
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+
+use crate::admin::FlagRecord;
+use crate::cluster::{CONFIG_LEVEL, ConfigSource, ConfigValues, Topology};
+use crate::config::{ConfigTable, LoadedConfig};
+use crate::raft::{self, NodeFile, Replication};
+use crate::random;
+
+pub struct ClusterFlags {
+    directory: PathBuf,
+    /// The record to write, unless the directory has it already.
+    record: Option<FlagRecord>,
+    change: Option<(ConfigSource, ConfigValues)>,
+}
+
+impl ClusterFlags {
+    /// `parameters` must still have the values that the node was started with.
+    pub fn read(
+        loaded: &LoadedConfig,
+        parameters: &ConfigTable,
+        file: &NodeFile,
+        topology: &Topology,
+    ) -> io::Result<Self> {
+        let directory = loaded.config.data_dir.clone();
+        let given = parameters.cluster_values().into_iter().filter(|(name, _)| loaded.given.contains(name));
+        let (flags, from_file) = given.partition(|(name, _)| loaded.overriding.contains(name));
+        let record = FlagRecord { cluster: topology.cluster_id().to_string(), flags, file: from_file };
+        let earlier = FlagRecord::read(&directory)?.filter(|earlier| earlier.cluster == record.cluster);
+        let change = match &earlier {
+            _ if topology.level() < CONFIG_LEVEL => None,
+            Some(earlier) => {
+                Some((ConfigSource::Restart { request: random::draw_u64() }, record.changed_since(earlier)))
+            }
+            None => file.plan().map(|_| (ConfigSource::Founding, record.values())),
+        };
+        let change = change.filter(|(_, values)| !values.is_empty());
+        Ok(Self { directory, record: Some(record).filter(|record| earlier.as_ref() != Some(record)), change })
+    }
+
+    /// Puts the settings into force on this node, and starts the tasks that share and follow them.
+    pub async fn start(self, replication: &Arc<Replication>, background: &mut JoinSet<()>) {
+        let Self { directory, record, change } = self;
+        let flags = change.map(|(source, values)| replication.config_change(source, values));
+        let sets_nothing = flags.is_none();
+        replication.start_config(flags);
+        background.spawn(raft::follow_config(replication.clone()));
+        let recording = async move {
+            let Some(record) = record else { return };
+            // A node with a full disk must still start, to serve reads and to free space.
+            if let Err(error) = raft::blocking(move || record.write(&directory)).await.flatten() {
+                tracing::warn!(%error, "cannot record this start's settings; the next start compares with older ones");
+            }
+        };
+        if sets_nothing {
+            return recording.await;
+        }
+        // § The record is written last, so that a node that crashes before its flags are logged tries again.
+        let replication = replication.clone();
+        background.spawn(async move { replication.commit_flags(recording).await });
+    }
+}
