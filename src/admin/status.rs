@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::client::NodeClient;
-use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress, NodeState, ReplicaStatus};
+use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, ReplicaStatus};
 use crate::config::HostPort;
 
 const REPLY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -48,9 +48,11 @@ pub fn table(status: &ClusterStatus) -> String {
             leads.to_string(),
             node.peer_address.clone(),
             id,
+            node.memory.map_or("?".to_owned(), memory_text),
         ]
     });
-    line(format_args!("{}", columns(&["NODE", "STATE", "LEADS", "PEER ADDRESS", "ID"], nodes.collect()).trim_end()));
+    let titles = ["NODE", "STATE", "LEADS", "PEER ADDRESS", "ID", "MEMORY"];
+    line(format_args!("{}", columns(&titles, nodes.collect()).trim_end()));
     for [one, other] in &status.cuts {
         line(format_args!("{one} and {other} are not connected to each other: their logs say why"));
     }
@@ -93,6 +95,15 @@ pub fn held(slots: usize, empty: &[u32]) -> Option<String> {
     });
     let all: Vec<String> = placed.into_iter().chain(emptied).collect();
     (!all.is_empty()).then(|| format!("{}, until `kvorum cluster rebalance` is run", all.join("; ")))
+}
+
+fn memory_text(NodeMemory { used_bytes, max_bytes }: NodeMemory) -> String {
+    let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
+    let (used, max) = (megabytes(used_bytes), megabytes(max_bytes));
+    match max_bytes {
+        0 => format!("{used:.1} MB"),
+        _ => format!("{used:.1} of {max:.1} MB ({:.0}%)", 100.0 * used / max),
+    }
 }
 
 fn word(state: NodeState) -> &'static str {
@@ -316,6 +327,7 @@ pub(super) fn example() -> ClusterStatus {
         peer_address: format!("10.0.0.{number}:17001"),
         state,
         leaves: state == NodeState::Leaving,
+        memory: (number < 3).then(|| NodeMemory { used_bytes: 3 << 19, max_bytes: u64::from(number - 1) << 21 }),
     };
     let replica = |number: u32, lag| ReplicaStatus {
         id: number.into(),
@@ -369,10 +381,10 @@ mod tests {
         let expected = "\
 cluster c0ffee   epoch 9   1 group(s) WITHOUT LEADER, 1 node(s) DOWN, 2 group(s) with a REPLICA DOWN
 
-NODE            STATE  LEADS  PEER ADDRESS    ID
-10.0.0.1:7001*  up     1      10.0.0.1:17001  00000000
-10.0.0.2:7001   up     0      10.0.0.2:17001  00000000
-10.0.0.3:7001   DOWN   0      10.0.0.3:17001  00000000
+NODE            STATE  LEADS  PEER ADDRESS    ID        MEMORY
+10.0.0.1:7001*  up     1      10.0.0.1:17001  00000000  1.5 MB
+10.0.0.2:7001   up     0      10.0.0.2:17001  00000000  1.5 of 2.0 MB (75%)
+10.0.0.3:7001   DOWN   0      10.0.0.3:17001  00000000  ?
 
 GROUP  LEADER         TERM  KEYS  SLOTS                                     REPLICAS (entries behind)
 meta   10.0.0.1:7001  4     -     -                                         10.0.0.1:7001, 10.0.0.2:7001 (12), 10.0.0.3:7001 learner (?)

@@ -43,7 +43,9 @@ pub use moves::{Move, MoveEnd, MoveState};
 pub use plan::{Founder, FoundingPlan, Intent, PlanError, PlanSeed, PlanWarning, REPLICA_COUNT_MAX};
 pub use route::{Route, RouteTable};
 pub use settings::{Settings, SettingsMismatch, WantedSettings};
-pub use status::{ClusterStatus, GroupStatus, MoveProgress, MoveStatus, NodeState, NodeStatus, ReplicaStatus};
+pub use status::{
+    ClusterStatus, GroupStatus, MoveProgress, MoveStatus, NodeMemory, NodeState, NodeStatus, ReplicaStatus,
+};
 pub use topology::{
     Address, FIRST_LEVEL, GroupInfo, META_VOTER_COUNT_MAX, META_VOTER_COUNT_SAFE, MetaRole, NODE_COUNT_MAX, NodeInfo,
     Topology, TopologyError,

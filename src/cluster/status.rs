@@ -73,6 +73,17 @@ pub struct NodeStatus {
     /// It is to leave, also while it is away.
     #[serde(default)]
     pub leaves: bool,
+    /// `None` if the node does not answer, or runs release 0.1.
+    #[serde(default)]
+    pub memory: Option<NodeMemory>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeMemory {
+    /// INFO's `used_memory`.
+    pub used_bytes: u64,
+    /// `maxmemory` on that node; 0 is no limit.
+    pub max_bytes: u64,
 }
 
 /// As seen by the asked node.

@@ -16,6 +16,9 @@ pub struct NodeMetrics {
     pub unknown_outcomes: Counter,
     pub memory_resident_bytes: Gauge,
     pub memory_keyspace_bytes: Gauge,
+    pub memory_max_bytes: Gauge,
+    pub memory_log_bytes: Gauge,
+    pub memory_clients_bytes: Gauge,
     pub cpu_seconds: Gauge,
     pub uptime_seconds: Gauge,
     pub topology_epoch: Gauge,
@@ -42,6 +45,9 @@ pub struct GroupMetrics {
     pub keys: Gauge,
     pub keys_with_ttl: Gauge,
     pub keys_expired: Counter,
+    pub keys_evicted: Counter,
+    pub keyspace_hits: Counter,
+    pub keyspace_misses: Counter,
 }
 
 /// The node's write-ahead log.
@@ -65,6 +71,9 @@ impl NodeMetrics {
             unknown_outcomes: counter!(names::UNKNOWN_OUTCOMES),
             memory_resident_bytes: gauge!(names::MEMORY_RESIDENT_BYTES),
             memory_keyspace_bytes: gauge!(names::MEMORY_KEYSPACE_BYTES),
+            memory_max_bytes: gauge!(names::MEMORY_MAX_BYTES),
+            memory_log_bytes: gauge!(names::MEMORY_LOG_BYTES),
+            memory_clients_bytes: gauge!(names::MEMORY_CLIENTS_BYTES),
             cpu_seconds: gauge!(names::CPU_SECONDS),
             uptime_seconds: gauge!(names::UPTIME_SECONDS),
             topology_epoch: gauge!(names::TOPOLOGY_EPOCH),
@@ -110,6 +119,9 @@ impl GroupMetrics {
             keys: gauge!(names::KEYS, &labels),
             keys_with_ttl: gauge!(names::KEYS_WITH_TTL, &labels),
             keys_expired: counter!(names::KEYS_EXPIRED, &labels),
+            keys_evicted: counter!(names::KEYS_EVICTED, &labels),
+            keyspace_hits: counter!(names::KEYSPACE_HITS, &labels),
+            keyspace_misses: counter!(names::KEYSPACE_MISSES, &labels),
         }
     }
 

@@ -20,6 +20,9 @@ pub(super) const LIMIT_REACHED: &str = "kvorum_limit_reached_total";
 pub(super) const UNKNOWN_OUTCOMES: &str = "kvorum_unknown_outcomes_total";
 pub(super) const MEMORY_RESIDENT_BYTES: &str = "kvorum_memory_resident_bytes";
 pub(super) const MEMORY_KEYSPACE_BYTES: &str = "kvorum_memory_keyspace_bytes";
+pub(super) const MEMORY_MAX_BYTES: &str = "kvorum_memory_max_bytes";
+pub(super) const MEMORY_LOG_BYTES: &str = "kvorum_memory_log_bytes";
+pub(super) const MEMORY_CLIENTS_BYTES: &str = "kvorum_memory_clients_bytes";
 pub(super) const DISK_FULL: &str = "kvorum_disk_full";
 pub(super) const CPU_SECONDS: &str = "kvorum_cpu_seconds";
 pub(super) const UPTIME_SECONDS: &str = "kvorum_uptime_seconds";
@@ -27,6 +30,9 @@ pub(super) const TOPOLOGY_EPOCH: &str = "kvorum_topology_epoch";
 pub(super) const KEYS: &str = "kvorum_keys";
 pub(super) const KEYS_WITH_TTL: &str = "kvorum_keys_with_ttl";
 pub(super) const KEYS_EXPIRED: &str = "kvorum_keys_expired_total";
+pub(super) const KEYS_EVICTED: &str = "kvorum_keys_evicted_total";
+pub(super) const KEYSPACE_HITS: &str = "kvorum_keyspace_hits_total";
+pub(super) const KEYSPACE_MISSES: &str = "kvorum_keyspace_misses_total";
 pub(super) const GROUP_IS_LEADER: &str = "kvorum_is_leader";
 pub(super) const GROUP_TERM: &str = "kvorum_term";
 pub(super) const GROUP_APPLIED_INDEX: &str = "kvorum_applied_index";
@@ -70,7 +76,10 @@ static METRICS: &[(&str, Described, &str)] = &[
     (LIMIT_REACHED, Counter, "Times that a named limit was reached, by limit."),
     (UNKNOWN_OUTCOMES, Counter, "Writes whose outcome could not be told; their connections were closed."),
     (MEMORY_RESIDENT_BYTES, Gauge, "Resident memory of the process."),
-    (MEMORY_KEYSPACE_BYTES, Gauge, "Memory of keys and values of all groups on this node."),
+    (MEMORY_KEYSPACE_BYTES, Gauge, "Memory of the data of all replicas on this node: INFO's used_memory."),
+    (MEMORY_MAX_BYTES, Gauge, "The limit on that memory: maxmemory on this node, or 0 for none."),
+    (MEMORY_LOG_BYTES, Gauge, "Memory of the replicas' logs, which maxmemory does not cover."),
+    (MEMORY_CLIENTS_BYTES, Gauge, "Memory of client buffers, which maxmemory does not cover."),
     (
         DISK_FULL,
         Gauge,
@@ -82,6 +91,9 @@ static METRICS: &[(&str, Described, &str)] = &[
     (KEYS, Gauge, "Keys, by group."),
     (KEYS_WITH_TTL, Gauge, "Keys with a time to live, by group."),
     (KEYS_EXPIRED, Counter, "Keys removed because their time had come, by group."),
+    (KEYS_EVICTED, Counter, "Keys removed because of maxmemory, by group. Every replica counts them."),
+    (KEYSPACE_HITS, Counter, "Reads on this node that found their key, by group."),
+    (KEYSPACE_MISSES, Counter, "Reads on this node that did not find their key, by group."),
     (GROUP_IS_LEADER, Gauge, "1 where this node leads the group."),
     (GROUP_TERM, Gauge, "Raft term of the group as seen here."),
     (GROUP_APPLIED_INDEX, Gauge, "Last log index applied here."),

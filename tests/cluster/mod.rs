@@ -35,3 +35,4 @@ mod tools;
 mod transcripts;
 mod unread;
 mod upgrades;
+mod used_memory;

@@ -274,6 +274,10 @@ impl Group {
         metrics.keys.set(counters.keys as f64);
         metrics.keys_with_ttl.set(counters.keys_with_ttl as f64);
         metrics.keys_expired.absolute(counters.expired);
+        metrics.keys_evicted.absolute(counters.evicted);
+        let (hits, misses) = self.state.keyspace.lookups();
+        metrics.keyspace_hits.absolute(hits);
+        metrics.keyspace_misses.absolute(misses);
     }
 
     /// Proposes the chunk and waits for its outcome, at most [`OUTCOME_WAIT_MAX`]. Dropping the future abandons the reply,

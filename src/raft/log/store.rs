@@ -59,6 +59,11 @@ impl GroupLog {
         self.tail.lock().bytes()
     }
 
+    /// About how much memory this replica's log takes.
+    pub fn resident_bytes(&self) -> u64 {
+        self.tail.lock().resident_bytes()
+    }
+
     /// Bytes of the entries that no snapshot covers.
     pub fn bytes_since_snapshot(&self) -> u64 {
         self.tail.lock().bytes_since_snapshot()

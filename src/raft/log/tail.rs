@@ -106,6 +106,11 @@ impl Tail {
         self.entries.back().map(Kept::log_id).or(self.purged)
     }
 
+    /// About how much memory the tail takes: the payloads that are not only on disk, and the index of all entries.
+    pub fn resident_bytes(&self) -> u64 {
+        self.memory_bytes + (self.entries.capacity() * size_of::<Kept>()) as u64
+    }
+
     /// Bytes held.
     pub fn bytes(&self) -> u64 {
         self.end() - self.purged_bytes

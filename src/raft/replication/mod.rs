@@ -10,7 +10,7 @@
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
 //! | moving slots | `move_calls`, `page_parts` |
-//! | figures for operators and the scheduler | `status`, `slot_loads`, `slot_requests` |
+//! | figures for operators and the scheduler | `status`, `memory`, `slot_loads`, `slot_requests` |
 
 mod addresses;
 mod cluster_config;
@@ -20,6 +20,7 @@ mod hand_over;
 mod handle;
 mod members;
 mod membership_discovery;
+mod memory;
 mod move_calls;
 mod new_replicas;
 mod page_parts;

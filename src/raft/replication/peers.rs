@@ -41,6 +41,8 @@ pub(super) const ASK_ROLLED_BACK: u8 = 10;
 pub(super) const ASK_ACKNOWLEDGED: u8 = 11;
 /// The body and the answer are postcard of the cluster-wide parameters that each side knows; see `cluster_config.rs`.
 pub(super) const ASK_CONFIG: u8 = 20;
+/// The body is empty: how much memory does the data there take?
+pub(super) const ASK_MEMORY: u8 = 21;
 /// Beyond it questions are dropped, and asked again.
 const ANSWERED_AT_ONCE: usize = 64;
 /// Groups that are asked for a commit at a time.
@@ -115,6 +117,7 @@ async fn answer(replication: &Arc<Replication>, kind: u8, body: &Bytes) -> Vec<u
         ASK_ROLLED_BACK => encode(&replication.hear_of_rollback(body)),
         ASK_ACKNOWLEDGED => encode(&replication.acknowledged(body)),
         ASK_CONFIG => encode(&replication.answer_config(body).await),
+        ASK_MEMORY => encode(&replication.memory()),
         ASK_LED_GROUPS => replication.encoded_led_groups().await,
         ASK_MOVE => replication.answer_move(body).await,
         ASK_MOVE_PART => encode(&replication.take_part(body)),

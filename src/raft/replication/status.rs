@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{
     ClusterStatus, DiskSpace, GroupId, GroupInfo, GroupStatus, Move, MoveId, MoveProgress, MoveState, MoveStatus,
-    NodeId, NodeState, NodeStatus, ReplicaId, ReplicaStatus, Topology,
+    NodeId, NodeMemory, NodeState, NodeStatus, ReplicaId, ReplicaStatus, Topology,
 };
 use crate::raft::group::{Group, MembershipStatus, membership};
 use crate::raft::replication::handle::Replication;
@@ -77,7 +77,7 @@ impl Replication {
     /// The cluster as this node sees it, with the leaders' own figures.
     pub async fn status(&self) -> ClusterStatus {
         let topology = self.topology();
-        let led = self.led_everywhere().await;
+        let (led, memory) = tokio::join!(self.led_everywhere(), self.memory_everywhere());
         let meta = topology.meta_members().into_iter().map(|(replica, (node, _))| (replica, node)).collect();
         let all =
             |info: &GroupInfo| info.replicas.iter().chain(&info.departing).map(|(id, node)| (*id, *node)).collect();
@@ -91,7 +91,7 @@ impl Replication {
             cluster_id: topology.cluster_id().to_string(),
             epoch: topology.epoch().0,
             asked: self.node().to_string(),
-            nodes: self.node_statuses(&topology, led.get(&GroupId::META)),
+            nodes: self.node_statuses(&topology, led.get(&GroupId::META), &memory),
             groups: groups.collect(),
             moves: topology.moves().map(move_status).collect(),
             held_slots: topology.held_count(),
@@ -146,7 +146,12 @@ impl Replication {
     }
 
     /// `meta` is what the meta group's leader says; without it nobody is seen to be joining.
-    fn node_statuses(&self, topology: &Topology, meta: Option<&LedGroup>) -> Vec<NodeStatus> {
+    fn node_statuses(
+        &self,
+        topology: &Topology,
+        meta: Option<&LedGroup>,
+        memory: &BTreeMap<NodeId, NodeMemory>,
+    ) -> Vec<NodeStatus> {
         let connected: BTreeSet<NodeId> =
             self.peers().iter().filter(|peer| peer.connected_for.is_some()).map(|peer| peer.node).collect();
         let joins = |node: NodeId| {
@@ -172,6 +177,7 @@ impl Replication {
             peer_address: format!("{}:{}", info.host, info.peer_port),
             state: state(*node),
             leaves: topology.draining(*node).is_some(),
+            memory: memory.get(node).copied(),
         };
         topology.nodes().iter().map(status).collect()
     }

@@ -102,11 +102,12 @@ fn changes<'a>(args: &Args<'a>) -> Result<Vec<(&'a str, &'a str)>, WireError> {
 
 fn reset_statistics(shared: &Shared) {
     shared.stats.reset();
-    let expired = shared.replication.groups().iter().map(|group| group.keyspace().counters().expired).sum();
+    let counters: Vec<_> = shared.replication.groups().iter().map(|group| group.keyspace().counters()).collect();
     let (hits, misses) = lookups(shared);
     let (peer_read_bytes, peer_written_bytes) = shared.peer_bytes();
     shared.rates.reset(Baseline {
-        expired,
+        expired: counters.iter().map(|counters| counters.expired).sum(),
+        evicted: counters.iter().map(|counters| counters.evicted).sum(),
         hits,
         misses,
         peer_read_bytes,

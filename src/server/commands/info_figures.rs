@@ -1,12 +1,12 @@
 //! What INFO and MEMORY print, as plain values gathered from the node at one moment.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::GroupId;
 use crate::metrics::CommandCounts;
-use crate::server::state::{Client, ClientFilter, Shared};
+use crate::server::state::{ClientFilter, Shared};
 use crate::server::stats::{PerSecond, UsageFigures};
 
 /// In the order in which they are printed.
@@ -92,6 +92,11 @@ pub struct Figures {
     pub clients: ClientFigures,
     pub process: UsageFigures,
     pub startup_bytes: u64,
+    /// The highest `used_bytes` so far.
+    pub used_bytes_max: u64,
+    /// The memory of the replicas' logs.
+    pub log_memory_bytes: u64,
+    pub maxmemory_bytes: u64,
     pub maxmemory_policy: String,
     pub stats: StatFigures,
     pub cluster_id: String,
@@ -146,6 +151,7 @@ pub struct StatFigures {
     pub writes: u64,
     pub per_second: PerSecond,
     pub expired_keys: u64,
+    pub evicted_keys: u64,
     pub keyspace_hits: u64,
     pub keyspace_misses: u64,
     pub error_replies: u64,
@@ -167,6 +173,7 @@ pub struct GroupFigures {
     pub keys_with_ttl: u64,
     pub keyspace_bytes: u64,
     pub expired: u64,
+    pub evicted: u64,
     pub log_bytes: u64,
     /// Those that a snapshot covers.
     pub covered_log_bytes: u64,
@@ -184,7 +191,7 @@ impl Figures {
     pub fn gather(sections: &BTreeSet<Section>, shared: &Shared) -> Self {
         let wants_commands = sections.contains(&Section::Commandstats) || sections.contains(&Section::Latencystats);
         let groups = groups(shared);
-        let expired = groups.iter().map(|group| group.expired).sum();
+        let used_bytes = groups.iter().map(|group| group.keyspace_bytes).sum();
         let topology = shared.replication.topology();
         let tunables = shared.parameters.tunables();
         let (requests, bytes, wait_ms_max) = shared.parking.figures();
@@ -194,8 +201,11 @@ impl Figures {
             clients: clients(shared),
             process: UsageFigures::read(),
             startup_bytes: shared.startup_bytes,
-            maxmemory_policy: parameter("maxmemory-policy").unwrap_or_default(),
-            stats: stats(shared, expired),
+            used_bytes_max: shared.used_bytes_max.fetch_max(used_bytes, Ordering::Relaxed).max(used_bytes),
+            log_memory_bytes: shared.replication.log_memory_bytes(),
+            maxmemory_bytes: tunables.maxmemory_bytes,
+            maxmemory_policy: tunables.eviction_policy.to_string(),
+            stats: stats(shared, &groups),
             cluster_id: topology.cluster_id().to_string(),
             node: shared.replication.node().to_string(),
             epoch: topology.epoch().0,
@@ -214,31 +224,40 @@ impl Figures {
         self.groups.iter().filter(|group| group.leads)
     }
 
-    /// Of all replicas here, led or not: what the node has memory for.
-    pub fn keyspace_bytes(&self) -> u64 {
+    /// The memory that the data of all replicas here takes, led or not. `maxmemory` bounds this.
+    pub fn used_bytes(&self) -> u64 {
         self.groups.iter().map(|group| group.keyspace_bytes).sum()
     }
 
-    /// What was allocated and is resident.
-    pub fn used_bytes(&self) -> u64 {
-        self.process.allocated_bytes
-    }
-
-    /// The kernel remembers the resident peak only; the program's own pages hardly change.
-    pub fn used_bytes_max(&self) -> u64 {
-        let own_pages = self.process.resident_bytes.saturating_sub(self.used_bytes());
-        self.process.resident_bytes_max.saturating_sub(own_pages).max(self.used_bytes())
-    }
-
-    /// What is neither key nor value.
+    /// All allocated memory that is not data.
     pub fn overhead_bytes(&self) -> u64 {
-        self.used_bytes().saturating_sub(self.keyspace_bytes())
+        self.process.allocated_bytes.saturating_sub(self.used_bytes())
+    }
+
+    /// What has been allocated since the start, and at least the data.
+    pub fn grown_bytes(&self) -> u64 {
+        self.process.allocated_bytes.saturating_sub(self.startup_bytes).max(self.used_bytes())
+    }
+
+    /// The memory whose use is known. Redis's `used_memory` covers these parts, so fragmentation is measured against it.
+    pub fn accounted_bytes(&self) -> u64 {
+        self.used_bytes() + self.log_memory_bytes + self.clients.bytes + self.startup_bytes
+    }
+
+    /// The share of reads that found their key; 0 before the first read.
+    pub fn hit_ratio(&self) -> f64 {
+        ratio(self.stats.keyspace_hits, self.stats.keyspace_hits + self.stats.keyspace_misses)
     }
 
     /// Grows with every write applied here, and with no other node's help: what clients compare replicas by.
     pub fn replication_offset(&self) -> u64 {
         self.groups.iter().map(|group| group.applied_index).sum()
     }
+}
+
+/// 0 if `whole` is.
+pub fn ratio(part: u64, whole: u64) -> f64 {
+    if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }
 
 fn server(shared: &Shared, hz: String) -> ServerFigures {
@@ -262,9 +281,6 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
 
 fn clients(shared: &Shared) -> ClientFigures {
     let all = shared.clients.select(&ClientFilter::default());
-    let load = |bytes: &AtomicUsize| bytes.load(Ordering::Relaxed);
-    let query = |client: &Client| load(&client.memory.query_bytes) + load(&client.memory.query_free_bytes);
-    let held = all.iter().map(|client| query(client) + load(&client.memory.output_bytes) + size_of_val(&**client));
     let (query_bytes_max, output_bytes_max) = shared.clients.largest_buffers();
     ClientFigures {
         connected: all.len(),
@@ -273,11 +289,12 @@ fn clients(shared: &Shared) -> ClientFigures {
         maxclients: shared.parameters.tunables().maxclients,
         query_bytes_max,
         output_bytes_max,
-        bytes: held.sum::<usize>() as u64,
+        bytes: shared.client_bytes(),
     }
 }
 
-fn stats(shared: &Shared, expired: u64) -> StatFigures {
+fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
+    let sum = |count: fn(&GroupFigures) -> u64| groups.iter().map(count).sum::<u64>();
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let baseline = shared.rates.baseline();
     let (peer_read_bytes, peer_written_bytes) = shared.peer_bytes();
@@ -291,7 +308,8 @@ fn stats(shared: &Shared, expired: u64) -> StatFigures {
         reads: load(&shared.stats.reads),
         writes: load(&shared.stats.writes),
         per_second: shared.rates.now(),
-        expired_keys: expired.saturating_sub(baseline.expired),
+        expired_keys: sum(|group| group.expired).saturating_sub(baseline.expired),
+        evicted_keys: sum(|group| group.evicted).saturating_sub(baseline.evicted),
         keyspace_hits: hits.saturating_sub(baseline.hits),
         keyspace_misses: misses.saturating_sub(baseline.misses),
         error_replies: shared.stats.errors.total(),
@@ -322,6 +340,7 @@ fn groups(shared: &Shared) -> Vec<GroupFigures> {
             keys_with_ttl: counters.keys_with_ttl,
             keyspace_bytes: counters.bytes,
             expired: counters.expired,
+            evicted: counters.evicted,
             log_bytes: group.log_bytes(),
             covered_log_bytes: group.covered_log_bytes(),
         }

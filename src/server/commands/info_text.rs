@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 
 use crate::server::commands::context::REDIS_VERSION;
-use crate::server::commands::info_figures::{Figures, Section};
+use crate::server::commands::info_figures::{Figures, Section, ratio};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -33,6 +33,7 @@ const MEMORY_SCRIPTS: &[(&str, &str)] = &[
     ("used_memory_scripts_human", "0B"),
 ];
 const MEMORY_REST: &[(&str, &str)] = &[
+    // Tools subtract this from `used_memory`, which has no such part.
     ("mem_not_counted_for_evict", "0"),
     ("mem_replication_backlog", "0"),
     ("mem_total_replication_buffers", "0"),
@@ -81,12 +82,8 @@ const STATS_SYNC: &[(&str, &str)] = &[("sync_full", "0"), ("sync_partial_ok", "0
 /// Due keys are known by their time: there is no search for them by samples.
 const STATS_EXPIRY: &[(&str, &str)] =
     &[("expired_stale_perc", "0.00"), ("expired_time_cap_reached_count", "0"), ("expire_cycle_cpu_milliseconds", "0")];
-const STATS_EVICTION: &[(&str, &str)] = &[
-    ("evicted_keys", "0"),
-    ("evicted_clients", "0"),
-    ("total_eviction_exceeded_time", "0"),
-    ("current_eviction_exceeded_time", "0"),
-];
+const STATS_EVICTION: &[(&str, &str)] =
+    &[("evicted_clients", "0"), ("total_eviction_exceeded_time", "0"), ("current_eviction_exceeded_time", "0")];
 const STATS_REST: &[(&str, &str)] = &[
     ("pubsub_channels", "0"),
     ("pubsub_patterns", "0"),
@@ -191,10 +188,6 @@ fn human(bytes: u64) -> String {
     format!("{value:.2}{unit}")
 }
 
-fn ratio(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
-}
-
 fn server(figures: &Figures, text: &mut Text) {
     let server = &figures.server;
     text.field("redis_version", REDIS_VERSION);
@@ -243,38 +236,34 @@ fn clients(figures: &Figures, text: &mut Text) {
 }
 
 fn memory(figures: &Figures, text: &mut Text) {
-    let (used, most) = (figures.used_bytes(), figures.used_bytes_max());
-    let resident = figures.process.resident_bytes;
-    let dataset = figures.keyspace_bytes();
+    let (used, most) = (figures.used_bytes(), figures.used_bytes_max);
+    let (resident, allocated) = (figures.process.resident_bytes, figures.process.allocated_bytes);
     text.bytes("used_memory", used);
     text.bytes("used_memory_rss", resident);
     text.bytes("used_memory_peak", most);
     text.line(format_args!("used_memory_peak_perc:{:.2}%", 100.0 * ratio(used, most)));
     text.field("used_memory_overhead", figures.overhead_bytes());
     text.field("used_memory_startup", figures.startup_bytes);
-    text.field("used_memory_dataset", dataset);
-    let since_start = used.saturating_sub(figures.startup_bytes).max(dataset);
-    text.line(format_args!("used_memory_dataset_perc:{:.2}%", 100.0 * ratio(dataset, since_start)));
-    text.field("allocator_allocated", used);
-    text.field("allocator_active", used);
+    text.field("used_memory_dataset", used);
+    text.line(format_args!("used_memory_dataset_perc:{:.2}%", 100.0 * ratio(used, figures.grown_bytes())));
+    text.field("allocator_allocated", allocated);
+    text.field("allocator_active", allocated);
     text.field("allocator_resident", resident);
     text.bytes("total_system_memory", figures.process.system_memory_bytes);
     text.fields(MEMORY_SCRIPTS);
-    text.field("maxmemory", 0);
-    text.field("maxmemory_human", "0B");
+    text.bytes("maxmemory", figures.maxmemory_bytes);
     text.field("maxmemory_policy", &figures.maxmemory_policy);
     // What the allocator holds free is not known apart from what the program does not use.
     text.fields(&[("allocator_frag_ratio", "1.00"), ("allocator_frag_bytes", "0")]);
-    text.field("allocator_rss_ratio", format_args!("{:.2}", ratio(resident, used)));
-    text.field("allocator_rss_bytes", resident.saturating_sub(used));
+    text.field("allocator_rss_ratio", format_args!("{:.2}", ratio(resident, allocated)));
+    text.field("allocator_rss_bytes", resident.saturating_sub(allocated));
     text.fields(&[("rss_overhead_ratio", "1.00"), ("rss_overhead_bytes", "0")]);
-    text.field("mem_fragmentation_ratio", format_args!("{:.2}", ratio(resident, used)));
-    text.field("mem_fragmentation_bytes", resident.saturating_sub(used));
+    text.field("mem_fragmentation_ratio", format_args!("{:.2}", ratio(resident, figures.accounted_bytes())));
+    text.field("mem_fragmentation_bytes", resident.saturating_sub(figures.accounted_bytes()));
     text.fields(MEMORY_REST);
     text.field("mem_clients_normal", figures.clients.bytes);
     text.field("mem_cluster_links", 0);
-    // What the log still holds for replicas that are behind.
-    text.field("mem_aof_buffer", figures.groups.iter().map(|group| group.log_bytes).sum::<u64>());
+    text.field("mem_aof_buffer", figures.log_memory_bytes);
     text.field("mem_allocator", "mimalloc");
     text.field("active_defrag_running", 0);
     text.field("lazyfree_pending_objects", 0);
@@ -313,9 +302,11 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.fields(STATS_SYNC);
     text.field("expired_keys", stats.expired_keys);
     text.fields(STATS_EXPIRY);
+    text.field("evicted_keys", stats.evicted_keys);
     text.fields(STATS_EVICTION);
     text.field("keyspace_hits", stats.keyspace_hits);
     text.field("keyspace_misses", stats.keyspace_misses);
+    text.field("keyspace_hit_ratio", format_args!("{:.4}", figures.hit_ratio()));
     text.fields(STATS_REST);
     text.field("acl_access_denied_auth", stats.denied_auths);
     // There is one user, who may do all.

@@ -55,6 +55,8 @@ fn the_fields_that_clients_read_are_there() {
     let mut figures = two_groups();
     (figures.stats.reads, figures.stats.writes, figures.stats.denied_auths) = (3, 2, 4);
     (figures.stats.per_second.peer_read_bytes, figures.stats.per_second.peer_written_bytes) = (1024.0, 512.0);
+    (figures.maxmemory_bytes, figures.log_memory_bytes) = (2048, 50);
+    (figures.stats.keyspace_hits, figures.stats.keyspace_misses, figures.stats.evicted_keys) = (3, 1, 6);
     let text = text(&all, &figures);
     for (name, value) in [
         ("redis_version", REDIS_VERSION),
@@ -62,8 +64,12 @@ fn the_fields_that_clients_read_are_there() {
         ("redis_mode", "cluster"),
         ("arch_bits", "64"),
         ("connected_clients", "0"),
+        ("used_memory", "800"),
         ("used_memory_dataset", "800"),
-        ("maxmemory", "0"),
+        ("maxmemory", "2048"),
+        ("maxmemory_human", "2.00K"),
+        ("mem_aof_buffer", "50"),
+        ("keyspace_hit_ratio", "0.7500"),
         ("loading", "0"),
         ("aof_enabled", "1"),
         ("aof_current_size", "180"),
@@ -75,7 +81,7 @@ fn the_fields_that_clients_read_are_there() {
         ("role", "master"),
         ("master_repl_offset", "140"),
         ("instantaneous_ops_per_sec", "0"),
-        ("evicted_keys", "0"),
+        ("evicted_keys", "6"),
         ("cluster_enabled", "1"),
         ("used_cpu_sys", "0.000000"),
         ("used_cpu_sys_main_thread", "0.000000"),

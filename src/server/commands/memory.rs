@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 
 use crate::command::MemoryCommand;
+use crate::config::EvictionPolicy;
 use crate::protocol::Reply;
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::info_figures::Figures;
+use crate::server::commands::info_figures::{self, Figures};
 
 /// Below this there is nothing to diagnose; Redis's number.
 const DATASET_BYTES_MIN: u64 = 5 << 20;
+/// Up to this much memory beside the data is not worth a remark, however little data there is.
+const OVERHEAD_BYTES_USUAL: u64 = 128 << 20;
 
 pub fn run(command: MemoryCommand, context: &mut CommandContext<'_>) {
     let shared = context.shared;
@@ -23,11 +26,11 @@ pub fn run(command: MemoryCommand, context: &mut CommandContext<'_>) {
 }
 
 enum Value {
-    Bytes(u64),
+    Count(u64),
     Ratio(f64),
 }
 
-/// Names and order of Redis 7.2.
+/// Names and order of Redis 7.2, followed by Kvorum's own.
 fn stats(figures: &Figures, reply: &mut Reply) {
     let values = values(figures);
     let keys: u64 = figures.led().map(|group| group.keys).sum();
@@ -45,69 +48,100 @@ fn stats(figures: &Figures, reply: &mut Reply) {
         }
         reply.bulk(name.as_bytes());
         match value {
-            Value::Bytes(bytes) => reply.integer(i64::try_from(bytes).unwrap_or(i64::MAX)),
+            Value::Count(bytes) => reply.integer(i64::try_from(bytes).unwrap_or(i64::MAX)),
             Value::Ratio(ratio) => reply.double(ratio),
         }
     }
 }
 
 fn values(figures: &Figures) -> Vec<(&'static str, Value)> {
-    let (used, most) = (figures.used_bytes(), figures.used_bytes_max());
-    let resident = figures.process.resident_bytes;
-    let dataset = figures.keyspace_bytes();
+    let (used, most) = (figures.used_bytes(), figures.used_bytes_max);
+    let (resident, allocated) = (figures.process.resident_bytes, figures.process.allocated_bytes);
     // All replicas' keys: it is their bytes that are counted.
     let keys: u64 = figures.groups.iter().map(|group| group.keys).sum();
-    let since_start = used.saturating_sub(figures.startup_bytes).max(dataset);
-    let ratio = |part: u64, whole: u64| Value::Ratio(if whole == 0 { 0.0 } else { part as f64 / whole as f64 });
+    let ratio = |part: u64, whole: u64| Value::Ratio(info_figures::ratio(part, whole));
     let percent = |part: u64, whole: u64| ratio(part.saturating_mul(100), whole);
     vec![
-        ("peak.allocated", Value::Bytes(most)),
-        ("total.allocated", Value::Bytes(used)),
-        ("startup.allocated", Value::Bytes(figures.startup_bytes)),
-        ("replication.backlog", Value::Bytes(0)),
-        ("clients.slaves", Value::Bytes(0)),
-        ("clients.normal", Value::Bytes(figures.clients.bytes)),
-        ("cluster.links", Value::Bytes(0)),
-        ("aof.buffer", Value::Bytes(figures.groups.iter().map(|group| group.log_bytes).sum())),
-        ("lua.caches", Value::Bytes(0)),
-        ("functions.caches", Value::Bytes(0)),
-        ("overhead.total", Value::Bytes(figures.overhead_bytes())),
-        ("keys.count", Value::Bytes(keys)),
-        ("keys.bytes-per-key", Value::Bytes(dataset.checked_div(keys).unwrap_or(0))),
-        ("dataset.bytes", Value::Bytes(dataset)),
-        ("dataset.percentage", percent(dataset, since_start)),
+        ("peak.allocated", Value::Count(most)),
+        ("total.allocated", Value::Count(used)),
+        ("startup.allocated", Value::Count(figures.startup_bytes)),
+        ("replication.backlog", Value::Count(0)),
+        ("clients.slaves", Value::Count(0)),
+        ("clients.normal", Value::Count(figures.clients.bytes)),
+        ("cluster.links", Value::Count(0)),
+        ("aof.buffer", Value::Count(figures.log_memory_bytes)),
+        ("lua.caches", Value::Count(0)),
+        ("functions.caches", Value::Count(0)),
+        ("overhead.total", Value::Count(figures.overhead_bytes())),
+        ("keys.count", Value::Count(keys)),
+        ("keys.bytes-per-key", Value::Count(used.checked_div(keys).unwrap_or(0))),
+        ("dataset.bytes", Value::Count(used)),
+        ("dataset.percentage", percent(used, figures.grown_bytes())),
         ("peak.percentage", percent(used, most)),
-        ("allocator.allocated", Value::Bytes(used)),
-        ("allocator.active", Value::Bytes(used)),
-        ("allocator.resident", Value::Bytes(resident)),
+        ("allocator.allocated", Value::Count(allocated)),
+        ("allocator.active", Value::Count(allocated)),
+        ("allocator.resident", Value::Count(resident)),
         // What the allocator holds free is not known apart from what the program does not use.
         ("allocator-fragmentation.ratio", Value::Ratio(1.0)),
-        ("allocator-fragmentation.bytes", Value::Bytes(0)),
-        ("allocator-rss.ratio", ratio(resident, used)),
-        ("allocator-rss.bytes", Value::Bytes(resident.saturating_sub(used))),
+        ("allocator-fragmentation.bytes", Value::Count(0)),
+        ("allocator-rss.ratio", ratio(resident, allocated)),
+        ("allocator-rss.bytes", Value::Count(resident.saturating_sub(allocated))),
         ("rss-overhead.ratio", Value::Ratio(1.0)),
-        ("rss-overhead.bytes", Value::Bytes(0)),
-        ("fragmentation", ratio(resident, used)),
-        ("fragmentation.bytes", Value::Bytes(resident.saturating_sub(used))),
+        ("rss-overhead.bytes", Value::Count(0)),
+        ("fragmentation", ratio(resident, figures.accounted_bytes())),
+        ("fragmentation.bytes", Value::Count(resident.saturating_sub(figures.accounted_bytes()))),
+        ("maxmemory", Value::Count(figures.maxmemory_bytes)),
+        ("keys.evicted", Value::Count(figures.stats.evicted_keys)),
+        ("keys.hit-ratio", Value::Ratio(figures.hit_ratio())),
     ]
 }
 
 fn doctor(figures: &Figures) -> String {
-    let (dataset, used) = (figures.keyspace_bytes(), figures.used_bytes());
-    let log: u64 = figures.groups.iter().map(|group| group.log_bytes).sum();
-    let replicas = figures.groups.len();
-    let mut text = format!(
-        "{dataset} bytes of keys and values in {replicas} replicas, {log} bytes of log for replicas that are behind (at most \
-         twice log-bytes-max per group), {used} bytes allocated in all.\n",
-    );
-    if dataset < DATASET_BYTES_MIN {
-        text.push_str("There is too little data to find anything wrong with it.\n");
-    } else if figures.used_bytes_max() > used.saturating_mul(3) / 2 {
-        text.push_str("This node once used more than 150 % of the memory that it uses now.\n");
-    } else {
-        text.push_str("Nothing looks wrong.\n");
+    let limit = match figures.maxmemory_bytes {
+        0 => "without a limit".to_owned(),
+        bytes => format!("maxmemory is {bytes} with the policy {}", figures.maxmemory_policy),
+    };
+    let summary = [
+        format!("Data: {} bytes in {} replicas, {limit}.", figures.used_bytes(), figures.groups.len()),
+        format!("Log in memory: {} bytes.", figures.log_memory_bytes),
+        format!("Client buffers: {} bytes.", figures.clients.bytes),
+        format!("Resident in all: {} bytes.", figures.process.resident_bytes),
+        format!("Evicted: {} keys.", figures.stats.evicted_keys),
+        format!("Hit ratio: {:.1} %.", 100.0 * figures.hit_ratio()),
+    ];
+    summary.iter().map(String::as_str).chain(findings(figures)).flat_map(|line| [line, "\n"]).collect()
+}
+
+fn findings(figures: &Figures) -> Vec<&'static str> {
+    let (used, max) = (figures.used_bytes(), figures.maxmemory_bytes);
+    let is_large = used >= DATASET_BYTES_MIN;
+    let unexplained = figures.process.resident_bytes.saturating_sub(figures.accounted_bytes());
+    let findings = [
+        (
+            max > 0 && used >= max - max / 10 && figures.maxmemory_policy == EvictionPolicy::Noeviction.to_string(),
+            "The data takes over 90 % of maxmemory and nothing is evicted, so writes are refused at the limit. Raise \
+             maxmemory or choose a maxmemory-policy.",
+        ),
+        (
+            is_large && figures.used_bytes_max > used + used / 2,
+            "This node once held more than 150 % of the data that it holds now.",
+        ),
+        (
+            unexplained > (used / 2).max(OVERHEAD_BYTES_USUAL),
+            "Much resident memory is neither data, log nor client buffers. That is usual during a snapshot and shortly \
+             after many keys were deleted.",
+        ),
+        (
+            figures.clients.bytes > (used / 2).max(OVERHEAD_BYTES_USUAL),
+            "Client buffers are large, and maxmemory does not cover them. CLIENT LIST shows each client's tot-mem.",
+        ),
+    ];
+    let found: Vec<_> = findings.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect();
+    match (found.is_empty(), is_large) {
+        (false, _) => found,
+        (true, true) => vec!["Nothing looks wrong."],
+        (true, false) => vec!["There is too little data to find anything wrong with it."],
     }
-    text
 }
 
 #[cfg(test)]
@@ -123,13 +157,13 @@ mod tests {
         let mut figures = Figures { groups: vec![group], startup_bytes: 1 << 20, ..Figures::default() };
         figures.process.allocated_bytes = 100 << 20;
         figures.process.resident_bytes = 110 << 20;
-        figures.process.resident_bytes_max = 120 << 20;
+        figures.used_bytes_max = bytes;
         figures
     }
 
     #[test]
     fn stats_are_one_whole_reply_with_and_without_keys() {
-        for (keys, pairs) in [(0, 27), (10, 28)] {
+        for (keys, pairs) in [(0, 30), (10, 31)] {
             let mut reply = Reply::new(Protocol::Resp2);
             stats(&figures(keys, keys * 100), &mut reply);
             let bytes = reply.take().freeze();
@@ -144,11 +178,20 @@ mod tests {
     }
 
     #[test]
-    fn the_doctor_tells_a_past_peak() {
+    fn the_doctor_names_each_problem() {
         assert!(doctor(&figures(1, 100)).contains("too little data"));
-        let mut figures = figures(1_000_000, 50 << 20);
-        assert!(doctor(&figures).contains("Nothing looks wrong"));
-        figures.process.resident_bytes_max = 400 << 20;
-        assert!(doctor(&figures).contains("150 %"));
+        let changes: [(fn(&mut Figures), &str); 6] = [
+            (|_| (), "Nothing looks wrong"),
+            (|figures| figures.used_bytes_max = 400 << 20, "150 %"),
+            (|figures| figures.process.resident_bytes = 400 << 20, "neither data, log nor client buffers"),
+            (|figures| figures.clients.bytes = 400 << 20, "Client buffers are large"),
+            (|figures| figures.maxmemory_bytes = 52 << 20, "writes are refused"),
+            (|figures| figures.maxmemory_bytes = 60 << 20, "Nothing looks wrong"),
+        ];
+        for (change, expected) in changes {
+            let mut figures = Figures { maxmemory_policy: "noeviction".to_owned(), ..figures(1_000_000, 50 << 20) };
+            change(&mut figures);
+            assert!(doctor(&figures).contains(expected), "{}", doctor(&figures));
+        }
     }
 }

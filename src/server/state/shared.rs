@@ -13,7 +13,7 @@ use crate::clock::{Boottime, Timestamp};
 use crate::cluster::Address;
 use crate::config::{Config, ConfigTable};
 use crate::raft::Replication;
-use crate::server::state::clients::Clients;
+use crate::server::state::clients::{Client, ClientFilter, Clients};
 use crate::server::state::migrations::Migrations;
 use crate::server::state::parking::Parking;
 use crate::server::state::pause::Pause;
@@ -60,6 +60,8 @@ pub struct Shared {
     pub started: (Boottime, Timestamp),
     /// Memory in use before the first client came.
     pub startup_bytes: u64,
+    /// The highest `used_memory` seen by INFO or by the sample that is taken every second.
+    pub used_bytes_max: AtomicU64,
     /// 40 random hex digits, new at every start: INFO's run_id.
     pub run_id: String,
 }
@@ -101,6 +103,7 @@ impl Shared {
             stop_requested: watch::Sender::new(false),
             meeting: watch::Sender::new(None),
             startup_bytes: UsageFigures::read().allocated_bytes,
+            used_bytes_max: AtomicU64::new(0),
             started: (Boottime::now(), Timestamp::wall_now()),
             run_id: crate::cluster::NodeId::random().to_string(),
         }
@@ -144,12 +147,25 @@ impl Shared {
         node.uptime_seconds.set(Boottime::now().saturating_since(self.started.0).as_secs_f64());
         node.topology_epoch.set(replication.topology().epoch().0 as f64);
         let (groups, hints) = (replication.groups(), replication.hints());
-        node.memory_keyspace_bytes
-            .set(groups.iter().map(|group| group.keyspace().counters().bytes).sum::<u64>() as f64);
+        let memory = replication.memory();
+        self.used_bytes_max.fetch_max(memory.used_bytes, Ordering::Relaxed);
+        node.memory_keyspace_bytes.set(memory.used_bytes as f64);
+        node.memory_max_bytes.set(memory.max_bytes as f64);
+        node.memory_log_bytes.set(replication.log_memory_bytes() as f64);
+        node.memory_clients_bytes.set(self.client_bytes() as f64);
         for group in groups {
             let term = hints.leader(group.id()).map_or(0, |leader| leader.term);
             group.sample_metrics(term, replication.is_led(group.id()));
         }
+    }
+
+    /// The memory that all client connections hold.
+    pub fn client_bytes(&self) -> u64 {
+        let held = |client: &Arc<Client>| {
+            let buffers = [&client.memory.query_bytes, &client.memory.query_free_bytes, &client.memory.output_bytes];
+            buffers.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum::<usize>() + size_of::<Client>()
+        };
+        self.clients.select(&ClientFilter::default()).iter().map(held).sum::<usize>() as u64
     }
 
     pub fn has_password(&self) -> bool {
