@@ -1,6 +1,7 @@
 //! Parsers for the words of a request: the argument cursor, numbers, expire times and glob patterns.
 
 mod argv;
+mod double;
 mod expire_time;
 mod float80;
 mod glob;
@@ -11,6 +12,7 @@ mod ranks;
 #[cfg(test)]
 pub use argv::SHARED_VALUE_BYTES_MIN;
 pub use argv::{Argv, Keyword, stored_value};
+pub use double::{double_argument, parse_double, parse_lax_double};
 pub use expire_time::ExpireUnit;
 pub use float80::Float80;
 pub use glob::{
