@@ -14,6 +14,7 @@
 //! | `counted_keys(index, step, Access, check)` | a count and that many keys; `check` refuses a malformed count |
 //! | `keyword_keys("WORD", from, KeyFind, Access, check)` | keys behind a keyword |
 //! | `access_by(function)` | what the command does to the preceding keys depends on its options |
+//! | `found_by(function)` | the function finds the preceding key, whose clause is only a hint to clients |
 //! | `acl(Category ..)`, `tips(Tip ..)` | ACL categories beside the block's and those that the flags imply; tips |
 //! | `read(function)` | `fn(Argv, &mut Db, &mut Reply) -> Result<(), WireError>` answers it |
 //! | `write(code, function)` | `fn(Argv, &mut DbMut, &mut Reply) -> Result<(), WireError>` applies it |
@@ -92,6 +93,9 @@ macro_rules! clause {
     ($line:ident $name:literal access_by($function:path)) => {
         $line.access_by($function)
     };
+    ($line:ident $name:literal found_by($function:expr)) => {
+        $line.found_by($function)
+    };
     ($line:ident $name:literal acl[$($category:ident)*]) => {
         $line.acl(&[$(spec::Category::$category),*])
     };
@@ -165,7 +169,14 @@ impl Declaration {
     }
 
     pub fn key_spec(mut self, begin: KeyBegin, find: KeyFind, access: Access) -> Self {
-        self.key_specs.push(KeySpec { notes: None, flags: access.flags(), begin, find, access_of: None });
+        self.key_specs.push(KeySpec {
+            notes: None,
+            flags: access.flags(),
+            begin,
+            find,
+            access_of: None,
+            index_of: None,
+        });
         self
     }
 
@@ -186,6 +197,11 @@ impl Declaration {
         let spec = self.key_specs.last_mut().expect("access_by follows a clause with keys");
         spec.flags = [spec.flags, &[KeyFlag::VariableFlags]].concat().leak();
         spec.access_of = Some(access_of);
+        self
+    }
+
+    pub fn found_by(mut self, index_of: fn(&Args<'_>) -> Option<usize>) -> Self {
+        self.key_specs.last_mut().expect("found_by follows a clause with keys").index_of = Some(index_of);
         self
     }
 

@@ -29,6 +29,8 @@ pub struct KeySpec {
     pub find: KeyFind,
     /// What one request does to the keys, where that depends on its options.
     pub access_of: Option<fn(&Args<'_>) -> Access>,
+    /// Finds the one key, if any, where `begin` and `find` only approximate the command's syntax for clients.
+    pub index_of: Option<fn(&Args<'_>) -> Option<usize>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,6 +127,9 @@ impl KeyRange {
 impl KeySpec {
     /// The keys of this run in a request; `None` if the request's count of keys is malformed or too large.
     pub fn positions(&self, args: &Args<'_>) -> Option<Positions> {
+        if let Some(index_of) = self.index_of {
+            return Some(index_of(args).map_or(0..0, |at| at..at + 1).step_by(1));
+        }
         let begin = match self.begin {
             KeyBegin::Index(at) => index(at),
             KeyBegin::Keyword { keyword, from } => {
@@ -200,7 +205,7 @@ mod tests {
 
     fn keys(begin: KeyBegin, find: KeyFind, request: &str) -> Option<String> {
         let words: Vec<&str> = request.split(' ').collect();
-        let spec = KeySpec { notes: None, flags: &[], begin, find, access_of: None };
+        let spec = KeySpec { notes: None, flags: &[], begin, find, access_of: None, index_of: None };
         let positions = spec.positions(&OwnedArgs::from_words(&words).args())?;
         Some(positions.map(|position| words[position]).collect::<Vec<_>>().join(" "))
     }
