@@ -8,6 +8,8 @@ pub mod hash;
 
 pub mod list;
 
+pub mod members;
+
 pub mod set;
 
 pub mod stream;

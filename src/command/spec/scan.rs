@@ -1,0 +1,85 @@
+//! What HSCAN, SSCAN and ZSCAN share: the cursor, the options, the pattern and the start of the reply.
+//!
+//! A command calls [`Scan::begin`], takes a page from its collection (a small one is a single page), passes that to
+//! [`Scan::select`], and writes the elements that it gets back.
+
+use crate::command::errors::{HashError, WireError};
+use crate::command::parse::{Argv, GLOB_STEPS_MAX, IntegerText, glob_matches};
+use crate::command::spec::read_view::Db;
+use crate::command::spec::sample::ELEMENT_WORK_BYTES;
+use crate::keyspace::{CollectionType, ValueType};
+use crate::protocol::Reply;
+
+const COUNT_DEFAULT: usize = 10;
+/// Each byte of a member adds this many steps to what matching may take, so an ordinary pattern never runs out.
+const GLOB_STEPS_PER_BYTE: usize = 64;
+
+#[derive(Debug, Clone, Copy)]
+pub struct Scan<'a> {
+    pub cursor: u64,
+    pub count: usize,
+    /// Whether a value follows each member in the reply.
+    pub with_values: bool,
+    pattern: Option<&'a [u8]>,
+}
+
+impl<'a> Scan<'a> {
+    /// Parses all arguments and fetches the collection. If there is none, the reply is complete.
+    pub fn begin<T: CollectionType>(
+        mut args: Argv<'a>,
+        db: &mut Db<'_>,
+        reply: &mut Reply,
+    ) -> Result<Option<(T, Self)>, WireError> {
+        let key = args.word()?;
+        let cursor = str::from_utf8(args.word()?).ok().and_then(|text| text.parse().ok());
+        let cursor = cursor.ok_or(WireError::InvalidCursor)?;
+        // As in Redis, the options are not checked if the key is missing.
+        let Some(collection) = db.get::<T>(key)? else {
+            reply_start(0, 0, reply);
+            return Ok(None);
+        };
+        let mut scan = Self { cursor, count: COUNT_DEFAULT, with_values: T::TYPE != ValueType::Set, pattern: None };
+        while let Some(option) = args.keyword() {
+            match option.as_bytes() {
+                b"count" => {
+                    let count = usize::try_from(args.integer()?).ok();
+                    scan.count = count.filter(|count| *count > 0).ok_or(WireError::Syntax)?;
+                }
+                b"match" => scan.pattern = Some(args.word()?).filter(|pattern| *pattern != b"*"),
+                b"novalues" if T::TYPE == ValueType::Hash => scan.with_values = false,
+                b"novalues" => return Err(HashError::NoValuesOutsideHscan.into()),
+                _ => return Err(WireError::Syntax),
+            }
+        }
+        Ok(Some((collection, scan)))
+    }
+
+    /// Takes the next cursor and a page of elements. Returns those whose member matches, and writes the reply up to
+    /// the first of them.
+    pub fn select<E>(
+        &self,
+        (next_cursor, page): (u64, impl Iterator<Item = E>),
+        member_of: impl Fn(&E) -> &[u8],
+        db: &mut Db<'_>,
+        reply: &mut Reply,
+    ) -> Result<Vec<E>, WireError> {
+        let (mut selected, mut steps) = (Vec::new(), GLOB_STEPS_MAX);
+        for element in page {
+            let member = member_of(&element);
+            let steps_max = self.pattern.map_or(0, |pattern| pattern.len().saturating_mul(member.len() + 1));
+            db.work(steps_max.saturating_add(ELEMENT_WORK_BYTES))?;
+            steps = steps.saturating_add(GLOB_STEPS_PER_BYTE * (member.len() + 1));
+            if self.pattern.map_or(Ok(true), |pattern| glob_matches(pattern, member, &mut steps))? {
+                selected.push(element);
+            }
+        }
+        reply_start(next_cursor, selected.len() * (1 + usize::from(self.with_values)), reply);
+        Ok(selected)
+    }
+}
+
+fn reply_start(next_cursor: u64, word_count: usize, reply: &mut Reply) {
+    reply.array(2);
+    reply.bulk(IntegerText::new(next_cursor.cast_signed()).as_bytes());
+    reply.array(word_count);
+}

@@ -1,0 +1,131 @@
+//! The table of a large hash, set or sorted set: members with their values, in a tree ordered by hash. Hot path.
+//!
+//! ```text
+//! hash u32, big-endian | length of the member, LEB128 | member | value
+//! ```
+//! The hash is the upper half of the member's `MemberHasher::hash`. Elements are in bytewise order, which depends on
+//! the members alone. A scan's cursor is a hash, so it stays valid through any change and on any replica.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::keyspace::collection::MemberHasher;
+use crate::keyspace::tree::Tree;
+
+const HASH_BYTES: usize = 4;
+
+/// Where a member is in a table, or where it belongs. It is valid until the table changes.
+#[derive(Debug)]
+pub struct Place {
+    rank: usize,
+    is_taken: bool,
+    /// The member's element without the value.
+    start: SmallVec<[u8; 128]>,
+}
+
+impl Place {
+    /// Looks `member` up, and also returns its value if it has one.
+    pub fn find<'a>(table: &'a Tree, hasher: MemberHasher, member: &[u8]) -> (Self, Option<&'a [u8]>) {
+        let mut start = SmallVec::from_slice(&hash_of(hasher, member));
+        let mut length = member.len();
+        while length >= 0x80 {
+            start.push(length as u8 | 0x80);
+            length >>= 7;
+        }
+        start.push(length as u8);
+        start.extend_from_slice(member);
+        let (rank, value) = match table.find(&start) {
+            Ok((rank, element)) => (rank, Some(&element[start.len()..])),
+            Err(rank) => (rank, None),
+        };
+        (Self { rank, is_taken: value.is_some(), start }, value)
+    }
+
+    /// Adds the member or replaces its value. The new value is `parts`, joined.
+    pub fn put(self, table: &mut Tree, parts: &[&[u8]]) {
+        let mut element = self.start;
+        element.reserve_exact(parts.iter().map(|part| part.len()).sum());
+        parts.iter().for_each(|part| element.extend_from_slice(part));
+        if self.is_taken { table.replace(self.rank, &element) } else { table.insert(self.rank, &element) }
+    }
+
+    /// Removes the member, and says whether it was there.
+    pub fn remove(self, table: &mut Tree) -> bool {
+        table.remove(self.rank..self.rank + usize::from(self.is_taken));
+        self.is_taken
+    }
+}
+
+/// The member's value.
+pub fn get<'a>(table: &'a Tree, hasher: MemberHasher, member: &[u8]) -> Option<&'a [u8]> {
+    Place::find(table, hasher, member).1
+}
+
+/// The member and the value of one of a table's elements. A malformed element gives empty ones.
+pub fn split(element: &[u8]) -> (&[u8], &[u8]) {
+    let mut length = 0;
+    for (index, byte) in element.iter().skip(HASH_BYTES).take(5).enumerate() {
+        length |= usize::from(byte & 0x7F) << (7 * index);
+        if byte & 0x80 == 0 {
+            return element[HASH_BYTES + index + 1..].split_at_checked(length).unwrap_or_default();
+        }
+    }
+    (&[], &[])
+}
+
+/// The bytes that the member's element starts with.
+pub fn hash_of(hasher: MemberHasher, member: &[u8]) -> [u8; HASH_BYTES] {
+    ((hasher.hash(member) >> 32) as u32).to_be_bytes()
+}
+
+/// One step of a scan: the next cursor, which is 0 at the end, and the ranks of about `count` elements.
+///
+/// § Members with the same hash are returned together, because a cursor cannot point between them.
+pub fn scan(table: &Tree, cursor: u64, count: usize) -> (u64, Range<usize>) {
+    let start = u32::try_from(cursor).map_or(table.len(), |hash| table.lower_bound(&hash.to_be_bytes()));
+    let last = start.saturating_add(count.max(1) - 1);
+    let mut hashes = table.range(last..table.len()).map(|element| element.first_chunk().copied().unwrap_or_default());
+    let last_hash = hashes.next();
+    match hashes.enumerate().find(|(_, hash)| Some(*hash) != last_hash) {
+        Some((alike, hash)) => (u32::from_be_bytes(hash).into(), start..last + 1 + alike),
+        None => (0, start..table.len()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keyspace::terms::HashSecret;
+
+    #[test]
+    fn members_of_any_length_keep_their_values() {
+        let (mut table, hasher) = (Tree::EMPTY, MemberHasher::new(HashSecret([1, 2, 3, 4])));
+        let members = [0, 1, 127, 128, 16_383, 16_384].map(|length| vec![0x80; length]);
+        for member in members.iter().chain(&members) {
+            Place::find(&table, hasher, member).0.put(&mut table, &[b"of ", member]);
+        }
+        assert_eq!(table.len(), members.len());
+        assert!(table.iter().map(split).all(|(member, value)| value == [b"of ", member].concat()));
+        for member in &members {
+            assert_eq!(get(&table, hasher, member).map(<[u8]>::len), Some(3 + member.len()));
+            assert!(Place::find(&table, hasher, member).0.remove(&mut table));
+            assert!(!Place::find(&table, hasher, member).0.remove(&mut table));
+        }
+    }
+
+    #[test]
+    fn a_scan_never_stops_between_members_with_the_same_hash() {
+        let table: Tree = [0, 0, 7, 7, 7, 9, u32::MAX].map(u32::to_be_bytes).into_iter().collect();
+        for (cursor, count, expected) in [
+            (0, 1, (7, 0..2)),
+            (0, 3, (9, 0..5)),
+            (8, 1, (u32::MAX.into(), 5..6)),
+            (7, usize::MAX, (0, 2..7)),
+            (u32::MAX.into(), 1, (0, 6..7)),
+            (1 << 32, 1, (0, 7..7)),
+        ] {
+            assert_eq!(scan(&table, cursor, count), expected, "{cursor} {count}");
+        }
+    }
+}
