@@ -41,7 +41,6 @@ pub use spec::{
     PlanFn, ReadFn, ReadOutcome, Row, Run, SlowlogCommand, ViewFn, Wait, check_reply_size, key_positions, key_slot_of,
     keys_of,
 };
-pub use spec::{Sample, Scan, reply_element};
 
 #[cfg(test)]
 mod transcripts;

@@ -128,6 +128,16 @@ fn key_commands_answer_as_redis_does() {
 }
 
 #[test]
+fn hash_commands_answer_as_redis_does() {
+    check("hashes");
+}
+
+#[test]
+fn set_commands_answer_as_redis_does() {
+    check("sets");
+}
+
+#[test]
 fn bitmap_commands_answer_as_redis_does() {
     check("bitmaps");
 }

@@ -158,7 +158,7 @@ impl Bucket {
         };
         let Ok(index) = self.find(self.hash(key), key) else { return miss() };
         let record = self.record(index);
-        match record.expire_at() {
+        match record.gone_at() {
             Some(at) if at <= time.stamp => miss(),
             // Looked up again when the log has decided.
             Some(at) if at <= time.clock => Lookup::Due,
@@ -173,7 +173,7 @@ impl Bucket {
     pub fn peek(&self, key: &[u8], time: Time) -> Lookup<'_> {
         let Ok(index) = self.find(self.hash(key), key) else { return Lookup::Miss };
         let record = self.record(index);
-        match record.expire_at() {
+        match record.gone_at() {
             Some(at) if at <= time.stamp => Lookup::Miss,
             Some(at) if at <= time.clock => Lookup::Due,
             Some(_) | None => Lookup::Hit(Entry::new(record, self)),

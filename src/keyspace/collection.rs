@@ -11,6 +11,7 @@ use crate::keyspace::shape::{Encoding, Shape, ValueType};
 use crate::keyspace::size_class::allocated;
 use crate::keyspace::terms::HashSecret;
 use crate::keyspace::tree::Tree;
+use crate::keyspace::types::hash;
 
 /// The most trees of one collection.
 pub const PARTS_MAX: usize = 8;
@@ -96,11 +97,20 @@ impl Collection {
 
     /// The earliest time at which an element expires. Only the fields of a hash do.
     pub fn next_expiry(&self) -> Option<Timestamp> {
-        None
+        if self.value_type() == ValueType::Hash { hash::next_expiry(self) } else { None }
+    }
+
+    /// The time at which the last element expires, if they all do.
+    pub(super) fn last_expiry(&self) -> Option<Timestamp> {
+        if self.value_type() == ValueType::Hash { hash::last_expiry(self) } else { None }
     }
 
     /// Removes the elements that are due at `stamp`.
-    pub fn remove_due(&mut self, _stamp: Timestamp) {}
+    pub fn remove_due(&mut self, stamp: Timestamp) {
+        if self.value_type() == ValueType::Hash {
+            hash::remove_due(self, stamp);
+        }
+    }
 
     pub(super) fn shape(&self) -> Shape {
         self.shape

@@ -207,6 +207,17 @@ impl Record {
         }
     }
 
+    /// When the key ceases to exist: at its own expiry or with its last element, whichever is earlier.
+    #[inline]
+    pub fn gone_at(&self) -> Option<Timestamp> {
+        match self.body.view() {
+            View::Flat(flat) => flat.expire_at(),
+            View::Big(big) => {
+                big.collection().and_then(Collection::last_expiry).into_iter().chain(big.traits.expire_at).min()
+            }
+        }
+    }
+
     /// When the key or one of its elements expires, whichever is earlier.
     #[inline]
     pub fn next_expiry(&self) -> Option<Timestamp> {

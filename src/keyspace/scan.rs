@@ -183,6 +183,6 @@ impl Keyspace {
 fn draw_key(bucket: &Bucket, dice: &mut Dice, time: Time) -> Option<Bytes> {
     let records = bucket.tables.get(bucket.table_of(dice.roll() as u32))?.table.records();
     let record = records.get(dice.below(records.len()))?;
-    let is_due = record.expire_at().is_some_and(|at| at <= time.stamp.max(time.clock));
+    let is_due = record.gone_at().is_some_and(|at| at <= time.stamp.max(time.clock));
     (!is_due).then(|| record.shared_key())
 }

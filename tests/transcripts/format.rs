@@ -30,11 +30,13 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 8] = [
+pub const TRANSCRIPTS: [(&str, &str); 10] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
     ("conditions", include_str!("conditions.txt")),
+    ("hashes", include_str!("hashes.txt")),
+    ("sets", include_str!("sets.txt")),
     ("keys", include_str!("keys.txt")),
     ("lcs", include_str!("lcs.txt")),
     ("lists", include_str!("lists.txt")),

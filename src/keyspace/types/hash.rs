@@ -1,10 +1,286 @@
-//! A hash.
+//! A hash: fields with values, each of which may expire. Hot path.
+//!
+//! ```text
+//! part 0, small    length of the name u8, plus 128 with a time | [time] | name | value      in insertion order
+//! part 0, large    a table (see members.rs) of names with the values   0 | value   or   1 | time | value
+//! part 1           time | the name's hash, as in a table       one per expiring field, in bytewise order
+//! ```
+//! A time is a 48-bit big-endian count of milliseconds since the Unix epoch. Part 1 holds no names, so it may hold the
+//! same element twice. A large hash never becomes small again.
 
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::clock::Timestamp;
 use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::shape::ValueType;
+use crate::keyspace::shape::{Encoding, ValueType};
+use crate::keyspace::types::members::{self, Place};
+
+/// The latest time at which a field can expire, as in Redis.
+pub const FIELD_EXPIRY_MAX: Timestamp = Timestamp((1 << 46) - 1);
+
+/// Redis's defaults of `hash-max-listpack-entries` and `hash-max-listpack-value`.
+const SMALL_LEN_MAX: usize = 512;
+const SMALL_BYTES_MAX: usize = 64;
+
+const FIELDS: usize = 0;
+const EXPIRIES: usize = 1;
+const TIME_BYTES: usize = 6;
+const HAS_TIME: u8 = 0x80;
+/// Removing a field from a table takes about as long as copying this many fields into a new one.
+const COPIES_PER_REMOVAL: usize = 8;
 
 #[derive(Debug, Clone)]
 pub struct Hash(Collection);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Field<'a> {
+    pub name: &'a [u8],
+    pub value: &'a [u8],
+    /// Between 0 and [`FIELD_EXPIRY_MAX`]; any other time is stored as the nearer of the two.
+    pub expire_at: Option<Timestamp>,
+}
+
+impl Hash {
+    pub fn len(&self) -> usize {
+        self.0.part(FIELDS).len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// See `Tree::work_bytes`.
+    pub fn work_bytes(&self, count: usize) -> usize {
+        self.0.part(FIELDS).work_bytes(count)
+    }
+
+    /// The work of finding one field by its name.
+    pub fn lookup_bytes(&self) -> usize {
+        if self.is_large() { 256 } else { 8 * self.len() }
+    }
+
+    pub fn get<'a>(&'a self, name: &'a [u8]) -> Option<Field<'a>> {
+        if self.is_large() {
+            members::get(self.0.part(FIELDS), self.0.hasher(), name).map(|tagged| Field::of_large((name, tagged)))
+        } else {
+            self.find_small(name).map(|(_, field)| field)
+        }
+    }
+
+    pub fn at(&self, rank: usize) -> Option<Field<'_>> {
+        self.range(rank..rank.saturating_add(1)).next()
+    }
+
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = Field<'_>> {
+        self.range(0..self.len())
+    }
+
+    /// The fields of those `ranks` that exist.
+    pub fn range(&self, ranks: Range<usize>) -> impl ExactSizeIterator<Item = Field<'_>> {
+        let is_large = self.is_large();
+        self.0.part(FIELDS).range(ranks).map(move |element| Field::of_element(element, is_large))
+    }
+
+    /// One step of a scan: the next cursor and about `count` fields. A small hash takes a single step.
+    pub fn scan(&self, cursor: u64, count: usize) -> (u64, impl Iterator<Item = Field<'_>>) {
+        let (next_cursor, ranks) =
+            if self.is_large() { members::scan(self.0.part(FIELDS), cursor, count) } else { (0, 0..self.len()) };
+        (next_cursor, self.range(ranks))
+    }
+
+    /// Prepares for `count` insertions. As in Redis, too many make the hash large even if some names repeat.
+    pub fn reserve(&mut self, count: usize) {
+        if count > SMALL_LEN_MAX {
+            self.make_large();
+        }
+    }
+
+    /// Gives a small hash the encoding for expiring fields. Redis does so for any command that might set an expiry.
+    pub fn allow_expiry(&mut self) {
+        if self.0.encoding() == Encoding::Listpack {
+            self.0.set_encoding(Encoding::ListpackEx);
+        }
+    }
+
+    /// Adds the field, or replaces its value and its expiry. Says whether the field is new.
+    pub fn insert(&mut self, field: Field<'_>) -> bool {
+        if field.name.len().max(field.value.len()) > SMALL_BYTES_MAX {
+            self.make_large();
+        }
+        let old_expiry = if self.is_large() { self.put_large(field) } else { self.put_small(field) };
+        if old_expiry.flatten() != field.expire_at {
+            self.unlist_expiry(field.name, old_expiry.flatten());
+            self.list_expiry(field.name, field.expire_at);
+        }
+        if self.len() > SMALL_LEN_MAX {
+            self.make_large();
+        }
+        old_expiry.is_none()
+    }
+
+    /// Changes the expiry of the field, if it exists.
+    pub fn set_expiry(&mut self, name: &[u8], expire_at: Option<Timestamp>) {
+        if let Some(field) = self.get(name).filter(|field| field.expire_at != expire_at) {
+            let value = SmallVec::<[u8; SMALL_BYTES_MAX]>::from_slice(field.value);
+            self.insert(Field { name, value: &value, expire_at });
+        }
+    }
+
+    /// Removes the field, and says whether it existed.
+    pub fn remove(&mut self, name: &[u8]) -> bool {
+        let expire_at;
+        if self.is_large() {
+            let (place, Some(tagged)) = Place::find(self.0.part(FIELDS), self.0.hasher(), name) else { return false };
+            expire_at = Field::of_large((name, tagged)).expire_at;
+            place.remove(self.0.part_mut(FIELDS));
+        } else {
+            let Some((rank, field)) = self.find_small(name) else { return false };
+            expire_at = field.expire_at;
+            self.0.part_mut(FIELDS).remove(rank..rank + 1);
+        }
+        self.unlist_expiry(name, expire_at);
+        true
+    }
+
+    fn is_large(&self) -> bool {
+        self.0.encoding() == Encoding::Hashtable
+    }
+
+    fn find_small(&self, name: &[u8]) -> Option<(usize, Field<'_>)> {
+        self.0.part(FIELDS).iter().map(Field::of_small).enumerate().find(|(_, field)| field.name == name)
+    }
+
+    /// Writes the field into part 0, and returns the expiry of the field that it replaces.
+    fn put_small(&mut self, field: Field<'_>) -> Option<Option<Timestamp>> {
+        let mut element = SmallVec::<[u8; 256]>::from_slice(&[field.name.len() as u8]);
+        if let Some(at) = field.expire_at {
+            element[0] |= HAS_TIME;
+            element.extend_from_slice(&time_bytes(at));
+        }
+        element.extend_from_slice(field.name);
+        element.extend_from_slice(field.value);
+        let old = self.find_small(field.name).map(|(rank, old)| (rank, old.expire_at));
+        match old {
+            Some((rank, _)) => self.0.part_mut(FIELDS).replace(rank, &element),
+            None => self.0.part_mut(FIELDS).push(&element),
+        }
+        old.map(|(_, expire_at)| expire_at)
+    }
+
+    /// Like [`Self::put_small`].
+    fn put_large(&mut self, field: Field<'_>) -> Option<Option<Timestamp>> {
+        let (place, old) = Place::find(self.0.part(FIELDS), self.0.hasher(), field.name);
+        let old_expiry = old.map(|tagged| Field::of_large((field.name, tagged)).expire_at);
+        match field.expire_at {
+            Some(at) => place.put(self.0.part_mut(FIELDS), &[&[1], &time_bytes(at), field.value]),
+            None => place.put(self.0.part_mut(FIELDS), &[&[0], field.value]),
+        }
+        old_expiry
+    }
+
+    fn make_large(&mut self) {
+        if !self.is_large() {
+            self.0.set_encoding(Encoding::Hashtable);
+            for element in std::mem::take(self.0.part_mut(FIELDS)).iter() {
+                self.put_large(Field::of_small(element));
+            }
+        }
+    }
+
+    fn list_expiry(&mut self, name: &[u8], expire_at: Option<Timestamp>) {
+        let Some(at) = expire_at else { return };
+        self.allow_expiry();
+        let element = self.expiry_element(name, at);
+        let expiries = self.0.part_mut(EXPIRIES);
+        expiries.insert(expiries.lower_bound(&element), &element);
+    }
+
+    fn unlist_expiry(&mut self, name: &[u8], expire_at: Option<Timestamp>) {
+        let Some(at) = expire_at else { return };
+        if let Ok((rank, _)) = self.0.part(EXPIRIES).find(&self.expiry_element(name, at)) {
+            self.0.part_mut(EXPIRIES).remove(rank..rank + 1);
+        }
+    }
+
+    fn expiry_element(&self, name: &[u8], at: Timestamp) -> SmallVec<[u8; 16]> {
+        time_bytes(at).into_iter().chain(members::hash_of(self.0.hasher(), name)).collect()
+    }
+}
+
+impl<'a> Field<'a> {
+    /// A field that does not expire.
+    pub fn new(name: &'a [u8], value: &'a [u8]) -> Self {
+        Self { name, value, expire_at: None }
+    }
+
+    fn of_element(element: &'a [u8], is_large: bool) -> Self {
+        if is_large { Self::of_large(members::split(element)) } else { Self::of_small(element) }
+    }
+
+    #[inline]
+    fn of_small(element: &'a [u8]) -> Self {
+        let (head, rest) = element.split_first().unwrap_or((&0, &[]));
+        let (expire_at, rest) = if head & HAS_TIME == 0 { (None, rest) } else { split_time(rest) };
+        let (name, value) = rest.split_at_checked(usize::from(head & !HAS_TIME)).unwrap_or_default();
+        Self { name, value, expire_at }
+    }
+
+    fn of_large((name, tagged): (&'a [u8], &'a [u8])) -> Self {
+        let (tag, rest) = tagged.split_first().unwrap_or((&0, &[]));
+        let (expire_at, value) = if *tag == 0 { (None, rest) } else { split_time(rest) };
+        Self { name, value, expire_at }
+    }
+}
+
+/// The earliest time at which a field of this hash expires.
+pub(in crate::keyspace) fn next_expiry(hash: &Collection) -> Option<Timestamp> {
+    split_time(hash.part(EXPIRIES).first()?).0
+}
+
+/// The time at which the last field of this hash expires, if they all do.
+pub(in crate::keyspace) fn last_expiry(hash: &Collection) -> Option<Timestamp> {
+    let expiries = Some(hash.part(EXPIRIES)).filter(|expiries| expiries.len() == hash.part(FIELDS).len())?;
+    split_time(expiries.last()?).0
+}
+
+/// Removes the fields of this hash that are due at `stamp`.
+pub(in crate::keyspace) fn remove_due(hash: &mut Collection, stamp: Timestamp) {
+    let is_due = |expire_at: Option<Timestamp>| expire_at.is_some_and(|at| at <= stamp);
+    let due_count = hash.part(EXPIRIES).partition_point(|element| is_due(split_time(element).0));
+    if due_count == 0 {
+        return;
+    }
+    let is_large = hash.encoding() == Encoding::Hashtable;
+    let mut fields = std::mem::take(hash.part_mut(FIELDS));
+    if due_count == fields.len() {
+        fields.remove(0..due_count);
+    } else if !is_large || due_count > SMALL_LEN_MAX.max(fields.len() / COPIES_PER_REMOVAL) {
+        fields = fields.iter().filter(|element| !is_due(Field::of_element(element, is_large).expire_at)).collect();
+    } else {
+        for (_, name_hash) in hash.part(EXPIRIES).range(0..due_count).map(split_time) {
+            let start = fields.lower_bound(name_hash);
+            let mut alike = fields.range(start..fields.len()).take_while(|element| element.starts_with(name_hash));
+            if let Some(offset) = alike.position(|element| is_due(Field::of_element(element, is_large).expire_at)) {
+                fields.remove(start + offset..start + offset + 1);
+            }
+        }
+    }
+    *hash.part_mut(FIELDS) = fields;
+    hash.part_mut(EXPIRIES).remove(0..due_count);
+}
+
+fn time_bytes(at: Timestamp) -> [u8; TIME_BYTES] {
+    let [_, _, low @ ..] = at.0.clamp(0, FIELD_EXPIRY_MAX.0).to_be_bytes();
+    low
+}
+
+/// The time that `bytes` start with, and the rest.
+fn split_time(bytes: &[u8]) -> (Option<Timestamp>, &[u8]) {
+    let Some((&[a, b, c, d, e, f], rest)) = bytes.split_first_chunk() else { return (None, &[]) };
+    (Some(Timestamp(i64::from_be_bytes([0, 0, a, b, c, d, e, f]))), rest)
+}
 
 impl CollectionType for Hash {
     const TYPE: ValueType = ValueType::Hash;
@@ -21,3 +297,7 @@ impl From<Hash> for Collection {
         hash.0
     }
 }
+
+#[cfg(test)]
+#[path = "hash_tests.rs"]
+mod tests;

@@ -6,6 +6,8 @@
 
 pub mod hash;
 
+mod intset;
+
 pub mod list;
 
 pub mod members;

@@ -1,10 +1,221 @@
-//! A set.
+//! A set. Hot path. It uses part 0 alone:
+//!
+//! | encoding | elements |
+//! |---|---|
+//! | `intset` | a single one, which holds all members (see `intset.rs`) |
+//! | `listpack` | the members as they are, in insertion order |
+//! | `hashtable` | a table (see `members.rs`) whose values are empty |
+//!
+//! Adding members moves a set down this list, and removing them does not move it back.
+
+use std::ops::{Deref, Range};
 
 use crate::keyspace::collection::{Collection, CollectionType};
-use crate::keyspace::shape::ValueType;
+use crate::keyspace::shape::{Encoding, ValueType};
+use crate::keyspace::tree::Tree;
+use crate::keyspace::types::intset::{self, Digits, Intset};
+use crate::keyspace::types::members::{self, Place};
+
+/// Redis's defaults of `set-max-intset-entries`, `set-max-listpack-entries` and `set-max-listpack-value`.
+const INTSET_LEN_MAX: usize = 512;
+const LISTPACK_LEN_MAX: usize = 128;
+const LISTPACK_BYTES_MAX: usize = 64;
 
 #[derive(Debug, Clone)]
 pub struct Set(Collection);
+
+/// A member of a set. It dereferences to its bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct Member<'a>(Text<'a>);
+
+#[derive(Debug, Clone, Copy)]
+enum Text<'a> {
+    Stored(&'a [u8]),
+    Printed(Digits),
+}
+
+/// The encodings that a set can have.
+#[derive(Debug, Clone, Copy)]
+enum Layout<'a> {
+    Integers(Intset<'a>),
+    List,
+    Table,
+}
+
+impl Set {
+    /// The work of finding one short member, in the unit of `Tree::work_bytes`.
+    pub const LOOKUP_BYTES: usize = 256;
+
+    pub fn len(&self) -> usize {
+        match self.layout() {
+            Layout::Integers(integers) => integers.len(),
+            Layout::List | Layout::Table => self.tree().len(),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.tree().is_empty()
+    }
+
+    /// A set without members, in the first encoding.
+    pub fn emptied(&self) -> Self {
+        Self(Collection::new(ValueType::Set, self.0.hasher()))
+    }
+
+    /// The work of finding, adding or removing `count` members. See `Tree::work_bytes`.
+    pub fn work_bytes(&self, count: usize) -> usize {
+        count.saturating_mul(Self::LOOKUP_BYTES + self.tree().memory_bytes() / self.len().max(1))
+    }
+
+    pub fn contains(&self, member: &[u8]) -> bool {
+        match self.layout() {
+            Layout::Integers(integers) => intset::parse(member).is_some_and(|integer| integers.find(integer).is_ok()),
+            Layout::List => self.tree().iter().any(|other| other == member),
+            Layout::Table => members::get(self.tree(), self.0.hasher(), member).is_some(),
+        }
+    }
+
+    pub fn at(&self, rank: usize) -> Option<Member<'_>> {
+        self.range(rank..rank.saturating_add(1)).next()
+    }
+
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = Member<'_>> {
+        self.range(0..self.len())
+    }
+
+    /// The members of those `ranks` that exist.
+    pub fn range(&self, ranks: Range<usize>) -> impl ExactSizeIterator<Item = Member<'_>> {
+        let (layout, mut elements) = (self.layout(), self.tree().range(ranks.clone()));
+        (ranks.start..ranks.end.min(self.len())).map(move |rank| {
+            Member(match layout {
+                Layout::Integers(integers) => Text::Printed(Digits::new(integers.get(rank))),
+                Layout::List => Text::Stored(elements.next().unwrap_or_default()),
+                Layout::Table => Text::Stored(members::split(elements.next().unwrap_or_default()).0),
+            })
+        })
+    }
+
+    /// One step of a scan: the next cursor and about `count` members. A small set takes a single step.
+    pub fn scan(&self, cursor: u64, count: usize) -> (u64, impl Iterator<Item = Member<'_>>) {
+        let (next_cursor, ranks) = match self.layout() {
+            Layout::Integers(_) | Layout::List => (0, 0..self.len()),
+            Layout::Table => members::scan(self.tree(), cursor, count),
+        };
+        (next_cursor, self.range(ranks))
+    }
+
+    /// Prepares for `count` insertions, beginning with `first`. As in Redis, too many make the set a table even if
+    /// some members repeat.
+    pub fn reserve(&mut self, first: &[u8], count: usize) {
+        let len_max = match self.layout() {
+            Layout::Integers(_) if !self.is_empty() || intset::parse(first).is_some() => INTSET_LEN_MAX,
+            Layout::Integers(_) | Layout::List => LISTPACK_LEN_MAX,
+            Layout::Table => return,
+        };
+        if count > len_max {
+            self.convert(Encoding::Hashtable);
+        }
+    }
+
+    /// Adds the member, and says whether it is new.
+    pub fn insert(&mut self, member: &[u8]) -> bool {
+        let fits_list = self.len() < LISTPACK_LEN_MAX && member.len() <= LISTPACK_BYTES_MAX;
+        match self.layout() {
+            Layout::Integers(integers) => {
+                match intset::parse(member).map(|integer| (integer, integers.find(integer))) {
+                    Some((_, Ok(_))) => return false,
+                    Some((integer, Err(rank))) if integers.len() < INTSET_LEN_MAX => {
+                        self.set_integers(&integers.with(rank, integer));
+                    }
+                    Some(_) | None => {
+                        self.convert(if fits_list { Encoding::Listpack } else { Encoding::Hashtable });
+                        self.insert(member);
+                    }
+                }
+            }
+            Layout::List if self.contains(member) => return false,
+            Layout::List if fits_list => self.0.part_mut(0).push(member),
+            Layout::List => {
+                self.convert(Encoding::Hashtable);
+                self.insert(member);
+            }
+            Layout::Table => {
+                let (place, None) = Place::find(self.tree(), self.0.hasher(), member) else { return false };
+                place.put(self.0.part_mut(0), &[]);
+            }
+        }
+        true
+    }
+
+    /// Removes the member, and says whether it was there.
+    pub fn remove(&mut self, member: &[u8]) -> bool {
+        let rank = match self.layout() {
+            Layout::Integers(integers) => intset::parse(member).and_then(|integer| integers.find(integer).ok()),
+            Layout::List => self.tree().iter().position(|other| other == member),
+            Layout::Table => return Place::find(self.tree(), self.0.hasher(), member).0.remove(self.0.part_mut(0)),
+        };
+        rank.inspect(|rank| self.remove_at(*rank)).is_some()
+    }
+
+    /// Panics unless `rank` is below the length.
+    pub fn remove_at(&mut self, rank: usize) {
+        match self.layout() {
+            Layout::Integers(integers) => self.set_integers(&integers.without(rank)),
+            Layout::List | Layout::Table => self.0.part_mut(0).remove(rank..rank + 1),
+        }
+    }
+
+    /// Gives the set the first encoding that holds its members.
+    pub fn shrink(&mut self) {
+        if self.len() <= INTSET_LEN_MAX && self.0.encoding() != Encoding::Intset {
+            self.convert(Encoding::Intset);
+        }
+    }
+
+    fn tree(&self) -> &Tree {
+        self.0.part(0)
+    }
+
+    fn layout(&self) -> Layout<'_> {
+        let encoding = self.0.encoding();
+        if encoding == Encoding::Intset {
+            Layout::Integers(Intset::new(self.tree().first().unwrap_or_default()))
+        } else if encoding == Encoding::Listpack {
+            Layout::List
+        } else {
+            Layout::Table
+        }
+    }
+
+    fn set_integers(&mut self, packed: &[u8]) {
+        *self.0.part_mut(0) = Some(packed).filter(|packed| !packed.is_empty()).into_iter().collect();
+    }
+
+    fn convert(&mut self, encoding: Encoding) {
+        let old = std::mem::replace(self, self.emptied());
+        self.0.set_encoding(encoding);
+        self.extend(old.iter());
+    }
+}
+
+impl<'a> Extend<Member<'a>> for Set {
+    fn extend<I: IntoIterator<Item = Member<'a>>>(&mut self, members: I) {
+        for member in members {
+            self.insert(&member);
+        }
+    }
+}
+
+impl Deref for Member<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match &self.0 {
+            Text::Stored(bytes) => bytes,
+            Text::Printed(digits) => digits.as_bytes(),
+        }
+    }
+}
 
 impl CollectionType for Set {
     const TYPE: ValueType = ValueType::Set;
@@ -21,3 +232,7 @@ impl From<Set> for Collection {
         set.0
     }
 }
+
+#[cfg(test)]
+#[path = "set_tests.rs"]
+mod tests;

@@ -5,7 +5,9 @@
 
 mod bitmap;
 mod generic;
+mod hash;
 mod list;
+mod set;
 mod string;
 
 use super::oracle::Version;
@@ -15,7 +17,9 @@ pub const FAMILIES: &[Family] = &[
     // One line per family.
     bitmap::FAMILY,
     generic::FAMILY,
+    hash::FAMILY,
     list::FAMILY,
+    set::FAMILY,
     string::FAMILY,
 ];
 

@@ -1,5 +1,10 @@
 //! Set commands.
 
+mod algebra;
+mod read;
+mod write;
+
 use crate::command::spec::Family;
 
-pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[] };
+pub const FAMILY: Family =
+    Family { docs: include_str!("docs.txt"), blocks: &[read::commands, write::commands, algebra::commands] };

@@ -1,0 +1,171 @@
+//! Setting, reading and removing the expiry of a hash's fields. Each command answers with one integer per field.
+
+use crate::clock::Timestamp;
+use crate::command::errors::{HashError, WireError};
+use crate::command::families::hash::read::find;
+use crate::command::parse::{Argv, ExpireUnit, Keyword, parse_integer};
+use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::types::hash::{FIELD_EXPIRY_MAX, Hash};
+use crate::protocol::Reply;
+
+// Changing an expiry copies the field's value, so a write is long if it names more than a few fields.
+commands! { [Hash]
+    "hexpire"      -6 [Write DenyOom Fast] key(1, Edit) counted_write(106, hexpire, 12);
+    "hpexpire"     -6 [Write DenyOom Fast] key(1, Edit) counted_write(107, hpexpire, 12);
+    "hexpireat"    -6 [Write DenyOom Fast] key(1, Edit) counted_write(108, hexpireat, 12);
+    "hpexpireat"   -6 [Write DenyOom Fast] key(1, Edit) counted_write(109, hpexpireat, 12);
+    "hpersist"     -5 [Write Fast]         key(1, Edit) counted_write(110, hpersist, 12);
+    "httl"         -5 [Readonly Fast]      key(1, Read) read(httl);
+    "hpttl"        -5 [Readonly Fast]      key(1, Read) read(hpttl);
+    "hexpiretime"  -5 [Readonly Fast]      key(1, Read) read(hexpiretime);
+    "hpexpiretime" -5 [Readonly Fast]      key(1, Read) read(hpexpiretime);
+}
+
+const NO_FIELD: i64 = -2;
+const NO_EXPIRY: i64 = -1;
+const UNCHANGED: i64 = 0;
+const CHANGED: i64 = 1;
+const DELETED: i64 = 2;
+
+/// Takes `FIELDS count`, and checks that exactly so many words remain.
+pub fn take_field_count(args: &mut Argv<'_>, not_positive: HashError) -> Result<usize, WireError> {
+    if !args.word()?.eq_ignore_ascii_case(b"fields") {
+        return Err(HashError::FieldsMissing.into());
+    }
+    let count = parse_integer(args.word()?).filter(|count| *count > 0).ok_or(not_positive)?;
+    if count == args.len() as i64 { Ok(args.len()) } else { Err(HashError::FieldCountMismatch.into()) }
+}
+
+/// The time at which a field is to expire, which may have passed.
+pub fn expire_time(
+    amount: i64,
+    unit: ExpireUnit,
+    now: Timestamp,
+    command: &'static str,
+) -> Result<Timestamp, WireError> {
+    if amount < 0 {
+        return Err(HashError::NegativeExpireTime.into());
+    }
+    unit.absolute(amount, now).filter(|at| *at <= FIELD_EXPIRY_MAX).ok_or(WireError::InvalidExpire(command))
+}
+
+/// Like `DbMut::update`, for a change that may copy the values of the fields that `args` name.
+pub fn update_fields(
+    mut args: Argv<'_>,
+    db: &mut DbMut<'_, '_>,
+    change: impl FnOnce(&mut Hash, Argv<'_>) -> Result<(), WireError>,
+) -> Result<(), WireError> {
+    let (key, count) = (args.word()?, args.len());
+    db.update_long(key, |hash: &Hash| hash.work_bytes(count), |hash| change(hash, args))
+}
+
+fn hexpire(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    expire(args, db, reply, ExpireUnit::Seconds, "hexpire")
+}
+
+fn hpexpire(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    expire(args, db, reply, ExpireUnit::Milliseconds, "hpexpire")
+}
+
+fn hexpireat(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    expire(args, db, reply, ExpireUnit::UnixSeconds, "hexpireat")
+}
+
+fn hpexpireat(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    expire(args, db, reply, ExpireUnit::UnixMilliseconds, "hpexpireat")
+}
+
+fn expire(
+    args: Argv<'_>,
+    db: &mut DbMut<'_, '_>,
+    reply: &mut Reply,
+    unit: ExpireUnit,
+    command: &'static str,
+) -> Result<(), WireError> {
+    let now = db.now();
+    update_fields(args, db, |hash, mut args| {
+        let at = expire_time(args.integer()?, unit, now, command)?;
+        let is_allowed = take_condition(&mut args)?;
+        reply.array(take_field_count(&mut args, HashError::ExpireFieldCountNotPositive)?);
+        hash.allow_expiry();
+        for name in args {
+            reply.integer(match hash.get(name).map(|field| is_allowed(field.expire_at, at)) {
+                None => NO_FIELD,
+                Some(false) => UNCHANGED,
+                Some(true) if at <= now => {
+                    hash.remove(name);
+                    DELETED
+                }
+                Some(true) => {
+                    hash.set_expiry(name, Some(at));
+                    CHANGED
+                }
+            });
+        }
+        Ok(())
+    })
+}
+
+/// Whether a field's expiry may be replaced by a new one.
+type Condition = fn(Option<Timestamp>, Timestamp) -> bool;
+
+fn take_condition(args: &mut Argv<'_>) -> Result<Condition, WireError> {
+    let condition: Condition = match Keyword::new(args.clone().word()?).as_bytes() {
+        b"nx" => |old, _| old.is_none(),
+        b"xx" => |old, _| old.is_some(),
+        b"gt" => |old, new| old.is_some_and(|old| new > old),
+        b"lt" => |old, new| old.is_none_or(|old| new < old),
+        _ => return Ok(|_, _| true),
+    };
+    args.next();
+    Ok(condition)
+}
+
+fn hpersist(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    update_fields(args, db, |hash, mut args| {
+        reply.array(take_field_count(&mut args, HashError::FieldCountNotPositive)?);
+        for name in args {
+            reply.integer(hash.get(name).map_or(NO_FIELD, |field| field.expire_at.map_or(NO_EXPIRY, |_| CHANGED)));
+            hash.set_expiry(name, None);
+        }
+        Ok(())
+    })
+}
+
+fn httl(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let now = db.time().clock;
+    reply_times(args, db, reply, |at| seconds_rounded_up(at.as_ms() - now.as_ms()))
+}
+
+fn hpttl(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let now = db.time().clock;
+    reply_times(args, db, reply, |at| at.as_ms() - now.as_ms())
+}
+
+fn hexpiretime(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_times(args, db, reply, |at| seconds_rounded_up(at.as_ms()))
+}
+
+fn hpexpiretime(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_times(args, db, reply, Timestamp::as_ms)
+}
+
+fn reply_times(
+    mut args: Argv<'_>,
+    db: &mut Db<'_>,
+    reply: &mut Reply,
+    convert: impl Fn(Timestamp) -> i64,
+) -> Result<(), WireError> {
+    let hash = db.get::<Hash>(args.word()?)?;
+    reply.array(take_field_count(&mut args, HashError::FieldCountNotPositive)?);
+    for name in args {
+        let field = find(hash.as_ref(), name, db)?;
+        reply.integer(field.map_or(NO_FIELD, |field| field.expire_at.map_or(NO_EXPIRY, &convert)));
+    }
+    Ok(())
+}
+
+/// Redis rounds a field's times up, although it rounds a key's to the nearest second.
+fn seconds_rounded_up(ms: i64) -> i64 {
+    (ms + 999) / 1000
+}

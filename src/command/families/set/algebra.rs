@@ -1,0 +1,176 @@
+//! The intersection, union and difference of sets. A missing key counts as an empty set.
+
+use std::collections::BTreeSet;
+
+use crate::command::errors::WireError;
+use crate::command::families::set::read::reply_members;
+use crate::command::parse::{Argv, parse_integer};
+use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::types::set::{Member, Set};
+use crate::protocol::Reply;
+
+commands! { [Set]
+    "sinter"      -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) read(sinter);
+    "sunion"      -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) read(sunion);
+    "sdiff"       -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) read(sdiff);
+    "sintercard"  -3 [Readonly] counted_keys(1, 1, Read, take_key_count) read(sintercard);
+    "sinterstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(174, sinterstore);
+    "sunionstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(175, sunionstore);
+    "sdiffstore"  -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(176, sdiffstore);
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Intersection,
+    Union,
+    Difference,
+}
+
+/// The sets of an operation whose result may have members.
+#[derive(Debug)]
+struct Operands {
+    operation: Operation,
+    /// The smallest set of an intersection, the largest of a union, the first of a difference.
+    base: Set,
+    others: Vec<Set>,
+}
+
+fn sinter(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    answer(Operation::Intersection, args, db, reply)
+}
+
+fn sunion(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    answer(Operation::Union, args, db, reply)
+}
+
+fn sdiff(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    answer(Operation::Difference, args, db, reply)
+}
+
+fn sinterstore(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    store(Operation::Intersection, args, db, reply)
+}
+
+fn sunionstore(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    store(Operation::Union, args, db, reply)
+}
+
+fn sdiffstore(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    store(Operation::Difference, args, db, reply)
+}
+
+fn answer(operation: Operation, keys: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let operands = Operands::fetch(operation, keys, |key| db.get(key))?;
+    db.work(operands.as_ref().map_or(0, Operands::work_bytes))?;
+    reply_members(operands.map(Operands::combine).as_ref(), db, reply)
+}
+
+fn store(operation: Operation, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let destination = args.word()?;
+    let result = match Operands::fetch(operation, args, |key| db.get(key))? {
+        Some(operands) => db.compute(operands.work_bytes(), || operands.combine()),
+        None => db.empty(),
+    };
+    reply.integer(result.len() as i64);
+    db.store(destination, result);
+    Ok(())
+}
+
+fn take_key_count(args: &mut Argv<'_>) -> Result<usize, WireError> {
+    let count = parse_integer(args.word()?).and_then(|count| usize::try_from(count).ok());
+    let count = count.filter(|count| *count > 0).ok_or(WireError::NumkeysNotPositive)?;
+    if count <= args.len() { Ok(count) } else { Err(WireError::NumkeysTooLarge) }
+}
+
+fn sintercard(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let key_count = take_key_count(&mut args)?;
+    let (keys, mut limit) = (args.clone().take(key_count), 0);
+    args.nth(key_count - 1);
+    while let Some(option) = args.keyword() {
+        if option.as_bytes() != b"limit" {
+            return Err(WireError::Syntax);
+        }
+        let number = parse_integer(args.word()?);
+        limit = number.and_then(|limit| usize::try_from(limit).ok()).ok_or(WireError::LimitNegative)?;
+    }
+    let operands = Operands::fetch(Operation::Intersection, keys, |key| db.get(key))?;
+    db.work(operands.as_ref().map_or(0, Operands::work_bytes))?;
+    let members = operands.iter().flat_map(Operands::intersection);
+    reply.integer(members.take(if limit == 0 { usize::MAX } else { limit }).count() as i64);
+    Ok(())
+}
+
+impl Operands {
+    /// Checks the type of every key, and returns `None` if the result is known to be empty. A key that is repeated is
+    /// fetched once, so the work is bounded by the stored data.
+    fn fetch<'a>(
+        operation: Operation,
+        keys: impl Iterator<Item = &'a [u8]>,
+        mut get: impl FnMut(&[u8]) -> Result<Option<Set>, WireError>,
+    ) -> Result<Option<Self>, WireError> {
+        let mut keys = keys.peekable();
+        let first_key = keys.peek().copied();
+        let (mut sets, mut seen, mut is_empty) = (Vec::new(), BTreeSet::new(), false);
+        for key in keys {
+            let is_minuend = operation == Operation::Difference && Some(key) == first_key;
+            if !seen.insert(key) {
+                is_empty |= is_minuend;
+            } else if let Some(set) = get(key)? {
+                sets.push(set);
+            } else {
+                is_empty |= is_minuend || operation == Operation::Intersection;
+            }
+        }
+        if is_empty || sets.is_empty() {
+            return Ok(None);
+        }
+        match operation {
+            Operation::Intersection => sets.sort_by_key(Set::len),
+            Operation::Union => sets.sort_by_key(|set| std::cmp::Reverse(set.len())),
+            Operation::Difference => (),
+        }
+        Ok(Some(Self { operation, base: sets.remove(0), others: sets }))
+    }
+
+    fn work_bytes(&self) -> usize {
+        let of_all = |set: &Set| set.work_bytes(set.len());
+        if self.edits_base() {
+            self.others.iter().map(of_all).fold(of_all(&self.base), usize::saturating_add)
+        } else {
+            of_all(&self.base).saturating_mul(1 + self.others.len())
+        }
+    }
+
+    /// Whether to add or remove the members of the other sets, instead of looking each member of the base up in them.
+    fn edits_base(&self) -> bool {
+        match self.operation {
+            Operation::Intersection => false,
+            Operation::Union => true,
+            Operation::Difference => {
+                self.others.iter().map(Set::len).sum::<usize>() < self.base.len().saturating_mul(self.others.len())
+            }
+        }
+    }
+
+    fn intersection(&self) -> impl Iterator<Item = Member<'_>> {
+        self.base.iter().filter(|member| self.others.iter().all(|other| other.contains(member)))
+    }
+
+    /// The result, in the smallest encoding that holds it.
+    fn combine(self) -> Set {
+        let mut result = if self.edits_base() { self.base.clone() } else { self.base.emptied() };
+        let of_others = self.others.iter().flat_map(Set::iter);
+        match self.operation {
+            Operation::Intersection => result.extend(self.intersection()),
+            Operation::Union => result.extend(of_others),
+            Operation::Difference if self.edits_base() => of_others.for_each(|member| _ = result.remove(&member)),
+            Operation::Difference => {
+                result.extend(self.base.iter().filter(|member| !self.others.iter().any(|set| set.contains(member))));
+            }
+        }
+        if self.edits_base() {
+            result.shrink();
+        }
+        result
+    }
+}

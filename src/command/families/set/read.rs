@@ -1,0 +1,59 @@
+//! Reading one set. Hot path.
+
+use crate::command::errors::WireError;
+use crate::command::parse::Argv;
+use crate::command::spec::{Db, Sample, Scan, commands, reply_element};
+use crate::keyspace::types::set::Set;
+use crate::protocol::Reply;
+
+commands! { [Set]
+    "scard"        2 [Readonly Fast] key(1, Peek) read(scard);
+    "sismember"    3 [Readonly Fast] key(1, Peek) read(sismember);
+    "smismember"  -3 [Readonly Fast] key(1, Read) read(smismember);
+    "smembers"     2 [Readonly]      key(1, Read) tips(Unordered) read(smembers);
+    "srandmember" -2 [Readonly]      key(1, Read) tips(Varies) read(srandmember);
+    "sscan"       -3 [Readonly]      key(1, Read) tips(Varies) read(sscan);
+}
+
+/// Answers with all members; a missing set has none.
+pub fn reply_members(set: Option<&Set>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply.set(set.map_or(0, Set::len));
+    set.into_iter().flat_map(Set::iter).try_for_each(|member| reply_element(&member, db, reply))
+}
+
+fn scard(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply.integer(db.get::<Set>(args.word()?)?.map_or(0, |set| set.len() as i64));
+    Ok(())
+}
+
+fn sismember(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let set = db.get::<Set>(args.word()?)?;
+    for member in args {
+        db.work(Set::LOOKUP_BYTES + member.len())?;
+        reply.integer(set.as_ref().is_some_and(|set| set.contains(member)).into());
+    }
+    Ok(())
+}
+
+fn smismember(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply.array(args.len().saturating_sub(1));
+    sismember(args, db, reply)
+}
+
+fn smembers(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_members(db.get::<Set>(args.word()?)?.as_ref(), db, reply)
+}
+
+fn srandmember(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, sample) = (args.word()?, Sample::parse(args, None)?);
+    let set = db.get::<Set>(key)?;
+    sample.reply(set.as_ref().map_or(0, Set::len), db, reply, |rank, db, reply| {
+        reply_element(&set.as_ref().and_then(|set| set.at(rank)).expect("the rank is below the length"), db, reply)
+    })
+}
+
+fn sscan(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let Some((set, scan)) = Scan::begin::<Set>(args, db, reply)? else { return Ok(()) };
+    let members = scan.select(set.scan(scan.cursor, scan.count), |member| member, db, reply)?;
+    members.iter().try_for_each(|member| reply_element(member, db, reply))
+}

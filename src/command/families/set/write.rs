@@ -1,0 +1,85 @@
+//! Adding, removing and moving the members of a set. Hot path.
+
+use crate::command::errors::WireError;
+use crate::command::parse::{Argv, parse_integer};
+use crate::command::spec::{DbMut, commands};
+use crate::keyspace::Dice;
+use crate::keyspace::types::set::Set;
+use crate::protocol::Reply;
+
+commands! { [Set]
+    "sadd"  -3 [Write DenyOom Fast] key(1, Grow) write(170, sadd);
+    "srem"  -3 [Write Fast]         key(1, Shrink) write(171, srem);
+    "smove"  4 [Write Fast]         key(1, Take) key(2, Grow) write(172, smove);
+    "spop"  -2 [Write Fast]         key(1, Take) tips(Varies) counted_write(173, spop, 1);
+}
+
+fn sadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, first) = (args.word()?, args.clone().word()?);
+    db.update(key, |set: &mut Set| {
+        set.reserve(first, args.len());
+        reply.integer(args.map(|member| i64::from(set.insert(member))).sum());
+        Ok(())
+    })
+}
+
+fn srem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let key = args.word()?;
+    reply.integer(db.update(key, |set: &mut Set| Ok(args.map(|member| i64::from(set.remove(member))).sum()))?);
+    Ok(())
+}
+
+fn smove(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (source, destination, member) = (args.word()?, args.word()?, args.word()?);
+    let Some(set) = db.get::<Set>(source)? else {
+        reply.integer(0);
+        return Ok(());
+    };
+    db.get::<Set>(destination)?;
+    let is_member = db.compute(member.len(), move || set.contains(member));
+    if is_member && source != destination {
+        db.update(source, |set: &mut Set| Ok(set.remove(member)))?;
+        db.update(destination, |set: &mut Set| Ok(set.insert(member)))?;
+    }
+    reply.integer(is_member.into());
+    Ok(())
+}
+
+fn spop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, mut dice) = (args.word()?, db.dice());
+    if args.len() > 1 {
+        return Err(WireError::Syntax);
+    }
+    let Some(count) = args.next() else {
+        return db.update_long(
+            key,
+            |set: &Set| set.work_bytes(1),
+            |set| {
+                pop(set, &mut dice, reply);
+                Ok(())
+            },
+        );
+    };
+    let count = parse_integer(count).and_then(|count| usize::try_from(count).ok()).ok_or(WireError::NotPositive)?;
+    let bytes = |set: &Set| set.work_bytes(count.min(set.len()));
+    db.update_long(key, bytes, |set| {
+        reply.set(count.min(set.len()));
+        if count < set.len() {
+            (0..count).for_each(|_| pop(set, &mut dice, reply));
+        } else {
+            let all = std::mem::replace(set, set.emptied());
+            if !reply.is_discarded() {
+                all.iter().for_each(|member| reply.bulk(&member));
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Removes a random member and answers with it, or with null if there is none.
+fn pop(set: &mut Set, dice: &mut Dice, reply: &mut Reply) {
+    let rank = dice.below(set.len());
+    let Some(member) = set.at(rank) else { return reply.null() };
+    reply.bulk(&member);
+    set.remove_at(rank);
+}
