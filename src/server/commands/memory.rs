@@ -179,8 +179,9 @@ mod tests {
 
     #[test]
     fn the_doctor_names_each_problem() {
+        type Change = fn(&mut Figures);
         assert!(doctor(&figures(1, 100)).contains("too little data"));
-        let changes: [(fn(&mut Figures), &str); 6] = [
+        let changes: [(Change, &str); 6] = [
             (|_| (), "Nothing looks wrong"),
             (|figures| figures.used_bytes_max = 400 << 20, "150 %"),
             (|figures| figures.process.resident_bytes = 400 << 20, "neither data, log nor client buffers"),
