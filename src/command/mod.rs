@@ -16,13 +16,17 @@
 //! | `families/` | the commands |
 //! | `table.rs` | look-up by name and by op code |
 //! | `introspection/` | COMMAND and HELP |
+//! | `outline.rs` | what an op names, without applying it |
+//! | `request.rs` | planning or reading a routed request |
 //! | `op.rs` | decoding and applying an op |
 
 mod errors;
 mod families;
 mod introspection;
 pub mod op;
+mod outline;
 mod parse;
+mod request;
 mod spec;
 pub mod table;
 
@@ -32,14 +36,16 @@ pub use errors::{
 };
 pub use families::plan_expire_due;
 pub use introspection::{command_reply, help_reply};
-pub use parse::{GLOB_STEPS_MAX, IntegerText, glob_matches, integer_argument, parse_integer};
+pub use outline::Outline;
+pub use parse::{GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, integer_argument, parse_integer};
+pub use request::Target;
 /// The name of [`Job`] in release 0.1.
 pub use spec::Job as LcsJob;
 pub use spec::{
     Apply, ApplyFn, Category, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots,
     CommandCommand, ConfigCommand, Db, Flag, Group, Job, KeyRange, LatencyCommand, MemoryCommand, NodeCommand, OpCode,
-    PlanFn, ReadFn, ReadOutcome, Row, Run, SlowlogCommand, ViewFn, Wait, check_reply_size, key_positions, key_slot_of,
-    keys_of,
+    PlanFn, ReadFn, ReadOutcome, Row, Run, SlowlogCommand, ViewFn, Wait, check_reach, check_reply_size, key_positions,
+    key_slot_of, key_slots_of, keys_of,
 };
 
 #[cfg(test)]

@@ -3,17 +3,22 @@
 //! § A damaged body panics in [`apply`]. The log's checksums let no damage through, so a body that does not parse means
 //! that this replica would diverge from the others, and it must stop instead.
 
+use std::slice::from_ref;
+
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
 use crate::command::families;
+use crate::command::outline::Outline;
 use crate::command::parse::Argv;
 pub use crate::command::spec::{
     ARGUMENT_BYTES_MAX, Apply, BODY_BYTES_MAX, DamagedBody, HEADER_BYTES, KEY_BYTES_MAX, Op, OpCode, OpReader,
     OpWriter, encode,
 };
-use crate::command::spec::{Applier, DbMut, Duration, Occasion, WORK_PER_BODY_BYTE, argument_ranges, reply_or_error};
+use crate::command::spec::{
+    Applier, DbMut, Duration, Occasion, OpHeader, WORK_PER_BODY_BYTE, Wait, argument_ranges, reply_or_error,
+};
 use crate::command::table;
 use crate::keyspace::{Applied, Keyspace, PIECE_BYTES, Position, WARMED_AT_ONCE};
 use crate::protocol::{Args, Reply};
@@ -46,41 +51,25 @@ pub fn decode(batch: &mut Bytes) -> Result<Option<Op>, DecodeError> {
     let Some(header) = batch.first_chunk::<HEADER_BYTES>() else {
         return Err(DecodeError::Short { have: batch.len(), need: HEADER_BYTES });
     };
-    let [code_0, code_1, slot_0, slot_1, length @ ..] = *header;
-    let code = u16::from_le_bytes([code_0, code_1]);
-    let key_slot = u16::from_le_bytes([slot_0, slot_1]);
-    let need = HEADER_BYTES + u32::from_le_bytes(length) as usize;
-    if table::applier(OpCode(code)).is_none() {
-        return Err(DecodeError::Code(code));
+    let (header, length) = OpHeader::decode(header);
+    let OpHeader { code, key_slot, database, is_joint } = header.map_err(DecodeError::KeySlot)?;
+    if table::applier(code).is_none() {
+        return Err(DecodeError::Code(code.0));
     }
-    let Some(key_slot) = KeySlot::new(key_slot) else { return Err(DecodeError::KeySlot(key_slot)) };
-    if batch.len() < need {
-        return Err(DecodeError::Short { have: batch.len(), need });
+    if batch.len() < HEADER_BYTES + length {
+        return Err(DecodeError::Short { have: batch.len(), need: HEADER_BYTES + length });
     }
     batch.advance(HEADER_BYTES);
-    let body = batch.split_to(need - HEADER_BYTES);
-    Ok(Some(Op { code: OpCode(code), key_slot, body }))
-}
-
-/// The header and body of each op of `batch`, up to the first that is cut short.
-fn frames(mut batch: &[u8]) -> impl Iterator<Item = (&[u8; HEADER_BYTES], &[u8])> {
-    std::iter::from_fn(move || {
-        let (header @ [_, _, _, _, length @ ..], rest) = batch.split_first_chunk::<HEADER_BYTES>()?;
-        let (body, next) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        batch = next;
-        Some((header, body))
-    })
+    Ok(Some(Op { code, key_slot, body: batch.split_to(length), database, is_joint }))
 }
 
 /// The keys of the first ops of `batch`, so that their memory can be prefetched. Most bodies begin with their key. For
 /// any other body this finds a wrong key or none, which does no harm.
 pub fn first_keys(batch: &[u8]) -> SmallVec<[(KeySlot, &[u8]); WARMED_AT_ONCE]> {
     let mut keys = SmallVec::new();
-    for ([_, _, slot_0, slot_1, ..], body) in frames(batch).take(WARMED_AT_ONCE) {
-        let key_slot = KeySlot::new(u16::from_le_bytes([*slot_0, *slot_1]));
+    for Outline { header, body } in Outline::all(batch).take(WARMED_AT_ONCE) {
         let key = body.split_first_chunk().and_then(|(length, rest)| rest.get(..u32::from_le_bytes(*length) as usize));
-        let key = key.filter(|key| key.len() <= WARMED_KEY_BYTES_MAX);
-        keys.extend(key_slot.zip(key));
+        keys.extend(key.filter(|key| key.len() <= WARMED_KEY_BYTES_MAX).map(|key| (header.key_slot, key)));
     }
     keys
 }
@@ -88,39 +77,40 @@ pub fn first_keys(batch: &[u8]) -> SmallVec<[(KeySlot, &[u8]); WARMED_AT_ONCE]> 
 /// The most bytes that applying `batch` may copy or read beside its own; `usize::MAX` if that has no small bound.
 /// § The caller applies a batch with much such work away from the thread that answers heartbeats.
 pub fn extra_bytes_max(batch: &[u8]) -> usize {
-    let of_op = |([code_0, code_1, ..], body): (&[u8; HEADER_BYTES], &[u8])| {
-        let code = OpCode(u16::from_le_bytes([*code_0, *code_1]));
-        match table::applier(code) {
-            Some(Applier::Logged { duration: Duration::Long, .. }) => usize::MAX,
-            Some(Applier::Logged { duration: Duration::Edits, .. }) => {
-                body.len().div_ceil(EDIT_BYTES_MIN) * PIECE_BYTES
-            }
-            Some(Applier::Planned(_)) if code == OpCode::SETRANGE => PIECE_BYTES,
-            Some(Applier::Logged { duration: Duration::LongBeyond(count), .. }) if has_more_words(body, count) => {
-                usize::MAX
-            }
-            // Many small ops are applied between two turns of the other tasks, and one large op is not.
-            Some(Applier::Logged { .. }) if body.len() > LARGE_BODY_BYTES_MIN => body.len() * 8 * WORK_PER_BODY_BYTE,
-            Some(Applier::Logged { .. } | Applier::Planned(_) | Applier::Group) | None => 0,
+    let of_op = |op: Outline<'_>| match table::applier(op.header.code) {
+        Some(Applier::Logged { duration: Duration::Long, .. }) => usize::MAX,
+        Some(Applier::Logged { duration: Duration::LongBeyond(count), .. }) if op.words().nth(count).is_some() => {
+            usize::MAX
         }
+        Some(Applier::Logged { duration: Duration::Edits, .. }) => op.body.len().div_ceil(EDIT_BYTES_MIN) * PIECE_BYTES,
+        Some(Applier::Planned(_)) if op.header.code == OpCode::SETRANGE => PIECE_BYTES,
+        // Other tasks get a turn between small ops, but not within a large one.
+        Some(Applier::Logged { .. }) if op.body.len() > LARGE_BODY_BYTES_MIN => op.body.len() * 8 * WORK_PER_BODY_BYTE,
+        Some(Applier::Logged { .. }) if op.concerns_all_keys() => usize::MAX,
+        Some(Applier::Logged { .. } | Applier::Planned(_) | Applier::Group) | None => 0,
     };
-    frames(batch).map(of_op).fold(0, usize::saturating_add)
+    Outline::all(batch).map(of_op).fold(0, usize::saturating_add)
 }
 
-fn has_more_words(mut body: &[u8], count: usize) -> bool {
-    for _ in 0..count {
-        let behind =
-            body.split_first_chunk().and_then(|(length, rest)| rest.get(u32::from_le_bytes(*length) as usize..));
-        body = behind.unwrap_or_default();
-    }
-    !body.is_empty()
-}
-
-/// Applies one op, not a group-wide one, under its bucket's lock, and appends its reply.
+/// Applies one op, not a group-wide one, under its buckets' locks, and appends its reply.
 ///
 /// Panics if the op cannot be read: see the top of this file.
 pub fn apply(op: &Op, position: Position, stamp: Timestamp, keyspace: &Keyspace, reply: &mut Reply) -> Applied<()> {
-    try_apply(op, position, stamp, keyspace, reply).expect("the log's checksums held, so the body is what plan wrote")
+    apply_or_wait(op, position, stamp, keyspace, reply, &mut None)
+}
+
+/// Like [`apply`]. A blocking command that finds nothing sets `wait`.
+#[inline]
+pub fn apply_or_wait(
+    op: &Op,
+    position: Position,
+    stamp: Timestamp,
+    keyspace: &Keyspace,
+    reply: &mut Reply,
+    wait: &mut Option<Box<Wait>>,
+) -> Applied<()> {
+    try_apply(op, position, stamp, keyspace, reply, wait)
+        .expect("the log's checksums held, so the body is what plan wrote")
 }
 
 #[inline]
@@ -130,6 +120,7 @@ fn try_apply(
     stamp: Timestamp,
     keyspace: &Keyspace,
     reply: &mut Reply,
+    wait: &mut Option<Box<Wait>>,
 ) -> Result<Applied<()>, DamagedBody> {
     match table::applier(op.code) {
         Some(Applier::Planned(function)) => {
@@ -137,16 +128,22 @@ fn try_apply(
             let mut patch = if op.body.len() < PIECE_BYTES { None } else { families::large_patch(op, stamp, keyspace) };
             let mut read = Ok(());
             let applied = keyspace.apply(op.key_slot, position, |bucket| {
-                read = function(&mut OpReader::new(&op.body), &mut Apply { bucket, stamp, patch: patch.take() }, reply);
+                let mut apply = Apply { bucket: bucket.database_mut(op.database), stamp, patch: patch.take() };
+                read = function(&mut OpReader::new(&op.body), &mut apply, reply);
             });
             read.map(|()| applied)
         }
         Some(Applier::Logged { run, duration: _ }) => {
-            let ranges = argument_ranges(&op.body)?;
-            let args = Argv::of_logged(Args::new(&op.body, &ranges), &op.body);
-            Ok(keyspace.apply_together(&[op.key_slot], position, |buckets| {
-                let mut db = DbMut::new(buckets, Occasion { database: 0, position, stamp, body_bytes: op.body.len() });
+            let joint = op.is_joint.then(|| split_joint(op));
+            let (key_slots, body) =
+                joint.as_ref().map_or((from_ref(&op.key_slot), &op.body), |(all, body)| (all, body));
+            let ranges = argument_ranges(body)?;
+            let args = Argv::of_logged(Args::new(body, &ranges), body);
+            let occasion = Occasion { database: op.database, position, stamp, body_bytes: body.len() };
+            Ok(keyspace.apply_together(key_slots, position, |buckets| {
+                let mut db = DbMut::new(buckets, occasion);
                 reply_or_error(reply, |reply| run(args, &mut db, reply));
+                *wait = db.take_wait();
                 if db.computed_bytes() > 0 {
                     keyspace.count_computed(db.computed_bytes());
                 }
@@ -156,6 +153,14 @@ fn try_apply(
             unreachable!("decode lets only known codes through, and the group keeps its own")
         }
     }
+}
+
+/// A joint op's key slots and its arguments.
+fn split_joint(op: &Op) -> (Vec<KeySlot>, Bytes) {
+    let outline = Outline::of(op);
+    let key_slots =
+        if outline.concerns_all_keys() { KeySlot::all().collect() } else { outline.named_key_slots().collect() };
+    (key_slots, op.body.slice(op.body.len() - outline.argument_bytes()..))
 }
 
 #[cfg(test)]
@@ -302,8 +307,8 @@ mod tests {
         KEYSPACE.with(|keyspace| {
             keyspace.set_state(key_slot().slot(), SlotState::Owned);
             let position = Position { index: keyspace.read(key_slot(), Bucket::position).index + 1, op: 0 };
-            let op = Op { code, key_slot: key_slot(), body };
-            let applied = try_apply(&op, position, Timestamp(1), keyspace, &mut Reply::discard());
+            let op = Op { code, key_slot: key_slot(), body, database: 0, is_joint: false };
+            let applied = try_apply(&op, position, Timestamp(1), keyspace, &mut Reply::discard(), &mut None);
             assert!(matches!(applied, Ok(Applied::Done(())) | Err(DamagedBody)));
         });
     }

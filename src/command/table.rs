@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use crate::command::errors::WireError;
 use crate::command::families::{FAMILIES, OPS_WITHOUT_A_ROW};
-use crate::command::spec::{Applier, Declaration, DocsLine, OpCode, Row, Run};
+use crate::command::spec::{Applier, Declaration, DocsLine, Duration, Flag, OpCode, Row, Run};
 use crate::protocol::Args;
 
 static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
@@ -17,6 +17,7 @@ struct Table {
     by_name: Vec<Option<&'static Row>>,
     name_bytes_max: usize,
     by_code: [Option<Applier>; OpCode::COUNT],
+    may_feed: [bool; OpCode::COUNT],
 }
 
 /// All rows, without subcommands.
@@ -82,6 +83,11 @@ pub(super) fn applier(code: OpCode) -> Option<Applier> {
     *TABLE.by_code.get(usize::from(code.0))?
 }
 
+/// See `Outline::may_feed`.
+pub(super) fn may_feed(code: OpCode) -> bool {
+    TABLE.may_feed.get(usize::from(code.0)) == Some(&true)
+}
+
 impl Table {
     /// Panics on a mistake in the declarations, which are compiled in, so any test finds it.
     fn build() -> Self {
@@ -97,12 +103,23 @@ impl Table {
             Run::Logged { code, run, duration } => Some((code, Applier::Logged { run, duration })),
             Run::Read(_) | Run::Node(_) | Run::Container => None,
         });
+        let joint = |(code, run)| (code, Applier::Logged { run, duration: Duration::Short });
         let mut by_code = [None; OpCode::COUNT];
-        for (code, applier) in of_rows.chain(OPS_WITHOUT_A_ROW.iter().copied()) {
+        for (code, applier) in
+            of_rows.chain(rows.iter().filter_map(|row| row.joint.map(joint))).chain(OPS_WITHOUT_A_ROW.iter().copied())
+        {
             assert!(by_code[usize::from(code.0)].replace(applier).is_none(), "two ops have code {}", code.0);
         }
         let name_bytes_max = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
-        Self { rows, by_name, name_bytes_max, by_code }
+        let mut may_feed = [false; OpCode::COUNT];
+        // Other commands that need no memory only take away.
+        let moves =
+            |row: &Row| matches!(row.name, "rename" | "renamenx" | "move" | "swapdb") || row.name.starts_with("xgroup");
+        for row in with_subcommands(rows).filter(|row| row.has(Flag::DenyOom) || moves(row)) {
+            let codes = row.run.plan().map(|(code, _)| code).into_iter().chain(row.joint.map(|(code, _)| code));
+            codes.for_each(|code| may_feed[usize::from(code.0)] = true);
+        }
+        Self { rows, by_name, name_bytes_max, by_code, may_feed }
     }
 }
 

@@ -238,7 +238,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("shutdown-timeout", |config| config.shutdown_timeout.to_string()),
     // How Kvorum works, in Redis's words.
     row("tcp-backlog", Kind::Text, Initial::Setting(|_| TCP_BACKLOG.to_string()), Change::Immutable),
-    fixed("databases", "1"),
+    fixed("databases", "16"),
     fixed("cluster-enabled", "yes"),
     fixed("daemonize", "no"),
     fixed("supervised", "no"),

@@ -143,7 +143,7 @@ fn what_clients_ask_first_is_answered_as_a_cluster_node_without_snapshots_would(
     let expected = [
         ("save", ""),
         ("appendonly", "yes"),
-        ("databases", "1"),
+        ("databases", "16"),
         ("timeout", "0"),
         ("replica-read-only", "yes"),
         ("slave-read-only", "yes"),

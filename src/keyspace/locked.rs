@@ -77,6 +77,10 @@ impl LockedBuckets<'_> {
         self.guards[index_of(key, self.key_slots)].database_mut(database)
     }
 
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Bucket> {
+        self.guards.iter_mut().map(|guard| &mut **guard)
+    }
+
     /// The first of the buckets, for what all of them share.
     pub fn first(&self) -> &Bucket {
         &self.guards[0]

@@ -148,6 +148,15 @@ impl Keyspace {
         }
     }
 
+    /// The same for FLUSHDB.
+    pub fn flush_database(&self, key_slot: KeySlot, database: u8, position: Position) {
+        let _ = self.apply(key_slot, position, |bucket| {
+            if bucket.database(database).is_some() {
+                bucket.database_mut(database).clear_database();
+            }
+        });
+    }
+
     /// Empties everything before a snapshot is installed: no keys, no positions, nothing owned.
     pub fn clear_for_import(&self) {
         for key_slot in KeySlot::all() {

@@ -44,7 +44,7 @@ pub(crate) use disk::{is_full, named, sync_directory};
 pub use failpoints as halts;
 pub use group::{
     ChangeError, Group, Heir, MembershipStatus, NoLeader, OUTCOME_WAIT_MAX, ProposeError, Reads, ReplicaSeed, Timers,
-    TransferError,
+    TransferError, Waiting,
 };
 pub use lease::{LeaseGuard, restart_vote_delay as promise};
 pub use level::{check_level, known_level};
@@ -52,7 +52,7 @@ pub(crate) use level::{newer_format, version_in_magic};
 pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, watch_space};
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
-pub use proposal::{Chunk, ChunkJob, ChunkOutcome};
+pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, MoveAnswer, PART_BYTES, PeerInbox, Question,
     Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions, check_name, check_no_copy,

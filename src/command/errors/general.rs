@@ -101,6 +101,13 @@ pub enum WireError {
     CopyAcrossDbs,
     #[error("ERR SELECT is not allowed in cluster mode")]
     SelectInCluster,
+    #[error("ERR SWAPDB is not allowed in cluster mode")]
+    SwapdbInCluster,
+    #[error("ERR invalid {0} DB index")]
+    InvalidSwappedDb(&'static str),
+    /// Our own.
+    #[error("ERR blocking command exceeds maximum allowed size (33554432 bytes of arguments)")]
+    BlockingCommandTooLarge,
     #[error("ERR invalid DB index")]
     InvalidDb,
     #[error("ERR source and destination objects are the same")]

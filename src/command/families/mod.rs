@@ -40,6 +40,7 @@ pub const FAMILIES: &[Family] = &[
 pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[
     (OpCode::EXPIRE_DUE, Applier::Planned(generic::apply_expire_due)),
     (OpCode::FLUSH, Applier::Group),
+    (OpCode::FLUSH_ALL, Applier::Group),
     (OpCode::FOUND, Applier::Group),
     (OpCode::MOVE, Applier::Group),
     (string::SET_IF_EQUAL, Applier::Logged { run: string::set_if_equal, duration: Duration::Short }),

@@ -18,6 +18,6 @@ pub use float80::Float80;
 pub use glob::{
     STEPS_MAX as GLOB_STEPS_MAX, matches as glob_matches, matches_ignoring_case as glob_matches_ignoring_case,
 };
-pub use number::{IntegerText, integer_argument, parse_integer};
+pub use number::{IntegerText, database_argument, integer_argument, parse_integer};
 pub use pop::{MultiPop, blocking_multi_pop_keys, count_from, multi_pop_keys, pop_count};
 pub use ranks::{Ranks, rank_of};

@@ -4,6 +4,7 @@
 //! only INCRBYFLOAT needs, are in `float80.rs`.
 
 use crate::command::errors::WireError;
+use crate::keyspace::DATABASE_COUNT;
 
 /// Longest text of an `i64`: `-9223372036854775808`.
 const INTEGER_BYTES_MAX: usize = 20;
@@ -35,6 +36,13 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 /// An argument that must be an integer.
 pub fn integer_argument(text: &[u8]) -> Result<i64, WireError> {
     parse_integer(text).ok_or(WireError::NotAnInteger)
+}
+
+/// An argument that must be the number of a database.
+pub fn database_argument(text: &[u8]) -> Result<u8, WireError> {
+    let (min, max) = (i32::MIN.into(), i32::MAX.into());
+    let number = i32::try_from(integer_argument(text)?).map_err(|_| WireError::OutOfRange { min, max })?;
+    u8::try_from(number).ok().filter(|number| usize::from(*number) < DATABASE_COUNT).ok_or(WireError::DbOutOfRange)
 }
 
 /// The text of an integer in a buffer on the stack.

@@ -3,8 +3,11 @@
 //! An entry's batch is a run of ops, with all numbers little-endian:
 //!
 //! ```text
-//! code u16 | key slot u16 | body length u32 | body
+//! database << 12 + code u16 | joint << 15 + key slot u16 | body length u32 | body
 //! ```
+//!
+//! A joint op has several buckets. Its body begins with `count u16 | key slot u16 ...`, ascending, where a count of 0
+//! stands for all. Databases other than 0, and joint ops, need feature level 2.
 //!
 //! Inside a body, a byte string is `length u32 | bytes`, a time is `i64` milliseconds, and an absent time is `i64::MIN`.
 //! Ops 1 to 30 each have a body of their own, which a `plan` function writes with [`OpWriter`] and an `apply` function
@@ -21,7 +24,7 @@ use crate::command::errors::WireError;
 use crate::command::parse::stored_value;
 use crate::keyspace::{Bucket, Entry, Patch, Value};
 use crate::protocol::{ArgRange, Args, Reply};
-use crate::slot::KeySlot;
+use crate::slot::{KEY_SLOT_COUNT, KeySlot};
 
 /// Bytes before an op's body.
 pub const HEADER_BYTES: usize = 8;
@@ -33,9 +36,11 @@ pub const STRING_BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// What all arguments of one command may come to: the longest value, the longest key and some options. Redis has no such limit; an op
 /// must fit one message to a follower.
 pub const ARGUMENT_BYTES_MAX: usize = 544 << 20;
-/// Longest body: every argument may carry its length.
-pub const BODY_BYTES_MAX: usize = ARGUMENT_BYTES_MAX + 4 * ARGUMENT_COUNT_MAX;
+/// Longest body: every argument may carry its length, and a joint op names its key slots.
+pub const BODY_BYTES_MAX: usize = ARGUMENT_BYTES_MAX + 4 * ARGUMENT_COUNT_MAX + 2 * KEY_SLOT_COUNT;
 const ARGUMENT_COUNT_MAX: usize = 1 << 20;
+const DATABASE_SHIFT: u32 = 12;
+const JOINT: u16 = 1 << 15;
 const NO_TIMESTAMP: i64 = i64::MIN;
 
 /// Says which function applies an op. Codes 1 to 30 are named here; every later code stands in its command's line of the
@@ -72,12 +77,14 @@ impl OpCode {
     pub const COPY: Self = Self(26);
     /// Deletes those of the listed keys that are due at the stamp; proposed by leaders, no client's command.
     pub const EXPIRE_DUE: Self = Self(27);
-    /// Empties every bucket. Group-wide.
+    /// Empties one database. Group-wide.
     pub const FLUSH: Self = Self(28);
     /// Gives a new group its slots. Group-wide: see `raft/state_machine/group_op.rs`.
     pub const FOUND: Self = Self(29);
     /// A step of a slot's move between groups. Group-wide: see `raft/state_machine/move_op.rs`.
     pub const MOVE: Self = Self(30);
+    /// Empties all databases. Group-wide.
+    pub const FLUSH_ALL: Self = Self(40);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 
@@ -88,7 +95,7 @@ impl OpCode {
 
     /// Ops that the group carries out itself, over all its buckets.
     pub fn is_group_wide(self) -> bool {
-        self == Self::FLUSH || self == Self::FOUND || self == Self::MOVE
+        matches!(self, Self::FLUSH | Self::FLUSH_ALL | Self::FOUND | Self::MOVE)
     }
 }
 
@@ -98,6 +105,33 @@ pub struct Op {
     pub code: OpCode,
     pub key_slot: KeySlot,
     pub body: Bytes,
+    pub database: u8,
+    pub is_joint: bool,
+}
+
+/// An op's header without the body's length.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OpHeader {
+    pub code: OpCode,
+    pub key_slot: KeySlot,
+    pub database: u8,
+    pub is_joint: bool,
+}
+
+impl OpHeader {
+    /// The header, or the number that is no key slot; and the body's length.
+    #[inline]
+    pub fn decode(&[code_0, code_1, slot_0, slot_1, length @ ..]: &[u8; HEADER_BYTES]) -> (Result<Self, u16>, usize) {
+        let (first, second) = (u16::from_le_bytes([code_0, code_1]), u16::from_le_bytes([slot_0, slot_1]));
+        let (code, database) = (OpCode(first % (1 << DATABASE_SHIFT)), (first >> DATABASE_SHIFT) as u8);
+        let header = KeySlot::new(second & !JOINT).map(|key_slot| Self {
+            code,
+            key_slot,
+            database,
+            is_joint: second & JOINT != 0,
+        });
+        (header.ok_or(second), u32::from_le_bytes(length) as usize)
+    }
 }
 
 /// What an op is applied to.
@@ -153,22 +187,40 @@ pub fn refuse(error: WireError, reply: &mut Reply) -> Result<(), DamagedBody> {
 pub struct OpWriter<'a> {
     buffer: &'a mut BytesMut,
     recoded: Option<OpCode>,
+    database: u8,
+    is_joint: bool,
 }
 
 impl<'a> OpWriter<'a> {
     pub fn new(buffer: &'a mut BytesMut) -> Self {
-        Self { buffer, recoded: None }
+        Self { buffer, recoded: None, database: 0, is_joint: false }
+    }
+
+    pub fn database(&self) -> u8 {
+        self.database
+    }
+
+    pub fn set_database(&mut self, database: u8) {
+        self.database = database;
+    }
+
+    /// Makes this a joint op, before anything else is written. The key slots are ascending and distinct.
+    pub fn name_key_slots(&mut self, key_slots: &[KeySlot]) {
+        let named = if key_slots.len() == KEY_SLOT_COUNT { &[] } else { key_slots };
+        self.is_joint = true;
+        self.buffer.put_u16_le(named.len() as u16);
+        named.iter().for_each(|key_slot| self.buffer.put_u16_le(key_slot.get()));
+    }
+
+    /// The lowest feature level at which the op may be logged. `code` is its command's.
+    pub fn level(&self, code: OpCode) -> u16 {
+        if self.database == 0 && !self.is_joint { self.recoded.unwrap_or(code).level() } else { 2 }
     }
 
     /// Logs the op under another code than its command's. This is for an option that the command's own op cannot
     /// express, such as IFEQ in a SET.
     pub fn recode(&mut self, code: OpCode) {
         self.recoded = Some(code);
-    }
-
-    /// The code that the plan has chosen with [`Self::recode`], if any.
-    pub fn recoded(&self) -> Option<OpCode> {
-        self.recoded
     }
 
     pub fn u8(&mut self, value: u8) {
@@ -211,8 +263,10 @@ pub fn encode(
         batch.truncate(start);
         return Err(error);
     }
-    if let Some(code) = writer.recoded {
-        batch[start..start + 2].copy_from_slice(&code.0.to_le_bytes());
+    if writer.recoded.is_some() || writer.database != 0 || writer.is_joint {
+        let first = writer.recoded.unwrap_or(code).0 | u16::from(writer.database) << DATABASE_SHIFT;
+        let second = key_slot.get() | if writer.is_joint { JOINT } else { 0 };
+        batch[start..start + 4].copy_from_slice([first.to_le_bytes(), second.to_le_bytes()].as_flattened());
     }
     let length = u32::try_from(batch.len() - start - HEADER_BYTES).expect("a request is far below 4 GiB");
     batch[start + 4..start + HEADER_BYTES].copy_from_slice(&length.to_le_bytes());

@@ -23,16 +23,18 @@
 //! | `counted_write(code, function, n)` | the same, if that is so only with more than `n` arguments, such as a count |
 //! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
+//! | `joint(code, function)` | beside `planned`: a `write` function for keys of several key slots |
 //! | `node(NodeCommand)` | the server layer answers it |
 //!
 //! A line without a function is a container, and `"object|freq"` is a subcommand of `"object"`. Every command also has a
 //! line in its family's `docs.txt` (see `docs.rs`).
 
+use crate::command::spec::codec::OpCode;
 use crate::command::spec::docs::DocsLine;
 use crate::command::spec::flags::{Category, Flag, Tip};
 use crate::command::spec::keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
 use crate::command::spec::read_view::ViewFn;
-use crate::command::spec::row::{CheckFn, Row, Run};
+use crate::command::spec::row::{CheckFn, Row, Run, WriteFn};
 use crate::protocol::Args;
 
 /// A family of commands: its `docs.txt`, and the [`commands!`] blocks of its files.
@@ -54,6 +56,7 @@ pub struct Declaration {
     check_keys: Option<CheckFn>,
     check_reach: Option<CheckFn>,
     view: Option<ViewFn>,
+    joint: Option<(OpCode, WriteFn)>,
     run: Run,
 }
 
@@ -123,6 +126,9 @@ macro_rules! clause {
     ($line:ident $name:literal counted_write($code:literal, $function:path, $count:literal)) => {
         clause!($line $name logged($code, $function, LongBeyond($count)))
     };
+    ($line:ident $name:literal joint($code:literal, $function:path)) => {
+        $line.joint(spec::OpCode($code), $function)
+    };
     ($line:ident $name:literal reach($check:path)) => {
         $line.check_reach($check)
     };
@@ -159,6 +165,7 @@ impl Declaration {
             check_keys: None,
             check_reach: None,
             view: None,
+            joint: None,
             run: Run::Container,
         }
     }
@@ -184,9 +191,12 @@ impl Declaration {
         Self { check_keys: Some(check), ..self }
     }
 
-    #[allow(dead_code, reason = "no command has the clause yet")]
     pub fn check_reach(self, check: CheckFn) -> Self {
         Self { check_reach: Some(check), ..self }
+    }
+
+    pub fn joint(self, code: OpCode, function: WriteFn) -> Self {
+        Self { joint: Some((code, function)), ..self }
     }
 
     pub fn view(self, function: ViewFn) -> Self {
@@ -241,6 +251,7 @@ impl Declaration {
             run: self.run,
             check_keys: self.check_keys,
             view: self.view,
+            joint: self.joint,
             check_reach: self.check_reach,
         }
     }

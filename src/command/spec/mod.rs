@@ -19,8 +19,8 @@ mod wait;
 mod write_view;
 
 pub use codec::{
-    ARGUMENT_BYTES_MAX, Apply, BODY_BYTES_MAX, DamagedBody, HEADER_BYTES, KEY_BYTES_MAX, Op, OpCode, OpReader,
-    OpWriter, STRING_BYTES_MAX, argument_ranges, encode, plan_arguments, refuse,
+    ARGUMENT_BYTES_MAX, Apply, BODY_BYTES_MAX, DamagedBody, HEADER_BYTES, KEY_BYTES_MAX, Op, OpCode, OpHeader,
+    OpReader, OpWriter, STRING_BYTES_MAX, argument_ranges, encode, plan_arguments, refuse,
 };
 pub use declare::{Declaration, Family};
 pub(crate) use declare::{clause, commands};
@@ -34,7 +34,7 @@ pub use node_command::{
 };
 pub use read_view::{Db, ReadOutcome, ViewFn};
 pub use replies::{check_reply_size, reply_or_error, reply_range, reply_value};
-pub use routing::{key_positions, key_slot_of, keys_of};
+pub use routing::{check_reach, key_positions, key_slot_of, key_slots_of, keys_of};
 pub use row::{Applier, ApplyFn, Duration, PlanFn, ReadFn, Row, Run};
 pub use sample::{Sample, reply_element};
 pub use scan::Scan;

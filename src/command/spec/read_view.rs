@@ -37,6 +37,7 @@ pub struct Db<'a> {
     time: Time,
     met_due_key: bool,
     job: Option<Job>,
+    wait: Option<Box<Wait>>,
     /// The collections that were found, and the work announced on them.
     found: SmallVec<[Entry<'a>; 2]>,
     work_bytes: usize,
@@ -60,14 +61,14 @@ impl<'a> Db<'a> {
     }
 
     fn of(source: Source<'a>, time: Time) -> Self {
-        Self { source, time, met_due_key: false, job: None, found: SmallVec::new(), work_bytes: 0 }
+        Self { source, time, met_due_key: false, job: None, wait: None, found: SmallVec::new(), work_bytes: 0 }
     }
 
     /// Runs a read command's function.
     #[inline]
-    pub fn answer(mut self, function: ViewFn, args: Argv<'_>, reply: &mut Reply) -> ReadOutcome {
+    pub fn answer(&mut self, function: ViewFn, args: Argv<'_>, reply: &mut Reply) -> ReadOutcome {
         let mark = reply.len();
-        reply_or_error(reply, |reply| function(args.clone(), &mut self, reply));
+        reply_or_error(reply, |reply| function(args.clone(), self, reply));
         // § The function saw a due key as missing. Its answer is thrown away, so no command can get this wrong.
         if self.met_due_key {
             return ReadOutcome::Due;
@@ -76,7 +77,7 @@ impl<'a> Db<'a> {
             reply.truncate(mark);
             self.job = Some(self.run_again_later(function, &args));
         }
-        self.job.map_or(ReadOutcome::Done, |job| ReadOutcome::Compute(Box::new(job)))
+        self.job.take().map_or(ReadOutcome::Done, |job| ReadOutcome::Compute(Box::new(job)))
     }
 
     pub fn time(&self) -> Time {
@@ -159,7 +160,13 @@ impl<'a> Db<'a> {
     }
 
     /// Says that a blocking command has found nothing. The reply that it writes is the one for a timeout.
-    pub fn wait(&mut self, _wait: Wait) {}
+    pub fn wait(&mut self, wait: Wait) {
+        self.wait = Some(Box::new(wait));
+    }
+
+    pub fn take_wait(&mut self) -> Option<Box<Wait>> {
+        self.wait.take()
+    }
 
     #[cold]
     fn run_again_later(&self, function: ViewFn, args: &Argv<'_>) -> Job {

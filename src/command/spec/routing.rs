@@ -1,4 +1,4 @@
-//! Finds the keys of a request by its row, and the one key slot that they must share. Hot path.
+//! Finds the keys of a request by its row, and their key slots. Hot path.
 
 use crate::command::errors::WireError;
 use crate::command::parse::Argv;
@@ -29,6 +29,27 @@ pub fn key_slot_of(row: &Row, args: &Args<'_>) -> Result<Option<KeySlot>, WireEr
             shared_key_slot(keys_of(row, args))
         }
     }
+}
+
+/// The key slots of a request that needs several, ascending and distinct. One that reaches keys which it does not name
+/// needs all.
+pub fn key_slots_of(row: &Row, args: &Args<'_>) -> Result<Vec<KeySlot>, WireError> {
+    if keys_of(row, args).any(|key| key.len() > KEY_BYTES_MAX) {
+        return Err(WireError::KeyTooLong);
+    }
+    if check_reach(row, args).is_err() {
+        return Ok(KeySlot::all().collect());
+    }
+    let mut key_slots: Vec<KeySlot> = keys_of(row, args).map(KeySlot::of_key).collect();
+    key_slots.sort_unstable();
+    key_slots.dedup();
+    Ok(key_slots)
+}
+
+/// See [`Row::check_reach`].
+#[inline]
+pub fn check_reach(row: &Row, args: &Args<'_>) -> Result<(), WireError> {
+    row.check_reach.map_or(Ok(()), |check| check(&mut Argv::of_request(*args).behind_subcommand(row.name)))
 }
 
 fn shared_key_slot<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Result<Option<KeySlot>, WireError> {

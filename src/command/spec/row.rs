@@ -35,6 +35,8 @@ pub struct Row {
     pub check_keys: Option<CheckFn>,
     /// The function of a read that can take keys of several key slots.
     pub view: Option<ViewFn>,
+    /// For a write with a hand-made op, which is of one bucket: the op and the function for keys of several key slots.
+    pub joint: Option<(OpCode, WriteFn)>,
     /// For a command whose options can make it read keys that the request does not name: fails if such keys may lie in
     /// another key slot. The request then needs all slots, and gets this error unless the cluster has a single group.
     pub check_reach: Option<CheckFn>,

@@ -9,6 +9,7 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::Float80;
 use crate::keyspace::ValueType;
+use crate::protocol::{Args, OwnedArgs};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wait {
@@ -28,6 +29,15 @@ impl Wait {
     pub fn new<'a>(keys: impl IntoIterator<Item = &'a [u8]>, value_type: ValueType, timeout_ms: u64) -> Self {
         let keys = keys.into_iter().map(Bytes::copy_from_slice).collect();
         Self { keys, value_type, timeout_ms, needs_keys: false, replaced_words: Vec::new() }
+    }
+
+    /// The request as it is to be run again.
+    pub fn applied_to(&self, args: &Args<'_>) -> OwnedArgs {
+        let mut words: Vec<&[u8]> = args.iter().collect();
+        for (from_end, word) in &self.replaced_words {
+            words[args.len() - 1 - from_end] = word;
+        }
+        OwnedArgs::from_words(&words)
     }
 
     /// A timeout in seconds with a fraction, as BLPOP takes it, in milliseconds rounded up.

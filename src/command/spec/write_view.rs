@@ -24,6 +24,7 @@ pub struct DbMut<'a, 'lock> {
     /// The work that the op's own size suggests.
     op_bytes: usize,
     has_changed: bool,
+    wait: Option<Box<Wait>>,
     /// Work done by [`Self::compute`] since the lock was last taken.
     locked_bytes: usize,
     computed_bytes: u64,
@@ -51,7 +52,17 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     pub fn new(buckets: &'a mut LockedBuckets<'lock>, occasion: Occasion) -> Self {
         let Occasion { database, position, stamp, body_bytes } = occasion;
         let op_bytes = body_bytes.saturating_mul(WORK_PER_BODY_BYTE);
-        Self { buckets, database, position, stamp, op_bytes, has_changed: false, locked_bytes: 0, computed_bytes: 0 }
+        Self {
+            buckets,
+            database,
+            position,
+            stamp,
+            op_bytes,
+            has_changed: false,
+            wait: None,
+            locked_bytes: 0,
+            computed_bytes: 0,
+        }
     }
 
     /// The time of the write: its entry's stamp, which is the same on every replica.
@@ -206,7 +217,19 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     }
 
     /// Says that a blocking command has found nothing. The reply that it writes is the one for a timeout.
-    pub fn wait(&mut self, _wait: Wait) {}
+    pub fn wait(&mut self, wait: Wait) {
+        self.wait = Some(Box::new(wait));
+    }
+
+    pub fn take_wait(&mut self) -> Option<Box<Wait>> {
+        self.wait.take()
+    }
+
+    /// Exchanges two databases in all of the op's buckets.
+    pub fn swap_databases(&mut self, databases: [u8; 2]) {
+        self.has_changed = true;
+        self.buckets.iter_mut().for_each(|bucket| bucket.swap_databases(databases));
+    }
 
     /// Deletes the key, and says whether it existed.
     pub fn remove(&mut self, key: &[u8]) -> bool {

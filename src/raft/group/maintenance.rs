@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::cluster::GroupId;
 use crate::command::{OpCode, plan_expire_due};
-use crate::keyspace::Keyspace;
+use crate::keyspace::{DueKey, Keyspace};
 use crate::protocol::Protocol;
 use crate::raft::group::handle::Group;
 use crate::raft::log::{GroupLog, Space};
@@ -108,14 +108,15 @@ impl Upkeep {
     async fn expire(&self, resume: &mut KeySlot) -> bool {
         let clock = self.group.time().clock;
         let mut due = Vec::new();
-        self.group.keyspace().collect_due(clock, DUE_KEYS_MAX, resume, &mut due);
+        self.group.keyspace().collect_due_keys(clock, DUE_KEYS_MAX, resume, &mut due);
         if due.is_empty() {
             return false;
         }
         let more = due.len() >= DUE_KEYS_MAX;
-        let mut chunk = Chunk::new(Protocol::Resp2);
-        for (key_slot, key) in &due {
-            chunk.push_silent(OpCode::EXPIRE_DUE, *key_slot, |op| plan_expire_due([&key[..]], op));
+        let mut chunk = self.group.new_chunk(Protocol::Resp2);
+        for DueKey { key_slot, database, key } in due {
+            chunk.database = database;
+            chunk.push_silent(OpCode::EXPIRE_DUE, key_slot, |op| plan_expire_due([&key[..]], op));
         }
         // Without a quorum the same keys would be found again at once.
         matches!(self.group.submit(chunk).await, ChunkOutcome::Replied { .. }) && more

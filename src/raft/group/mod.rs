@@ -18,6 +18,7 @@ mod proposer;
 mod replica;
 pub mod retention;
 mod settings;
+mod waiting;
 
 pub use election::LeaderSighting;
 pub use handle::{Group, NoLeader, OUTCOME_WAIT_MAX, TransferError};
@@ -30,3 +31,4 @@ pub use meta::{MetaRaft, MetaState, ProposeError};
 pub use moves::TROUBLE_BYTES_MAX;
 pub use replica::{Founding, MetaReplica, Replica, ReplicaSeed};
 pub use settings::{Reads, Timers};
+pub use waiting::Waiting;

@@ -80,7 +80,7 @@ impl Group {
         chunk.push_move(slot, op, page);
         match self.submit(chunk).await {
             ChunkOutcome::Replied { .. } => Ok(()),
-            ChunkOutcome::Reroute | ChunkOutcome::Unknown => Err(NoLeader),
+            ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Reroute | ChunkOutcome::Unknown => Err(NoLeader),
         }
     }
 }

@@ -125,12 +125,24 @@ impl Proposer {
 
     /// Runs until the group's handle is dropped or the intake's owner is.
     pub async fn run(mut self) {
-        while let Some(first) = self.queue.recv().await {
-            self.take(first);
+        loop {
+            tokio::select! {
+                biased;
+                first = self.queue.recv() => match first {
+                    Some(first) => self.take(first),
+                    None => break,
+                },
+                // The next entry may hold the attempts of blocked clients alone.
+                () = self.state.waiters.marked.notified() => (),
+            }
             let admitted = self.form().await;
             let mut submissions = self.forming.take();
             for refused in submissions.extract_if(.., |submission| self.finds_no_space(submission)) {
                 let _ = refused.outcome.send(ChunkOutcome::Reroute);
+            }
+            if admitted.is_some() && self.state.waiters.is_in_use() {
+                let (state, level) = (&self.state, self.state.level.load(Ordering::Relaxed));
+                state.waiters.add_attempts(&mut submissions, &state.keyspace, state.stamp(), level);
             }
             match admitted {
                 Some((leadership, in_vain)) if !submissions.is_empty() => {

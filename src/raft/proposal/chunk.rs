@@ -2,11 +2,12 @@
 
 use bytes::BytesMut;
 
+use crate::clock::Timestamp;
 use crate::cluster::FIRST_LEVEL;
 use crate::command::op::{self, OpWriter};
-use crate::command::{Job, OpCode, Row, WireError};
+use crate::command::{Job, OpCode, Row, Target, WireError};
 use crate::keyspace::Marking;
-use crate::protocol::{OwnedArgs, Protocol, Replies};
+use crate::protocol::{Args, OwnedArgs, Protocol, Replies};
 use crate::raft::batch;
 use crate::slot::KeySlot;
 
@@ -14,6 +15,10 @@ use crate::slot::KeySlot;
 const ENTRY_BYTES_MIN: usize = 32 << 10;
 /// What an op may have beside what the request had: its header and times. The words' lengths take less than in the request.
 const OP_OVERHEAD_BYTES: usize = 24;
+
+/// Names a client that waits in a blocking command. It ascends in the order in which clients began to wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WaiterId(pub u64);
 
 /// What one position of a chunk stands for.
 #[derive(Debug)]
@@ -23,18 +28,22 @@ pub enum Item {
     /// The next logged op; nobody reads its reply (due keys that a read or the background found).
     Silent,
     /// A read that rides along unlogged and is answered at apply, after the ops before it.
-    Read { row: &'static Row, args: OwnedArgs, key_slot: KeySlot, marking: Marking },
+    Read { target: Target, args: OwnedArgs, marking: Marking },
 }
 
 #[derive(Debug)]
 pub struct Chunk {
     pub(in crate::raft) protocol: Protocol,
     /// The highest feature level that its ops may have.
-    level: u16,
+    pub(in crate::raft) level: u16,
     /// Encoded ops, back to back, behind `room`.
     pub(in crate::raft) ops: BytesMut,
     /// Bytes kept for the header of an entry that this chunk makes up alone: the entry is then these bytes, not a copy of them.
     room: usize,
+    /// Of its reads, and of the ops that are added next.
+    pub(in crate::raft) database: u8,
+    /// The chunk is one attempt of this waiter.
+    pub(in crate::raft) waiter: Option<WaiterId>,
     pub(in crate::raft) op_count: u32,
     pub(in crate::raft) items: Vec<Item>,
     /// Its entry is synced in every mode.
@@ -45,7 +54,7 @@ pub struct Chunk {
     pub follows: Option<u64>,
 }
 
-/// What became of a chunk. There is no fourth outcome: see the rules (a)-(e) in `raft/proposal/pending.rs`.
+/// What became of a chunk. See the rules (a)-(e) in `raft/proposal/pending.rs`.
 #[derive(Debug)]
 pub enum ChunkOutcome {
     /// Reply `i` is `replies[ends[i - 1]..ends[i]]`, one per item that is not silent. An *empty* reply means that this item did not happen and is
@@ -55,6 +64,8 @@ pub enum ChunkOutcome {
     Reroute,
     /// Nothing is known. The connection must be closed without a reply: neither OK nor "did not happen" would be true.
     Unknown,
+    /// Only for a waiter that has withdrawn: its attempts have found nothing.
+    FoundNothing { timeout_reply: BytesMut },
 }
 
 /// A read that rode along and took its values at its turn, but is long to compute: the connection does it.
@@ -78,12 +89,25 @@ impl Chunk {
             level,
             ops: BytesMut::new(),
             room: 0,
+            database: 0,
+            waiter: None,
             op_count: 0,
             items: Vec::new(),
             durable: false,
             read_bytes: 0,
             follows: None,
         }
+    }
+
+    /// The chunk with another database than 0.
+    pub fn in_database(self, database: u8) -> Self {
+        Self { database, ..self }
+    }
+
+    /// Adds the op of a write; nothing is added when its plan errs.
+    pub fn push_write(&mut self, target: Target, args: &Args<'_>, now: Timestamp) -> Result<(), WireError> {
+        let code = target.code().expect("a write has an op code");
+        self.push_op(code, target.key_slot, args.span(), |writer| target.plan(args, now, writer))
     }
 
     pub fn protocol(&self) -> Protocol {
@@ -120,10 +144,11 @@ impl Chunk {
         key_slot: KeySlot,
         plan: impl FnOnce(&mut OpWriter<'_>) -> Result<(), WireError>,
     ) -> Result<(), WireError> {
-        let current = self.level;
+        let (current, database) = (self.level, self.database);
         op::encode(&mut self.ops, code, key_slot, |writer| {
+            writer.set_database(database);
             plan(writer)?;
-            let needed = writer.recoded().unwrap_or(code).level();
+            let needed = writer.level(code);
             if needed <= current { Ok(()) } else { Err(WireError::FeatureLevel { needed, current }) }
         })
     }
@@ -140,8 +165,12 @@ impl Chunk {
     }
 
     pub fn push_read(&mut self, row: &'static Row, args: OwnedArgs, key_slot: KeySlot, marking: Marking) {
+        self.push_targeted_read(Target { row, key_slot, is_joint: false }, args, marking);
+    }
+
+    pub fn push_targeted_read(&mut self, target: Target, args: OwnedArgs, marking: Marking) {
         self.read_bytes += args.args().iter().map(<[u8]>::len).sum::<usize>();
-        self.items.push(Item::Read { row, args, key_slot, marking });
+        self.items.push(Item::Read { target, args, marking });
     }
 
     /// Number of items, silent ones included.
@@ -183,7 +212,6 @@ impl Chunk {
 mod tests {
     use super::*;
     use crate::command::table;
-    use crate::protocol::Args;
 
     fn push(chunk: &mut Chunk, value: &[u8]) {
         let plan = |op: &mut OpWriter<'_>| {
@@ -245,6 +273,8 @@ mod tests {
         });
         assert_eq!(recoded, Err(WireError::FeatureLevel { needed: 2, current: 1 }));
         assert!(first.is_empty() && first.bytes() == 0);
+        let mut other_database = Chunk::new(Protocol::Resp2).in_database(1);
+        assert_eq!(push(&mut other_database, 1), Err(WireError::FeatureLevel { needed: 2, current: 1 }));
         assert_eq!((push(&mut first, 30), push(&mut second, 31)), (Ok(()), Ok(())));
     }
 

@@ -2,16 +2,18 @@
 //!
 //! A `chunk` holds one connection's commands for one group. It waits in `submissions` until it is proposed, then in
 //! `pending` until its outcome is known. `inflights` limits the entries in flight, and `group_commit` decides which
-//! clients the next entry waits for.
+//! clients the next entry waits for. `waiters` holds the clients of blocking commands.
 
 mod chunk;
 mod group_commit;
 mod inflights;
 mod pending;
 pub mod submissions;
+mod waiters;
 
-pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item};
+pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item, WaiterId};
 pub use group_commit::Cohorts;
 pub use inflights::Window;
 pub use pending::{Pending, PendingEntry};
 pub use submissions::{Submission, Submissions};
+pub use waiters::{BlockingRequest, Waiters};

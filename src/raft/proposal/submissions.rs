@@ -26,7 +26,6 @@ pub struct Submission {
 }
 
 impl Submission {
-    #[cfg(test)]
     pub fn new(chunk: Chunk, outcome: oneshot::Sender<ChunkOutcome>) -> Self {
         Self { chunk, outcome, room: None }
     }

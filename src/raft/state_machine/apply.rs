@@ -10,8 +10,8 @@ use openraft::EntryPayload;
 
 use crate::clock::Timestamp;
 use crate::command::op::{self, DecodeError, Op};
-use crate::command::{Job, ReadOutcome, Row, Run, WireError};
-use crate::keyspace::{Applied, Marking, Position, SlotState, Time, WARMED_AT_ONCE};
+use crate::command::{Flag, Job, Outline, ReadOutcome, Target, Wait, WireError};
+use crate::keyspace::{Applied, Marking, Position, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
 use crate::protocol::{OwnedArgs, REPLY_BYTES_MAX, Reply};
 use crate::raft::batch::{self, BatchKind};
@@ -19,10 +19,12 @@ use crate::raft::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
 use crate::raft::state_machine::group_op;
 use crate::raft::state_machine::group_state::GroupState;
 use crate::raft::types::{Batch, Entry, LogId, StoredMembership};
-use crate::slot::KeySlot;
 
 /// So many bytes count for an op.
 const BYTES_PER_OP: usize = 4096;
+/// The most that one chunk's replies may copy. Reads stop long before, but pops cannot be refused for their replies, so
+/// a connection that pops more at once is closed.
+const REPLIES_BYTES_MAX: usize = u32::MAX as usize;
 
 /// The most work that the entry may take beyond what its size suggests, in ops.
 pub fn extra_ops_max(entry: &Entry) -> usize {
@@ -88,7 +90,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
         None
     };
     let (index, seq) = (log_id.index, header.seq);
-    let mut entry_run = EntryRun { state, index, seq, stamp, ops: body, next_op: 0, warm_at: 0 };
+    let mut entry_run = EntryRun { state, index, seq, stamp, ops: body, next_op: 0, warm_at: 0, wait: None };
     match own {
         Some(entry) => {
             state.metrics.commit_seconds.record(entry.proposed.elapsed().as_secs_f64());
@@ -122,16 +124,17 @@ struct EntryRun<'a> {
     /// Number of ops of the entry applied so far.
     next_op: u32,
     warm_at: u32,
+    /// What the last command waits for, if it blocks and has found nothing.
+    wait: Option<Box<Wait>>,
 }
 
 impl EntryRun<'_> {
     /// Rule (b): applies a chunk proposed here and answers it.
     fn answer(&mut self, submission: Submission) -> Result<(), DecodeError> {
-        let Submission { chunk, outcome, .. } = submission;
-        let mut reply = Reply::new(chunk.protocol);
-        let mut ends = Vec::with_capacity(chunk.items.len());
+        let Submission { chunk: Chunk { items, protocol, database, waiter, .. }, outcome, .. } = submission;
+        let mut reply = Reply::new(protocol);
+        let mut ends = Vec::with_capacity(items.len());
         let mut jobs = Vec::new();
-        let Chunk { items, .. } = chunk;
         for item in items {
             match item {
                 Item::Op => self.apply_next(&mut reply)?,
@@ -139,16 +142,32 @@ impl EntryRun<'_> {
                     self.apply_next(&mut Reply::discard())?;
                     continue;
                 }
-                Item::Read { row, args, key_slot, marking } => {
-                    if let Some(job) = self.read((row, &args, key_slot), marking, &mut reply) {
+                Item::Read { target, args, marking } => {
+                    if let Some(job) = self.read(target, &args, database, marking, &mut reply) {
                         jobs.push(ChunkJob { item: ends.len(), job });
                     }
                 }
             }
-            ends.push(u32::try_from(reply.len()).expect("reads stop at REPLY_BYTES_MAX, and an op copies little"));
+            if reply.len() > REPLIES_BYTES_MAX {
+                reply = Reply::discard();
+            }
+            ends.push(reply.len() as u32);
         }
+        let (waiters, wait) = (&self.state.waiters, self.wait.take());
         // The connection may be gone; the ops stand.
-        let _ = outcome.send(ChunkOutcome::Replied { entry: self.seq, replies: reply.take_replies(), ends, jobs });
+        match (waiter, wait) {
+            _ if reply.is_discarded() => drop(outcome.send(ChunkOutcome::Unknown)),
+            (Some(id), Some(wait)) => waiters.keep_waiting(id, outcome, Some((*wait, reply.take()))),
+            (Some(id), None)
+                if reply.buffer().starts_with(b"-WRONGTYPE")
+                    && waiters.ignores_wrong_type(id, &self.state.keyspace, self.stamp) =>
+            {
+                waiters.keep_waiting(id, outcome, None);
+            }
+            (_, _) => {
+                drop(outcome.send(ChunkOutcome::Replied { entry: self.seq, replies: reply.take_replies(), ends, jobs }))
+            }
+        }
         Ok(())
     }
 
@@ -169,6 +188,7 @@ impl EntryRun<'_> {
         let number = if planted::is(Bug::PositionWithoutOpNumber) { 0 } else { self.next_op };
         let position = Position { index: self.index, op: number };
         self.next_op += 1;
+        self.wait = None;
         if op.code.is_group_wide() {
             group_op::apply(self.state, &op, position, reply).expect("the log's checksums held");
             // § A slot came with a later time: what the rest of the entry does to it must not be earlier. The same on replay, which skips no such op.
@@ -176,11 +196,14 @@ impl EntryRun<'_> {
         } else {
             self.apply_to_bucket(&op, position, reply);
         }
+        if self.state.waiters.is_in_use() && self.wait.is_none() {
+            self.state.waiters.note_applied(Outline::of(&op));
+        }
         Ok(())
     }
 
-    fn apply_to_bucket(&self, op: &Op, position: Position, reply: &mut Reply) {
-        match op::apply(op, position, self.stamp, &self.state.keyspace, reply) {
+    fn apply_to_bucket(&mut self, op: &Op, position: Position, reply: &mut Reply) {
+        match op::apply_or_wait(op, position, self.stamp, &self.state.keyspace, reply, &mut self.wait) {
             Applied::Done(()) => (),
             // § A bucket restored from a snapshot may already hold this op.
             Applied::Skipped => (),
@@ -189,11 +212,13 @@ impl EntryRun<'_> {
         }
     }
 
-    /// § Answered in log order, by the log's own time: a ride-along read never consults a clock. What takes long to compute is handed
-    /// back.
+    /// § Answered in log order, by the log's own time: a ride-along read never consults a clock. What takes long to
+    /// compute is handed back.
     fn read(
-        &self,
-        (row, args, key_slot): (&'static Row, &OwnedArgs, KeySlot),
+        &mut self,
+        target: Target,
+        args: &OwnedArgs,
+        database: u8,
         marking: Marking,
         reply: &mut Reply,
     ) -> Option<Box<Job>> {
@@ -201,17 +226,18 @@ impl EntryRun<'_> {
             WireError::ReplyTooLarge.reply(reply);
             return None;
         }
-        let Run::Read(read) = row.run else { unreachable!("only reads ride along") };
-        let time = Time { marking, ..Time::new(self.stamp, self.stamp) };
-        let outcome = self.state.keyspace.read(key_slot, |bucket| match bucket.state() {
-            SlotState::Owned => Some(read(&args.args(), bucket, time, reply)),
-            SlotState::Absent => None,
-        });
+        let (keyspace, time) = (&self.state.keyspace, Time { marking, ..Time::new(self.stamp, self.stamp) });
+        // Without an outcome the slot has left, and the empty reply re-routes the read.
+        let outcome;
+        if target.row.has(Flag::Blocking) {
+            (outcome, self.wait) = target.read_or_wait(&args.args(), keyspace, database, time, reply)?;
+        } else {
+            outcome = target.read(&args.args(), keyspace, database, time, reply)?;
+        }
         match outcome {
-            // The empty reply re-routes it.
-            None | Some(ReadOutcome::Done) => None,
-            Some(ReadOutcome::Due) => unreachable!("nothing is due at clock = stamp"),
-            Some(ReadOutcome::Compute(job)) => Some(job),
+            ReadOutcome::Done => None,
+            ReadOutcome::Due => unreachable!("nothing is due at clock = stamp"),
+            ReadOutcome::Compute(job) => Some(job),
         }
     }
 }
@@ -223,6 +249,7 @@ mod tests {
     use crate::keyspace::{HashSecret, Keyspace};
     use crate::protocol::Protocol;
     use crate::raft::state_machine::slots::{Attempt, MoveOp, checksum_of};
+    use crate::slot::KeySlot;
 
     #[test]
     fn what_follows_an_adoption_in_one_entry_has_the_time_that_came_with_it() {
@@ -234,7 +261,7 @@ mod tests {
         let (checksum, later) = (checksum_of(0, b""), Timestamp(1700));
         chunk.push_move(slot, &MoveOp::Adopt { id, attempt, number: 0, checksum, stamp: later }, b"");
         let ops = chunk.ops.freeze();
-        let mut run = EntryRun { state: &state, index: 1, seq: 1, stamp, ops, next_op: 0, warm_at: 9 };
+        let mut run = EntryRun { state: &state, index: 1, seq: 1, stamp, ops, next_op: 0, warm_at: 9, wait: None };
         for expected in [stamp, later] {
             run.apply_next(&mut Reply::discard()).expect("sound");
             assert_eq!(run.stamp, expected);

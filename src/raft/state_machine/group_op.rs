@@ -3,8 +3,8 @@
 //! § They expand at apply into one positioned step per bucket, so that replay over a snapshot skips exactly the buckets that
 //! hold the op already. Ownership is group-wide state, captured with the snapshot, and is replayed without skipping.
 
-use crate::command::OpCode;
 use crate::command::op::{DamagedBody, Op, OpReader, OpWriter};
+use crate::command::{OpCode, WireError};
 use crate::keyspace::{Position, SlotState};
 use crate::protocol::Reply;
 use crate::raft::proposal::Chunk;
@@ -25,8 +25,15 @@ impl Chunk {
 
     /// FLUSHALL: every bucket of the group is emptied.
     pub fn push_flush(&mut self) {
-        let flush = self.push_op(OpCode::FLUSH, any_key_slot(), 0, |_| Ok(()));
-        flush.expect("this body cannot be refused");
+        // Below feature level 2 there is only database 0.
+        let code = if self.level >= OpCode::FLUSH_ALL.level() { OpCode::FLUSH_ALL } else { OpCode::FLUSH };
+        self.database = 0;
+        self.push_op(code, any_key_slot(), 0, |_| Ok(())).expect("the level allows this op");
+    }
+
+    /// FLUSHDB: the chunk's database is emptied in every bucket of the group.
+    pub fn push_flush_database(&mut self) -> Result<(), WireError> {
+        self.push_op(OpCode::FLUSH, any_key_slot(), 0, |_| Ok(()))
     }
 }
 
@@ -41,8 +48,11 @@ pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply)
         OpCode::FOUND => found(state, OpReader::new(&op.body).bytes()?)?,
         OpCode::MOVE => move_op::apply(state, op, position)?,
         // § Keys that wait for a move's outcome would survive it: nothing happens, and the empty reply has it tried again.
-        OpCode::FLUSH if state.read_slots(|slots| slots.unsettled_count() > 0) => return Ok(()),
-        OpCode::FLUSH => KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position)),
+        OpCode::FLUSH | OpCode::FLUSH_ALL if state.read_slots(|slots| slots.unsettled_count() > 0) => return Ok(()),
+        OpCode::FLUSH => {
+            KeySlot::all().for_each(|key_slot| state.keyspace.flush_database(key_slot, op.database, position))
+        }
+        OpCode::FLUSH_ALL => KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position)),
         other => unreachable!("{other:?} is no group-wide op"),
     }
     reply.ok();

@@ -16,7 +16,7 @@ use crate::metrics::GroupMetrics;
 use crate::planted::{self, Bug};
 use crate::raft::batch::Origin;
 use crate::raft::lease::LeaseCell;
-use crate::raft::proposal::Pending;
+use crate::raft::proposal::{Pending, Waiters};
 use crate::raft::state_machine::slots::SlotTable;
 use crate::raft::types::{LeaderId, LogId, StoredMembership};
 use crate::slot::Slot;
@@ -29,6 +29,7 @@ pub struct GroupState {
     pub clock: GroupClock,
     pub lease: Arc<LeaseCell>,
     pub pending: Pending,
+    pub waiters: Waiters,
     /// Woken when an entry of a new leader id is applied: a new leader's lease may start.
     pub leader_applied: Notify,
     pub metrics: GroupMetrics,
@@ -104,6 +105,7 @@ impl GroupState {
             clock: GroupClock::default(),
             lease: Arc::default(),
             pending: Pending::default(),
+            waiters: Waiters::default(),
             leader_applied: Notify::new(),
             metrics: GroupMetrics::new(id.0),
             heard_commit: Arc::default(),

@@ -64,6 +64,10 @@ impl<'a> Output<'a> {
         (&mut self.reply, &self.stream)
     }
 
+    pub fn stream(&self) -> &WriteHalf<'a> {
+        &self.stream
+    }
+
     /// Takes the turn's replies back if they are these, and all that is unsent.
     pub fn withhold(&mut self, replies: &[u8]) -> bool {
         let is_all = self.waiting.is_empty() && self.reply.buffer()[..] == *replies;

@@ -38,6 +38,8 @@ pub struct Session {
     pub authenticated: bool,
     pub reply_mode: ReplyMode,
     pub protocol: Protocol,
+    /// SELECT.
+    pub database: u8,
     /// Groups that this connection has written to, for WAIT, and the entry that answered it last in each.
     pub written: Vec<(GroupId, Option<u64>)>,
     /// Since when a transaction is refused, until EXEC or DISCARD is; see `server/pipeline/request_pipeline.rs`.
@@ -56,6 +58,7 @@ impl Session {
             authenticated: !password_needed,
             reply_mode: ReplyMode::On,
             protocol: Protocol::Resp2,
+            database: 0,
             written: Vec::new(),
             refused: None,
             notifications: None,
@@ -97,6 +100,11 @@ impl Session {
         self.client.switches.resp3.store(protocol == Protocol::Resp3, Ordering::Relaxed);
     }
 
+    pub fn select(&mut self, database: u8) {
+        self.database = database;
+        self.client.switches.database.store(database, Ordering::Relaxed);
+    }
+
     /// RESET: as if the client had just connected.
     pub fn reset(&mut self, shared: &Shared) {
         self.authenticated = shared.is_open_to(self.client.addr.ip());
@@ -106,6 +114,7 @@ impl Session {
         }
         self.refused = None;
         self.set_protocol(Protocol::Resp2);
+        self.select(0);
         let switches = &self.client.switches;
         for switch in [&switches.no_evict, &switches.no_touch, &switches.readonly] {
             switch.store(false, Ordering::Relaxed);

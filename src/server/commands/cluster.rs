@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use crate::clock::Timestamp;
 use crate::cluster::{ClusterView, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology};
 use crate::command::{ClusterCommand, WireError, integer_argument};
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Bucket, Keyspace};
 use crate::protocol::{Args, Reply};
 use crate::raft::{NoLeader, PeerState, Replication};
 use crate::server::commands::cluster_change::{self, registered};
@@ -182,7 +182,11 @@ async fn read_key_slot<T>(
 
 async fn count_keys(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let key_slot = key_slot_argument(&args[2])?.ok_or(WireError::InvalidSlot)?;
-    let count = read_key_slot(key_slot, context, |keyspace| keyspace.keys_in_slot(key_slot)).await?.unwrap_or(0);
+    let database = context.session.database;
+    let count =
+        read_key_slot(key_slot, context, |keyspace| keyspace.read_owned(key_slot, database, Bucket::len).unwrap_or(0))
+            .await?
+            .unwrap_or(0);
     context.reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
     Ok(())
 }
@@ -191,7 +195,8 @@ async fn list_keys(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<
     let key_slot = key_slot_argument(&args[2])?;
     let count = usize::try_from(integer_argument(&args[3])?).ok();
     let (Some(key_slot), Some(count)) = (key_slot, count) else { return Err(WireError::InvalidSlotOrCount) };
-    let keys = read_key_slot(key_slot, context, |keyspace| keyspace.list_slot(key_slot, count)).await?;
+    let database = context.session.database;
+    let keys = read_key_slot(key_slot, context, |keyspace| keyspace.list_slot_of(database, key_slot, count)).await?;
     let keys = keys.unwrap_or_default();
     context.reply.array(keys.len());
     keys.iter().for_each(|key| context.reply.bulk(key));

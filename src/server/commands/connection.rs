@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::clock::Timestamp;
-use crate::command::{WireError, integer_argument, parse_integer};
+use crate::command::{WireError, database_argument, parse_integer};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::server::client::Session;
 use crate::server::commands::context::{CommandContext, REDIS_VERSION};
@@ -21,16 +21,13 @@ pub fn ping(args: &Args<'_>, context: &mut CommandContext<'_>) {
 }
 
 pub fn select(args: &Args<'_>, context: &mut CommandContext<'_>) {
-    match parse_database(&args[1]) {
-        Ok(0) => context.reply.ok(),
-        Ok(_) => WireError::SelectInCluster.reply(context.reply),
+    match database_argument(&args[1]) {
+        Ok(database) => {
+            context.session.select(database);
+            context.reply.ok();
+        }
         Err(error) => error.reply(context.reply),
     }
-}
-
-fn parse_database(word: &[u8]) -> Result<i32, WireError> {
-    let number = integer_argument(word)?;
-    i32::try_from(number).map_err(|_| WireError::OutOfRange { min: i64::from(i32::MIN), max: i64::from(i32::MAX) })
 }
 
 pub fn time(context: &mut CommandContext<'_>) {

@@ -7,7 +7,7 @@ use crate::server::client::Session;
 use crate::server::state::Shared;
 
 /// The version whose behaviour clients may count on; the node's own is printed beside it.
-pub const REDIS_VERSION: &str = "7.2.4";
+pub const REDIS_VERSION: &str = "7.4.0";
 
 /// What a command may look at and change.
 #[derive(Debug)]

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::GroupId;
+use crate::keyspace::{DATABASE_COUNT, KeyCounts};
 use crate::metrics::CommandCounts;
 use crate::server::state::{ClientFilter, Shared};
 use crate::server::stats::{PerSecond, UsageFigures};
@@ -170,7 +171,7 @@ pub struct GroupFigures {
     pub term: u64,
     pub applied_index: u64,
     pub keys: u64,
-    pub keys_with_ttl: u64,
+    pub databases: [KeyCounts; DATABASE_COUNT],
     pub keyspace_bytes: u64,
     pub expired: u64,
     pub evicted: u64,
@@ -337,7 +338,7 @@ fn groups(shared: &Shared) -> Vec<GroupFigures> {
             term: group.term(),
             applied_index: group.applied_index(),
             keys: counters.keys,
-            keys_with_ttl: counters.keys_with_ttl,
+            databases: std::array::from_fn(|database| group.keyspace().key_counts(database as u8)),
             keyspace_bytes: counters.bytes,
             expired: counters.expired,
             evicted: counters.evicted,

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 
+use crate::keyspace::DATABASE_COUNT;
 use crate::server::commands::context::REDIS_VERSION;
 use crate::server::commands::info_figures::{Figures, Section, ratio};
 
@@ -370,10 +371,12 @@ fn latency_stats(figures: &Figures, text: &mut Text) {
 
 /// The keys of the groups that this node leads, so that the cluster's nodes add up; absent when there are none.
 fn keyspace(figures: &Figures, text: &mut Text) {
-    let keys: u64 = figures.led().map(|group| group.keys).sum();
-    let expires: u64 = figures.led().map(|group| group.keys_with_ttl).sum();
-    if keys > 0 {
-        text.line(format_args!("db0:keys={keys},expires={expires},avg_ttl=0"));
+    for database in 0..DATABASE_COUNT {
+        let keys: u64 = figures.led().map(|group| group.databases[database].keys).sum();
+        let expires: u64 = figures.led().map(|group| group.databases[database].keys_with_ttl).sum();
+        if keys > 0 {
+            text.line(format_args!("db{database}:keys={keys},expires={expires},avg_ttl=0"));
+        }
     }
 }
 

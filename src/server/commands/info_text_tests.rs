@@ -22,7 +22,10 @@ fn two_groups() -> Figures {
         term: 3,
         applied_index: 70,
         keys: 5,
-        keys_with_ttl: 2,
+        databases: std::array::from_fn(|database| match database {
+            0 => crate::keyspace::KeyCounts { keys: 5, keys_with_ttl: 2 },
+            _ => Default::default(),
+        }),
         keyspace_bytes: 400,
         log_bytes: 90,
         covered_log_bytes: 30,

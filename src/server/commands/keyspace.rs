@@ -13,18 +13,19 @@ use crate::cluster::GroupId;
 use crate::command::WireError;
 use crate::keyspace::Time;
 use crate::protocol::{Args, Protocol, Reply};
-use crate::raft::{Chunk, ChunkOutcome, Group};
+use crate::raft::{ChunkOutcome, Group};
 use crate::random;
 use crate::server::client::{Flow, whole_reply_bytes_max};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{ReadAllError, read_all, read_led, settled_groups};
-use crate::server::commands::scan::{SLICE_KEYS, append_keys, read_slice};
+use crate::server::commands::scan::{KeyFilter, SLICE_KEYS, append_keys, read_slice};
 use crate::server::state::Shared;
 
 /// Not a picture of one instant: keys written meanwhile may or may not be there, all others are.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let protocol = context.reply.protocol();
-    let found = read_whole(context.shared, |groups| find_keys(&args[1], groups, protocol, context.shared)).await;
+    let filter = KeyFilter { database: context.session.database, pattern: Some(&args[1]), type_name: None };
+    let found = read_whole(context.shared, |groups| find_keys(filter, groups, protocol, context.shared)).await;
     match found {
         Ok((count, mut found)) => {
             context.reply.array(count);
@@ -67,7 +68,7 @@ where
 
 /// The keys, and how many they are.
 async fn find_keys(
-    pattern: &[u8],
+    filter: KeyFilter<'_>,
     groups: Vec<Arc<Group>>,
     protocol: Protocol,
     shared: &Shared,
@@ -76,7 +77,7 @@ async fn find_keys(
     let mut count = 0;
     let mut cursor = 0;
     loop {
-        let slice = read_slice(&groups, cursor, SLICE_KEYS, Some(pattern)).await?;
+        let slice = read_slice(&groups, cursor, SLICE_KEYS, filter).await?;
         count += slice.keys.len();
         append_keys(slice.keys, &mut found, whole_reply_bytes_max(shared))?;
         cursor = slice.next;
@@ -88,23 +89,24 @@ async fn find_keys(
 }
 
 pub async fn database_size(context: &mut CommandContext<'_>) {
-    match read_whole(context.shared, count_keys).await {
+    let database = context.session.database;
+    match read_whole(context.shared, |groups| count_keys(groups, database)).await {
         Ok(count) => context.reply.integer(i64::try_from(count).unwrap_or(i64::MAX)),
         Err(error) => error.reply(context.reply),
     }
 }
 
-async fn count_keys(groups: Vec<Arc<Group>>) -> Result<u64, ReadAllError> {
+async fn count_keys(groups: Vec<Arc<Group>>, database: u8) -> Result<u64, ReadAllError> {
     let mut count = 0;
     for group in &groups {
-        count += read_led(group, |group| group.keyspace().counters().keys).await?;
+        count += read_led(group, |group| group.keyspace().key_counts(database).keys).await?;
     }
     Ok(count)
 }
 
 pub async fn random_key(context: &mut CommandContext<'_>) {
-    let seed = random::draw_u64();
-    let draw = |groups| draw_key(groups, seed);
+    let (database, seed) = (context.session.database, random::draw_u64());
+    let draw = |groups| draw_key(groups, database, seed);
     let drawn = match read_all(context.shared, draw).await {
         // A slot on its way from one group to another may have been in neither.
         Ok(None) => read_whole(context.shared, draw).await,
@@ -118,12 +120,12 @@ pub async fn random_key(context: &mut CommandContext<'_>) {
 }
 
 /// Groups are drawn by their number of keys.
-async fn draw_key(groups: Vec<Arc<Group>>, seed: u64) -> Result<Option<Bytes>, ReadAllError> {
-    let counts: Vec<u64> = groups.iter().map(|group| group.keyspace().counters().keys).collect();
+async fn draw_key(groups: Vec<Arc<Group>>, database: u8, seed: u64) -> Result<Option<Bytes>, ReadAllError> {
+    let counts: Vec<u64> = groups.iter().map(|group| group.keyspace().key_counts(database).keys).collect();
     let (before, from) = groups.split_at(drawn_index(&counts, seed));
     // The others only if the drawn one had no key left.
     for group in from.iter().chain(before) {
-        if let Some(key) = read_led(group, |group| draw_from(group, seed)).await? {
+        if let Some(key) = read_led(group, |group| draw_from(group, database, seed)).await? {
             return Ok(Some(key));
         }
     }
@@ -144,20 +146,20 @@ fn drawn_index(counts: &[u64], seed: u64) -> usize {
 }
 
 /// § Keys past due are passed over while there are others, but if there is nothing else one is given rather than claimed gone.
-fn draw_from(group: &Group, seed: u64) -> Option<Bytes> {
+fn draw_from(group: &Group, database: u8, seed: u64) -> Option<Bytes> {
     let time = group.time();
-    let drawn = group.keyspace().random_key(seed, time);
-    drawn.or_else(|| group.keyspace().random_key(seed, Time { clock: time.stamp, ..time }))
+    let drawn = group.keyspace().random_key_of(database, seed, time);
+    drawn.or_else(|| group.keyspace().random_key_of(database, seed, Time { clock: time.stamp, ..time }))
 }
 
-/// FLUSHALL and FLUSHDB; there is one database. ASYNC and SYNC are the same: memory is given back in the background.
-pub async fn flush(args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
+/// FLUSHDB, or without a database FLUSHALL. ASYNC and SYNC are the same: memory is given back in the background.
+pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandContext<'_>) -> Flow {
     let known = |word: &[u8]| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async");
     if args.len() > 2 || args.get(1).is_some_and(|word| !known(word)) {
         WireError::Syntax.reply(context.reply);
         return Flow::Continue;
     }
-    match flush_led(context.shared, context.session.protocol).await {
+    match flush_led(context.shared, database, context.session.protocol).await {
         Flush::Done => context.reply.ok(),
         Flush::Refused(error) => error.reply(context.reply),
         // § Neither OK nor an error would be true.
@@ -178,7 +180,7 @@ enum Flush {
 /// § A group that is emptied is written to again at once, and a second op would take with it what was acknowledged since: per key there is one moment at
 /// which it goes. So whether a slot has changed its group must be known before an op is submitted, and is: with nothing unsettled and
 /// no departure, one that moves is frozen, and adopted by a group of this node, by ops that are queued behind.
-async fn flush_led(shared: &Shared, protocol: Protocol) -> Flush {
+async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) -> Flush {
     let give_up = Instant::now() + shared.config.park_time_max();
     // Of each group, how many slots had left it when the first was to be emptied.
     let mut departed: BTreeMap<GroupId, u64> = BTreeMap::new();
@@ -209,7 +211,7 @@ async fn flush_led(shared: &Shared, protocol: Protocol) -> Flush {
             departed = groups.iter().map(|group| (group.id(), group.departures())).collect();
         }
         let is_left = |group: &&Arc<Group>| departed.contains_key(&group.id()) && !emptied.contains(&group.id());
-        let submitted = groups.iter().filter(is_left).map(|group| empty(group, protocol));
+        let submitted = groups.iter().filter(is_left).map(|group| empty(group, database, protocol));
         for (group, outcome) in join_all(submitted).await {
             match outcome {
                 // § A slot may have left before the op.
@@ -239,14 +241,19 @@ enum Emptied {
     Unknown,
 }
 
-async fn empty(group: &Group, protocol: Protocol) -> (GroupId, Emptied) {
-    let mut chunk = Chunk::new(protocol);
-    chunk.push_flush();
+async fn empty(group: &Group, database: Option<u8>, protocol: Protocol) -> (GroupId, Emptied) {
+    let mut chunk = group.new_chunk(protocol).in_database(database.unwrap_or(0));
+    if database.is_none() {
+        chunk.push_flush();
+    } else if chunk.push_flush_database().is_err() {
+        // The feature level is too low for this database, so it has no keys.
+        return (group.id(), Emptied::Now { departures: group.departures() });
+    }
     let outcome = match group.submit(chunk).await {
         // § The empty reply: a slot waited for a move's outcome, and nothing was emptied.
         ChunkOutcome::Replied { ends, .. } if ends.last() == Some(&0) => Emptied::Not,
         ChunkOutcome::Replied { .. } => Emptied::Now { departures: group.departures() },
-        ChunkOutcome::Reroute => Emptied::Not,
+        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Emptied::Not,
         ChunkOutcome::Unknown => Emptied::Unknown,
     };
     (group.id(), outcome)

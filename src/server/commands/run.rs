@@ -11,7 +11,6 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
     match command {
         NodeCommand::Ping
         | NodeCommand::Echo
-        | NodeCommand::Select
         | NodeCommand::Time
         | NodeCommand::Lastsave
         | NodeCommand::Readonly
@@ -19,10 +18,13 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Asking
         | NodeCommand::Migrate
         | NodeCommand::Help => true,
-        // AUTH, HELLO, RESET and CLIENT REPLY change how the requests behind them are treated.
-        NodeCommand::Auth | NodeCommand::Hello | NodeCommand::Reset | NodeCommand::Quit | NodeCommand::Client(_) => {
-            false
-        }
+        // AUTH, HELLO, RESET, SELECT and CLIENT REPLY change how the requests behind them are treated.
+        NodeCommand::Auth
+        | NodeCommand::Hello
+        | NodeCommand::Reset
+        | NodeCommand::Select
+        | NodeCommand::Quit
+        | NodeCommand::Client(_) => false,
         NodeCommand::Keys
         | NodeCommand::Scan
         | NodeCommand::Randomkey
@@ -48,7 +50,6 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
     match command {
         NodeCommand::Ping => connection::ping(args, context),
         NodeCommand::Echo => context.reply.bulk(&args[1]),
-        NodeCommand::Select => connection::select(args, context),
         NodeCommand::Time => connection::time(context),
         NodeCommand::Lastsave => connection::last_save(context),
         NodeCommand::Readonly => connection::set_readonly(context, true),
@@ -60,6 +61,7 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         NodeCommand::Auth
         | NodeCommand::Hello
         | NodeCommand::Reset
+        | NodeCommand::Select
         | NodeCommand::Quit
         | NodeCommand::Client(_)
         | NodeCommand::Keys
@@ -88,6 +90,7 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Auth => connection::auth(args, context),
         NodeCommand::Hello => connection::hello(args, context),
         NodeCommand::Reset => connection::reset(context),
+        NodeCommand::Select => connection::select(args, context),
         NodeCommand::Quit => {
             context.reply.ok();
             return Flow::Close;
@@ -98,7 +101,8 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Scan => scan::scan(args, context).await,
         NodeCommand::Randomkey => keyspace::random_key(context).await,
         NodeCommand::Dbsize => keyspace::database_size(context).await,
-        NodeCommand::Flushall | NodeCommand::Flushdb => return keyspace::flush(args, context).await,
+        NodeCommand::Flushall => return keyspace::flush(args, None, context).await,
+        NodeCommand::Flushdb => return keyspace::flush(args, Some(context.session.database), context).await,
         NodeCommand::Wait => wait::wait(args, context).await,
         NodeCommand::Cluster(which) => cluster::run(which, args, context).await,
         NodeCommand::Info => info::info(args, context),
@@ -111,7 +115,6 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Shutdown => return observe::shutdown(args, context),
         NodeCommand::Ping
         | NodeCommand::Echo
-        | NodeCommand::Select
         | NodeCommand::Time
         | NodeCommand::Lastsave
         | NodeCommand::Readonly

@@ -50,15 +50,22 @@ pub struct Slice {
 #[derive(Debug, PartialEq, Eq)]
 struct ScanOptions<'a> {
     cursor: u64,
-    pattern: Option<&'a [u8]>,
     count: usize,
-    /// False when TYPE names a type that no key has.
-    any_type: bool,
+    filter: KeyFilter<'a>,
+}
+
+/// Which keys a scan returns.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct KeyFilter<'a> {
+    pub database: u8,
+    pub pattern: Option<&'a [u8]>,
+    pub type_name: Option<&'a [u8]>,
 }
 
 pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let outcome = async {
-        let options = parse(args)?;
+        let mut options = parse(args)?;
+        options.filter.database = context.session.database;
         read_all(context.shared, |groups| collect(&options, &context.shared.scan_marks, groups)).await
     };
     match outcome.await {
@@ -111,10 +118,8 @@ async fn collect_from(position: u64, options: &ScanOptions<'_>, groups: &[Arc<Gr
     let mut left = options.count;
     while left > 0 {
         let step = left.min(SLICE_KEYS);
-        let slice = read_slice(groups, all.next, step, options.pattern).await?;
-        if options.any_type {
-            all.keys.extend(slice.keys);
-        }
+        let slice = read_slice(groups, all.next, step, options.filter).await?;
+        all.keys.extend(slice.keys);
         all.next = slice.next;
         if all.next == 0 {
             break;
@@ -143,13 +148,13 @@ pub async fn read_slice(
     groups: &[Arc<Group>],
     position: u64,
     count: usize,
-    pattern: Option<&[u8]>,
+    filter: KeyFilter<'_>,
 ) -> Result<Slice, ReadAllError> {
     let mut parts = Vec::with_capacity(groups.len());
     for group in groups {
-        let Slice { mut keys, next } = read_led(group, |group| read_part(group, position, count)).await?;
+        let Slice { mut keys, next } = read_led(group, |group| read_part(group, position, count, filter)).await?;
         // § Not under the bucket's lock, nor as often as the group is read: a pattern may be long at work on a long key.
-        if let Some(pattern) = pattern {
+        if let Some(pattern) = filter.pattern {
             keys = matching(keys, pattern).await?;
         }
         parts.push(Slice { keys, next });
@@ -173,16 +178,18 @@ async fn matching(keys: Vec<Bytes>, pattern: &[u8]) -> Result<Vec<Bytes>, WireEr
     Ok(matched)
 }
 
-fn read_part(group: &Group, position: u64, count: usize) -> Slice {
+fn read_part(group: &Group, position: u64, count: usize, filter: KeyFilter<'_>) -> Slice {
     // § Dead are only keys that the log has passed, not those past due by the clock alone.
     let stamp = group.time().stamp;
     let mut keys = Vec::new();
-    let next = group.keyspace().scan(ScanCursor(position), |_| true, count, &mut |_, entry| {
-        let dead = entry.expire_at().is_some_and(|at| at <= stamp);
-        if !dead {
-            keys.push(entry.shared_key());
-        }
-    });
+    let next =
+        group.keyspace().scan_database(filter.database, ScanCursor(position), |_| true, count, &mut |_, entry| {
+            let dead = entry.expire_at().is_some_and(|at| at <= stamp);
+            let has_type = |name: &[u8]| name.eq_ignore_ascii_case(entry.value_type().text().as_bytes());
+            if !dead && filter.type_name.is_none_or(has_type) {
+                keys.push(entry.shared_key());
+            }
+        });
     Slice { keys, next: next.0 }
 }
 
@@ -221,7 +228,7 @@ fn parse<'a>(args: &Args<'a>) -> Result<ScanOptions<'a>, WireError> {
     let word = if args[1].is_empty() { &b"0"[..] } else { &args[1] };
     let parse = |text: &str| text.parse().or_else(|_| text.parse::<i64>().map(i64::cast_unsigned)).ok();
     let cursor: u64 = std::str::from_utf8(word).ok().and_then(parse).ok_or(WireError::InvalidCursor)?;
-    let mut options = ScanOptions { cursor, pattern: None, count: COUNT_DEFAULT, any_type: true };
+    let mut options = ScanOptions { cursor, count: COUNT_DEFAULT, filter: KeyFilter::default() };
     let mut index = 2;
     while let Some(word) = args.get(index) {
         let Some(value) = args.get(index + 1) else { return Err(WireError::Syntax) };
@@ -230,9 +237,9 @@ fn parse<'a>(args: &Args<'a>) -> Result<ScanOptions<'a>, WireError> {
             options.count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or(WireError::Syntax)?;
             options.count = options.count.min(SCAN_KEYS_MAX);
         } else if word.eq_ignore_ascii_case(b"match") {
-            options.pattern = Some(value);
+            options.filter.pattern = Some(value);
         } else if word.eq_ignore_ascii_case(b"type") {
-            options.any_type = value.eq_ignore_ascii_case(b"string");
+            options.filter.type_name = Some(value);
         } else {
             return Err(WireError::Syntax);
         }

@@ -31,11 +31,15 @@ fn key(text: &str) -> Bytes {
 fn options_are_read_in_any_order_and_case() {
     with_args("SCAN 17 type String COUNT 5 match a*", |args| {
         let options = parse(args).unwrap();
-        let expected = ScanOptions { cursor: 17, pattern: Some(b"a*"), count: 5, any_type: true };
+        let expected = ScanOptions {
+            cursor: 17,
+            count: 5,
+            filter: KeyFilter { database: 0, pattern: Some(b"a*"), type_name: Some(b"string") },
+        };
         assert_eq!(options, expected);
     });
     with_args("SCAN ", |args| assert_eq!(parse(args).unwrap().cursor, 0));
-    with_args("SCAN 0 TYPE hash", |args| assert!(!parse(args).unwrap().any_type));
+    with_args("SCAN 0 TYPE hash", |args| assert_eq!(parse(args).unwrap().filter.type_name, Some(&b"hash"[..])));
     with_args("SCAN 0 COUNT 9223372036854775807", |args| assert_eq!(parse(args).unwrap().count, SCAN_KEYS_MAX));
 }
 

@@ -13,7 +13,7 @@ use crate::command::WireError;
 use crate::protocol::{Replies, Reply};
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
 use crate::server::client::{Place, Session};
-use crate::server::pipeline::dispatch::finds_no_space;
+use crate::server::pipeline::dispatch::refusal_at;
 use crate::server::pipeline::request_batch::{Job, Pass, Stretch, Task, Trust, is_of_load};
 use crate::server::state::{Routed, Shared, wait_for_route};
 
@@ -163,7 +163,7 @@ impl Stretch {
                 self.jobs.extend(jobs.into_iter().map(|ChunkJob { item, job }| Job { step: items[item], job }));
             }
             // § None of it happened: all of the chunk stays pending and is routed again, in order, and planned again.
-            ChunkOutcome::Reroute => (),
+            ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => (),
             ChunkOutcome::Unknown => items.iter().for_each(|step| self.steps[*step].place = Place::Unknown),
         }
     }
@@ -202,11 +202,11 @@ impl Stretch {
     async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, give_up: Instant) {
         for step in again.iter().filter(|step| self.steps[**step].place == Place::Pending).copied().collect::<Vec<_>>()
         {
-            let Task::Keyed { row, key_slot, .. } = self.steps[step].task else { continue };
-            let routed = wait_for_route(key_slot, pass.bytes.len(), pass.shared, give_up).await;
+            let Task::Keyed { target, .. } = self.steps[step].task else { continue };
+            let routed = wait_for_route(target.key_slot, pass.bytes.len(), pass.shared, give_up).await;
             let args = pass.requests.get(self.steps[step].request, pass.bytes);
             let error = match routed {
-                Routed::Local(group) if finds_no_space(row, &args, &group, pass.shared) => WireError::DiskFull,
+                Routed::Local(group) if let Some(error) = refusal_at(&group, target, &args, pass.shared) => error,
                 Routed::Local(group) if Instant::now() < give_up => {
                     let routed_to = self.load_of(group, pass.shared, pass.session);
                     if let Task::Keyed { load, .. } = &mut self.steps[step].task {
@@ -227,7 +227,7 @@ impl Stretch {
 /// Runs `work` where it blocks nobody, once there is a permit for it.
 ///
 /// § The work gives the permit back, not who waits for it: it goes on when a client has gone.
-async fn compute<T: Send + 'static>(
+pub async fn compute<T: Send + 'static>(
     permits: &Arc<Semaphore>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {

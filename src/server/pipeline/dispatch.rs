@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::command::{self, Flag, NodeCommand, Row, Run, WireError};
+use crate::command::{self, Category, Flag, NodeCommand, Row, Run, Target, WireError};
 use crate::protocol::Args;
 use crate::raft::{Group, Route};
 use crate::server::client::Session;
@@ -12,11 +12,13 @@ use crate::server::commands;
 use crate::server::state::{Paused, Shared, moved};
 use crate::slot::KeySlot;
 
+/// The longest blocking command. Its attempts are added to entries of other commands.
+const BLOCKING_BYTES_MAX: usize = 32 << 20;
+
 /// A request for keys that this node's replica of a group answers.
 #[derive(Debug)]
 pub struct Keyed {
-    pub row: &'static Row,
-    pub key_slot: KeySlot,
+    pub target: Target,
     pub group: Arc<Group>,
 }
 
@@ -39,6 +41,8 @@ pub enum Dispatch {
         command: NodeCommand,
     },
     Keyed(Keyed),
+    /// A command that may wait for its keys; it stands alone.
+    Blocking(Target),
     /// The group has no leader that is known: waits.
     Park(KeySlot),
     /// CLIENT PAUSE holds it back.
@@ -81,7 +85,10 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispatch
 #[cold]
 fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispatch {
     let outcome = dispatch_row(row, args, shared);
-    let would_run = matches!(outcome, Dispatch::InPlace { .. } | Dispatch::Alone { .. } | Dispatch::Keyed(_));
+    let would_run = matches!(
+        outcome,
+        Dispatch::InPlace { .. } | Dispatch::Alone { .. } | Dispatch::Keyed(_) | Dispatch::Blocking(_)
+    );
     if would_run { Dispatch::Paused(row) } else { outcome }
 }
 
@@ -122,8 +129,20 @@ fn bytes_of(args: &Args<'_>) -> usize {
     args.iter().map(<[u8]>::len).sum()
 }
 
+/// Why the group that a request is routed to cannot take it now. § This is decided before anything is proposed, so a
+/// refused write certainly does not happen.
+pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Shared) -> Option<WireError> {
+    if target.is_joint && !shared.has_single_group() {
+        Some(WireError::CrossSlot)
+    } else if finds_no_space(target.row, args, group, shared) {
+        Some(WireError::DiskFull)
+    } else {
+        None
+    }
+}
+
 /// A write that could not be logged.
-pub fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, shared: &Shared) -> bool {
+fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, shared: &Shared) -> bool {
     is_write(row) && (group.refuses_writes() || !shared.replication.space().fits(bytes_of(args) as u64))
 }
 
@@ -139,17 +158,39 @@ fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispat
     if bytes_of(args) > command::op::ARGUMENT_BYTES_MAX {
         return refused(WireError::CommandTooLarge);
     }
-    match command::key_slot_of(row, args) {
-        Err(error) => refused(error),
-        // Every row that reads or writes names a key; `resolve` has counted the words.
-        Ok(None) => refused(WireError::WrongArity(row.name)),
-        Ok(Some(key_slot)) => match shared.replication.route(key_slot) {
-            // § Refused before anything is proposed, so that it certainly does not happen.
-            Route::Local(group) if finds_no_space(row, args, &group, shared) => refused(WireError::DiskFull),
-            Route::Local(group) => Dispatch::Keyed(Keyed { row, key_slot, group }),
-            Route::Moved(address) => refused(moved(key_slot, &address)),
-            Route::Park => Dispatch::Park(key_slot),
-            Route::Down => refused(WireError::ClusterDown),
+    let target = match target_of(row, args, shared) {
+        Ok(target) => target,
+        Err(error) => return refused(error),
+    };
+    match shared.replication.route(target.key_slot) {
+        Route::Local(group) => match refusal_at(&group, target, args, shared) {
+            Some(error) => refused(error),
+            None if !may_block(row, args) => Dispatch::Keyed(Keyed { target, group }),
+            None if bytes_of(args) > BLOCKING_BYTES_MAX => refused(WireError::BlockingCommandTooLarge),
+            None => Dispatch::Blocking(target),
         },
+        Route::Moved(address) => refused(moved(target.key_slot, &address)),
+        Route::Park => Dispatch::Park(target.key_slot),
+        Route::Down => refused(WireError::ClusterDown),
     }
+}
+
+fn target_of(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Result<Target, WireError> {
+    let refusal = match (command::key_slot_of(row, args), command::check_reach(row, args)) {
+        (Ok(Some(key_slot)), Ok(())) => return Ok(Target { row, key_slot, is_joint: false }),
+        // Every row that reads or writes names a key; `resolve` has counted the words.
+        (Ok(None), Ok(())) => return Err(WireError::WrongArity(row.name)),
+        (Err(error @ WireError::CrossSlot), _) | (Ok(_), Err(error)) => error,
+        (Err(error), _) => return Err(error),
+    };
+    if !shared.has_single_group() {
+        return Err(refusal);
+    }
+    Ok(Target { row, key_slot: command::key_slots_of(row, args)?[0], is_joint: true })
+}
+
+/// Whether the request may wait. XREAD and XREADGROUP do so only with BLOCK.
+fn may_block(row: &Row, args: &Args<'_>) -> bool {
+    row.has(Flag::Blocking)
+        && (!row.categories.contains(&Category::Stream) || args.iter().any(|word| word.eq_ignore_ascii_case(b"block")))
 }

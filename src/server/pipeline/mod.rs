@@ -4,6 +4,7 @@
 //! reads and plans the writes between two barriers (commands that wait for everything before them). `completion`
 //! waits for commits, ReadIndex and leaders.
 
+mod blocking;
 mod completion;
 mod dispatch;
 mod request_batch;

@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::command::{self, NodeCommand, ReadFn, ReadOutcome, Row, Run, WireError};
+use crate::command::op::OpWriter;
+use crate::command::{self, NodeCommand, ReadOutcome, Row, Run, Target, WireError};
 use crate::config::ReadMode;
-use crate::keyspace::{Marking, SlotState, Time};
+use crate::keyspace::{Marking, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply, Requests};
 use crate::raft::{CHUNK_BYTES_MAX, Chunk, Group, LeaseGuard};
@@ -39,8 +40,7 @@ pub enum Task {
     },
     /// `load` is an index into [`Stretch::loads`].
     Keyed {
-        row: &'static Row,
-        key_slot: KeySlot,
+        target: Target,
         load: usize,
     },
 }
@@ -79,6 +79,7 @@ pub struct Load {
     /// A write needs a higher feature level, so the next pass should wait for a rise that is under way.
     pub needs_level: bool,
     protocol: Protocol,
+    database: u8,
 }
 
 /// A read whose values were taken under the lock and whose work is still to be done.
@@ -150,9 +151,9 @@ impl Stretch {
     }
 
     pub fn push_keyed(&mut self, request: usize, keyed: Keyed, shared: &Shared, session: &Session) {
-        let Keyed { row, key_slot, group } = keyed;
+        let Keyed { target, group } = keyed;
         let load = self.load_of(group, shared, session);
-        self.push(request, Task::Keyed { row, key_slot, load });
+        self.push(request, Task::Keyed { target, load });
     }
 
     /// The open load of `group`, added if there is none.
@@ -165,9 +166,18 @@ impl Stretch {
             ReadMode::Lease => Trust::Lease,
             ReadMode::ReadIndex => Trust::NoLease,
         };
-        let protocol = session.protocol;
-        let chunk = group.new_chunk(protocol);
-        self.loads.push(Load { group, chunk, items: Vec::new(), trust, wrote: false, needs_level: false, protocol });
+        let (protocol, database) = (session.protocol, session.database);
+        let chunk = group.new_chunk(protocol).in_database(database);
+        self.loads.push(Load {
+            group,
+            chunk,
+            items: Vec::new(),
+            trust,
+            wrote: false,
+            needs_level: false,
+            protocol,
+            database,
+        });
         self.loads.len() - 1
     }
 
@@ -204,19 +214,19 @@ impl Stretch {
                     // It may have been CONFIG SET or CLIENT NO-TOUCH.
                     marking = self::marking(pass);
                 }
-                Task::Keyed { row, key_slot, load } => {
+                Task::Keyed { target, load } => {
                     let (load_index, load) = (*load, &mut self.loads[*load]);
                     let args = pass.requests.get(step.request, pass.bytes);
                     let before = load.chunk.bytes();
                     let words = args.len();
-                    let keyed = KeyedStep { index, row, key_slot: *key_slot, args, marking };
+                    let keyed = KeyedStep { index, target: *target, args, marking };
                     let lease = &mut leases[load_index];
                     let outcome = run_keyed(&keyed, load, &handles[load_index], lease, pass.reply);
                     chunk_bytes += load.chunk.bytes() - before;
                     match outcome {
                         KeyedOutcome::Answered => (),
                         KeyedOutcome::InChunk | KeyedOutcome::Pending => {
-                            later_words += if matches!(row.run, Run::Read(_)) { words } else { 0 };
+                            later_words += if matches!(target.row.run, Run::Read(_)) { words } else { 0 };
                             continue;
                         }
                         KeyedOutcome::Compute(job) => {
@@ -258,7 +268,7 @@ impl Stretch {
 
 impl Load {
     pub fn new_chunk(&self) -> Chunk {
-        self.group.new_chunk(self.protocol)
+        self.group.new_chunk(self.protocol).in_database(self.database)
     }
 }
 
@@ -307,8 +317,7 @@ fn marking(pass: &Pass<'_>) -> Marking {
 
 struct KeyedStep<'a> {
     index: usize,
-    row: &'static Row,
-    key_slot: KeySlot,
+    target: Target,
     args: Args<'a>,
     marking: Marking,
 }
@@ -329,25 +338,27 @@ fn run_keyed<'g>(
     lease: &mut Lease<'g>,
     reply: &mut Reply,
 ) -> KeyedOutcome {
-    match keyed.row.run {
-        Run::Write { .. } | Run::Logged { .. } => match plan_write(keyed, load) {
-            Ok(()) => {
-                load.wrote = true;
-                load.items.push(keyed.index);
-                KeyedOutcome::InChunk
+    match keyed.target.row.run {
+        Run::Write { .. } | Run::Logged { .. } => {
+            match load.chunk.push_write(keyed.target, &keyed.args, group.time().clock) {
+                Ok(()) => {
+                    load.wrote = true;
+                    load.items.push(keyed.index);
+                    KeyedOutcome::InChunk
+                }
+                // The level may be about to rise. As with a missing lease, the group's requests are run again, in order,
+                // and only that second pass refuses the write.
+                Err(WireError::FeatureLevel { .. }) if load.trust != Trust::Indexed => {
+                    (load.needs_level, *lease) = (true, Lease::Missing);
+                    KeyedOutcome::Pending
+                }
+                Err(error) => {
+                    error.reply(reply);
+                    KeyedOutcome::Answered
+                }
             }
-            // The level may be about to rise. As with a missing lease, the group's requests are run again, in order,
-            // and only that second pass refuses the write.
-            Err(WireError::FeatureLevel { .. }) if load.trust != Trust::Indexed => {
-                (load.needs_level, *lease) = (true, Lease::Missing);
-                KeyedOutcome::Pending
-            }
-            Err(error) => {
-                error.reply(reply);
-                KeyedOutcome::Answered
-            }
-        },
-        Run::Read(read) => {
+        }
+        Run::Read(_) => {
             // § A read behind a write of the same turn to the same group rides along with it, answered at apply in order.
             if !load.chunk.is_empty() && !planted::is(Bug::ReadOvertakesWrite) {
                 return ride_along(keyed, load);
@@ -355,7 +366,7 @@ fn run_keyed<'g>(
             if !lease.take(group) {
                 return KeyedOutcome::Pending;
             }
-            match read_locally(keyed, read, group, reply) {
+            match read_locally(keyed, group, load.database, reply) {
                 LocalRead::Answered => KeyedOutcome::Answered,
                 // § It could not be committed, or would use up what is kept for votes.
                 LocalRead::Due if group.refuses_expiry() => {
@@ -372,14 +383,8 @@ fn run_keyed<'g>(
     }
 }
 
-fn plan_write(keyed: &KeyedStep<'_>, load: &mut Load) -> Result<(), WireError> {
-    let (code, plan) = keyed.row.run.plan().expect("a write has a plan");
-    let now = load.group.time().clock;
-    load.chunk.push_op(code, keyed.key_slot, keyed.args.span(), |writer| plan(&keyed.args, now, writer))
-}
-
 fn ride_along(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
-    load.chunk.push_read(keyed.row, OwnedArgs::copy(&keyed.args), keyed.key_slot, keyed.marking);
+    load.chunk.push_targeted_read(keyed.target, OwnedArgs::copy(&keyed.args), keyed.marking);
     load.items.push(keyed.index);
     KeyedOutcome::InChunk
 }
@@ -387,21 +392,18 @@ fn ride_along(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
 /// § A read that finds a key past due by the clock does not answer "expired" by itself: the log deletes the key, and the read is
 /// answered behind that.
 fn ask_the_log(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
-    let keys = command::keys_of(keyed.row, &keyed.args);
-    load.chunk
-        .push_silent(command::OpCode::EXPIRE_DUE, keyed.key_slot, |writer| command::plan_expire_due(keys, writer));
+    for key in command::keys_of(keyed.target.row, &keyed.args) {
+        let body = |writer: &mut OpWriter<'_>| command::plan_expire_due([key], writer);
+        load.chunk.push_silent(command::OpCode::EXPIRE_DUE, KeySlot::of_key(key), body);
+    }
     ride_along(keyed, load)
 }
 
-fn read_locally(keyed: &KeyedStep<'_>, read: ReadFn, group: &Group, reply: &mut Reply) -> LocalRead {
+fn read_locally(keyed: &KeyedStep<'_>, group: &Group, database: u8, reply: &mut Reply) -> LocalRead {
     let (start, before) = (reply.len(), reply.total_len());
     // Taken for each read, not once a turn: a later read must not be answered at an earlier stamp than one before it.
     let time = Time { marking: keyed.marking, ..group.time() };
-    let outcome = group.keyspace().read(keyed.key_slot, |bucket| match bucket.state() {
-        // § Ownership is checked under the same lock as the values are read.
-        SlotState::Owned => Some(read(&keyed.args, bucket, time, reply)),
-        SlotState::Absent => None,
-    });
+    let outcome = keyed.target.read(&keyed.args, group.keyspace(), database, time, reply);
     let local = match outcome {
         Some(ReadOutcome::Done) if reply.total_len() - before > REPLY_BYTES_MAX => {
             reply.truncate(start);

@@ -15,10 +15,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::clock::Boottime;
-use crate::command::{NodeCommand, Row, WireError};
+use crate::command::{NodeCommand, Row, Target, WireError};
 use crate::protocol::{Args, Requests};
 use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Rest, Session, assemble, bytes_of, hung_up};
 use crate::server::commands::{self, CommandContext};
+use crate::server::pipeline::blocking::BlockingCommand;
 use crate::server::pipeline::completion::Patience;
 use crate::server::pipeline::dispatch::{Dispatch, dispatch};
 use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
@@ -45,6 +46,7 @@ enum Stop {
         row: &'static Row,
         command: NodeCommand,
     },
+    Blocking(Target),
     Parked(KeySlot),
     Paused(&'static Row),
     Transaction,
@@ -75,6 +77,12 @@ impl Turn<'_, '_> {
                             return Ok(Flow::Close);
                         }
                         next += 1;
+                    }
+                    Stop::Blocking(target) => {
+                        if self.run_blocking(next, target).await? == Flow::Close {
+                            return Ok(Flow::Close);
+                        }
+                        (next, patience) = (next + 1, Patience::default());
                     }
                     Stop::Parked(key_slot) => {
                         if self.park(next, key_slot, &mut patience).await == Parked::Refused {
@@ -139,6 +147,7 @@ impl Turn<'_, '_> {
                     continue;
                 }
                 Dispatch::Alone { row, command } => Stop::Alone { row, command },
+                Dispatch::Blocking(target) => Stop::Blocking(target),
                 Dispatch::Park(key_slot) => Stop::Parked(key_slot),
                 Dispatch::Paused(row) => Stop::Paused(row),
                 Dispatch::Transaction => Stop::Transaction,
@@ -221,7 +230,7 @@ impl Turn<'_, '_> {
         // Any of them: many clients begin each pipeline with the same key.
         let drawn = (began.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % steps.len().max(1);
         let slot = steps[drawn..].iter().chain(&steps[..drawn]).find_map(|step| match step.task {
-            Task::Keyed { key_slot, .. } => Some(key_slot.slot()),
+            Task::Keyed { target, .. } => Some(target.key_slot.slot()),
             _ => None,
         });
         if let Some(slot) = slot {
@@ -244,7 +253,7 @@ impl Turn<'_, '_> {
         let each_usec = i64::try_from(each.as_micros()).unwrap_or(i64::MAX);
         let ran = steps.iter().filter_map(|step| match step.task {
             Task::Refused { .. } => None,
-            Task::InPlace { row, .. } | Task::Keyed { row, .. } => Some((step.request, row)),
+            Task::InPlace { row, .. } | Task::Keyed { target: Target { row, .. }, .. } => Some((step.request, row)),
         });
         self.note_slow(each_usec, ran);
     }
@@ -317,6 +326,27 @@ impl Turn<'_, '_> {
         flow
     }
 
+    /// As in Redis, the time spent waiting does not count as the command's.
+    async fn run_blocking(&mut self, request: usize, target: Target) -> io::Result<Flow> {
+        let args = self.requests.get(request, self.bytes);
+        self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
+        self.shared.replication.slot_requests().note(target.key_slot.slot(), 1);
+        let mut command = BlockingCommand { shared: self.shared, session: self.session, output: self.output };
+        // Boxed, because its state would make every connection's task larger.
+        let Some(reply) = Box::pin(command.run(target, &args)).await? else { return Ok(Flow::Close) };
+        let failed = reply.first() == Some(&b'-');
+        if failed {
+            self.shared.stats.count_error(&reply);
+        }
+        self.shared.stats.count(target.row, if failed { Verdict::Failed } else { Verdict::Done }, Duration::ZERO);
+        self.note_slow(0, std::iter::once((request, target.row)));
+        self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
+        let mark = self.output.reply.len();
+        self.output.reply.append_raw(&reply);
+        self.mute(mark);
+        Ok(Flow::Continue)
+    }
+
     /// Runs a command that may wait; WAIT, which may do so for ever, ends when its client hangs up.
     async fn run_watched(&mut self, args: &Args<'_>, command: NodeCommand) -> Flow {
         let client = self.session.client.clone();
@@ -374,7 +404,7 @@ fn verdict(step: &Step, failed: bool) -> Option<(&'static Row, Verdict)> {
     let ran = if failed { Verdict::Failed } else { Verdict::Done };
     match &step.task {
         Task::Refused { row, .. } => row.map(|row| (row, Verdict::Rejected)),
-        Task::InPlace { row, .. } | Task::Keyed { row, .. } => Some((row, ran)),
+        Task::InPlace { row, .. } | Task::Keyed { target: Target { row, .. }, .. } => Some((row, ran)),
     }
 }
 /// As the client reads. One that reads nothing must not hold up a stop for as long as it likes.

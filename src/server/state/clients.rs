@@ -81,6 +81,7 @@ pub struct ClientSwitches {
     pub no_touch: AtomicBool,
     pub readonly: AtomicBool,
     pub resp3: AtomicBool,
+    pub database: AtomicU8,
 }
 
 /// Bytes a connection holds, as of its last turn.
@@ -115,6 +116,8 @@ pub struct Client {
     signal: AtomicU8,
     blocked: AtomicU8,
     wake: Notify,
+    /// Wakes a blocking command. The connection listens to `wake` at the same time.
+    interrupt: Notify,
 }
 
 /// Which clients CLIENT KILL and CLIENT LIST mean; every condition given must hold.
@@ -173,7 +176,14 @@ impl Client {
             Unblocked::TimedOut => BLOCKED_TIMED_OUT,
             Unblocked::Refused => BLOCKED_REFUSED,
         };
-        self.blocked.compare_exchange(BLOCKED, woken, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+        let was_blocked = self.blocked.compare_exchange(BLOCKED, woken, Ordering::Relaxed, Ordering::Relaxed).is_ok();
+        self.interrupt.notify_one();
+        was_blocked
+    }
+
+    /// Ends when the client was unblocked or signalled since the last call. Cancel-safe.
+    pub async fn interrupted(&self) {
+        self.interrupt.notified().await;
     }
 
     pub fn names(&self) -> ClientNames {
@@ -187,6 +197,7 @@ impl Client {
     pub fn send(&self, signal: Signal) {
         self.signal.fetch_max(signal as u8, Ordering::AcqRel);
         self.wake.notify_one();
+        self.interrupt.notify_one();
     }
 
     /// The strongest signal sent. A trim is forgotten by asking.
@@ -247,10 +258,11 @@ impl Client {
         line.extend_from_slice(&names.name);
         let mut rest = String::new();
         let resp = if self.switches.resp3.load(Ordering::Relaxed) { 3 } else { 2 };
+        let database = self.switches.database.load(Ordering::Relaxed);
         let total = query + query_free + output + std::mem::size_of::<Self>();
         write!(
             rest,
-            " age={age} idle={idle} flags={flags} db=0 sub=0 psub=0 ssub=0 multi=-1 qbuf={query} qbuf-free={query_free} \
+            " age={age} idle={idle} flags={flags} db={database} sub=0 psub=0 ssub=0 multi=-1 qbuf={query} qbuf-free={query_free} \
              argv-mem=0 multi-mem=0 rbs={output} rbp=0 obl=0 oll=0 omem={output} tot-mem={total} events=r cmd={command} \
              user=default redir=-1 resp={resp} lib-name=",
         )
@@ -304,6 +316,7 @@ impl Clients {
             signal: AtomicU8::new(signal as u8),
             blocked: AtomicU8::new(NOT_BLOCKED),
             wake: Notify::new(),
+            interrupt: Notify::new(),
         });
         connected.insert(client.id, client.clone());
         Some(client)
@@ -347,7 +360,7 @@ impl Clients {
         let now = now_ms();
         for client in self.connected.lock().values() {
             let idle_ms = now.saturating_sub(client.active_ms.load(Ordering::Relaxed));
-            if timeout_ms > 0 && idle_ms > timeout_ms {
+            if timeout_ms > 0 && idle_ms > timeout_ms && !client.is_blocked() {
                 client.send(Signal::Kill);
             } else if (TRIM_AFTER_MS..TRIM_AFTER_MS + 1_500).contains(&idle_ms) {
                 client.send(Signal::Trim);

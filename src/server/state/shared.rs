@@ -110,6 +110,12 @@ impl Shared {
     }
 
     /// A sample for LATENCY, if it took as long as `latency-monitor-threshold` asks for.
+    /// Whether a command may have keys of several key slots. With more groups it may not, even where those slots lie in
+    /// one group, so that success never depends on where slots happen to lie.
+    pub fn has_single_group(&self) -> bool {
+        self.replication.topology().groups().len() == 1
+    }
+
     pub fn note_latency(&self, event: LatencyEvent, ms: u64) {
         let threshold_ms = self.parameters.tunables().latency_monitor_threshold_ms;
         if threshold_ms > 0 && ms >= threshold_ms {

@@ -3,10 +3,13 @@
 mod expiry;
 mod keys;
 mod object;
+mod transfer;
 
 use crate::command::spec::Family;
 
 pub use expiry::{apply_expire_due, plan_expire_due};
 
-pub const FAMILY: Family =
-    Family { docs: include_str!("docs.txt"), blocks: &[keys::commands, expiry::commands, object::commands] };
+pub const FAMILY: Family = Family {
+    docs: include_str!("docs.txt"),
+    blocks: &[keys::commands, transfer::commands, expiry::commands, object::commands],
+};

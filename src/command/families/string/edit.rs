@@ -81,7 +81,7 @@ pub fn large_patch<'a>(op: &'a Op, stamp: Timestamp, keyspace: &Keyspace) -> Opt
     let (offset, value) = match op.code {
         OpCode::APPEND => {
             let key = body.bytes().ok()?;
-            (keyspace.read(op.key_slot, |bucket| bucket.value_len(key, stamp)), body.bytes().ok()?)
+            (keyspace.read_owned(op.key_slot, op.database, |bucket| bucket.value_len(key, stamp))?, body.bytes().ok()?)
         }
         OpCode::SETRANGE => {
             body.bytes().ok()?;

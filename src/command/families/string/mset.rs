@@ -4,12 +4,12 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::families::string::options::{Form, NX, Options, XX};
 use crate::command::parse::Argv;
-use crate::command::spec::{Apply, DamagedBody, DbMut, OpReader, OpWriter, commands};
+use crate::command::spec::{Apply, DamagedBody, DbMut, Expiry, OpReader, OpWriter, commands};
 use crate::protocol::{Args, Reply};
 
 commands! { [String]
-    "mset"   -3 [Write DenyOom] keys(1, -1, 2, Replace) tips(Split AllOk) planned(MSET, plan_mset, apply_mset);
-    "msetnx" -3 [Write DenyOom] keys(1, -1, 2, Create) planned(MSETNX, plan_msetnx, apply_msetnx);
+    "mset"   -3 [Write DenyOom] keys(1, -1, 2, Replace) tips(Split AllOk) planned(MSET, plan_mset, apply_mset) joint(48, mset);
+    "msetnx" -3 [Write DenyOom] keys(1, -1, 2, Create) planned(MSETNX, plan_msetnx, apply_msetnx) joint(49, msetnx);
     "msetex" -4 [Write DenyOom] counted_keys(1, 2, Replace, pair_count) tips(Split AllOk) write(36, msetex);
 }
 
@@ -58,6 +58,30 @@ fn insert_pairs(op: &mut OpReader<'_>, apply: &mut Apply<'_>) -> Result<(), Dama
         let key = op.bytes()?;
         let value = op.value()?;
         apply.bucket.insert(key, value, None);
+    }
+    Ok(())
+}
+
+fn mset(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    if !args.len().is_multiple_of(2) {
+        return Err(WireError::WrongArity("mset"));
+    }
+    reply.ok();
+    set_pairs(args, db)
+}
+
+fn msetnx(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    if !args.len().is_multiple_of(2) {
+        return Err(WireError::WrongArity("msetnx"));
+    }
+    let are_free = args.clone().step_by(2).all(|key| db.entry(key).is_none());
+    reply.integer(i64::from(are_free));
+    if are_free { set_pairs(args, db) } else { Ok(()) }
+}
+
+fn set_pairs(mut args: Argv<'_>, db: &mut DbMut<'_, '_>) -> Result<(), WireError> {
+    while let Some(key) = args.next() {
+        db.set_string(key, args.value()?, Expiry::Never);
     }
     Ok(())
 }

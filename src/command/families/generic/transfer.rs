@@ -1,0 +1,193 @@
+//! Giving a value another name or database: RENAME, RENAMENX, COPY, MOVE and SWAPDB.
+//!
+//! Within one bucket and database, the first three have ops of their own, which release 0.1 knows. The body of RENAME
+//! and RENAMENX is `source bytes | destination bytes`, and COPY's has `replace u8` behind that.
+
+use crate::clock::Timestamp;
+use crate::command::errors::WireError;
+use crate::command::parse::{Argv, database_argument, parse_integer};
+use crate::command::spec::{
+    Apply, DamagedBody, DbMut, Expiry, OpCode, OpReader, OpWriter, commands, plan_arguments, refuse,
+};
+use crate::keyspace::{AnyValue, Entry};
+use crate::protocol::{Args, Reply};
+
+commands! { [Keyspace]
+    "rename"   3 [Write]         key(1, Take) key(2, Replace) planned(RENAME, plan_rename, apply_rename) joint(43, rename);
+    "renamenx" 3 [Write Fast]    key(1, Take) key(2, Create) planned(RENAMENX, plan_rename, apply_renamenx) joint(44, renamenx);
+    "copy"    -3 [Write DenyOom] key(1, Read) key(2, Replace) planned(COPY, plan_copy, apply_copy) joint(45, copy);
+    "move"     3 [Write Fast]    key(1, Update) write(46, move_key);
+    "swapdb"   3 [Write Fast]    acl(Dangerous) reach(needs_all_slots) write(47, swapdb);
+}
+
+/// The op of `copy`, which a COPY to another database needs even within one bucket.
+const COPY_ANYWHERE: OpCode = OpCode(45);
+
+/// A value and its expire time on the way to another key. § A large value moves by reference count, not by copying it
+/// under the bucket's lock.
+struct Moved {
+    value: AnyValue,
+    expire_at: Option<Timestamp>,
+}
+
+struct CopyOptions {
+    database: u8,
+    replaces: bool,
+}
+
+fn rename(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (source, destination) = (args.word()?, args.word()?);
+    let moved = db.entry(source).map(Moved::of).ok_or(WireError::NoSuchKey)?;
+    db.remove(source);
+    moved.store(destination, db);
+    reply.ok();
+    Ok(())
+}
+
+fn renamenx(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (source, destination) = (args.word()?, args.word()?);
+    let moved = db.entry(source).map(Moved::of).ok_or(WireError::NoSuchKey)?;
+    let is_free = db.entry(destination).is_none();
+    if is_free {
+        db.remove(source);
+        moved.store(destination, db);
+    }
+    reply.integer(i64::from(is_free));
+    Ok(())
+}
+
+fn copy(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (source, destination) = (args.word()?, args.word()?);
+    let options = CopyOptions::parse(args, db.database())?;
+    if source == destination && options.database == db.database() {
+        return Err(WireError::SameObject);
+    }
+    let copied = db.entry(source).map(Moved::of);
+    db.select(options.database);
+    let copied = copied.filter(|_| options.replaces || db.entry(destination).is_none());
+    reply.integer(i64::from(copied.is_some()));
+    if let Some(copied) = copied {
+        copied.store(destination, db);
+    }
+    Ok(())
+}
+
+fn move_key(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, from, to) = (args.word()?, db.database(), database_argument(args.word()?)?);
+    if from == to {
+        return Err(WireError::SameObject);
+    }
+    let moved = db.entry(key).map(Moved::of);
+    db.select(to);
+    let moved = moved.filter(|_| db.entry(key).is_none());
+    reply.integer(i64::from(moved.is_some()));
+    if let Some(moved) = moved {
+        moved.store(key, db);
+        db.select(from);
+        db.remove(key);
+    }
+    Ok(())
+}
+
+fn needs_all_slots(_args: &mut Argv<'_>) -> Result<(), WireError> {
+    Err(WireError::SwapdbInCluster)
+}
+
+fn swapdb(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (first, second) = (args.word()?, args.word()?);
+    for (word, ordinal) in [(first, "first"), (second, "second")] {
+        parse_integer(word)
+            .and_then(|number| i32::try_from(number).ok())
+            .ok_or(WireError::InvalidSwappedDb(ordinal))?;
+    }
+    db.swap_databases([database_argument(first)?, database_argument(second)?]);
+    reply.ok();
+    Ok(())
+}
+
+fn plan_rename(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    plan_arguments(args, now, op)
+}
+
+fn apply_rename(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+    let (source, destination) = (op.bytes()?, op.bytes()?);
+    let Some(moved) = apply.bucket.live(source, apply.stamp).map(Moved::of) else {
+        return refuse(WireError::NoSuchKey, reply);
+    };
+    if source != destination {
+        apply.bucket.remove(source, apply.stamp);
+        moved.insert(destination, apply);
+    }
+    reply.ok();
+    Ok(())
+}
+
+fn apply_renamenx(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+    let (source, destination) = (op.bytes()?, op.bytes()?);
+    let Some(moved) = apply.bucket.live(source, apply.stamp).map(Moved::of) else {
+        return refuse(WireError::NoSuchKey, reply);
+    };
+    // The destination is also taken if it is the source.
+    let is_free = apply.bucket.live(destination, apply.stamp).is_none();
+    if is_free {
+        apply.bucket.remove(source, apply.stamp);
+        moved.insert(destination, apply);
+    }
+    reply.integer(i64::from(is_free));
+    Ok(())
+}
+
+fn plan_copy(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    let options = CopyOptions::parse(Argv::of_words(args.behind(3)), op.database())?;
+    if options.database != op.database() {
+        op.recode(COPY_ANYWHERE);
+        return plan_arguments(args, now, op);
+    }
+    if args[1] == args[2] {
+        return Err(WireError::SameObject);
+    }
+    op.bytes(&args[1]);
+    op.bytes(&args[2]);
+    op.u8(u8::from(options.replaces));
+    Ok(())
+}
+
+fn apply_copy(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
+    let (source, destination, replaces) = (op.bytes()?, op.bytes()?, op.u8()? != 0);
+    let copied = apply.read(source, reply).map(Moved::of);
+    let copied = copied.filter(|_| replaces || apply.bucket.live(destination, apply.stamp).is_none());
+    reply.integer(i64::from(copied.is_some()));
+    if let Some(copied) = copied {
+        copied.insert(destination, apply);
+    }
+    Ok(())
+}
+
+impl CopyOptions {
+    /// `database` is the connection's own.
+    fn parse(mut args: Argv<'_>, database: u8) -> Result<Self, WireError> {
+        let mut options = Self { database, replaces: false };
+        while let Some(keyword) = args.keyword() {
+            match keyword.as_bytes() {
+                b"replace" => options.replaces = true,
+                b"db" => options.database = database_argument(args.word()?)?,
+                _ => return Err(WireError::Syntax),
+            }
+        }
+        Ok(options)
+    }
+}
+
+impl Moved {
+    fn of(entry: Entry<'_>) -> Self {
+        Self { value: entry.any_value(), expire_at: entry.expire_at() }
+    }
+
+    fn insert(self, key: &[u8], apply: &mut Apply<'_>) {
+        apply.bucket.insert_any(key, self.value, self.expire_at);
+    }
+
+    fn store(self, key: &[u8], db: &mut DbMut<'_, '_>) {
+        db.set_any(key, self.value, self.expire_at.map_or(Expiry::Never, Expiry::At));
+    }
+}

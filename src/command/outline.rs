@@ -1,0 +1,75 @@
+//! What can be told about an op without applying it. The waiters of blocking commands are woken by this.
+
+use crate::command::spec::{HEADER_BYTES, Op, OpCode, OpHeader};
+use crate::command::table;
+use crate::slot::KeySlot;
+
+/// An op whose body is borrowed.
+#[derive(Debug, Clone, Copy)]
+pub struct Outline<'a> {
+    pub header: OpHeader,
+    pub body: &'a [u8],
+}
+
+impl<'a> Outline<'a> {
+    pub fn of(op: &'a Op) -> Self {
+        let Op { code, key_slot, database, is_joint, .. } = *op;
+        Self { header: OpHeader { code, key_slot, database, is_joint }, body: &op.body }
+    }
+
+    /// The ops of `batch`, up to the first that is damaged.
+    #[inline]
+    pub fn all(mut batch: &'a [u8]) -> impl Iterator<Item = Self> {
+        std::iter::from_fn(move || {
+            let (header, rest) = batch.split_first_chunk::<HEADER_BYTES>()?;
+            let (header, length) = OpHeader::decode(header);
+            let (body, next) = rest.split_at_checked(length)?;
+            batch = next;
+            Some(Self { header: header.ok()?, body })
+        })
+    }
+
+    /// The key slots that a joint op names; none if it needs all, or is damaged.
+    pub fn named_key_slots(self) -> impl Iterator<Item = KeySlot> {
+        let (numbers, _) = self.split().0.as_chunks();
+        numbers.iter().filter_map(|number| KeySlot::new(u16::from_le_bytes(*number)))
+    }
+
+    /// The length of the body behind the key slots.
+    pub fn argument_bytes(self) -> usize {
+        self.split().1.len()
+    }
+
+    /// Whether the op may change keys that it does not name.
+    pub fn concerns_all_keys(self) -> bool {
+        let OpHeader { code, is_joint, .. } = self.header;
+        (is_joint && self.split().0.is_empty()) || code == OpCode::FLUSH || code == OpCode::FLUSH_ALL
+    }
+
+    /// Whether the op can give a key new elements, or a consumer group new entries to read.
+    pub fn may_feed(self) -> bool {
+        table::may_feed(self.header.code)
+    }
+
+    /// The byte strings with which the body begins. Every key that the op names is among them.
+    pub fn words(self) -> impl Iterator<Item = &'a [u8]> {
+        let mut rest = self.split().1;
+        std::iter::from_fn(move || {
+            let (length, behind) = rest.split_first_chunk()?;
+            let (word, next) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            rest = next;
+            Some(word)
+        })
+    }
+
+    /// The key slots of a joint op, and the rest of the body.
+    fn split(self) -> (&'a [u8], &'a [u8]) {
+        if !self.header.is_joint {
+            return (&[], self.body);
+        }
+        let counted = self.body.split_first_chunk();
+        counted
+            .and_then(|(count, rest)| rest.split_at_checked(2 * usize::from(u16::from_le_bytes(*count))))
+            .unwrap_or_default()
+    }
+}

@@ -1,0 +1,80 @@
+//! A request for keys, once it has been routed: how it is planned or read, in one bucket or in several. Hot path.
+
+use crate::clock::Timestamp;
+use crate::command::errors::WireError;
+use crate::command::parse::Argv;
+use crate::command::spec::{Db, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, plan_arguments};
+use crate::keyspace::{Keyspace, Time};
+use crate::protocol::{Args, Reply};
+use crate::slot::KeySlot;
+
+/// A command and the place of its keys.
+#[derive(Debug, Clone, Copy)]
+pub struct Target {
+    pub row: &'static Row,
+    /// The key slot by which the request is routed.
+    pub key_slot: KeySlot,
+    /// The request needs other key slots too, which is allowed while the cluster has a single group.
+    pub is_joint: bool,
+}
+
+impl Target {
+    /// The op code of a write, unless its plan chooses another.
+    pub fn code(&self) -> Option<OpCode> {
+        self.row.run.plan().map(|(code, _)| code)
+    }
+
+    /// Writes the op of a write.
+    #[inline]
+    pub fn plan(&self, args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+        if !self.is_joint {
+            let (_, plan) = self.row.run.plan().expect("only a write is planned");
+            return plan(args, now, op);
+        }
+        op.name_key_slots(&key_slots_of(self.row, args)?);
+        if let Some((code, _)) = self.row.joint {
+            op.recode(code);
+        }
+        plan_arguments(args, now, op)
+    }
+
+    /// Answers a read from one database; `None` if a bucket is not owned.
+    #[inline]
+    pub fn read(
+        &self,
+        args: &Args<'_>,
+        keyspace: &Keyspace,
+        database: u8,
+        time: Time,
+        reply: &mut Reply,
+    ) -> Option<ReadOutcome> {
+        match self.row.run {
+            Run::Read(read) if !self.is_joint => {
+                keyspace.read_owned(self.key_slot, database, |bucket| read(args, bucket, time, reply))
+            }
+            _ => self.read_or_wait(args, keyspace, database, time, reply).map(|(outcome, _)| outcome),
+        }
+    }
+
+    /// Like [`Self::read`], and also returns what a blocking read that has found nothing waits for.
+    pub fn read_or_wait(
+        &self,
+        args: &Args<'_>,
+        keyspace: &Keyspace,
+        database: u8,
+        time: Time,
+        reply: &mut Reply,
+    ) -> Option<(ReadOutcome, Option<Box<Wait>>)> {
+        let function = self.row.view.expect("a read that blocks or has several keys runs on the view");
+        let mut answer = |mut db: Db<'_>| {
+            let outcome = db.answer(function, Argv::of_request(*args).behind_subcommand(self.row.name), reply);
+            (outcome, db.take_wait())
+        };
+        if self.is_joint {
+            let key_slots = key_slots_of(self.row, args).expect("routing has checked the keys");
+            keyspace.read_together(&key_slots, database, |buckets| answer(Db::of_several(buckets, time)))
+        } else {
+            keyspace.read_owned(self.key_slot, database, |bucket| answer(Db::new(bucket, time)))
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! A connection's side of a blocking command. `raft/proposal/waiters.rs` has the group's side, and the rules.
+
+use std::sync::atomic::Ordering;
+
+use tokio::sync::oneshot;
+
+use crate::command::WireError;
+use crate::raft::group::handle::{Group, OUTCOME_WAIT_MAX};
+use crate::raft::proposal::{BlockingRequest, Chunk, ChunkOutcome, WaiterId};
+
+/// A client's place among a group's waiters. Dropping it gives the place up.
+#[derive(Debug)]
+pub struct Waiting<'g> {
+    group: &'g Group,
+    id: WaiterId,
+    outcome: Option<oneshot::Receiver<ChunkOutcome>>,
+    /// The timeout that the command asked for, 0 for none. `None` if the first attempt has ended the command.
+    pub timeout_ms: Option<u64>,
+    /// The outcome of such a first attempt.
+    first_outcome: Option<ChunkOutcome>,
+}
+
+impl Group {
+    /// Makes the first attempt, and returns when it has an outcome or has registered the waiter.
+    pub async fn begin_waiting(&self, request: BlockingRequest) -> Result<Waiting<'_>, WireError> {
+        let (id, registered) = self.state.waiters.add(request.clone());
+        let mut waiting = Waiting { group: self, id, outcome: None, timeout_ms: None, first_outcome: None };
+        let chunk = Chunk::of_attempt(id, &request, self.state.level.load(Ordering::Relaxed), self.time().clock)?;
+        let give_up = tokio::time::Instant::now() + OUTCOME_WAIT_MAX;
+        waiting.outcome = tokio::time::timeout_at(give_up, self.queue.enqueue(chunk)).await.ok().flatten();
+        tokio::select! {
+            biased;
+            Ok(timeout_ms) = registered => waiting.timeout_ms = Some(timeout_ms),
+            outcome = waiting.outcome() => waiting.first_outcome = Some(outcome),
+            () = tokio::time::sleep_until(give_up) => waiting.first_outcome = Some(ChunkOutcome::Unknown),
+        }
+        Ok(waiting)
+    }
+}
+
+impl Waiting<'_> {
+    /// Waits, without a limit, until an attempt has found something or has failed. Cancel-safe; it returns only once.
+    pub async fn outcome(&mut self) -> ChunkOutcome {
+        match (self.first_outcome.take(), &mut self.outcome) {
+            (Some(outcome), _) => outcome,
+            (None, Some(outcome)) => outcome.await.unwrap_or(ChunkOutcome::Unknown),
+            // The first attempt found no room in the proposer's queue.
+            (None, None) => ChunkOutcome::Reroute,
+        }
+    }
+
+    /// Stops waiting. § An attempt that is under way is waited for, since it may have taken something.
+    pub async fn withdraw(&mut self) -> ChunkOutcome {
+        self.group.state.waiters.withdraw(self.id);
+        tokio::time::timeout(OUTCOME_WAIT_MAX, self.outcome()).await.unwrap_or(ChunkOutcome::Unknown)
+    }
+
+    /// The request as it is to be tried elsewhere.
+    pub fn into_request(self) -> BlockingRequest {
+        self.group.state.waiters.remove(self.id).expect("only its owner removes a waiter")
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.group.state.waiters.remove(self.id);
+    }
+}

@@ -1,0 +1,369 @@
+//! The clients that wait in a blocking command, on the leader of their keys' group.
+//!
+//! Waiters are not replicated. What a waiter takes, it takes by an *attempt*: its command as an ordinary op, or as a
+//! read that rides along, which finds something or nothing.
+//!
+//! * § No wake-up is lost. A waiter is registered at apply, in log order, by the attempt that found nothing. Every later
+//!   op marks the awaited keys that it names, and the proposer then looks at those keys.
+//! * § No element is lost. The waiter's one channel to its connection travels with its attempt, so there is never a
+//!   second attempt, and a timeout has to wait for the first one's outcome.
+//! * The proposer also looks at the ops that it is about to propose, and puts the attempts that they may satisfy into the
+//!   same entry. That saves a commit, and no later command can overtake a waiter.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use crate::clock::Timestamp;
+use crate::command::{Outline, Target, Wait, WireError};
+use crate::keyspace::{Keyspace, Lookup, Time, ValueType};
+use crate::protocol::{OwnedArgs, Protocol};
+use crate::raft::proposal::chunk::{Chunk, ChunkOutcome, WaiterId};
+use crate::raft::proposal::submissions::Submission;
+use crate::slot::KeySlot;
+
+/// The most attempts that one entry takes, and their bytes. The others follow in the next entry.
+const ATTEMPTS_MAX: usize = 1024;
+const ATTEMPT_BYTES_MAX: usize = 1 << 20;
+/// § An entry that is larger than this without attempts takes none, so that it fits a message to a follower.
+const OTHER_BYTES_MAX: usize = 256 << 20;
+
+/// A blocking command, with all that its attempts need.
+#[derive(Debug, Clone)]
+pub struct BlockingRequest {
+    pub target: Target,
+    pub args: OwnedArgs,
+    pub database: u8,
+    pub protocol: Protocol,
+}
+
+#[derive(Debug, Default)]
+pub struct Waiters {
+    registry: Mutex<Registry>,
+    /// Some key is awaited. Apply and the proposer look no further otherwise.
+    is_in_use: AtomicBool,
+    next_id: AtomicU64,
+    /// Wakes the proposer when a key has been marked.
+    pub marked: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Registry {
+    waiters: BTreeMap<WaiterId, Waiter>,
+    queues: BTreeMap<KeySlot, BTreeMap<Bytes, Vec<Queue>>>,
+    marked: BTreeSet<Bytes>,
+    /// Counts the ops that may have fed an awaited key.
+    feeds: u64,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    request: BlockingRequest,
+    /// Told the timeout when the first attempt has found nothing.
+    registered: Option<oneshot::Sender<u64>>,
+    wait: Option<Wait>,
+    timeout_reply: BytesMut,
+    /// The channel to the connection; `None` while an attempt is under way.
+    idle: Option<oneshot::Sender<ChunkOutcome>>,
+    /// The next attempt is the last one, whatever it finds.
+    is_leaving: bool,
+    /// `Registry::feeds` at the last attempt.
+    tried_at: u64,
+}
+
+/// The waiters of one key that wait for the same thing.
+#[derive(Debug)]
+struct Queue {
+    kind: Kind,
+    waiters: BTreeSet<WaiterId>,
+    /// `Registry::feeds` at the last op that may have fed the key.
+    fed_at: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Kind {
+    database: u8,
+    value_type: ValueType,
+    needs_key: bool,
+}
+
+/// The attempts for one entry.
+struct Round<'a> {
+    keyspace: &'a Keyspace,
+    stamp: Timestamp,
+    level: u16,
+    /// Keys to look at, each with the number of elements that the entry may add to it.
+    keys: BTreeMap<Bytes, usize>,
+    attempts: Vec<Submission>,
+    bytes: usize,
+}
+
+impl Waiters {
+    /// Adds a waiter whose first attempt the caller submits. The receiver gets the timeout if that finds nothing.
+    pub fn add(&self, request: BlockingRequest) -> (WaiterId, oneshot::Receiver<u64>) {
+        let (id, (sender, receiver)) = (WaiterId(self.next_id.fetch_add(1, Ordering::Relaxed)), oneshot::channel());
+        let waiter = Waiter {
+            request,
+            registered: Some(sender),
+            wait: None,
+            timeout_reply: BytesMut::new(),
+            idle: None,
+            is_leaving: false,
+            tried_at: 0,
+        };
+        self.registry.lock().waiters.insert(id, waiter);
+        (id, receiver)
+    }
+
+    /// Ends the wait with the reply for a timeout: at once, or when an attempt that is under way has found nothing.
+    pub fn withdraw(&self, id: WaiterId) {
+        let mut registry = self.registry.lock();
+        let Some(waiter) = registry.waiters.get_mut(&id) else { return };
+        waiter.is_leaving = true;
+        waiter.leave_if_idle();
+    }
+
+    /// Forgets the waiter, and returns its request as it would be tried next.
+    pub fn remove(&self, id: WaiterId) -> Option<BlockingRequest> {
+        let mut registry = self.registry.lock();
+        let waiter = registry.waiters.remove(&id)?;
+        for key in waiter.wait.iter().flat_map(|wait| &wait.keys) {
+            registry.leave_queues(key, id);
+        }
+        self.publish(&mut registry);
+        Some(waiter.request)
+    }
+
+    #[inline]
+    pub fn is_in_use(&self) -> bool {
+        self.is_in_use.load(Ordering::Acquire)
+    }
+
+    /// To be called at apply when an attempt has found nothing, with what the command waits for and its reply for a
+    /// timeout. Both count only at the first attempt.
+    pub fn keep_waiting(&self, id: WaiterId, outcome: oneshot::Sender<ChunkOutcome>, said: Option<(Wait, BytesMut)>) {
+        let mut guard = self.registry.lock();
+        let registry = &mut *guard;
+        let Some(waiter) = registry.waiters.get_mut(&id) else { return };
+        (waiter.idle, waiter.tried_at) = (Some(outcome), registry.feeds);
+        if let (Some((wait, timeout_reply)), Some(registered)) = (said, waiter.registered.take()) {
+            waiter.request.args = wait.applied_to(&waiter.request.args.args());
+            for key in &wait.keys {
+                queue_of(&mut registry.queues, key, Kind::of(&wait, &waiter.request)).waiters.insert(id);
+            }
+            let _ = registered.send(wait.timeout_ms);
+            (waiter.wait, waiter.timeout_reply) = (Some(wait), timeout_reply);
+        } else {
+            // Those behind this waiter may have been held back for its attempt.
+            registry.marked.extend(waiter.wait.iter().flat_map(|wait| wait.keys.iter().cloned()));
+        }
+        waiter.leave_if_idle();
+        self.publish(registry);
+    }
+
+    /// Whether a later attempt that failed with WRONGTYPE has only met an awaited key of another type, which leaves a
+    /// client waiting.
+    pub fn ignores_wrong_type(&self, id: WaiterId, keyspace: &Keyspace, stamp: Timestamp) -> bool {
+        let registry = self.registry.lock();
+        let Some(Waiter { wait: Some(wait), request, .. }) = registry.waiters.get(&id) else { return false };
+        let kind = Kind::of(wait, request);
+        !kind.needs_key && wait.keys.iter().all(|key| kind.elements(key, keyspace, stamp).is_none())
+    }
+
+    /// To be called when an op has been applied, unless it is an attempt that found nothing.
+    pub fn note_applied(&self, op: Outline<'_>) {
+        let mut guard = self.registry.lock();
+        let registry = &mut *guard;
+        let keys = registry.awaited_keys_of(op);
+        if keys.is_empty() {
+            return;
+        }
+        if op.may_feed() {
+            registry.feeds += 1;
+            for key in &keys {
+                let queues = registry.queues.get_mut(&KeySlot::of_key(key)).and_then(|keys| keys.get_mut(key));
+                queues.into_iter().flatten().for_each(|queue| queue.fed_at = registry.feeds);
+            }
+        }
+        registry.marked.extend(keys);
+        self.publish(registry);
+    }
+
+    /// Adds the attempts that are due to an entry's submissions. They go behind the ops that may feed them, and before
+    /// the first attempts of clients that have come later.
+    pub fn add_attempts(&self, submissions: &mut Vec<Submission>, keyspace: &Keyspace, stamp: Timestamp, level: u16) {
+        let mut registry = self.registry.lock();
+        let keys = std::mem::take(&mut registry.marked).into_iter().map(|key| (key, 0)).collect();
+        let newcomers: Vec<_> = submissions.extract_if(.., |submission| submission.chunk.waiter.is_some()).collect();
+        let bytes: usize = submissions.iter().chain(&newcomers).map(|submission| submission.chunk.bytes()).sum();
+        let bytes = bytes.saturating_sub(OTHER_BYTES_MAX);
+        let mut round = Round { keyspace, stamp, level, keys, attempts: Vec::new(), bytes };
+        submissions.iter().for_each(|submission| registry.expect(&submission.chunk, &mut round.keys));
+        while let Some((key, added)) = round.keys.pop_first() {
+            for id in registry.due_waiters(&key, added, &round) {
+                if round.is_full() {
+                    registry.marked.insert(key);
+                    break;
+                }
+                registry.attempt(id, &mut round);
+            }
+        }
+        submissions.extend(round.attempts.into_iter().chain(newcomers));
+        self.publish(&mut registry);
+    }
+
+    fn publish(&self, registry: &mut Registry) {
+        if registry.queues.is_empty() {
+            registry.marked.clear();
+        }
+        self.is_in_use.store(!registry.queues.is_empty(), Ordering::Release);
+        if !registry.marked.is_empty() {
+            self.marked.notify_one();
+        }
+    }
+}
+
+impl Waiter {
+    fn leave_if_idle(&mut self) {
+        if let Some(outcome) = self.idle.take_if(|_| self.is_leaving) {
+            let _ = outcome.send(ChunkOutcome::FoundNothing { timeout_reply: std::mem::take(&mut self.timeout_reply) });
+        }
+    }
+}
+
+impl Registry {
+    fn queues_of(&self, key: &[u8]) -> &[Queue] {
+        self.queues.get(&KeySlot::of_key(key)).and_then(|keys| keys.get(key)).map_or(&[], Vec::as_slice)
+    }
+
+    fn leave_queues(&mut self, key: &Bytes, id: WaiterId) {
+        let key_slot = KeySlot::of_key(key);
+        let Some(keys) = self.queues.get_mut(&key_slot) else { return };
+        let Some(queues) = keys.get_mut(key) else { return };
+        queues.retain_mut(|queue| !queue.waiters.remove(&id) || !queue.waiters.is_empty());
+        if !queues.is_empty() {
+            // The element that this waiter was to get may still be there.
+            self.marked.insert(key.clone());
+        } else if keys.remove(key).is_some() && keys.is_empty() {
+            self.queues.remove(&key_slot);
+        }
+    }
+
+    /// The awaited keys that the op may change. An argument that merely looks like such a key does no harm.
+    fn awaited_keys_of(&self, op: Outline<'_>) -> Vec<Bytes> {
+        let (is_joint, key_slot) = (op.header.is_joint, op.header.key_slot);
+        if op.concerns_all_keys() {
+            return self.queues.values().flat_map(BTreeMap::keys).cloned().collect();
+        }
+        if !is_joint && !self.queues.contains_key(&key_slot) {
+            return Vec::new();
+        }
+        let awaited = |word: &[u8]| {
+            let key_slot = if is_joint { KeySlot::of_key(word) } else { key_slot };
+            self.queues.get(&key_slot)?.get_key_value(word).map(|(key, _)| key.clone())
+        };
+        op.words().filter_map(awaited).collect()
+    }
+
+    /// Notes the awaited keys that the chunk's ops may feed, and with how many elements at most, as far as that shows.
+    fn expect(&self, chunk: &Chunk, keys: &mut BTreeMap<Bytes, usize>) {
+        for op in Outline::all(chunk.op_bytes()).filter(|op| op.may_feed()) {
+            for key in self.awaited_keys_of(op) {
+                let added = if chunk.waiter.is_some() { 1 } else { op.words().take(ATTEMPTS_MAX).count().max(2) - 1 };
+                *keys.entry(key).or_default() += added;
+            }
+        }
+    }
+
+    /// The key's waiters that may find something, in their order, including those whose attempt is under way.
+    fn due_waiters(&self, key: &[u8], added: usize, round: &Round<'_>) -> Vec<WaiterId> {
+        let mut due = Vec::new();
+        for Queue { kind, waiters, fed_at } in self.queues_of(key) {
+            let (elements, all) = (kind.elements(key, round.keyspace, round.stamp), waiters.iter().copied());
+            match (kind.value_type, elements) {
+                (_, None) if kind.needs_key => due.extend(all),
+                // Reading a stream takes nothing away, and only an attempt tells whether an entry is new to a waiter.
+                (ValueType::Stream, _) if added > 0 => due.extend(all),
+                (ValueType::Stream, Some(_)) => due.extend(all.filter(|id| self.waiters[id].tried_at < *fed_at)),
+                (_, _) => due.extend(all.take(elements.unwrap_or(0) + added)),
+            }
+        }
+        due
+    }
+
+    /// Adds the waiter's attempt to the round, unless one is under way.
+    fn attempt(&mut self, id: WaiterId, round: &mut Round<'_>) {
+        let waiter = self.waiters.get_mut(&id).expect("a queue holds only registered waiters");
+        // § Nothing is taken for a client that is known to have gone.
+        let Some(outcome) = waiter.idle.take_if(|outcome| !outcome.is_closed()) else { return };
+        let chunk = Chunk::of_attempt(id, &waiter.request, round.level, round.stamp);
+        let chunk = chunk.expect("the first attempt was planned from the same request");
+        // BLMOVE feeds its destination, for which others may wait.
+        let (sources, mut fed) =
+            (waiter.wait.as_ref().map(|wait| wait.keys.clone()).unwrap_or_default(), BTreeMap::new());
+        self.expect(&chunk, &mut fed);
+        for (key, added) in fed.into_iter().filter(|(key, _)| !sources.contains(key)) {
+            *round.keys.entry(key).or_default() += added;
+        }
+        round.bytes += chunk.bytes();
+        round.attempts.push(Submission::new(chunk, outcome));
+    }
+}
+
+impl Round<'_> {
+    fn is_full(&self) -> bool {
+        self.attempts.len() >= ATTEMPTS_MAX || self.bytes >= ATTEMPT_BYTES_MAX
+    }
+}
+
+impl Kind {
+    fn of(wait: &Wait, request: &BlockingRequest) -> Self {
+        Self { database: request.database, value_type: wait.value_type, needs_key: wait.needs_keys }
+    }
+
+    /// How many waiters the key can serve at most; `None` unless it holds the awaited type.
+    fn elements(self, key: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> Option<usize> {
+        keyspace.read_owned(KeySlot::of_key(key), self.database, |bucket| {
+            match bucket.peek(key, Time::new(stamp, stamp)) {
+                Lookup::Hit(entry) if entry.value_type() == self.value_type => {
+                    Some(entry.collection()?.part(0).len().max(1))
+                }
+                Lookup::Hit(_) | Lookup::Miss | Lookup::Due => None,
+            }
+        })?
+    }
+}
+
+fn queue_of<'a>(
+    queues: &'a mut BTreeMap<KeySlot, BTreeMap<Bytes, Vec<Queue>>>,
+    key: &Bytes,
+    kind: Kind,
+) -> &'a mut Queue {
+    let queues = queues.entry(KeySlot::of_key(key)).or_default().entry(key.clone()).or_default();
+    let index = queues.iter().position(|queue| queue.kind == kind).unwrap_or_else(|| {
+        queues.push(Queue { kind, waiters: BTreeSet::new(), fed_at: 0 });
+        queues.len() - 1
+    });
+    &mut queues[index]
+}
+
+impl Chunk {
+    /// One attempt of a waiter.
+    pub(in crate::raft) fn of_attempt(
+        id: WaiterId,
+        request: &BlockingRequest,
+        level: u16,
+        now: Timestamp,
+    ) -> Result<Self, WireError> {
+        let mut chunk = Self::at_level(request.protocol, level).in_database(request.database);
+        chunk.waiter = Some(id);
+        match request.target.code() {
+            Some(_) => chunk.push_write(request.target, &request.args.args(), now)?,
+            None => chunk.push_targeted_read(request.target, request.args.clone(), Default::default()),
+        }
+        Ok(chunk)
+    }
+}

@@ -1,0 +1,142 @@
+//! Blocking commands on real nodes: order, timeouts, clients that leave, and leaders and slots that move.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::harness::{Cluster, Connection, Node, Reply, encode, eventually};
+use super::moves::{place, start_move};
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+fn say(node: &Node, line: &str) -> String {
+    node.ask(&words(line)).text()
+}
+
+fn wait_for_blocked(node: &Node, count: usize) {
+    let info = || say(node, "INFO clients");
+    eventually(Duration::from_secs(30), info, || info().contains(&format!("blocked_clients:{count}\r")));
+}
+
+/// Sends each request on a connection of its own, and waits until it is blocked.
+fn block_all<const N: usize>(node: &Node, lines: [&str; N]) -> [Connection; N] {
+    let mut count = 0;
+    lines.map(|line| {
+        let mut connection = node.connect();
+        connection.send(&words(line)).unwrap();
+        count += 1;
+        wait_for_blocked(node, count);
+        connection
+    })
+}
+
+fn answer(connection: &mut Connection) -> String {
+    connection.receive().unwrap().text()
+}
+
+#[test]
+fn waiters_are_served_in_arrival_order_before_any_later_command() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    let mut waiters = block_all(node, ["BLPOP q 0", "BLPOP other q 0", "BLMOVE q next LEFT LEFT 0", "BRPOP next 0"]);
+    assert_eq!(say(node, "SET q string"), "OK", "another type wakes nobody");
+    assert_eq!(say(node, "DEL q"), "1");
+    assert_eq!(say(node, "RPUSH q a b c d"), "4");
+    assert_eq!((say(node, "LRANGE q 0 -1"), say(node, "EXISTS next")), ("d".into(), "0".into()));
+    assert_eq!(waiters.each_mut().map(answer), ["q a", "q b", "c", "next c"]);
+}
+
+#[test]
+fn a_key_that_arrives_by_another_route_wakes_all_whom_it_can_serve() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    for (database, arrival) in [("0", "RENAME source q"), ("0", "COPY source q"), ("1", "SWAPDB 0 1")] {
+        let mut writer = node.connect();
+        let key = if database == "0" { "source" } else { "q" };
+        let mut waiters = block_all(node, ["BLPOP q 0"; 5]);
+        for line in [&format!("SELECT {database}"), &format!("RPUSH {key} 1 2 3 4 5"), arrival] {
+            assert!(!matches!(writer.call(&words(line)).unwrap(), Reply::Error(_)), "{line}");
+        }
+        assert_eq!(waiters.each_mut().map(answer), ["q 1", "q 2", "q 3", "q 4", "q 5"], "{arrival}");
+        assert_eq!(say(node, "FLUSHALL"), "OK");
+    }
+}
+
+#[test]
+fn a_wait_ends_by_its_timeout_by_client_unblock_or_with_its_client() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    assert_eq!(say(node, "BLPOP q 0.05"), "(nil)");
+    for (how, expected) in [("TIMEOUT", "(nil)"), ("ERROR", "UNBLOCKED client unblocked via CLIENT UNBLOCK")] {
+        let mut waiter = node.connect();
+        waiter
+            .send_raw(&[encode(&["CLIENT", "ID"]), encode(&["BLPOP", "q", "0"]), encode(&["PING"])].concat())
+            .unwrap();
+        let id = answer(&mut waiter);
+        wait_for_blocked(node, 1);
+        assert_eq!(say(node, &format!("CLIENT UNBLOCK {id} {how}")), "1");
+        assert_eq!([answer(&mut waiter), answer(&mut waiter)], [expected, "PONG"]);
+    }
+    drop(block_all(node, ["BLPOP q 0"]));
+    wait_for_blocked(node, 0);
+    assert_eq!((say(node, "RPUSH q kept"), say(node, "LLEN q")), ("1".into(), "1".into()));
+}
+
+#[test]
+fn a_waiter_is_not_closed_for_being_idle() {
+    let cluster = Cluster::start(1, &["--timeout", "1"]);
+    let node = &cluster.nodes[0];
+    let [mut waiter] = block_all(node, ["BLPOP q 0"]);
+    let idle = node.connect();
+    eventually(Duration::from_secs(30), || "the idle client is closed".to_owned(), || idle.is_closed());
+    assert_eq!(say(node, "RPUSH q a"), "1");
+    assert_eq!(answer(&mut waiter), "q a");
+}
+
+#[test]
+fn a_waiter_follows_a_hand_over_and_a_slot_move() {
+    let cluster = Cluster::start(3, &[]);
+    let wait_through = |change: &dyn Fn(usize)| {
+        std::thread::scope(|scope| {
+            let leader = cluster.leader_of("q");
+            let waiter = scope.spawn(|| cluster.client().call(&["BLPOP", "q", "0"]).unwrap().text());
+            wait_for_blocked(&cluster.nodes[leader], 1);
+            change(leader);
+            assert_eq!(cluster.client().call(&["RPUSH", "q", "job"]).unwrap().text(), "1");
+            assert_eq!(waiter.join().unwrap(), "q job");
+        });
+    };
+    wait_through(&|leader| {
+        let (slot, group) = place(&cluster, leader, "q").unwrap();
+        let other = if group == "1" { "2" } else { "1" };
+        start_move(&cluster, &slot, other);
+        let has_moved = || (0..3).all(|node| place(&cluster, node, "q").is_some_and(|(_, group)| group == other));
+        eventually(Duration::from_secs(30), || "the slot has moved".to_owned(), has_moved);
+    });
+    wait_through(&|leader| assert_eq!(say(&cluster.nodes[(leader + 1) % 3], "CLUSTER FAILOVER"), "OK"));
+}
+
+#[test]
+fn consumers_with_short_timeouts_get_every_element_once() {
+    const JOBS: usize = 300;
+    let cluster = Cluster::start(3, &[]);
+    let consume = || {
+        let (mut client, mut taken) = (cluster.client(), Vec::new());
+        loop {
+            match client.call(&["BLPOP", "q", "0.002"]).unwrap() {
+                Reply::Null => (),
+                job if job.text() == "q stop" => return taken,
+                job => taken.push(job.items()[1].text()),
+            }
+        }
+    };
+    let taken: Vec<String> = std::thread::scope(|scope| {
+        let (consumers, mut producer) = ([(); 4].map(|()| scope.spawn(consume)), cluster.client());
+        for job in (0..JOBS).map(|job| job.to_string()).chain(["stop"; 4].map(String::from)) {
+            assert!(matches!(producer.call(&["RPUSH", "q", &job]).unwrap(), Reply::Integer(_)));
+        }
+        consumers.into_iter().flat_map(|consumer| consumer.join().unwrap()).collect()
+    });
+    assert_eq!((taken.len(), taken.iter().collect::<BTreeSet<_>>().len()), (JOBS, JOBS));
+}
