@@ -21,6 +21,8 @@ fn wait_for_blocked(node: &Node, count: usize) {
 
 /// Sends each request on a connection of its own, and waits until it is blocked.
 fn block_all<const N: usize>(node: &Node, lines: [&str; N]) -> [Connection; N] {
+    // Requests that wait for a leader count as blocked too, and have no order yet.
+    assert_eq!(say(node, "DEL nothing"), "0");
     let mut count = 0;
     lines.map(|line| {
         let mut connection = node.connect();
