@@ -158,6 +158,11 @@ fn lists_answer_as_redis_does() {
 }
 
 #[test]
+fn hyperloglogs_have_the_bytes_of_redis() {
+    check("hyperloglog");
+}
+
+#[test]
 fn command_and_form_errors_answer_as_redis_does() {
     check("command");
 }

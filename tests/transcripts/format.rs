@@ -30,7 +30,7 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 10] = [
+pub const TRANSCRIPTS: [(&str, &str); 11] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
@@ -39,6 +39,7 @@ pub const TRANSCRIPTS: [(&str, &str); 10] = [
     ("sets", include_str!("sets.txt")),
     ("keys", include_str!("keys.txt")),
     ("lcs", include_str!("lcs.txt")),
+    ("hyperloglog", include_str!("hyperloglog.txt")),
     ("lists", include_str!("lists.txt")),
     ("command", include_str!("command.txt")),
 ];

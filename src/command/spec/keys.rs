@@ -60,6 +60,10 @@ pub enum Access {
     Edit,
     /// Only adds to the value (APPEND).
     Grow,
+    /// Reveals the value and adds to it (PFMERGE).
+    Merge,
+    /// Reveals the value and changes only its encoding (PFDEBUG).
+    Convert,
     /// Removes parts of the value without revealing them (LTRIM).
     Shrink,
     /// Reveals the value and deletes it (GETDEL).
@@ -172,6 +176,8 @@ impl Access {
             Self::Update => &[KeyFlag::ReadWrite, KeyFlag::Access, KeyFlag::Update],
             Self::Edit => &[KeyFlag::ReadWrite, KeyFlag::Update],
             Self::Grow => &[KeyFlag::ReadWrite, KeyFlag::Insert],
+            Self::Merge => &[KeyFlag::ReadWrite, KeyFlag::Access, KeyFlag::Insert],
+            Self::Convert => &[KeyFlag::ReadWrite, KeyFlag::Access],
             Self::Shrink => &[KeyFlag::ReadWrite, KeyFlag::Delete],
             Self::Take => &[KeyFlag::ReadWrite, KeyFlag::Access, KeyFlag::Delete],
             Self::Replace => &[KeyFlag::Overwrite, KeyFlag::Update],

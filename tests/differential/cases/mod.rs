@@ -6,6 +6,7 @@
 mod bitmap;
 mod generic;
 mod hash;
+mod hyperloglog;
 mod list;
 mod set;
 mod string;
@@ -18,6 +19,7 @@ pub const FAMILIES: &[Family] = &[
     bitmap::FAMILY,
     generic::FAMILY,
     hash::FAMILY,
+    hyperloglog::FAMILY,
     list::FAMILY,
     set::FAMILY,
     string::FAMILY,

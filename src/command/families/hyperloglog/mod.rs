@@ -1,5 +1,18 @@
-//! HyperLogLog commands.
+//! HyperLogLog commands. They use op codes 260 to 269.
+//!
+//! A HyperLogLog, here called a sketch, is a string in Redis's format, so GET and SET carry it between Redis and Kvorum.
+//! Clients can also damage it, so no code here trusts its bytes.
+
+mod debug;
+mod dense;
+mod estimate;
+mod registers;
+mod sketch;
+mod sparse;
+#[cfg(test)]
+mod tests;
+mod usage;
 
 use crate::command::spec::Family;
 
-pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[] };
+pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[usage::commands, debug::commands] };

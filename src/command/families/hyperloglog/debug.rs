@@ -1,0 +1,52 @@
+//! PFDEBUG: shows the inside of a sketch.
+
+use crate::command::errors::{HyperLogLogError, WireError};
+use crate::command::families::hyperloglog::sketch::{self, Layout, Sketch};
+use crate::command::families::hyperloglog::sparse;
+use crate::command::parse::{Argv, Keyword};
+use crate::command::spec::{DbMut, Expiry, commands};
+use crate::keyspace::Value;
+use crate::protocol::{Reply, byte_char};
+
+commands! { [HyperLogLog]
+    "pfdebug" 3 [Write DenyOom Admin] key(2, Convert) long_write(262, pfdebug);
+}
+
+/// An error repeats at most this much of an unknown word.
+const QUOTED_BYTES_MAX: usize = 128;
+
+fn pfdebug(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (word, key) = (args.word()?, args.word()?);
+    let string = db.string(key)?.ok_or(HyperLogLogError::NoKey)?;
+    let sketch = Sketch::of(&string)?;
+    match (Keyword::new(word).as_bytes(), sketch.layout) {
+        (b"encoding", Layout::Dense) => reply.simple("dense"),
+        (b"encoding", Layout::Sparse) => reply.simple("sparse"),
+        (b"decode", Layout::Dense) => return Err(HyperLogLogError::NotSparse.into()),
+        (b"decode", Layout::Sparse) => {
+            let describe = |(run, bytes): (sparse::Run, usize)| match (run.value, bytes) {
+                (0, 1) => format!("z:{}", run.len),
+                (0, _) => format!("Z:{}", run.len),
+                (value, _) => format!("v:{value},{}", run.len),
+            };
+            reply.bulk(sparse::runs(sketch.body).map(describe).collect::<Vec<_>>().join(" ").as_bytes());
+        }
+        (form @ (b"getreg" | b"todense"), layout) => {
+            let (header, registers) = (sketch.header, sketch.registers()?);
+            if layout == Layout::Sparse {
+                db.set_string(key, Value::Slice(&sketch::encode(header, Layout::Dense, &registers)), Expiry::Keep);
+            }
+            if form == b"todense" {
+                reply.integer((layout == Layout::Sparse).into());
+            } else {
+                reply.array(registers.0.len());
+                registers.0.iter().for_each(|value| reply.integer((*value).into()));
+            }
+        }
+        _ => {
+            let quoted = word.iter().take(QUOTED_BYTES_MAX).copied().map(byte_char).collect();
+            return Err(HyperLogLogError::UnknownDebugForm(quoted).into());
+        }
+    }
+    Ok(())
+}
