@@ -148,6 +148,11 @@ fn conditional_writes_answer_as_redis_and_valkey_do() {
 }
 
 #[test]
+fn stream_commands_answer_as_redis_does() {
+    check("streams");
+}
+
+#[test]
 fn lcs_answers_as_redis_does() {
     check("lcs");
 }

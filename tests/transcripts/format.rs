@@ -38,6 +38,7 @@ pub const TRANSCRIPTS: [(&str, &str); 11] = [
     ("hashes", include_str!("hashes.txt")),
     ("sets", include_str!("sets.txt")),
     ("keys", include_str!("keys.txt")),
+    ("streams", include_str!("streams.txt")),
     ("lcs", include_str!("lcs.txt")),
     ("hyperloglog", include_str!("hyperloglog.txt")),
     ("lists", include_str!("lists.txt")),

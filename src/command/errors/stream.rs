@@ -1,4 +1,80 @@
 //! The error replies of the stream commands.
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum StreamError {}
+pub enum StreamError {
+    // Ids.
+    #[error("ERR Invalid stream ID specified as stream command argument")]
+    InvalidId,
+    #[error("ERR invalid {0} ID for the interval")]
+    InvalidBound(&'static str),
+    #[error("ERR The ID specified in XADD must be greater than 0-0")]
+    IdZero,
+    #[error("ERR The ID specified in XADD is equal or smaller than the target stream top item")]
+    IdNotAboveLast,
+    #[error("ERR The stream has exhausted the last possible ID, unable to add more items")]
+    IdsExhausted,
+
+    // Trimming.
+    #[error("ERR syntax error, MAXLEN and MINID options at the same time are not compatible")]
+    TwoThresholds,
+    #[error("ERR The {0} argument must be >= 0.")]
+    Negative(&'static str),
+    #[error("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy")]
+    LimitWithoutThreshold,
+    #[error("ERR syntax error, XTRIM must be called with a trimming strategy")]
+    NoThreshold,
+    #[error("ERR syntax error, LIMIT cannot be used without the special ~ option")]
+    LimitWhenExact,
+
+    // XSETID.
+    #[error("ERR entries_added must be positive")]
+    EntriesAddedNegative,
+    #[error("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")]
+    BelowGivenMaxDeleted,
+    #[error("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")]
+    BelowMaxDeleted,
+    #[error("ERR The ID specified in XSETID is smaller than the target stream top item")]
+    BelowTop,
+    #[error("ERR The entries_added specified in XSETID is smaller than the target stream length")]
+    EntriesAddedBelowLength,
+
+    // XREAD and XREADGROUP.
+    #[error("ERR Unbalanced '{command}' list of streams: for each stream key an ID or '{symbol}' must be specified.")]
+    Unbalanced { command: &'static str, symbol: char },
+    #[error("ERR The {0} option is only supported by XREADGROUP. You called XREAD instead.")]
+    OnlyInReadGroup(&'static str),
+    #[error("ERR Missing GROUP option for XREADGROUP")]
+    MissingGroup,
+    #[error(
+        "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+         specifying a proper ID, or use the > ID to get new messages. The {0} ID would just return an empty result set."
+    )]
+    MeaninglessInGroup(char),
+    #[error("ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.")]
+    UndeliveredWithoutGroup,
+
+    // Groups.
+    #[error("NOGROUP No such key '{key}' or consumer group '{group}' in XREADGROUP with GROUP option")]
+    NoGroupToRead { key: String, group: String },
+    #[error("NOGROUP No such key '{key}' or consumer group '{group}'")]
+    NoKeyOrGroup { key: String, group: String },
+    #[error("NOGROUP No such consumer group '{group}' for key name '{key}'")]
+    NoGroup { key: String, group: String },
+    #[error("BUSYGROUP Consumer Group name already exists")]
+    GroupExists,
+    #[error(
+        "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
+         option to create an empty stream automatically."
+    )]
+    GroupWithoutKey,
+    #[error("ERR value for ENTRIESREAD must be positive or -1")]
+    EntriesRead,
+
+    // Claims.
+    #[error("ERR Invalid {what} argument for {command}")]
+    ClaimArgument { what: &'static str, command: &'static str },
+    #[error("ERR Unrecognized XCLAIM option '{0}'")]
+    ClaimOption(String),
+    #[error("ERR COUNT must be > 0")]
+    ClaimCount,
+}

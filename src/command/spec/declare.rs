@@ -14,7 +14,7 @@
 //! | `counted_keys(index, step, Access, check)` | a count and that many keys; `check` refuses a malformed count |
 //! | `keyword_keys("WORD", from, KeyFind, Access, check)` | keys behind a keyword |
 //! | `access_by(function)` | what the command does to the preceding keys depends on its options |
-//! | `found_by(function)` | the function finds the preceding key, whose clause is only a hint to clients |
+//! | `found_by(function)` | the function finds the preceding clause's first key; the keyword is only a hint to clients |
 //! | `acl(Category ..)`, `tips(Tip ..)` | ACL categories beside the block's and those that the flags imply; tips |
 //! | `read(function)` | `fn(Argv, &mut Db, &mut Reply) -> Result<(), WireError>` answers it |
 //! | `write(code, function)` | `fn(Argv, &mut DbMut, &mut Reply) -> Result<(), WireError>` applies it |

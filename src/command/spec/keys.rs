@@ -29,7 +29,7 @@ pub struct KeySpec {
     pub find: KeyFind,
     /// What one request does to the keys, where that depends on its options.
     pub access_of: Option<fn(&Args<'_>) -> Access>,
-    /// Finds the one key, if any, where `begin` and `find` only approximate the command's syntax for clients.
+    /// Finds the first key, if any, where `begin` only approximates the command's syntax for clients.
     pub index_of: Option<fn(&Args<'_>) -> Option<usize>>,
 }
 
@@ -131,12 +131,10 @@ impl KeyRange {
 impl KeySpec {
     /// The keys of this run in a request; `None` if the request's count of keys is malformed or too large.
     pub fn positions(&self, args: &Args<'_>) -> Option<Positions> {
-        if let Some(index_of) = self.index_of {
-            return Some(index_of(args).map_or(0..0, |at| at..at + 1).step_by(1));
-        }
-        let begin = match self.begin {
-            KeyBegin::Index(at) => index(at),
-            KeyBegin::Keyword { keyword, from } => {
+        let begin = match (self.index_of, self.begin) {
+            (Some(index_of), _) => index_of(args).unwrap_or(args.len()),
+            (None, KeyBegin::Index(at)) => index(at),
+            (None, KeyBegin::Keyword { keyword, from }) => {
                 let is_keyword = |at: &usize| args[*at].eq_ignore_ascii_case(keyword.as_bytes());
                 (index(from)..args.len()).find(is_keyword).map_or(args.len(), |at| at + 1)
             }

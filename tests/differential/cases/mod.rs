@@ -9,6 +9,7 @@ mod hash;
 mod hyperloglog;
 mod list;
 mod set;
+mod stream;
 mod string;
 
 use super::oracle::Version;
@@ -22,6 +23,7 @@ pub const FAMILIES: &[Family] = &[
     hyperloglog::FAMILY,
     list::FAMILY,
     set::FAMILY,
+    stream::FAMILY,
     string::FAMILY,
 ];
 

@@ -1,0 +1,125 @@
+//! XGROUP's subcommands.
+
+use crate::command::errors::{StreamError, WireError};
+use crate::command::families::stream::ids::{parse_id, parse_id_or_extreme};
+use crate::command::families::stream::range::ITEM_WORK_BYTES;
+use crate::command::parse::Argv;
+use crate::command::spec::{DbMut, commands};
+use crate::keyspace::types::stream::{ConsumerGroup, Stream, StreamId};
+use crate::protocol::Reply;
+
+commands! { [Stream]
+    "xgroup"               -2 [];
+    "xgroup|create"        -5 [Write DenyOom] key(2, Grow) write(235, create);
+    "xgroup|setid"         -5 [Write]         key(2, Edit) write(236, setid);
+    "xgroup|destroy"        4 [Write]         key(2, Shrink) long_write(237, destroy);
+    "xgroup|createconsumer" 5 [Write DenyOom] key(2, Grow) write(238, createconsumer);
+    "xgroup|delconsumer"    5 [Write]         key(2, Shrink) long_write(239, delconsumer);
+    "xgroup|help"           2 [Loading Stale] node(Help);
+}
+
+/// MKSTREAM, and ENTRIESREAD with its value.
+const CREATE_OPTION_WORDS_MAX: usize = 3;
+const SETID_OPTION_WORDS_MAX: usize = 2;
+
+fn create(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, name, id, option_words) = (args.word()?, args.word()?, args.word()?, args.len());
+    let malformed = || WireError::subcommand_or_arity("XGROUP", b"CREATE");
+    let (mut may_create, mut entries_read) = (false, None);
+    while let Some(keyword) = args.keyword() {
+        match keyword.as_bytes() {
+            b"mkstream" => may_create = true,
+            b"entriesread" if !args.is_empty() => entries_read = parse_entries_read(&mut args)?,
+            _ => return Err(malformed()),
+        }
+    }
+    db.update(key, |stream: &mut Stream| {
+        if !may_create && !stream.exists() {
+            return Err(StreamError::GroupWithoutKey.into());
+        } else if option_words > CREATE_OPTION_WORDS_MAX {
+            return Err(malformed());
+        }
+        let figures = stream.figures();
+        let last_id = if id == b"$" { figures.last_id } else { parse_id(id)? };
+        stream.create_group(name, last_id, entries_read).ok_or(StreamError::GroupExists)?;
+        stream.set_figures(figures);
+        Ok(())
+    })?;
+    reply.ok();
+    Ok(())
+}
+
+fn setid(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, name, id, option_words) = (args.word()?, args.word()?, args.word()?, args.len());
+    let malformed = || WireError::subcommand_or_arity("XGROUP", b"SETID");
+    let mut entries_read = None;
+    while let Some(keyword) = args.keyword() {
+        if keyword.as_bytes() != b"entriesread" || args.is_empty() {
+            return Err(malformed());
+        }
+        entries_read = parse_entries_read(&mut args)?;
+    }
+    db.update(key, |stream: &mut Stream| {
+        let (mut group, figures) = (existing_group(stream, key, name)?, stream.figures());
+        if option_words > SETID_OPTION_WORDS_MAX {
+            return Err(malformed());
+        }
+        group.last_id = if id == b"$" { figures.last_id } else { parse_id_or_extreme(id)? };
+        group.entries_read = entries_read;
+        stream.set_group(name, &group);
+        Ok(())
+    })?;
+    reply.ok();
+    Ok(())
+}
+
+fn destroy(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, name) = (args.word()?, args.word()?);
+    let destroy = |stream: &mut Stream| {
+        if stream.exists() { Ok(stream.destroy_group(name)) } else { Err(StreamError::GroupWithoutKey.into()) }
+    };
+    reply.integer(db.update_long(key, |stream| work_on_group(stream, name), destroy)?.into());
+    Ok(())
+}
+
+fn createconsumer(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, group, name, now) = (args.word()?, args.word()?, args.word()?, db.now());
+    let is_new = db.update(key, |stream: &mut Stream| {
+        let group = existing_group(stream, key, group)?;
+        let is_new = stream.consumer(&group, name).is_none();
+        if is_new {
+            let consumer = stream.meet_consumer(&group, name, now);
+            stream.set_consumer(&group, name, &consumer);
+        }
+        Ok(is_new)
+    })?;
+    reply.integer(is_new.into());
+    Ok(())
+}
+
+fn delconsumer(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, group, name) = (args.word()?, args.word()?, args.word()?);
+    let delete = |stream: &mut Stream| Ok(stream.delete_consumer(&existing_group(stream, key, group)?, name));
+    reply.integer(db.update_long(key, |stream| work_on_group(stream, group), delete)? as i64);
+    Ok(())
+}
+
+pub fn existing_group(stream: &Stream, key: &[u8], name: &[u8]) -> Result<ConsumerGroup, StreamError> {
+    if !stream.exists() {
+        return Err(StreamError::GroupWithoutKey);
+    }
+    stream.group(name).ok_or_else(|| StreamError::NoGroup { key: WireError::echo(key), group: WireError::echo(name) })
+}
+
+fn parse_entries_read(args: &mut Argv<'_>) -> Result<Option<i64>, WireError> {
+    match args.integer()? {
+        ..-1 => Err(StreamError::EntriesRead.into()),
+        -1 => Ok(None),
+        count => Ok(Some(count)),
+    }
+}
+
+fn work_on_group(stream: &Stream, name: &[u8]) -> usize {
+    let items = |group| stream.consumers(&group).len() + stream.pending_from(&group, StreamId::ZERO).len();
+    stream.group(name).map_or(0, items) * ITEM_WORK_BYTES
+}

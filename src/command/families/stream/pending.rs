@@ -1,0 +1,120 @@
+//! Acknowledging and listing pending entries.
+
+use crate::command::errors::{StreamError, WireError};
+use crate::command::families::stream::ids::{parse_end, parse_id, parse_start, reply_id};
+use crate::command::families::stream::range::{ITEM_WORK_BYTES, announce_item};
+use crate::command::parse::{Argv, IntegerText};
+use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::types::stream::{ConsumerGroup, Pending, Stream, StreamId};
+use crate::protocol::Reply;
+
+commands! { [Stream]
+    "xack"     -4 [Write Fast] key(1, Edit) write(240, xack);
+    "xpending" -3 [Readonly]   key(1, Read) tips(Varies) read(xpending);
+}
+
+/// Which pending entries XPENDING lists.
+#[derive(Debug)]
+struct Selection<'a> {
+    idle_ms_min: i64,
+    start: StreamId,
+    end: StreamId,
+    count: usize,
+    consumer: Option<&'a [u8]>,
+}
+
+fn xack(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, group) = (args.word()?, args.word()?);
+    let count = db.update(key, |stream: &mut Stream| {
+        let Some(group) = stream.group(group) else { return Ok(0) };
+        args.clone().try_for_each(|word| parse_id(word).map(drop))?;
+        Ok(args.flat_map(parse_id).filter(|id| stream.acknowledge(&group, *id)).count())
+    })?;
+    reply.integer(count as i64);
+    Ok(())
+}
+
+fn xpending(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, name) = (args.word()?, args.word()?);
+    let selection = (!args.is_empty()).then(|| Selection::parse(args)).transpose()?;
+    let stream = db.get::<Stream>(key)?.ok_or_else(|| no_key_or_group(key, name))?;
+    let group = stream.group(name).ok_or_else(|| no_key_or_group(key, name))?;
+    let Some(selection) = selection else { return summarize(&stream, &group, db, reply) };
+    let selected = match selection.consumer.map(|name| stream.consumer(&group, name)) {
+        None => selection.among(stream.pending_from(&group, selection.start), db)?,
+        Some(Some(consumer)) => selection.among(stream.owned_from(&group, consumer.number, selection.start), db)?,
+        Some(None) => Vec::new(),
+    };
+    reply.array(selected.len());
+    for pending in selected {
+        let owner = stream.consumer_name(pending.owner);
+        announce_item(owner.len(), db, reply)?;
+        reply.array(4);
+        reply_id(pending.id, reply);
+        reply.bulk(owner);
+        reply.integer(pending.idle_ms(db.time().clock).max(0));
+        reply.integer(pending.deliveries);
+    }
+    Ok(())
+}
+
+pub fn no_key_or_group(key: &[u8], group: &[u8]) -> StreamError {
+    StreamError::NoKeyOrGroup { key: WireError::echo(key), group: WireError::echo(group) }
+}
+
+fn summarize(stream: &Stream, group: &ConsumerGroup, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let all = || stream.pending_from(group, StreamId::ZERO);
+    reply.array(4);
+    reply.integer(all().len() as i64);
+    for outermost in [all().next(), all().next_back()] {
+        match outermost {
+            Some(pending) => reply_id(pending.id, reply),
+            None => reply.null(),
+        }
+    }
+    if all().len() == 0 {
+        reply.null_array();
+        return Ok(());
+    }
+    db.work(stream.consumers(group).len() * ITEM_WORK_BYTES)?;
+    let counts = stream.consumers(group).map(|(name, one)| (name, stream.owned_ids(one.number, StreamId::ZERO).len()));
+    let owners: Vec<(&[u8], usize)> = counts.filter(|(_, count)| *count > 0).collect();
+    reply.array(owners.len());
+    for (name, count) in owners {
+        announce_item(name.len(), db, reply)?;
+        reply.array(2);
+        reply.bulk(name);
+        reply.bulk(IntegerText::new(count as i64).as_bytes());
+    }
+    Ok(())
+}
+
+impl<'a> Selection<'a> {
+    /// As in Redis, up to two words behind the consumer are ignored.
+    fn parse(mut args: Argv<'a>) -> Result<Self, WireError> {
+        if !(3..=6).contains(&args.len()) {
+            return Err(WireError::Syntax);
+        }
+        let mut idle_ms_min = 0;
+        if args.clone().word()?.eq_ignore_ascii_case(b"idle") {
+            args.next();
+            idle_ms_min = args.integer()?;
+        }
+        let (start, end, count) = (args.word()?, args.word()?, usize::try_from(args.integer()?).unwrap_or(0));
+        Ok(Self { idle_ms_min, start: parse_start(start)?, end: parse_end(end)?, count, consumer: args.next() })
+    }
+
+    fn among(&self, candidates: impl Iterator<Item = Pending>, db: &mut Db<'_>) -> Result<Vec<Pending>, WireError> {
+        let mut selected = Vec::new();
+        for pending in candidates {
+            if pending.id > self.end || selected.len() == self.count {
+                break;
+            }
+            db.work(ITEM_WORK_BYTES)?;
+            if pending.idle_ms(db.time().clock).max(0) >= self.idle_ms_min {
+                selected.push(pending);
+            }
+        }
+        Ok(selected)
+    }
+}

@@ -1,0 +1,176 @@
+//! XREADGROUP. It works on clones of its streams, so that a long delivery from any of them holds no lock.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::clock::Timestamp;
+use crate::command::errors::{StreamError, WireError};
+use crate::command::families::stream::ids::{parse_id, reply_id};
+use crate::command::families::stream::range::reply_entry;
+use crate::command::families::stream::read::{FIRST_HALF, ReadRequest, Reader, reply_key, reply_stream_count};
+use crate::command::parse::Argv;
+use crate::command::spec::{DbMut, Expiry, Wait, commands};
+use crate::keyspace::AnyValue;
+use crate::keyspace::types::stream::{ConsumerGroup, Pending, Stream, StreamId};
+use crate::protocol::{Args, Reply};
+
+commands! { [Stream]
+    "xreadgroup" -7 [Write Blocking]
+        keyword_keys("STREAMS", 4, FIRST_HALF, Read, check_keys) found_by(first_key) long_write(234, xreadgroup);
+}
+
+/// Where a consumer reads from.
+#[derive(Debug, Clone, Copy)]
+enum Source {
+    /// `>`: the entries that the group has not delivered yet.
+    New,
+    /// The consumer's own pending entries from this id on.
+    Pending(StreamId),
+}
+
+/// What a consumer has got from one stream.
+#[derive(Debug)]
+enum Delivery {
+    New(Range<usize>),
+    Again(Vec<StreamId>),
+}
+
+/// A request that is being carried out.
+#[derive(Debug)]
+struct Reading<'a> {
+    request: ReadRequest<'a>,
+    group: &'a [u8],
+    consumer: &'a [u8],
+    now: Timestamp,
+}
+
+fn check_keys(args: &mut Argv<'_>) -> Result<(), WireError> {
+    Reading::parse(args.clone(), Timestamp::default()).map(drop)
+}
+
+/// § A group or a consumer may be named "streams", so the keys are found by the parser, not by a search for that word.
+fn first_key(args: &Args<'_>) -> Option<usize> {
+    let request = ReadRequest::parse(Argv::of_request(*args), Reader::Group, Timestamp::default()).ok()?;
+    Some(args.len() - 2 * request.sources().len())
+}
+
+fn xreadgroup(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let reading = Reading::parse(args, db.now())?;
+    // A key may be named twice, and its second read then follows the first.
+    let (mut streams, mut sources, mut work_bytes) = (BTreeMap::new(), Vec::new(), 0_usize);
+    for (key, word) in reading.request.sources() {
+        let found = db.get::<Stream>(key)?.and_then(|stream| Some((stream.group(reading.group)?, stream)));
+        let (group, stream) = found.ok_or_else(|| StreamError::NoGroupToRead {
+            key: WireError::echo(key),
+            group: WireError::echo(reading.group),
+        })?;
+        let source = Source::parse(word)?;
+        let available = match source {
+            Source::New => stream.ranks_after(group.last_id).len(),
+            Source::Pending(start) => stream.pending_from(&group, start).len(),
+        };
+        work_bytes = work_bytes.saturating_add(stream.work_bytes(1 + available.min(reading.request.count)));
+        streams.insert(key, stream);
+        sources.push((key, source));
+    }
+    let (is_served, replied) = db.compute(work_bytes, || {
+        let deliver = |(key, source)| Some((key, reading.deliver(streams.get_mut(key)?, source)?));
+        let deliveries: Vec<(&[u8], Delivery)> = sources.into_iter().filter_map(deliver).collect();
+        reply_stream_count(deliveries.len(), reply);
+        (!deliveries.is_empty(), deliveries.iter().try_for_each(|(key, got)| got.reply(key, &streams[key], reply)))
+    });
+    for (key, stream) in streams {
+        db.set_any(key, AnyValue::Collection(stream.into()), Expiry::Keep);
+    }
+    if !is_served && let Some(wait) = reading.request.wait() {
+        db.wait(Wait { needs_keys: true, ..wait });
+    }
+    replied
+}
+
+impl Source {
+    fn parse(word: &[u8]) -> Result<Self, WireError> {
+        match word {
+            b">" => Ok(Self::New),
+            [symbol @ (b'$' | b'+')] => Err(StreamError::MeaninglessInGroup(char::from(*symbol)).into()),
+            // As in Redis, the largest id means the same as `>`.
+            _ => Ok(parse_id(word)?.next().map_or(Self::New, Self::Pending)),
+        }
+    }
+}
+
+impl<'a> Reading<'a> {
+    fn parse(args: Argv<'a>, now: Timestamp) -> Result<Self, WireError> {
+        let request = ReadRequest::parse(args, Reader::Group, now)?;
+        let (group, consumer) = request.group.ok_or(StreamError::MissingGroup)?;
+        Ok(Self { request, group, consumer, now })
+    }
+
+    /// `None` if the stream has no place in the reply.
+    fn deliver(&self, stream: &mut Stream, source: Source) -> Option<Delivery> {
+        let mut group = stream.group(self.group)?;
+        let mut consumer = stream.meet_consumer(&group, self.consumer, self.now);
+        let delivery = match source {
+            Source::Pending(start) => {
+                let ids: Vec<StreamId> = stream.owned_ids(consumer.number, start).take(self.request.count).collect();
+                ids.iter().for_each(|id| self.deliver_again(stream, &group, *id));
+                Some(Delivery::Again(ids))
+            }
+            Source::New => {
+                let (ranks, extent) = (self.request.ranks_after(stream, group.last_id), stream.extent());
+                for rank in ranks.clone() {
+                    let id = stream.id_at(rank).expect("the rank is within the stream");
+                    extent.advance(&mut group, id);
+                    if self.request.needs_ack {
+                        let pending = Pending { id, owner: consumer.number, delivered_at: self.now, deliveries: 1 };
+                        stream.set_pending(&group, pending);
+                        consumer.active_at = Some(self.now);
+                    }
+                }
+                (!ranks.is_empty()).then(|| {
+                    stream.set_group(self.group, &group);
+                    Delivery::New(ranks)
+                })
+            }
+        };
+        stream.set_consumer(&group, self.consumer, &consumer);
+        delivery
+    }
+
+    /// An entry that has been deleted stays pending, and its delivery is not counted.
+    fn deliver_again(&self, stream: &mut Stream, group: &ConsumerGroup, id: StreamId) {
+        if let Some(old) = stream.entry(id).and_then(|_| stream.pending(group, id)) {
+            let deliveries = old.deliveries.wrapping_add(1);
+            stream.set_pending(group, Pending { delivered_at: self.now, deliveries, ..old });
+        }
+    }
+}
+
+impl Delivery {
+    fn reply(&self, key: &[u8], stream: &Stream, reply: &mut Reply) -> Result<(), WireError> {
+        reply_key(key, reply);
+        match self {
+            _ if reply.is_discarded() => Ok(()),
+            Self::New(ranks) => {
+                reply.array(ranks.len());
+                stream.entries(ranks.clone()).try_for_each(|entry| reply_entry(&entry, reply))
+            }
+            Self::Again(ids) => reply_entries_by_id(ids, stream, reply),
+        }
+    }
+}
+
+/// An array of entries, in which one that has been deleted has null for its fields.
+pub fn reply_entries_by_id(ids: &[StreamId], stream: &Stream, reply: &mut Reply) -> Result<(), WireError> {
+    reply.array(ids.len());
+    for id in ids {
+        if let Some(entry) = stream.entry(*id) {
+            reply_entry(&entry, reply)?;
+        } else {
+            reply.array(2);
+            reply_id(*id, reply);
+            reply.null_array();
+        }
+    }
+    Ok(())
+}
