@@ -33,8 +33,6 @@ pub enum HashError {
     TooFewFields,
     #[error("ERR FIELDS keyword specified multiple times")]
     FieldsRepeated,
-    #[error("ERR FIELDS requires at least numfields and one field argument")]
-    FieldsCutShort,
     #[error("ERR missing FIELDS argument")]
     NoFields,
     #[error("ERR missing expire time")]

@@ -120,6 +120,7 @@ impl<'a> Options<'a> {
             let unit = ExpireUnit::of_option(keyword.as_bytes());
             match keyword.as_bytes() {
                 b"fields" if words.is_some() => return Err(HashError::FieldsRepeated.into()),
+                b"fields" if args.is_empty() => return Err(WireError::WrongArity(name)),
                 b"fields" => words = Some(take_fields(&mut args, words_per_field)?),
                 option @ (b"fnx" | b"fxx") if command == Command::Set => {
                     if must_exist.replace(option == b"fxx").is_some() {
@@ -147,9 +148,6 @@ impl<'a> Options<'a> {
 
 /// Takes a count and the words of so many fields.
 fn take_fields<'a>(args: &mut Argv<'a>, words_per_field: usize) -> Result<Take<Argv<'a>>, WireError> {
-    if args.len() < 2 {
-        return Err(HashError::FieldsCutShort.into());
-    }
     let count = parse_integer(args.word()?).and_then(|count| i32::try_from(count).ok()).filter(|count| *count > 0);
     let word_count = count.ok_or(HashError::InvalidFieldCount)? as usize * words_per_field;
     let words = args.clone().take(word_count);

@@ -147,7 +147,7 @@ impl Operands {
             Operation::Intersection => false,
             Operation::Union => true,
             Operation::Difference => {
-                self.others.iter().map(Set::len).sum::<usize>() < self.base.len().saturating_mul(self.others.len())
+                self.others.iter().map(Set::len).sum::<usize>() <= self.base.len().saturating_mul(self.others.len())
             }
         }
     }
