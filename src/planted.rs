@@ -43,6 +43,8 @@ pub enum Bug {
     ExpiryByLocalClock,
     /// Apply chooses by what is not replicated, as an SPOP by table order would.
     EachReplicaChooses,
+    /// A replica spares a victim that its own access mark shows as used.
+    EvictionAsksOwnMark,
     ReadOvertakesWrite,
     /// A node with an empty directory founds a cluster although its peers have one.
     WipedNodeFounds,

@@ -19,9 +19,11 @@
 //! | `outline.rs` | what an op names, without applying it |
 //! | `request.rs` | planning or reading a routed request |
 //! | `op.rs` | decoding and applying an op |
+//! | `growth.rs` | how much memory a request or an op may add |
 
 mod errors;
 mod families;
+mod growth;
 mod introspection;
 pub mod op;
 mod outline;
@@ -35,6 +37,8 @@ pub use errors::{
     WireError,
 };
 pub use families::plan_expire_due;
+pub use families::{eviction_code, plan_eviction};
+pub use growth::{growth_bytes, needed_bytes};
 pub use introspection::{command_reply, help_reply};
 pub use outline::Outline;
 pub use parse::{GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, integer_argument, parse_integer};

@@ -145,6 +145,11 @@ impl EvictionPolicy {
     pub fn is_lfu(self) -> bool {
         matches!(self, Self::AllkeysLfu | Self::VolatileLfu)
     }
+
+    /// Whether OBJECT FREQ has an answer, rather than OBJECT IDLETIME.
+    pub fn counts_uses(self) -> bool {
+        self.is_lfu() || matches!(self, Self::AllkeysWeighted | Self::VolatileWeighted)
+    }
 }
 
 impl ByteSize {

@@ -1,78 +1,274 @@
-//! Access marks: 24 bits of seconds (for LRU) and an 8-bit logarithmic counter (for LFU), as Redis keeps them.
+//! Access marks: the 32 bits per key that eviction ranks keys by. Hot path.
 //!
-//! Hot path. Marks are hints for eviction, read and written relaxed under the read lock; they are no replicated state.
-//! Source: Redis's `evict.c` (LFULogIncr, LFUDecrAndReturn), with lfu-log-factor 10 and lfu-decay-time 1.
+//! ```text
+//! timed      seconds 24 bits | logarithmic counter 8 bits, never 0       every policy but the weighted ones
+//! weighted   tick 20 bits | count 4 bits | 8 zero bits
+//! ```
+//! A timed mark serves LRU and LFU as in Redis, with `lfu-log-factor` 10 and `lfu-decay-time` 1. A tick is the time in
+//! which a sixteenth of the cache is replaced, and the count is the number of ticks in which the key was used.
+//!
+//! A mark shows its own form, so the policy can change at any time: a key gets the new form when it is next used.
+//! Marks are read and written relaxed under the read lock. § They are no replicated state, and apply never depends on them.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+
+use parking_lot::Mutex;
 
 use crate::clock::Timestamp;
+use crate::keyspace::eviction::{AccessHint, Ghosts};
 use crate::keyspace::terms::{KeyAddress, Time};
+use crate::slot::KeySlot;
 
 const COUNTER_INITIAL: u32 = 5;
+const COUNTER_MASK: u32 = 0xFF;
 const LOG_FACTOR: u32 = 10;
 const SECONDS_MASK: u32 = 0xFF_FFFF;
 const DECAY_SECONDS: u32 = 60;
 const SEED: u32 = 0x9E37_79B9;
 
+const TICK_SHIFT: u32 = 12;
+const TICK_MASK: u32 = 0xF_FFFF;
+const COUNT_SHIFT: u32 = 8;
+const COUNT_MAX: u32 = 15;
+/// A mark from another node may be so many ticks ahead. One that is further ahead is from before a restart.
+const TICKS_AHEAD_MAX: u32 = 16;
+/// `Marks::fresh` while marks are timed. No weighted mark has this value.
+const TIMED: u32 = 1;
+
+/// A weighted mark is hinted again when its tick enters another run of this many.
+const HINT_TICKS: u32 = 32;
+/// A timed mark is hinted again in each period, which ends after this many ticks or seconds.
+const HINT_PERIOD_TICKS: u64 = 4;
+const HINT_PERIOD_SECONDS: u32 = 60;
+/// Hints that wait to be sent. More are dropped.
+const HINTS_MAX: usize = 4096;
+
 thread_local! {
-    /// Fixed seed: the draws only thin out increments, nothing may depend on them.
+    /// Fixed seed: the draws only thin out increments, and nothing may depend on them.
     static DRAW: Cell<u32> = const { Cell::new(SEED) };
 }
 
-/// Marks are in snapshots: a simulation that is run again on a thread sends the same bytes only if it draws the same.
-#[cfg(test)]
-pub fn draw_anew() {
-    DRAW.set(SEED);
-}
-
-/// What a keyspace knows for making and updating its keys' marks.
-#[derive(Debug, Default)]
-pub struct Marks {
-    /// Advanced by the stamps and clocks seen, since apply reads no clock.
-    seconds: AtomicU32,
-}
-
-impl Marks {
-    #[inline]
-    pub fn advance_clock(&self, now: Timestamp) {
-        // Only once a second, because a locked instruction waits for all memory that is being fetched.
-        if seconds(now) > self.seconds.load(Relaxed) {
-            self.seconds.fetch_max(seconds(now), Relaxed);
-        }
-    }
-
-    /// The mark of a key that is being created, and that takes `_bytes`.
-    pub fn new_mark(&self, _hash: u32, _bytes: usize) -> AccessMark {
-        AccessMark::new(self.seconds.load(Relaxed))
-    }
-
-    #[inline]
-    pub fn note_write(&self, mark: &AccessMark, stamp: Timestamp) {
-        mark.touch_by_second(seconds(stamp));
-    }
-
-    #[inline]
-    pub fn note_read(&self, mark: &AccessMark, _address: KeyAddress, time: Time) {
-        mark.touch(seconds(time.clock));
-    }
-}
-
-/// One entry's mark: seconds in the upper 24 bits, counter in the lower 8.
+/// One key's mark.
 #[derive(Debug, Default)]
 pub struct AccessMark(AtomicU32);
 
+/// How a keyspace marks its keys.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MarkSettings {
+    pub is_weighted: bool,
+    /// Reads leave hints for the followers.
+    pub collects_hints: bool,
+    pub tick: u64,
+}
+
+/// Bytes of the keys that were created and evicted since the process started. They advance the tick.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Turnover {
+    pub created_bytes: u64,
+    pub evicted_bytes: u64,
+}
+
+/// What the marks of one keyspace are made from.
+#[derive(Debug)]
+pub struct Marks {
+    /// The weighted mark of a key that is created now, or [`TIMED`].
+    fresh: AtomicU32,
+    /// Unix seconds of the latest stamp or clock seen, because apply reads no clock.
+    seconds: AtomicU32,
+    collects_hints: AtomicBool,
+    /// Unix seconds at which the present period of hints began.
+    hint_period: AtomicU32,
+    /// Only apply writes these two, so they need no locked instruction.
+    created_bytes: AtomicU64,
+    evicted_bytes: AtomicU64,
+    moments: Mutex<Moments>,
+    hints: Mutex<Vec<AccessHint>>,
+    pub(super) ghosts: Ghosts,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Moment {
+    seconds: u32,
+    tick: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Moments {
+    tick: u64,
+    /// When marks last changed their form. A mark of the other form is older than this.
+    switched: Moment,
+    /// Reads before this are unknown, so all older marks count as equally old.
+    forgotten: Moment,
+}
+
+/// Reads marks as of one moment.
+#[derive(Debug, Clone, Copy)]
+pub struct Ages {
+    seconds: u32,
+    tick: u32,
+    /// Seconds and ticks since the moments of these names.
+    switched: (u32, u32),
+    forgotten: (u32, u32),
+}
+
+impl Default for Marks {
+    fn default() -> Self {
+        Self {
+            fresh: AtomicU32::new(TIMED),
+            seconds: AtomicU32::new(0),
+            collects_hints: AtomicBool::new(false),
+            hint_period: AtomicU32::new(0),
+            created_bytes: AtomicU64::new(0),
+            evicted_bytes: AtomicU64::new(0),
+            moments: Mutex::default(),
+            hints: Mutex::default(),
+            ghosts: Ghosts::default(),
+        }
+    }
+}
+
+impl Marks {
+    /// Advances the time that new keys are marked with.
+    #[inline]
+    pub fn advance_clock(&self, now: Timestamp) {
+        let seconds = seconds(now);
+        // A locked instruction waits for all memory that is on its way, so it runs only once a second.
+        if seconds > self.seconds.load(Relaxed) {
+            self.seconds.fetch_max(seconds, Relaxed);
+        }
+    }
+
+    /// The mark of a key that apply creates.
+    #[inline]
+    pub fn new_mark(&self, hash: u32, bytes: usize) -> AccessMark {
+        self.created_bytes.store(self.created_bytes.load(Relaxed) + bytes as u64, Relaxed);
+        AccessMark::from_bits(match self.fresh.load(Relaxed) {
+            TIMED => self.seconds.load(Relaxed) << 8 | COUNTER_INITIAL,
+            fresh => fresh | self.ghosts.take(hash).map_or(0, |count| u32::from(count) + 1) << COUNT_SHIFT,
+        })
+    }
+
+    /// Followers apply writes too, so a write leaves no hint. Writes within one second count as one: a draw for each
+    /// would be 7 % of a SET.
+    #[inline]
+    pub fn note_write(&self, mark: &AccessMark, stamp: Timestamp) {
+        let (old, seconds) = (mark.bits(), seconds(stamp));
+        match self.fresh.load(Relaxed) {
+            TIMED if old >> 8 == seconds & SECONDS_MASK => (),
+            TIMED => mark.set(timed_use(old, seconds)),
+            fresh => mark.set(weighted_use(old, fresh)),
+        }
+    }
+
+    #[inline]
+    pub fn note_read(&self, mark: &AccessMark, address: KeyAddress, time: Time) {
+        let old = mark.bits();
+        let new = match self.fresh.load(Relaxed) {
+            TIMED => timed_use(old, seconds(time.clock)),
+            fresh => weighted_use(old, fresh),
+        };
+        // Most reads change nothing, and then leave the cache line clean.
+        if new != old {
+            mark.set(new);
+            if self.collects_hints.load(Relaxed) {
+                self.hint(address, old, new);
+            }
+        }
+    }
+
+    /// Leaves a hint if the change matters: the count has doubled, or the followers' mark has become old.
+    #[cold]
+    fn hint(&self, address: KeyAddress, old: u32, new: u32) {
+        let matters = if is_weighted(old) != is_weighted(new) {
+            true
+        } else if is_weighted(new) {
+            (old ^ new) >> TICK_SHIFT >= HINT_TICKS || count(new).is_power_of_two()
+        } else {
+            let in_period = (new >> 8).wrapping_sub(self.hint_period.load(Relaxed)) & SECONDS_MASK;
+            (old ^ new) & COUNTER_MASK != 0 || idle_seconds(old, new >> 8) >= in_period
+        };
+        if matters {
+            let mut hints = self.hints.lock();
+            if hints.len() < HINTS_MAX {
+                hints.push(AccessHint { address: address.packed(), mark: new });
+            }
+        }
+    }
+
+    pub(super) fn take_hints(&self) -> Vec<AccessHint> {
+        std::mem::take(&mut self.hints.lock())
+    }
+
+    pub(super) fn note_evicted(&self, hash: u32, count: u8, bytes: usize) {
+        self.evicted_bytes.store(self.evicted_bytes.load(Relaxed) + bytes as u64, Relaxed);
+        if self.fresh.load(Relaxed) != TIMED {
+            self.ghosts.insert(hash, count);
+        }
+    }
+
+    pub(super) fn turnover(&self) -> Turnover {
+        Turnover { created_bytes: self.created_bytes.load(Relaxed), evicted_bytes: self.evicted_bytes.load(Relaxed) }
+    }
+
+    pub(super) fn set(&self, settings: MarkSettings) {
+        let (mut moments, seconds) = (self.moments.lock(), self.seconds.load(Relaxed));
+        let MarkSettings { is_weighted, collects_hints, tick } = settings;
+        let is_period_over = seconds.saturating_sub(self.hint_period.load(Relaxed)) >= HINT_PERIOD_SECONDS;
+        if is_period_over || tick / HINT_PERIOD_TICKS != moments.tick / HINT_PERIOD_TICKS {
+            self.hint_period.store(seconds, Relaxed);
+        }
+        moments.tick = tick;
+        let fresh = if is_weighted { (tick as u32) << TICK_SHIFT } else { TIMED };
+        if (self.fresh.swap(fresh, Relaxed) == TIMED) == is_weighted {
+            moments.switched = Moment { seconds, tick };
+        }
+        self.collects_hints.store(collects_hints, Relaxed);
+    }
+
+    pub(super) fn forget_recency(&self) {
+        let mut moments = self.moments.lock();
+        moments.forgotten = Moment { seconds: self.seconds.load(Relaxed), tick: moments.tick };
+    }
+
+    pub(super) fn ages(&self, clock: Timestamp) -> Ages {
+        let (Moments { tick, switched, forgotten }, seconds) = (*self.moments.lock(), seconds(clock));
+        let since = |moment: Moment| {
+            (seconds.saturating_sub(moment.seconds), tick.saturating_sub(moment.tick).min(TICK_MASK.into()) as u32)
+        };
+        Ages { seconds, tick: tick as u32, switched: since(switched), forgotten: since(forgotten) }
+    }
+}
+
+impl Ages {
+    pub fn idle_seconds(&self, mark: u32) -> u32 {
+        if is_weighted(mark) { self.switched.0 + 1 } else { idle_seconds(mark, self.seconds).min(self.forgotten.0) }
+    }
+
+    pub fn frequency(&self, mark: u32) -> u32 {
+        if is_weighted(mark) {
+            counter(mark).saturating_sub(self.switched.0 / DECAY_SECONDS)
+        } else {
+            decayed(mark, self.seconds)
+        }
+    }
+
+    pub fn idle_ticks(&self, mark: u32) -> u32 {
+        match self.tick.wrapping_sub(mark >> TICK_SHIFT) & TICK_MASK {
+            _ if !is_weighted(mark) => self.switched.1 + 1,
+            idle if idle > TICK_MASK - TICKS_AHEAD_MAX => 0,
+            idle => idle.min(self.forgotten.1),
+        }
+    }
+}
+
 impl Clone for AccessMark {
     fn clone(&self) -> Self {
-        Self(AtomicU32::new(self.bits()))
+        Self::from_bits(self.bits())
     }
 }
 
 impl AccessMark {
-    pub fn new(seconds: u32) -> Self {
-        Self(AtomicU32::new(seconds << 8 | COUNTER_INITIAL))
-    }
-
     pub fn from_bits(bits: u32) -> Self {
         Self(AtomicU32::new(bits))
     }
@@ -81,88 +277,197 @@ impl AccessMark {
         self.0.load(Relaxed)
     }
 
-    pub fn touch(&self, seconds: u32) {
-        let counter = increment(self.frequency_at(seconds));
-        let bits = seconds << 8 | counter;
-        // Most touches change nothing: do not dirty the cache line then.
-        if bits != self.bits() {
-            self.0.store(bits, Relaxed);
-        }
+    pub(super) fn set(&self, bits: u32) {
+        self.0.store(bits, Relaxed);
     }
 
-    /// For writes: a touch for each would be 7 % of a SET.
-    pub fn touch_by_second(&self, seconds: u32) {
-        if self.bits() >> 8 != seconds {
-            self.touch(seconds);
-        }
-    }
-
+    /// The counter as last written, or the count of a weighted mark.
     pub fn frequency(&self) -> u8 {
-        (self.bits() & 0xFF) as u8
+        let bits = self.bits();
+        (if is_weighted(bits) { count(bits) } else { bits & COUNTER_MASK }) as u8
     }
 
-    /// The counter less one per minute of idleness.
-    pub fn frequency_at(&self, seconds: u32) -> u32 {
-        (self.bits() & 0xFF).saturating_sub(self.idle_seconds(seconds) / DECAY_SECONDS)
+    /// Like [`Self::frequency`], with a counter lowered by one for each minute of idleness.
+    pub fn frequency_at(&self, now: Timestamp) -> u8 {
+        let bits = self.bits();
+        (if is_weighted(bits) { count(bits) } else { decayed(bits, seconds(now)) }) as u8
     }
 
-    /// In the second of `since`, or later.
+    /// Whether the key was used in the second of `since` or later. A weighted mark holds no time and never was.
     pub fn is_since(&self, since: Timestamp) -> bool {
-        self.idle_seconds(seconds(since)) == 0
+        !is_weighted(self.bits()) && self.idle_seconds(since) == 0
     }
 
-    /// Wraps after 194 days. A mark ahead of the clock (clocks of two nodes) counts as not idle.
-    pub fn idle_seconds(&self, seconds: u32) -> u32 {
-        let idle = seconds.wrapping_sub(self.bits() >> 8) & SECONDS_MASK;
-        if idle > SECONDS_MASK / 2 { 0 } else { idle }
+    /// 0 for a weighted mark.
+    pub fn idle_seconds(&self, now: Timestamp) -> u32 {
+        let bits = self.bits();
+        if is_weighted(bits) { 0 } else { idle_seconds(bits, seconds(now)) }
     }
 }
 
-/// 24-bit seconds of a timestamp.
-pub fn seconds(now: Timestamp) -> u32 {
-    (now.as_ms().div_euclid(1000) & i64::from(SECONDS_MASK)) as u32
+impl KeyAddress {
+    /// Orders addresses by key slot, database and hash.
+    pub(super) fn packed(self) -> u64 {
+        u64::from(self.key_slot.get()) << 36 | u64::from(self.database) << 32 | u64::from(self.hash)
+    }
+
+    /// `None` if there is no such key slot.
+    pub(super) fn unpack(packed: u64) -> Option<Self> {
+        let key_slot = KeySlot::new(u16::try_from(packed >> 36).ok()?)?;
+        Some(Self { key_slot, database: (packed >> 32) as u8 & 0xF, hash: packed as u32 })
+    }
 }
 
-fn increment(counter: u32) -> u32 {
-    if counter == 255 {
-        return counter;
+/// Marks are in snapshots, so a simulation that runs again on a thread sends the same bytes only if it draws the same.
+#[cfg(test)]
+pub fn draw_anew() {
+    DRAW.set(SEED);
+}
+
+/// The count of a weighted mark. For a timed mark it is what the counter has gained.
+pub fn count(mark: u32) -> u32 {
+    if is_weighted(mark) {
+        mark >> COUNT_SHIFT & COUNT_MAX
+    } else {
+        counter(mark).saturating_sub(COUNTER_INITIAL).min(COUNT_MAX)
     }
+}
+
+/// The counter of a timed mark. For a weighted mark it is the inverse of [`count`].
+fn counter(mark: u32) -> u32 {
+    if is_weighted(mark) { COUNTER_INITIAL + (mark >> COUNT_SHIFT & COUNT_MAX) } else { mark & COUNTER_MASK }
+}
+
+fn is_weighted(mark: u32) -> bool {
+    mark & COUNTER_MASK == 0
+}
+
+fn seconds(now: Timestamp) -> u32 {
+    (now.as_ms().max(0).unsigned_abs() / 1000) as u32
+}
+
+/// Wraps after 194 days. A mark that is ahead, as another node's clock may be, counts as not idle.
+fn idle_seconds(timed: u32, seconds: u32) -> u32 {
+    let idle = seconds.wrapping_sub(timed >> 8) & SECONDS_MASK;
+    if idle > SECONDS_MASK / 2 { 0 } else { idle }
+}
+
+fn decayed(timed: u32, seconds: u32) -> u32 {
+    (timed & COUNTER_MASK).saturating_sub(idle_seconds(timed, seconds) / DECAY_SECONDS)
+}
+
+/// The mark after a use. The counter rises with a probability that falls as it grows, and always if it is below 5.
+#[inline]
+fn timed_use(mark: u32, seconds: u32) -> u32 {
+    let counter = if is_weighted(mark) { counter(mark) } else { decayed(mark, seconds) };
     let odds = counter.saturating_sub(COUNTER_INITIAL) * LOG_FACTOR + 1;
-    let draw = DRAW.with(|cell| {
-        let mut draw = cell.get();
-        draw ^= draw << 13;
-        draw ^= draw >> 17;
-        draw ^= draw << 5;
-        cell.set(draw);
-        draw
-    });
-    if draw.is_multiple_of(odds) { counter + 1 } else { counter }
+    seconds << 8 | (counter + u32::from(counter < COUNTER_MASK && draw().is_multiple_of(odds)))
+}
+
+#[inline]
+fn weighted_use(mark: u32, fresh: u32) -> u32 {
+    let is_same_tick = mark & !(COUNT_MAX << COUNT_SHIFT) == fresh;
+    if is_same_tick { mark } else { fresh | (count(mark) + 1).min(COUNT_MAX) << COUNT_SHIFT }
+}
+
+#[inline]
+fn draw() -> u32 {
+    let mut draw = DRAW.get();
+    draw ^= draw << 13;
+    draw ^= draw >> 17;
+    draw ^= draw << 5;
+    DRAW.set(draw);
+    draw
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn at(seconds: u32) -> Timestamp {
+        Timestamp(i64::from(seconds) * 1000)
+    }
+
+    fn read(marks: &Marks, mark: &AccessMark, seconds: u32) {
+        let address = KeyAddress { key_slot: KeySlot::of_key(b"k"), database: 3, hash: 7 };
+        marks.note_read(mark, address, Time::new(at(seconds), at(seconds)));
+    }
+
+    fn created_at(seconds: u32) -> (Marks, AccessMark) {
+        let marks = Marks::default();
+        marks.advance_clock(at(seconds));
+        let mark = marks.new_mark(7, 100);
+        (marks, mark)
+    }
+
+    fn weighted(tick: u64) -> MarkSettings {
+        MarkSettings { is_weighted: true, collects_hints: true, tick }
+    }
+
     #[test]
-    fn the_counter_grows_with_the_logarithm_of_touches_and_decays_by_the_minute() {
-        let mark = AccessMark::new(100);
-        (0..100_000).for_each(|_| mark.touch(100));
-        let frequency = u32::from(mark.frequency());
+    fn the_counter_grows_with_the_logarithm_of_reads_and_decays_by_the_minute() {
+        let (marks, mark) = created_at(100);
+        (0..100_000).for_each(|_| read(&marks, &mark, 100));
+        let frequency = mark.frequency();
         assert!((100..200).contains(&frequency), "{frequency}");
-        assert_eq!(mark.frequency_at(100 + 10 * 60), frequency - 10);
-        assert_eq!(mark.idle_seconds(160), 60);
-        assert_eq!(mark.idle_seconds(90), 0);
+        assert_eq!(mark.frequency_at(at(100 + 10 * 60)), frequency - 10);
+        assert_eq!((mark.idle_seconds(at(160)), mark.idle_seconds(at(90))), (60, 0));
     }
 
     #[test]
-    fn writes_within_a_second_are_one_touch() {
-        let mark = AccessMark::new(100);
-        (0..100).for_each(|_| mark.touch_by_second(101));
-        assert_eq!((mark.frequency(), mark.idle_seconds(101)), (6, 0));
+    fn writes_within_a_second_are_one_use() {
+        let (marks, mark) = created_at(100);
+        (0..100).for_each(|_| marks.note_write(&mark, at(101)));
+        assert_eq!((mark.frequency(), mark.idle_seconds(at(101))), (6, 0));
     }
 
     #[test]
-    fn idleness_survives_the_wrap_of_the_clock() {
-        assert_eq!(AccessMark::new(SECONDS_MASK).idle_seconds(9), 10);
+    fn idleness_survives_the_wrap_of_both_clocks() {
+        let (marks, timed) = created_at(SECONDS_MASK);
+        assert_eq!(timed.idle_seconds(at(SECONDS_MASK + 10)), 10);
+        marks.set(weighted(TICK_MASK.into()));
+        let mark = marks.new_mark(7, 100);
+        marks.set(weighted(u64::from(TICK_MASK) + 10));
+        assert_eq!(marks.ages(at(0)).idle_ticks(mark.bits()), 10);
+    }
+
+    #[test]
+    fn reads_count_once_per_tick_and_few_of_them_leave_hints() {
+        let marks = Marks::default();
+        marks.set(weighted(0));
+        let mark = marks.new_mark(7, 100);
+        for tick in 0..=64 {
+            marks.set(weighted(tick));
+            (0..10).for_each(|_| read(&marks, &mark, 0));
+            assert_eq!(u64::from(mark.frequency()), tick.min(15));
+        }
+        let hinted: Vec<u32> = marks.take_hints().iter().map(|hint| hint.mark >> TICK_SHIFT).collect();
+        assert_eq!(hinted, [1, 2, 4, 8, 32, 64]);
+    }
+
+    #[test]
+    fn a_mark_of_the_former_policy_is_older_than_the_change_and_keeps_its_count() {
+        let (marks, mark) = created_at(100);
+        read(&marks, &mark, 100);
+        marks.set(weighted(50));
+        marks.set(weighted(53));
+        assert_eq!((marks.ages(at(100)).idle_ticks(mark.bits()), count(mark.bits())), (4, 1));
+        read(&marks, &mark, 100);
+        assert_eq!((marks.ages(at(100)).idle_ticks(mark.bits()), mark.frequency()), (0, 2));
+        marks.set(MarkSettings::default());
+        let ages = marks.ages(at(105));
+        assert_eq!((ages.idle_seconds(mark.bits()), ages.frequency(mark.bits())), (6, 7));
+    }
+
+    #[test]
+    fn after_a_restart_all_earlier_marks_are_equally_old() {
+        let (marks, old) = created_at(100);
+        marks.advance_clock(at(500));
+        let replayed = marks.new_mark(8, 100);
+        marks.forget_recency();
+        assert_eq!([old, replayed].map(|mark| marks.ages(at(510)).idle_seconds(mark.bits())), [10, 10]);
+        marks.set(weighted(3));
+        let of_former_life = [0, 5000].map(|tick| marks.ages(at(510)).idle_ticks(tick << TICK_SHIFT));
+        assert_eq!(of_former_life, [3, 3]);
     }
 }

@@ -246,14 +246,6 @@ impl Bucket {
         true
     }
 
-    /// Removes the key to make room, and says whether it was there.
-    pub fn evict(&mut self, key: &[u8]) -> bool {
-        let Ok(index) = self.find(self.hash(key), key) else { return false };
-        self.remove_at(index);
-        self.context.evicted.fetch_add(1, Relaxed);
-        true
-    }
-
     /// Writes into the key's string, which is created and padded with zeros as needed and keeps its expiry. Returns the
     /// new length. The caller has checked the type.
     pub fn write(&mut self, key: &[u8], stamp: Timestamp, patch: Patch<'_>) -> usize {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::keyspace::access::{self, AccessMark};
+use crate::keyspace::access::AccessMark;
 use crate::keyspace::bucket::Bucket;
 use crate::keyspace::collection::Collection;
 use crate::keyspace::record::Record;
@@ -121,7 +121,7 @@ impl<'a> Entry<'a> {
     }
 
     pub fn idle_seconds(&self, now: Timestamp) -> u32 {
-        self.record.mark.idle_seconds(access::seconds(now))
+        self.record.mark.idle_seconds(now)
     }
 
     /// The logarithmic access counter as last written.
@@ -131,7 +131,7 @@ impl<'a> Entry<'a> {
 
     /// The counter decayed to `now`.
     pub fn frequency_at(&self, now: Timestamp) -> u8 {
-        self.record.mark.frequency_at(access::seconds(now)) as u8
+        self.record.mark.frequency_at(now)
     }
 
     /// Notes a read, relaxed, for eviction.

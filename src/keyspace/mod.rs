@@ -11,6 +11,7 @@
 //! | `export`, `import`, `capture` | snapshots |
 //! | `delta`, `stage` | slot moves |
 //! | `splice`, `restore`, `reader` | what snapshots and moves share |
+//! | `access`, `eviction/` | access marks; picking and removing victims |
 //! | `scan`, `expiry`, `digest` | walks over all keys |
 
 mod access;
@@ -27,6 +28,7 @@ mod delta_tests;
 mod dice;
 mod digest;
 mod entry;
+mod eviction;
 mod expiry;
 mod export;
 mod graveyard;
@@ -52,6 +54,7 @@ pub mod types;
 
 #[cfg(test)]
 pub use access::draw_anew;
+pub use access::{MarkSettings, Turnover};
 pub use bucket::Bucket;
 pub use bucket_collections::WrongType;
 pub use capture::SnapshotCapture;
@@ -60,6 +63,7 @@ pub use databases::DATABASE_COUNT;
 pub use delta::{Delta, Encoded};
 pub use dice::Dice;
 pub use entry::{AnyValue, Entry, Lookup};
+pub use eviction::{AccessHint, Eviction, Picker, Policy, Ranking, Victim};
 pub use expiry::DueKey;
 pub use export::BucketExport;
 pub use locked::{LockedBuckets, ReadBuckets};

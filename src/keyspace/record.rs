@@ -498,7 +498,7 @@ mod tests {
     use super::*;
 
     fn record(value: &[u8], expire_at: Option<i64>) -> Record {
-        Record::new(7, AccessMark::new(1), b"key", Value::Slice(value), traits(expire_at, false))
+        Record::new(7, AccessMark::default(), b"key", Value::Slice(value), traits(expire_at, false))
     }
 
     fn traits(expire_at: Option<i64>, edited: bool) -> Traits {

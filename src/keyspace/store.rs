@@ -57,7 +57,7 @@ struct Totals {
 pub struct Counters {
     pub keys: u64,
     pub keys_with_ttl: u64,
-    /// What keys, values and their records take, at the allocator's size classes.
+    /// What keys, values and their records take, at the allocator's size classes, and the ghost table.
     pub bytes: u64,
     pub expired: u64,
     pub evicted: u64,
@@ -235,7 +235,7 @@ impl Keyspace {
 
     /// [`Counters::bytes`] alone.
     pub fn bytes(&self) -> u64 {
-        count_of(&self.bytes)
+        count_of(&self.bytes) + self.context.marks.ghosts.bytes()
     }
 
     pub fn key_counts(&self, database: u8) -> KeyCounts {

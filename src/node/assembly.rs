@@ -17,8 +17,8 @@ use crate::cluster::{Address, Intent, NodeInfo, Purpose, Settings, Topology, Wan
 use crate::config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode};
 use crate::keyspace::HashSecret;
 use crate::raft::{
-    self, Coordinator, Disk, FormationConfig, NodeFile, NodeLog, PeerInbox, Reads, ReplicaSeed, Replication,
-    SnapshotTurns, Space, Start, Timers, Transport, TransportConfig, Wire, promise,
+    self, Coordinator, Disk, FormationConfig, MemoryAccounts, NodeFile, NodeLog, PeerInbox, Reads, ReplicaSeed,
+    Replication, SnapshotTurns, Space, Start, Timers, Transport, TransportConfig, Wire, promise,
 };
 use crate::random;
 
@@ -138,6 +138,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let seed = ReplicaSeed {
         data_directory: config.data_dir.clone(),
         space: Arc::new(Space::new(log.room())),
+        memory: Arc::new(MemoryAccounts::new(parameters.clone(), level.clone())),
         log,
         disk,
         transport: transport.clone(),
@@ -176,6 +177,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let mut tasks = JoinSet::new();
     tasks.spawn(raft::answer_questions(replication.clone(), questions_received));
     tasks.spawn(raft::announce_address(replication.clone()));
+    tasks.spawn(raft::report_memory(replication.clone()));
     tasks.spawn(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
     Ok((coordinator, replication, transport, tasks))
 }

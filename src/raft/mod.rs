@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `replication` | all replicas of a node, the topology, routing, calls between nodes |
 //! | `group` | one running replica: its handle and its tasks |
+//! | `memory` | the memory limit: what nodes use, and what each leader evicts |
 //! | `bootstrap` | founding or joining a cluster |
 //! | `state_machine` | a data group's replicated state, and applying entries to it |
 //! | `transport` | connections and messages between nodes |
@@ -27,6 +28,7 @@ mod group;
 mod lease;
 mod level;
 mod log;
+mod memory;
 mod proposal;
 mod replication;
 mod runtime;
@@ -52,11 +54,12 @@ pub(crate) use level::{newer_format, version_in_magic};
 pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, watch_space};
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
+pub use memory::MemoryAccounts;
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, MoveAnswer, PART_BYTES, PeerInbox, Question,
     Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions, check_name, check_no_copy,
-    find_peers, follow_config, join_other, report_rollbacks, watch_membership, watch_stalls,
+    find_peers, follow_config, join_other, report_memory, report_rollbacks, watch_membership, watch_stalls,
 };
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 #[cfg(test)]

@@ -32,7 +32,8 @@ pub fn drawn(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
-fn begin(world: &mut World) {
+/// Draws one fault, and plans its end.
+pub fn begin(world: &mut World) {
     let nodes = world.machines.len();
     let node = world.chance.below(nodes as u64) as usize;
     let other = (node + 1 + world.chance.below(nodes as u64 - 1) as usize) % nodes;

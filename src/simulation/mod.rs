@@ -8,6 +8,7 @@
 //! which is on the real disk; see `tests/`.
 
 mod client;
+mod eviction_scripts;
 mod faults;
 mod forming;
 mod founder_scripts;

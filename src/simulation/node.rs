@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::clock::{self, Boottime, Timestamp};
 use crate::cluster::Address;
-use crate::config::{Appendfsync, ByteSize, Config, ConfigTable, HostPort};
+use crate::config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort};
 use crate::node::{self, Ground};
 use crate::raft::power_loss;
 use crate::raft::{Disk, Fsync, LogOptions, Membership, NodeFile, NodeLog, SimulatedLog, SimulatedWriter, Wire};
@@ -88,7 +88,10 @@ impl Machine {
     pub fn config(&self) -> Config {
         let Scenario { nodes, groups, replicas, election_ms_max, read_mode, node_down_after, .. } = self.scenario;
         let founders = || (0..nodes).map(address_of).map(|Address { host, port }| HostPort { host, port });
+        let (maxmemory, maxmemory_policy) = self.scenario.eviction.unwrap_or((0, EvictionPolicy::Noeviction));
         Config {
+            maxmemory: maxmemory.to_string().parse().expect("a number of bytes"),
+            maxmemory_policy,
             join: if self.index < nodes { Vec::new() } else { founders().collect() },
             node_down_after,
             read_mode,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::planted::{Bug, plant};
+use crate::simulation::eviction_scripts::EVICTIONS;
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::member_scripts::MEMBER_CRASHES;
 use crate::simulation::move_scripts::MOVE_CRASHES;
@@ -93,6 +94,7 @@ const BUGS: &[Row] = &[
     row(Bug::SnapshotSentAlone, LOST_SENDER, 1, &[BUCKET_AHEAD]),
     row(Bug::ExpiryByLocalClock, DRAWN, 1, &[EXPIRED, BACK, TIME_BACK]),
     row(Bug::EachReplicaChooses, DRAWN, 1, &[OTHER_STATE]),
+    row(Bug::EvictionAsksOwnMark, EVICTIONS, 1, &[OTHER_STATE]),
     row(Bug::ReadOvertakesWrite, DRAWN, 1, &[OVERTOOK]),
     row(Bug::WipedNodeFounds, WIPE, 1, &[OTHER_TOPOLOGY]),
     row(Bug::LostInitializerStays, LOST_FOUNDER, 1, &[NOT_LED]),

@@ -1,6 +1,6 @@
 //! What a run is of: the cluster, and what happens to it.
 
-use crate::config::ReadMode;
+use crate::config::{EvictionPolicy, ReadMode};
 use crate::raft::Fsync;
 use crate::simulation::faults;
 use crate::simulation::world::World;
@@ -22,6 +22,8 @@ pub struct Scenario {
     pub node_down_after: u32,
     /// That the first node's clocks lose in each thousand.
     pub slow_ms: i64,
+    /// `maxmemory` and its policy.
+    pub eviction: Option<(u64, EvictionPolicy)>,
     /// From the nodes' first start until all is well.
     pub found: fn(&mut World) -> Result<(), String>,
     /// After it everything works again, and what clients were told is checked.
@@ -45,6 +47,7 @@ impl Scenario {
             read_mode: ReadMode::Lease,
             node_down_after: 300,
             slow_ms: 4,
+            eviction: None,
             found: World::until_well,
             disturb: faults::drawn,
         }

@@ -4,6 +4,7 @@ use crate::clock::simulated;
 use crate::cluster::GroupId;
 use crate::config::ReadMode;
 use crate::raft::Fsync;
+use crate::simulation::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
 use crate::simulation::load_scripts::HOT_SLOTS;
@@ -14,7 +15,7 @@ use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 27] = [
+pub const SCRIPTS: [Scenario; 29] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -42,6 +43,8 @@ pub const SCRIPTS: [Scenario; 27] = [
     META_OUTAGE,
     MOVE_CUT,
     HOT_SLOTS,
+    EVICTIONS,
+    VOLATILE_EVICTIONS,
 ];
 
 pub const FIRST: GroupId = GroupId(1);

@@ -11,6 +11,7 @@ mod commands;
 mod crashes;
 mod databases;
 pub mod disks;
+mod eviction;
 mod failing_start;
 mod failing_sync;
 mod failures;

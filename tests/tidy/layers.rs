@@ -53,7 +53,10 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "replication",
         ],
     ),
-    ("command", &["errors", "parse", "spec", "families", "table", "introspection", "outline", "request", "op"]),
+    (
+        "command",
+        &["errors", "parse", "spec", "families", "table", "introspection", "outline", "request", "op", "growth"],
+    ),
     ("server", &["stats", "state", "client", "commands", "pipeline", "net"]),
 ];
 /// Layers 0 to 2 know neither tasks nor sockets nor files; these crates would bring them in.

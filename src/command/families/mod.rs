@@ -17,8 +17,8 @@ mod zset;
 
 use crate::command::spec::{Applier, Duration, Family, OpCode};
 
-pub use generic::plan_expire_due;
-pub use string::large_patch;
+pub use generic::{eviction_code, plan_eviction, plan_expire_due};
+pub use string::{SET_IF_EQUAL, large_patch};
 
 pub const FAMILIES: &[Family] = &[
     string::FAMILY,
@@ -39,6 +39,8 @@ pub const FAMILIES: &[Family] = &[
 /// Ops that are no command's own.
 pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[
     (OpCode::EXPIRE_DUE, Applier::Planned(generic::apply_expire_due)),
+    (OpCode::EVICT, Applier::Planned(generic::apply_evict::<false>)),
+    (OpCode::EVICT_VOLATILE, Applier::Planned(generic::apply_evict::<true>)),
     (OpCode::FLUSH, Applier::Group),
     (OpCode::FLUSH_ALL, Applier::Group),
     (OpCode::FOUND, Applier::Group),

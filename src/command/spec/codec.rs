@@ -43,8 +43,8 @@ const DATABASE_SHIFT: u32 = 12;
 const JOINT: u16 = 1 << 15;
 const NO_TIMESTAMP: i64 = i64::MIN;
 
-/// Says which function applies an op. Codes 1 to 30 are named here; every later code stands in its command's line of the
-/// table, and the table refuses a code that is used twice.
+/// Says which function applies an op. Codes 1 to 30 and those of no command are named here; every other code
+/// stands in its command's line of the table, and the table refuses a code that is used twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct OpCode(pub u16);
 
@@ -85,6 +85,10 @@ impl OpCode {
     pub const MOVE: Self = Self(30);
     /// Empties all databases. Group-wide.
     pub const FLUSH_ALL: Self = Self(40);
+    /// Evicts a key; see `families/generic/evict.rs`.
+    pub const EVICT: Self = Self(37);
+    /// Evicts a key if it has an expiry.
+    pub const EVICT_VOLATILE: Self = Self(38);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 

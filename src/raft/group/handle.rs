@@ -16,6 +16,7 @@ use crate::protocol::Protocol;
 use crate::raft::group::election::won;
 use crate::raft::lease::{Acks, LeaseGuard};
 use crate::raft::log::GroupLog;
+use crate::raft::memory::{Account, MemoryAccounts};
 use crate::raft::proposal::{Chunk, ChunkOutcome, Submissions};
 #[cfg(test)]
 use crate::raft::state_machine::Witnessed;
@@ -64,6 +65,8 @@ pub struct Group {
     pub(super) transfers: mpsc::Sender<TransferRequest>,
     pub(in crate::raft) leads: watch::Receiver<bool>,
     pub(in crate::raft) acks: Arc<Acks>,
+    pub(super) memory: Arc<MemoryAccounts>,
+    pub(in crate::raft) account: Arc<Account>,
     pub(super) read_index_wait: Duration,
     /// See `has_caught_up`.
     pub(super) caught_up: AtomicBool,
@@ -136,6 +139,13 @@ impl Group {
     /// Too many of the group's nodes are short of disk space; see `raft/log/space.rs`. Meant for a leader.
     pub fn refuses_writes(&self) -> bool {
         self.state.is_short_of_space()
+    }
+
+    /// Whether a command must be answered with OOM before anything is logged. `bytes` returns how much the command may
+    /// add, or `None` if it is allowed when memory is full. It is not called without a limit. Meant for a leader.
+    pub fn lacks_memory(&self, bytes: impl FnOnce() -> Option<u64>) -> bool {
+        let limit_bytes = self.memory.limit_bytes();
+        limit_bytes > 0 && bytes().is_some_and(|bytes| self.memory.refuses(self.id(), bytes, limit_bytes))
     }
 
     /// So many cannot write that nothing is proposed for reads either that find a key past due. Meant for a leader.

@@ -2,6 +2,7 @@
 //! purged.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -17,6 +18,7 @@ use crate::raft::state_machine::Applied;
 use crate::slot::{KeySlot, Slot};
 
 const TICK: Duration = Duration::from_millis(100);
+const REPLAY_POLL: Duration = Duration::from_millis(20);
 /// A group that has logged nothing for so long logs its time.
 const STAMP_INTERVAL_MS: i64 = 10_000;
 /// Due keys proposed per tick and group; while a tick finds this many, the next comes at once.
@@ -160,6 +162,29 @@ impl Upkeep {
         let _ = self.group.raft().trigger().purge_log(index).await;
         if self.log.bytes() > bytes_max {
             self.floor.send_replace(index + 1);
+        }
+    }
+}
+
+/// Tells the node's memory accounts of applied entries, so that the leaders here see at once when another group has
+/// grown. Runs until it is aborted with its group.
+pub async fn keep_account(group: Arc<Group>) {
+    let (memory, state) = (&group.memory, group.state());
+    if group.account.is_replaying.load(Ordering::Relaxed) {
+        while !state.has_replayed() || !(group.leads() || group.has_caught_up()) {
+            tokio::time::sleep(REPLAY_POLL).await;
+        }
+        // § The log holds no reads, so the keys that were read most now look the oldest.
+        state.keyspace.forget_recency();
+        memory.refresh();
+        group.account.is_replaying.store(false, Ordering::Relaxed);
+    }
+    loop {
+        if memory.is_active() {
+            state.entries_applied.notified().await;
+            memory.refresh();
+        } else {
+            tokio::time::sleep(TICK).await;
         }
     }
 }

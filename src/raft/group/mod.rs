@@ -4,7 +4,8 @@
 //! replica with the given `settings`. Its tasks are `proposer` (packs writes into entries), `leadership` (opens and
 //! closes the lease and the proposer's intake) and `maintenance` (expiry, snapshots, log purging). `election` reports
 //! who leads, `leader_transfer` picks the next leader, `membership` changes voters and learners, and `retention` frees
-//! log segments and directories. `meta` is the group that holds the topology.
+//! log segments and directories. `room` keeps the proposer's entries within the memory limit. `meta` is the group that
+//! holds the topology.
 
 mod election;
 mod handle;
@@ -17,6 +18,7 @@ mod moves;
 mod proposer;
 mod replica;
 pub mod retention;
+mod room;
 mod settings;
 mod waiting;
 

@@ -16,7 +16,9 @@ use tokio::time::Instant;
 use crate::clock::{Boottime, Timestamp};
 use crate::planted::{self, Bug};
 use crate::raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
+use crate::raft::group::room::RoomState;
 use crate::raft::log::Space;
+use crate::raft::memory::Evictor;
 use crate::raft::proposal::{ChunkOutcome, Cohorts, PendingEntry, Submission, Window};
 use crate::raft::state_machine::{GroupRaft, GroupState};
 use crate::raft::types::{Batch, Completion, LeaderId};
@@ -37,7 +39,7 @@ const COHORT_WAIT_MAX: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub struct Leadership {
     pub leader: LeaderId,
-    window: Arc<Window>,
+    pub(super) window: Arc<Window>,
 }
 
 impl Leadership {
@@ -61,6 +63,8 @@ pub struct Proposer {
     pub raft: GroupRaft,
     pub queue: mpsc::Receiver<Submission>,
     pub intake: watch::Receiver<Intake>,
+    pub(super) evictor: Evictor,
+    pub(super) room: RoomState,
     space: Arc<Space>,
     seq: u64,
     /// The last stamp given out: stamps of one proposer never go back.
@@ -118,9 +122,10 @@ impl Proposer {
         queue: mpsc::Receiver<Submission>,
         intake: watch::Receiver<Intake>,
         space: Arc<Space>,
+        evictor: Evictor,
     ) -> Self {
-        let (forming, cohorts) = (Forming::default(), Cohorts::default());
-        Self { state, raft, queue, intake, space, seq: 0, stamp: Timestamp(i64::MIN), forming, cohorts }
+        let (forming, cohorts, room) = (Forming::default(), Cohorts::default(), RoomState::default());
+        Self { state, raft, queue, intake, evictor, room, space, seq: 0, stamp: Timestamp(i64::MIN), forming, cohorts }
     }
 
     /// Runs until the group's handle is dropped or the intake's owner is.
@@ -134,6 +139,8 @@ impl Proposer {
                 },
                 // The next entry may hold the attempts of blocked clients alone.
                 () = self.state.waiters.marked.notified() => (),
+                // The next entry may hold evictions alone.
+                () = self.evictor.account.pressed.notified() => (),
             }
             let admitted = self.form().await;
             let mut submissions = self.forming.take();
@@ -145,6 +152,9 @@ impl Proposer {
                 state.waiters.add_attempts(&mut submissions, &state.keyspace, state.stamp(), level);
             }
             match admitted {
+                Some((leadership, in_vain)) if self.evictor.memory.limit_bytes() > 0 => {
+                    self.propose_within_limit(&leadership, submissions, in_vain).await;
+                }
                 Some((leadership, in_vain)) if !submissions.is_empty() => {
                     self.propose(&leadership, submissions, in_vain).await;
                 }
@@ -228,10 +238,12 @@ impl Proposer {
         if deadline <= Instant::now() { Verdict::Now { leadership, in_vain: true } } else { Verdict::At(deadline) }
     }
 
-    async fn propose(&mut self, leadership: &Leadership, mut submissions: Vec<Submission>, in_vain: bool) {
+    pub(super) async fn propose(&mut self, leadership: &Leadership, mut submissions: Vec<Submission>, in_vain: bool) {
         self.seq += 1;
         let (seq, leader) = (self.seq, leadership.leader);
-        self.cohorts.proposed(seq, submissions.len(), in_vain);
+        // Nobody waits for evictions, so they bring no client back.
+        let evictions = usize::from(submissions.first().is_some_and(Submission::is_abandoned));
+        self.cohorts.proposed(seq, submissions.len() - evictions, in_vain);
         let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();
         self.state.metrics.batch_ops.record(f64::from(count));
         self.state.metrics.ops.increment(u64::from(count));

@@ -27,13 +27,14 @@ use crate::raft::group::election::{LeaderSighting, won};
 use crate::raft::group::handle::Group;
 use crate::raft::group::leader_transfer::{Late, Leaderships};
 use crate::raft::group::leadership::LeadershipTask;
-use crate::raft::group::maintenance::{FoundingSlots, Upkeep};
+use crate::raft::group::maintenance::{FoundingSlots, Upkeep, keep_account};
 use crate::raft::group::meta::{MetaMachine, MetaRaft, MetaState};
 use crate::raft::group::proposer::{Intake, Proposer};
 use crate::raft::group::retention::replica_directory;
 use crate::raft::group::settings::{Reads, Timers};
 use crate::raft::lease::{Acks, Walls, restart_vote_delay};
 use crate::raft::log::{Disk, GroupLog, NodeLog, Space};
+use crate::raft::memory::{Evictor, MemoryAccounts};
 use crate::raft::proposal::submissions;
 use crate::raft::snapshot::SnapshotTurns;
 use crate::raft::state_machine::{GroupMachine, GroupRaft, GroupState, SnapshotStore};
@@ -60,6 +61,7 @@ pub struct ReplicaSeed {
     pub log_bytes_max: u64,
     pub snapshot_turns: SnapshotTurns,
     pub space: Arc<Space>,
+    pub memory: Arc<MemoryAccounts>,
     pub walls: Arc<Walls>,
     pub leaderships: Arc<ArcSwap<Leaderships>>,
     pub late: Arc<ArcSwap<Late>>,
@@ -169,6 +171,7 @@ impl Replica {
         let (transfers, transfer_requests) = mpsc::channel(TRANSFERS_MAX);
         let (intake, intake_seen) = watch::channel(Intake::Closed);
         let (leads, leads_seen) = watch::channel(false);
+        let account = seed.memory.open_account(state.clone(), leads_seen.clone());
         let handle = Arc::new(Group {
             state: state.clone(),
             raft: raft.clone(),
@@ -177,11 +180,14 @@ impl Replica {
             transfers,
             leads: leads_seen,
             acks: acks.clone(),
+            memory: seed.memory.clone(),
+            account: account.clone(),
             read_index_wait: seed.timers.election_max,
             caught_up: AtomicBool::new(false),
         });
         let mut tasks = JoinSet::new();
-        let proposer = Proposer::new(state.clone(), raft.clone(), queued, intake_seen, seed.space.clone());
+        let evictor = Evictor::new(seed.memory.clone(), account);
+        let proposer = Proposer::new(state.clone(), raft.clone(), queued, intake_seen, seed.space.clone(), evictor);
         tasks.spawn_on(proposer.run(), runtime);
         let leadership = LeadershipTask {
             state,
@@ -212,6 +218,7 @@ impl Replica {
             floor,
         };
         tasks.spawn_on(upkeep.run(), runtime);
+        tasks.spawn_on(keep_account(handle.clone()), runtime);
         let stopping = Arc::new(AtomicBool::new(false));
         tasks.spawn_on(end_with_failure(handle.clone(), stopping.clone(), seed.failed.clone()), runtime);
         Self { group: handle, held: None, acks, stopping, tasks }
@@ -231,6 +238,7 @@ impl Replica {
         let _ = self.group.raft().shutdown().await;
         self.group.state().pending.unknown_all();
         self.tasks.shutdown().await;
+        self.group.memory.close_account(self.group.id());
         self.group.state().metrics.end();
     }
 }

@@ -30,6 +30,11 @@ impl Submission {
         Self { chunk, outcome, room: None }
     }
 
+    /// A chunk of the proposer's own, whose outcome nobody waits for.
+    pub fn unanswered(chunk: Chunk) -> Self {
+        Self { chunk, outcome: oneshot::channel().0, room: None }
+    }
+
     pub fn leave_queue(&mut self) {
         self.room = None;
     }

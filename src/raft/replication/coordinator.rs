@@ -162,6 +162,7 @@ impl Coordinator {
             removed: watch::Sender::new(false),
             hearsay: Mutex::default(),
             space: seed.space.clone(),
+            memory: seed.memory.clone(),
             walls: seed.walls.clone(),
             leaderships: seed.leaderships.clone(),
             level: seed.level.clone(),

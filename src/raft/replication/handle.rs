@@ -24,6 +24,7 @@ use crate::raft::group::{
 use crate::raft::lease::{Acks, Walls};
 use crate::raft::level::known_level;
 use crate::raft::log::Space;
+use crate::raft::memory::MemoryAccounts;
 use crate::raft::replication::cluster_config::ConfigInForce;
 use crate::raft::replication::discovered_peers::Hearsay;
 use crate::raft::replication::page_parts::PageParts;
@@ -80,6 +81,7 @@ pub struct Replication {
     pub(super) removed: watch::Sender<bool>,
     pub(super) hearsay: Mutex<Hearsay>,
     pub(super) space: Arc<Space>,
+    pub(super) memory: Arc<MemoryAccounts>,
     pub(super) walls: Arc<Walls>,
     pub(super) leaderships: Arc<ArcSwap<Leaderships>>,
     /// The feature level that this node writes with.

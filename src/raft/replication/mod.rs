@@ -11,6 +11,7 @@
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
 //! | moving slots | `move_calls`, `page_parts` |
 //! | figures for operators and the scheduler | `status`, `memory`, `slot_loads`, `slot_requests` |
+//! | memory use and access hints, for eviction | `memory_reports` |
 
 mod addresses;
 mod cluster_config;
@@ -21,6 +22,7 @@ mod handle;
 mod members;
 mod membership_discovery;
 mod memory;
+mod memory_reports;
 mod move_calls;
 mod new_replicas;
 mod page_parts;
@@ -37,6 +39,7 @@ pub use coordinator::{Coordinator, Start};
 pub use handle::{Replication, Route};
 pub use members::join_other;
 pub use membership_discovery::watch_membership;
+pub use memory_reports::report_memory;
 pub use move_calls::{CallMoveError, MoveAnswer, PART_BYTES, STEP_WAIT_MAX};
 pub use new_replicas::AwaitedSnapshot;
 pub use peers::{PeerInbox, Question, answer_questions};

@@ -43,6 +43,8 @@ pub(super) const ASK_ACKNOWLEDGED: u8 = 11;
 pub(super) const ASK_CONFIG: u8 = 20;
 /// The body is empty: how much memory does the data there take?
 pub(super) const ASK_MEMORY: u8 = 21;
+/// The body is a report of memory use with access hints; see `memory_reports.rs`.
+pub(super) const ASK_MEMORY_REPORT: u8 = 30;
 /// Beyond it questions are dropped, and asked again.
 const ANSWERED_AT_ONCE: usize = 64;
 /// Groups that are asked for a commit at a time.
@@ -121,6 +123,7 @@ async fn answer(replication: &Arc<Replication>, kind: u8, body: &Bytes) -> Vec<u
         ASK_LED_GROUPS => replication.encoded_led_groups().await,
         ASK_MOVE => replication.answer_move(body).await,
         ASK_MOVE_PART => encode(&replication.take_part(body)),
+        ASK_MEMORY_REPORT => replication.hear_memory(body).await,
         ASK_SLOT_LOADS => replication.encoded_slot_loads().await,
         ASK_SLOT_RATES => replication.encoded_slot_rates(),
         other => encode(&Err::<(), String>(format!("unknown question {other}"))),

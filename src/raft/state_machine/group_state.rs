@@ -32,6 +32,8 @@ pub struct GroupState {
     pub waiters: Waiters,
     /// Woken when an entry of a new leader id is applied: a new leader's lease may start.
     pub leader_applied: Notify,
+    /// Woken after each applied entry.
+    pub entries_applied: Notify,
     pub metrics: GroupMetrics,
     /// The last entry that a leader has called committed, whether it is here or not.
     pub heard_commit: Arc<Mutex<Option<LogId>>>,
@@ -107,6 +109,7 @@ impl GroupState {
             pending: Pending::default(),
             waiters: Waiters::default(),
             leader_applied: Notify::new(),
+            entries_applied: Notify::new(),
             metrics: GroupMetrics::new(id.0),
             heard_commit: Arc::default(),
             stamp: AtomicI64::new(i64::MIN),

@@ -76,6 +76,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             } else {
                 apply_entry(&self.state, &entry)? + extra_ops
             };
+            self.state.entries_applied.notify_one();
             if let Some(responder) = responder {
                 responder.send(());
             }

@@ -136,6 +136,8 @@ pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Share
         Some(WireError::CrossSlot)
     } else if finds_no_space(target.row, args, group, shared) {
         Some(WireError::DiskFull)
+    } else if is_write(target.row) && group.lacks_memory(|| command::needed_bytes(target.row, args)) {
+        Some(WireError::OutOfMemory)
     } else {
         None
     }

@@ -311,7 +311,7 @@ impl<'g> Lease<'g> {
 fn marking(pass: &Pass<'_>) -> Marking {
     Marking {
         untouched: pass.session.client.switches.no_touch.load(Ordering::Relaxed),
-        by_frequency: pass.shared.parameters.tunables().eviction_policy.is_lfu(),
+        by_frequency: pass.shared.parameters.tunables().eviction_policy.counts_uses(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Commands on keys of any type.
 
+mod evict;
 mod expiry;
 mod keys;
 mod object;
@@ -7,6 +8,7 @@ mod transfer;
 
 use crate::command::spec::Family;
 
+pub use evict::{apply_evict, eviction_code, plan_eviction};
 pub use expiry::{apply_expire_due, plan_expire_due};
 
 pub const FAMILY: Family = Family {

@@ -1,0 +1,44 @@
+//! How much memory a command may add, judged by its words alone.
+
+use std::sync::LazyLock;
+
+use crate::command::families::SET_IF_EQUAL;
+use crate::command::outline::Outline;
+use crate::command::parse::parse_integer;
+use crate::command::spec::{Flag, OpCode, Row};
+use crate::command::table;
+use crate::protocol::Args;
+
+/// What a new key may take beyond the body of its op: its record, and the allocator's rounding.
+const KEY_OVERHEAD_BYTES: u64 = 32;
+
+/// By op code: whether its command is refused when memory is full.
+static GROWS: LazyLock<[bool; OpCode::COUNT]> = LazyLock::new(|| {
+    let mut grows = [false; OpCode::COUNT];
+    let rows = table::rows_and_subcommands().filter(|row| row.has(Flag::DenyOom));
+    let codes = rows.flat_map(|row| [row.run.plan().map(|(code, _)| code), row.joint.map(|(code, _)| code)]).flatten();
+    codes.chain([SET_IF_EQUAL]).for_each(|code| grows[usize::from(code.0)] = true);
+    grows
+});
+
+/// An estimate of what the ops of `batch` add if all their keys are new. It is 0 only if none of their commands is
+/// refused when memory is full. An op that copies or pads a value adds more.
+pub fn growth_bytes(batch: &[u8]) -> u64 {
+    let grows = &*GROWS;
+    let growing = Outline::all(batch).filter(|op| grows.get(usize::from(op.header.code.0)) == Some(&true));
+    growing.map(|op| op.argument_bytes() as u64 + KEY_OVERHEAD_BYTES).sum()
+}
+
+/// The memory that a request needs at least if it succeeds; `None` if it is allowed when memory is full.
+pub fn needed_bytes(row: &Row, args: &Args<'_>) -> Option<u64> {
+    if !row.has(Flag::DenyOom) {
+        return None;
+    }
+    let offset = || args.get(2).and_then(parse_integer).and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0);
+    let padding = match row.name {
+        "setrange" if args.get(3).is_some_and(|value| !value.is_empty()) => offset(),
+        "setbit" => offset() / 8,
+        _ => 0,
+    };
+    Some(args.span() as u64 + padding)
+}

@@ -1,0 +1,166 @@
+//! Sampling keys: sixteen hands sweep the records in the order of their addresses.
+//!
+//! Sweeping reads neighbouring records and sees each key once per lap. A single hand would take all its samples from one
+//! bucket while it crosses a large hash tag, and evict that tag's keys however hot they are. So each lap is cut into
+//! sixteen stretches of equally many keys, and every sample draws on all of them.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::keyspace::bucket::Bucket;
+use crate::keyspace::eviction::policy::Judge;
+use crate::keyspace::store::Keyspace;
+use crate::keyspace::table::RECORDS_MAX;
+use crate::keyspace::terms::{KeyAddress, SlotState};
+use crate::slot::KEY_SLOT_COUNT;
+
+const HANDS: usize = 16;
+/// Where the key slot lies in a packed address.
+const KEY_SLOT_SHIFT: u32 = 36;
+
+/// A key that may be evicted.
+#[derive(Debug, Clone, Copy)]
+pub struct Candidate {
+    /// See [`KeyAddress::packed`].
+    pub address: u64,
+    /// The key's mark when it was scored.
+    pub mark: u32,
+    pub score: f32,
+}
+
+#[derive(Debug, Default)]
+pub struct Hands {
+    /// The hands that have not finished their stretch.
+    hands: Vec<Hand>,
+    /// The hand that moves next.
+    turn: usize,
+    pub laps: u32,
+}
+
+/// The packed addresses that are left of a stretch.
+#[derive(Debug, Clone, Copy)]
+struct Hand {
+    at: u64,
+    end: u64,
+}
+
+/// One request for samples.
+pub struct Sampling<'a> {
+    pub keyspace: &'a Keyspace,
+    pub judge: Judge,
+    /// Whether the key at a packed address is left out.
+    pub is_excluded: &'a dyn Fn(u64) -> bool,
+    /// § Records, sub-tables and buckets that may still be looked at. It bounds the work when few keys qualify.
+    pub budget: usize,
+    pub found: &'a mut Vec<Candidate>,
+}
+
+impl Hands {
+    /// Adds `count` candidates, or fewer if the budget ends or a whole lap has no more. A key may be added twice.
+    pub fn sample(&mut self, sampling: &mut Sampling<'_>, count: usize) {
+        let (goal, mut has_lapped) = (sampling.found.len() + count, false);
+        while sampling.found.len() < goal && sampling.budget > 0 {
+            if self.hands.is_empty() {
+                if std::mem::replace(&mut has_lapped, true) {
+                    return;
+                }
+                self.begin_lap(sampling.keyspace);
+                sampling.budget = sampling.budget.saturating_sub(KEY_SLOT_COUNT);
+                continue;
+            }
+            self.turn %= self.hands.len();
+            let goal = goal.min(sampling.found.len() + count.div_ceil(self.hands.len()));
+            let hand = &mut self.hands[self.turn];
+            hand.advance(sampling, goal);
+            if hand.at < hand.end {
+                self.turn += 1;
+            } else {
+                self.hands.remove(self.turn);
+            }
+        }
+    }
+
+    fn begin_lap(&mut self, keyspace: &Keyspace) {
+        self.laps = self.laps.wrapping_add(1);
+        let total = keyspace.counters().keys as usize;
+        let mut starts = vec![0];
+        let mut passed = 0;
+        for (index, cell) in keyspace.cells.iter().enumerate() {
+            let keys = cell.keys.load(Relaxed);
+            while starts.len() < HANDS && total * starts.len() / HANDS < passed + keys {
+                let rank = (total * starts.len() / HANDS).saturating_sub(passed);
+                starts.push((index as u64) << KEY_SLOT_SHIFT | place_of_rank(&cell.bucket.read(), rank));
+            }
+            passed += keys;
+        }
+        let ends = starts.iter().skip(1).copied().chain([(KEY_SLOT_COUNT as u64) << KEY_SLOT_SHIFT]);
+        self.hands = starts.iter().zip(ends).map(|(at, end)| Hand { at: *at, end }).collect();
+    }
+}
+
+impl Hand {
+    /// Moves on until `goal` candidates are found, or the stretch or the budget ends.
+    fn advance(&mut self, sampling: &mut Sampling<'_>, goal: usize) {
+        let is_volatile = sampling.judge.policy.is_volatile;
+        while self.at < self.end && sampling.found.len() < goal && sampling.budget > 0 {
+            sampling.budget -= 1;
+            let index = self.at >> KEY_SLOT_SHIFT;
+            let cell = &sampling.keyspace.cells[index as usize];
+            let has_none = cell.keys.load(Relaxed) == 0 || (is_volatile && cell.next_expiry.load(Relaxed) == i64::MAX);
+            let stop = if has_none { None } else { self.cross(&cell.bucket.read(), sampling, goal) };
+            self.at = stop.unwrap_or((index + 1) << KEY_SLOT_SHIFT);
+        }
+    }
+
+    /// Samples the bucket that the hand is in. Returns where it stopped, or `None` at the bucket's end.
+    /// § It stops after about one sub-table's worth of records, to release the lock.
+    fn cross(&self, bucket: &Bucket, sampling: &mut Sampling<'_>, goal: usize) -> Option<u64> {
+        let from = KeyAddress::unpack(self.at).filter(|_| bucket.state == SlotState::Owned)?;
+        let pause_at = sampling.budget.saturating_sub(RECORDS_MAX);
+        for database in bucket.databases().filter(|database| database.database >= from.database) {
+            let base = KeyAddress { database: database.database, hash: 0, ..from }.packed();
+            let hash = if database.database == from.database { from.hash } else { 0 };
+            for (index, reference) in database.tables.iter().enumerate().skip(database.table_of(hash)) {
+                let begin = base | u64::from(hash.max(reference.first));
+                if begin > self.at && (begin >= self.end || sampling.budget <= pause_at) {
+                    return Some(begin);
+                }
+                sampling.budget = sampling.budget.saturating_sub(1);
+                let next_expiry = reference.next_expiry.load(Relaxed);
+                if sampling.judge.policy.is_volatile && next_expiry == i64::MAX {
+                    continue;
+                }
+                let first = reference.table.lower_bound(database.range(index), begin as u32);
+                let (mut previous, mut has_evictable) = (begin, false);
+                for record in &reference.table.records()[first..] {
+                    let address = base | u64::from(record.hash);
+                    // A hand cannot stop between two keys of one hash.
+                    if address >= self.end || (sampling.found.len() >= goal && address != previous) {
+                        return Some(address);
+                    }
+                    (previous, sampling.budget) = (address, sampling.budget.saturating_sub(1));
+                    let Some(score) = sampling.judge.score(record, next_expiry) else { continue };
+                    has_evictable = true;
+                    if !(sampling.is_excluded)(address) {
+                        sampling.found.push(Candidate { address, mark: record.mark.bits(), score });
+                    }
+                }
+                if sampling.judge.policy.is_volatile && !has_evictable {
+                    // The read lock shuts writers out, so the bound cannot be raised past an expiry set meanwhile.
+                    reference.next_expiry.store(reference.table.next_expiry(), Relaxed);
+                }
+            }
+        }
+        None
+    }
+}
+
+/// The database and about the hash of the bucket's key with this rank, as in a packed address.
+fn place_of_rank(bucket: &Bucket, mut rank: usize) -> u64 {
+    for database in bucket.databases() {
+        if rank < database.len() {
+            return u64::from(database.database) << 32 | (((rank as u64) << 32) / database.len() as u64);
+        }
+        rank -= database.len();
+    }
+    0
+}

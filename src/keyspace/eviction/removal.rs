@@ -1,0 +1,37 @@
+//! Removing a victim when its op is applied.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::clock::Timestamp;
+use crate::keyspace::access;
+use crate::keyspace::bucket::Bucket;
+use crate::planted::{self, Bug};
+
+/// What an eviction op says.
+#[derive(Debug, Clone, Copy)]
+pub struct Eviction<'a> {
+    pub key: &'a [u8],
+    /// See `Victim::count`.
+    pub count: u8,
+    pub is_volatile: bool,
+}
+
+impl Bucket {
+    /// A key that is due at the stamp counts as expired, not as evicted.
+    pub fn apply_eviction(&mut self, eviction: Eviction<'_>, stamp: Timestamp) {
+        let Eviction { key, count, is_volatile } = eviction;
+        let hash = self.hash(key);
+        let Ok(index) = self.find_live(hash, key, stamp) else { return };
+        let record = self.record(index);
+        // § The key may have been made persistent since the leader picked it.
+        if is_volatile && record.expire_at().is_none() {
+            return;
+        }
+        if planted::is(Bug::EvictionAsksOwnMark) && access::count(record.mark.bits()) > 1 {
+            return;
+        }
+        self.context.marks.note_evicted(hash, count, record.memory_bytes());
+        self.context.evicted.fetch_add(1, Relaxed);
+        self.remove_at(index);
+    }
+}

@@ -1,0 +1,204 @@
+//! How the proposer keeps its entries within the memory limit. Hot path while there is a limit.
+//!
+//! § An entry that adds data is proposed only when there is room for it: below the limit, through the evictions that
+//! ride in front of its writes, or through evictions that were applied while it waited. So writes cannot outrun
+//! eviction. While the nodes are far above the limit, as after it was lowered, an entry only has to pay for its own
+//! writes, and the rest is evicted in steps.
+//!
+//! An op that adds more than its size suggests takes the nodes above the limit once. The next entry that adds data
+//! waits for that to be made up for.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::command::growth_bytes;
+use crate::raft::batch::CHUNK_BYTES_MAX;
+use crate::raft::group::proposer::{Leadership, Proposer};
+use crate::raft::memory::{Demand, Evictions};
+use crate::raft::proposal::{ChunkOutcome, Submission};
+
+/// The longest that an entry waits for room. Its clients give up after `OUTCOME_WAIT_MAX`.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// If the other groups free nothing for so long, they are taken to have no leader.
+const HELP_WAIT_MAX: Duration = Duration::from_secs(1);
+/// For so long afterwards this group makes room for its own writes, however light it is.
+const ALONE: Duration = Duration::from_secs(5);
+/// The longest that an entry waits for an excess that is not its own, such as that of a replica which has just arrived.
+const CATCH_UP_MAX: Duration = Duration::from_millis(250);
+const HELP_POLL: Duration = Duration::from_millis(2);
+/// For its own writes a group gives up at most this part of its data in one step. It may be light after that.
+const OWN_PART: u64 = 4;
+
+/// What the proposer remembers from one entry to the next.
+#[derive(Debug, Default)]
+pub struct RoomState {
+    /// The limit, and the least excess over it that an entry has met since the limit was set.
+    tolerated: Option<(u64, i64)>,
+    alone_until: Option<Instant>,
+}
+
+/// The wait of one entry.
+struct Wait {
+    began: Instant,
+    /// The least excess so far, and when it was reached.
+    best: (i64, Instant),
+}
+
+enum Room {
+    Made(Evictions),
+    /// Some node is above its limit, and nothing more can be evicted.
+    Exhausted,
+    LeadershipEnded,
+}
+
+impl Proposer {
+    /// Proposes the submissions with the evictions that they need. Without submissions, proposes one step of evictions
+    /// if the group is pressed.
+    pub(super) async fn propose_within_limit(
+        &mut self,
+        leadership: &Leadership,
+        mut submissions: Vec<Submission>,
+        in_vain: bool,
+    ) {
+        let growth_of = |submission: &Submission| growth_bytes(submission.chunk.op_bytes());
+        let mut growth: u64 = submissions.iter().map(growth_of).sum();
+        let room =
+            if growth == 0 { Room::Made(self.step(leadership)) } else { self.make_room(leadership, growth).await };
+        self.evictor.memory.want(&self.evictor.account, 0);
+        let mut evictions = match room {
+            Room::Made(evictions) => evictions,
+            Room::Exhausted => {
+                // § Nothing of these chunks is logged. Routed again, their writes get OOM and their other commands run.
+                self.evictor.memory.refresh();
+                for refused in submissions.extract_if(.., |submission| growth_of(submission) > 0) {
+                    let _ = refused.outcome.send(ChunkOutcome::Reroute);
+                }
+                growth = 0;
+                Evictions::default()
+            }
+            Room::LeadershipEnded => {
+                return submissions.into_iter().for_each(|ended| drop(ended.outcome.send(ChunkOutcome::Reroute)));
+            }
+        };
+        // A very large chunk becomes its entry without being copied, but only if it is alone in it.
+        if growth > 2 * CHUNK_BYTES_MAX as u64 {
+            self.propose_evictions(leadership, std::mem::take(&mut evictions)).await;
+        }
+        // The victims go first, so that no write of this entry is evicted by it.
+        if let Some(chunk) = evictions.chunk.take() {
+            submissions.insert(0, Submission::unanswered(chunk));
+        }
+        if !submissions.is_empty() {
+            self.evictor.proposed(evictions, growth);
+            self.propose(leadership, submissions, in_vain).await;
+        }
+    }
+
+    /// The evictions for an entry that adds nothing.
+    fn step(&mut self, leadership: &Leadership) -> Evictions {
+        let demand = self.evictor.demand(leadership.window.in_flight().0, 0);
+        let is_due = demand.is_pressed && !self.state.is_short_of_space();
+        self.evictor.pick(if is_due { demand.share_bytes.min(demand.step_bytes) } else { 0 })
+    }
+
+    async fn make_room(&mut self, leadership: &Leadership, growth: u64) -> Room {
+        let mut wait: Option<Wait> = None;
+        let mut goals = None;
+        loop {
+            let (entries, now) = (leadership.window.in_flight().0, Instant::now());
+            let demand = self.evictor.demand(entries, growth);
+            let excess_before = demand.excess_bytes.saturating_sub_unsigned(growth);
+            let limit = self.evictor.memory.limit_bytes();
+            let (tolerated, found) =
+                *goals.get_or_insert_with(|| (self.room.tolerate(limit, excess_before), excess_before.max(0)));
+            let is_late = wait.as_ref().is_some_and(|wait| now > wait.began + CATCH_UP_MAX);
+            if is_late {
+                self.room.tolerated = None;
+            }
+            let goal = if is_late { found } else { tolerated };
+            let is_alone = self.room.alone_until.is_some_and(|until| now < until);
+            let shortfall = demand.excess_bytes.saturating_sub(goal).max(0).unsigned_abs();
+            let least = if is_alone { shortfall.min(growth) } else { 0 };
+            let evictions = self.evictor.pick(share_of_entry(&demand, growth).max(least));
+            if evictions.bytes >= shortfall {
+                return Room::Made(evictions);
+            }
+            let wait = wait.get_or_insert(Wait { began: now, best: (demand.excess_bytes, now) });
+            if demand.excess_bytes < wait.best.0 {
+                wait.best = (demand.excess_bytes, now);
+            }
+            let can_evict = demand.evictable_bytes > 0 && (demand.share_bytes > 0 || least > 0);
+            let is_helped = demand.has_help && !is_alone;
+            let is_stuck = !can_evict && !is_helped;
+            if (is_stuck && (entries == 0 || excess_before <= 0)) || now > wait.began + WAIT_MAX {
+                return self.give_up(evictions, excess_before);
+            }
+            if is_helped && now > wait.best.1 + HELP_WAIT_MAX {
+                self.room.alone_until = Some(now + ALONE);
+            }
+            if is_helped {
+                self.evictor.memory.want(&self.evictor.account, growth);
+            }
+            self.propose_evictions(leadership, evictions).await;
+            if !self.await_evictions(leadership).await {
+                return Room::LeadershipEnded;
+            }
+        }
+    }
+
+    /// There will be no room for the entry. As in Redis, writes are still taken if the nodes are within their limits
+    /// before them. A policy that may evict any key refuses nothing, since it can evict these writes later.
+    fn give_up(&mut self, evictions: Evictions, excess_before: i64) -> Room {
+        self.room.tolerated = None;
+        let evicts_any = self.evictor.memory.policy().is_some_and(|policy| !policy.is_volatile);
+        if evicts_any || excess_before <= 0 || evictions.chunk.is_some() {
+            Room::Made(evictions)
+        } else {
+            Room::Exhausted
+        }
+    }
+
+    async fn propose_evictions(&mut self, leadership: &Leadership, mut evictions: Evictions) {
+        if let Some(chunk) = evictions.chunk.take() {
+            self.evictor.proposed(evictions, 0);
+            self.propose(leadership, vec![Submission::unanswered(chunk)], false).await;
+        }
+    }
+
+    /// Waits until the entries in flight are applied or, if there are none, until another group may have evicted.
+    /// False if the leadership has ended or is being handed over.
+    async fn await_evictions(&mut self, leadership: &Leadership) -> bool {
+        let pressed = &self.evictor.account.pressed;
+        let progress = async {
+            if leadership.window.in_flight().0 == 0 {
+                let _ = tokio::time::timeout(HELP_POLL, pressed.notified()).await;
+                // A wake-up that was already waiting must not keep the tasks that apply entries from running.
+                tokio::task::yield_now().await;
+            }
+            while leadership.window.in_flight().0 > 0 {
+                leadership.window.freed().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = self.intake.changed() => false,
+            () = progress => true,
+        }
+    }
+}
+
+impl RoomState {
+    /// The excess that the next entry may leave behind. It never rises while the limit stays the same.
+    fn tolerate(&mut self, limit: u64, excess: i64) -> i64 {
+        let before = self.tolerated.filter(|(known, _)| *known == limit).map_or(i64::MAX, |(_, tolerated)| tolerated);
+        let tolerated = before.min(excess).max(0);
+        self.tolerated = Some((limit, tolerated));
+        tolerated
+    }
+}
+
+/// The bytes to evict in an entry whose writes may add `growth`.
+fn share_of_entry(demand: &Demand, growth: u64) -> u64 {
+    demand.share_bytes.min(growth.min(demand.evictable_bytes / OWN_PART) + demand.step_bytes)
+}
