@@ -143,6 +143,16 @@ fn bitmap_commands_answer_as_redis_does() {
 }
 
 #[test]
+fn sorted_sets_answer_as_redis_does() {
+    check("sorted_sets");
+}
+
+#[test]
+fn geo_commands_answer_as_redis_does() {
+    check("geo");
+}
+
+#[test]
 fn conditional_writes_answer_as_redis_and_valkey_do() {
     check("conditions");
 }

@@ -30,10 +30,12 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 11] = [
+pub const TRANSCRIPTS: [(&str, &str); 13] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
+    ("sorted_sets", include_str!("sorted_sets.txt")),
+    ("geo", include_str!("geo.txt")),
     ("conditions", include_str!("conditions.txt")),
     ("hashes", include_str!("hashes.txt")),
     ("sets", include_str!("sets.txt")),

@@ -5,12 +5,14 @@
 
 mod bitmap;
 mod generic;
+mod geo;
 mod hash;
 mod hyperloglog;
 mod list;
 mod set;
 mod stream;
 mod string;
+mod zset;
 
 use super::oracle::Version;
 use super::reply::{Compare, exact, unordered, unordered_pairs};
@@ -19,12 +21,14 @@ pub const FAMILIES: &[Family] = &[
     // One line per family.
     bitmap::FAMILY,
     generic::FAMILY,
+    geo::FAMILY,
     hash::FAMILY,
     hyperloglog::FAMILY,
     list::FAMILY,
     set::FAMILY,
     stream::FAMILY,
     string::FAMILY,
+    zset::FAMILY,
 ];
 
 /// Mixed into every family's commands, so that its keys are also deleted, copied and replaced by strings.

@@ -1,5 +1,21 @@
-//! Sorted set commands.
+//! Sorted set commands. The type itself is `keyspace/types/zset`.
+
+mod add;
+mod combine;
+mod inputs;
+mod lookup;
+mod pop;
+mod range;
+mod results;
+mod selection;
+
+pub use add::{AddOptions, add_members};
+pub use lookup::reply_per_member;
+pub use results::store_members;
 
 use crate::command::spec::Family;
 
-pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[] };
+pub const FAMILY: Family = Family {
+    docs: include_str!("docs.txt"),
+    blocks: &[add::commands, lookup::commands, range::commands, pop::commands, combine::commands],
+};

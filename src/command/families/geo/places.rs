@@ -1,0 +1,70 @@
+//! Adding places and reading them by name: GEOADD, GEOPOS, GEOHASH and GEODIST.
+
+use smallvec::SmallVec;
+
+use crate::command::errors::WireError;
+use crate::command::families::geo::point::{Point, Unit};
+use crate::command::families::zset::{AddOptions, add_members, reply_per_member};
+use crate::command::parse::{Argv, Keyword};
+use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::types::zset::SortedSet;
+use crate::protocol::Reply;
+
+commands! { [Geo]
+    "geoadd" -5 [Write DenyOom] key(1, Edit) write(270, geoadd);
+    "geopos" -2 [Readonly] key(1, Read) read(geopos);
+    "geohash" -2 [Readonly] key(1, Read) read(geohash);
+    "geodist" -4 [Readonly] key(1, Read) read(geodist);
+}
+
+fn geoadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, mut options) = (args.word()?, AddOptions::default());
+    while let Some(word) = args.clone().next() {
+        match Keyword::new(word).as_bytes() {
+            b"nx" => options.only_new = true,
+            b"xx" => options.only_existing = true,
+            b"ch" => options.counts_changed = true,
+            _ => break,
+        }
+        args.next();
+    }
+    if args.is_empty() || !args.len().is_multiple_of(3) || (options.only_new && options.only_existing) {
+        return Err(WireError::Syntax);
+    }
+    let mut places = SmallVec::<[_; 4]>::new();
+    while !args.is_empty() {
+        let score = Point::parse(&mut args)?.score();
+        places.push((args.word()?, score));
+    }
+    add_members(key, &places, options, db, reply)
+}
+
+fn geopos(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_per_member(args, db, reply, |score, reply| match score {
+        Some(score) => Point::of_score(score).reply(reply),
+        None => reply.null_array(),
+    })
+}
+
+fn geohash(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_per_member(args, db, reply, |score, reply| match score {
+        Some(score) => reply.bulk(&Point::of_score(score).geohash()),
+        None => reply.null(),
+    })
+}
+
+fn geodist(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, from, to) = (args.word()?, args.word()?, args.word()?);
+    if args.len() > 1 {
+        return Err(WireError::Syntax);
+    }
+    let unit = args.next().map_or(Ok(Unit::METER), Unit::parse)?;
+    let zset = db.get::<SortedSet>(key)?;
+    db.work(from.len() + to.len())?;
+    let position = |member| Some(Point::of_score(zset.as_ref()?.score(member)?));
+    match position(from).zip(position(to)) {
+        Some((from, to)) => unit.reply(from.meters_to(to), reply),
+        None => reply.null(),
+    }
+    Ok(())
+}

@@ -1,0 +1,190 @@
+//! Finding the places in an area: GEOSEARCH, GEOSEARCHSTORE and the GEORADIUS commands.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::command::errors::WireError;
+use crate::command::families::geo::point::Point;
+use crate::command::families::geo::query::{Center, Form, Order, Query, destination_index};
+use crate::command::families::zset::store_members;
+use crate::command::parse::Argv;
+use crate::command::spec::{Db, DbMut, KeyFind, commands};
+use crate::keyspace::types::zset::SortedSet;
+use crate::protocol::{Args, Reply};
+
+commands! { [Geo]
+    "geosearch" -7 [Readonly] key(1, Read) read(geosearch);
+    "geosearchstore" -8 [Write DenyOom] key(1, Replace) key(2, Read) long_write(271, geosearchstore);
+    "georadius" -6 [Write DenyOom] key(1, Read)
+        keyword_keys("STORE", 6, ONE_KEY, Replace, accept) found_by(destination::<6, false>)
+        keyword_keys("STOREDIST", 6, ONE_KEY, Replace, accept) found_by(destination::<6, true>)
+        long_write(272, georadius);
+    "georadiusbymember" -5 [Write DenyOom] key(1, Read)
+        keyword_keys("STORE", 5, ONE_KEY, Replace, accept) found_by(destination::<5, false>)
+        keyword_keys("STOREDIST", 5, ONE_KEY, Replace, accept) found_by(destination::<5, true>)
+        long_write(273, georadiusbymember);
+    "georadius_ro" -6 [Readonly] key(1, Read) read(georadius_ro);
+    "georadiusbymember_ro" -5 [Readonly] key(1, Read) read(georadiusbymember_ro);
+}
+
+const ONE_KEY: KeyFind = KeyFind::Range { last: 0, step: 1, limit: 0 };
+/// Measuring a distance takes about as long as copying this many bytes.
+const DISTANCE_WORK_BYTES: usize = 512;
+
+/// A query on one sorted set.
+struct Search<'a> {
+    query: &'a Query<'a>,
+    zset: &'a SortedSet,
+    /// The ranks of the members in the cells that cover the area.
+    candidates: SmallVec<[Range<usize>; 9]>,
+}
+
+struct Place<'a> {
+    member: &'a [u8],
+    score: f64,
+    meters: f64,
+}
+
+/// No options keep the keys from being found. Their errors come after WRONGTYPE, so the command reports them.
+fn accept(_: &mut Argv<'_>) -> Result<(), WireError> {
+    Ok(())
+}
+
+/// The destination's index if its keyword is STOREDIST (`IS_DISTANCE`) or STORE. The options begin at index `FROM`.
+fn destination<const FROM: usize, const IS_DISTANCE: bool>(args: &Args<'_>) -> Option<usize> {
+    let index = FROM + destination_index(args.iter().skip(FROM))?;
+    (args[index - 1].eq_ignore_ascii_case(b"storedist") == IS_DISTANCE).then_some(index)
+}
+
+fn geosearch(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    read(args, Form::Search, db, reply)
+}
+
+fn georadius_ro(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    read(args, Form::RadiusReadOnly(Center::Point), db, reply)
+}
+
+fn georadiusbymember_ro(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    read(args, Form::RadiusReadOnly(Center::Member), db, reply)
+}
+
+fn geosearchstore(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    write(args, Form::SearchStore, db, reply)
+}
+
+fn georadius(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    write(args, Form::Radius(Center::Point), db, reply)
+}
+
+fn georadiusbymember(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    write(args, Form::Radius(Center::Member), db, reply)
+}
+
+fn read(mut args: Argv<'_>, form: Form, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let zset = db.get::<SortedSet>(args.word()?)?;
+    db.work(args.clone().map(<[u8]>::len).sum())?;
+    let query = Query::parse(args, form, zset.as_ref())?;
+    let Some(zset) = zset else {
+        reply.array(0);
+        return Ok(());
+    };
+    let search = Search::new(&query, &zset);
+    db.work(search.work_bytes())?;
+    let places = search.places();
+    db.work(places.iter().map(|place| place.member.len()).sum())?;
+    reply_places(&places, &query, reply);
+    Ok(())
+}
+
+fn write(mut args: Argv<'_>, form: Form, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let first_key = if form == Form::SearchStore { args.next() } else { None };
+    let zset = db.get::<SortedSet>(args.word()?)?;
+    let query = Query::parse(args, form, zset.as_ref())?;
+    let destination = first_key.or(query.destination);
+    if destination.is_none() && reply.is_discarded() {
+        return Ok(());
+    }
+    let search = zset.as_ref().map(|zset| Search::new(&query, zset));
+    let places = search.map(|search| db.compute(search.work_bytes(), || search.places())).unwrap_or_default();
+    let work_bytes = places.iter().map(|place| DISTANCE_WORK_BYTES + place.member.len()).sum();
+    let score =
+        |place: &Place<'_>| if query.stores_distance { place.meters / query.unit().meters } else { place.score };
+    match destination {
+        Some(key) => store_members(key, places.iter().map(|place| (place.member, score(place))), work_bytes, db, reply),
+        None => db.compute(work_bytes, || reply_places(&places, &query, reply)),
+    }
+    Ok(())
+}
+
+fn reply_places(places: &[Place<'_>], query: &Query<'_>, reply: &mut Reply) {
+    reply.array(places.len());
+    for place in places {
+        if query.detail_count() > 0 {
+            reply.array(1 + query.detail_count());
+        }
+        reply.bulk(place.member);
+        if query.with_distance {
+            query.unit().reply(place.meters, reply);
+        }
+        if query.with_hash {
+            reply.integer(place.score as i64);
+        }
+        if query.with_position {
+            Point::of_score(place.score).reply(reply);
+        }
+    }
+}
+
+impl<'a> Search<'a> {
+    fn new(query: &'a Query<'a>, zset: &'a SortedSet) -> Self {
+        let scores = query.area().map(|area| area.covering_scores()).unwrap_or_default();
+        let candidates = scores.iter().map(|scores| zset.count_below(scores.start)..zset.count_below(scores.end));
+        Self { query, zset, candidates: candidates.collect() }
+    }
+
+    fn work_bytes(&self) -> usize {
+        self.candidates.iter().map(|ranks| ranks.len() * DISTANCE_WORK_BYTES).sum()
+    }
+
+    fn places(&self) -> Vec<Place<'a>> {
+        let (area, count) = (self.query.area(), self.query.count.unwrap_or(usize::MAX));
+        let candidates = self.candidates.iter().flat_map(|ranks| self.zset.range(ranks.clone()));
+        let inside = candidates.filter_map(|(member, score)| {
+            Some(Place { member, score, meters: area?.meters_to(Point::of_score(score))? })
+        });
+        let mut places: Vec<_> = inside.take(if self.query.takes_any { count } else { usize::MAX }).collect();
+        // § The sort is stable, so every replica keeps the same places among those at one distance.
+        match self.query.order {
+            Some(Order::NearestFirst) => places.sort_by(|left, right| left.meters.total_cmp(&right.meters)),
+            Some(Order::FarthestFirst) => places.sort_by(|left, right| right.meters.total_cmp(&left.meters)),
+            None => (),
+        }
+        places.truncate(count);
+        places
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::spec::keys_of;
+    use crate::command::table;
+    use crate::protocol::OwnedArgs;
+
+    #[test]
+    fn the_keys_of_a_request_are_its_source_and_its_last_destination() {
+        for (request, expected) in [
+            ("GEORADIUS k 0 0 1 m", "k"),
+            ("GEORADIUS k 0 0 1 m STORE", "k"),
+            ("GEORADIUS k 0 0 1 m STORE a STOREDIST b store c", "k c"),
+            ("GEORADIUS k 0 0 1 m STORE storedist COUNT 1", "k storedist"),
+            ("GEORADIUS k 0 0 1 m STOREDIST store STORE b", "k b"),
+            ("GEORADIUSBYMEMBER k store 1 m", "k"),
+            ("GEORADIUSBYMEMBER k store 1 m STOREDIST a", "k a"),
+        ] {
+            let words = OwnedArgs::from_words(&request.split(' ').collect::<Vec<_>>());
+            let keys: Vec<_> = keys_of(table::resolve(&words.args()).unwrap(), &words.args()).collect();
+            assert_eq!(keys.join(&b' '), expected.as_bytes(), "{request}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Reading, counting, storing and removing a range of ranks, scores or members. Hot path.
+
+use crate::command::errors::WireError;
+use crate::command::families::zset::results::{Layout, store_members};
+use crate::command::families::zset::selection::Direction::{Ascending, Descending};
+use crate::command::families::zset::selection::{By, Form, Selection};
+use crate::command::parse::Argv;
+use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::types::zset::SortedSet;
+use crate::protocol::Reply;
+
+commands! { [SortedSet]
+    "zrange" -4 [Readonly] key(1, Read) read(zrange);
+    "zrevrange" -4 [Readonly] key(1, Read) read(zrevrange);
+    "zrangebyscore" -4 [Readonly] key(1, Read) read(zrangebyscore);
+    "zrevrangebyscore" -4 [Readonly] key(1, Read) read(zrevrangebyscore);
+    "zrangebylex" -4 [Readonly] key(1, Read) read(zrangebylex);
+    "zrevrangebylex" -4 [Readonly] key(1, Read) read(zrevrangebylex);
+    "zcount" 4 [Readonly Fast] key(1, Read) read(zcount);
+    "zlexcount" 4 [Readonly Fast] key(1, Read) read(zlexcount);
+    "zrangestore" -5 [Write DenyOom] key(1, Replace) key(2, Read) long_write(193, zrangestore);
+    "zremrangebyrank" 4 [Write] key(1, Shrink) long_write(194, zremrangebyrank);
+    "zremrangebyscore" 4 [Write] key(1, Shrink) long_write(195, zremrangebyscore);
+    "zremrangebylex" 4 [Write] key(1, Shrink) long_write(196, zremrangebylex);
+}
+
+fn zrange(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    read(args, Form::General, db, reply)
+}
+
+fn zrevrange(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    read(args, Form::Fixed(By::Rank, Descending), db, reply)
+}
+
+fn zrangebyscore(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    read(args, Form::Fixed(By::Score, Ascending), db, reply)
+}
+
+fn zrevrangebyscore(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    read(args, Form::Fixed(By::Score, Descending), db, reply)
+}
+
+fn zrangebylex(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    read(args, Form::Fixed(By::Member, Ascending), db, reply)
+}
+
+fn zrevrangebylex(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    read(args, Form::Fixed(By::Member, Descending), db, reply)
+}
+
+fn read(mut args: Argv<'_>, form: Form, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, selection) = (args.word()?, Selection::parse(args, form)?);
+    let Some(zset) = db.get::<SortedSet>(key)? else {
+        reply.array(0);
+        return Ok(());
+    };
+    let members = zset.range(selection.ranks(&zset));
+    let layout = if selection.with_scores { Layout::with_scores(reply) } else { Layout::Members };
+    match selection.direction {
+        Ascending => layout.reply(members, db, reply),
+        Descending => layout.reply(members.rev(), db, reply),
+    }
+}
+
+fn zcount(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    count(args, By::Score, db, reply)
+}
+
+fn zlexcount(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    count(args, By::Member, db, reply)
+}
+
+fn count(mut args: Argv<'_>, by: By, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, selection) = (args.word()?, Selection::parse(args, Form::Fixed(by, Ascending))?);
+    reply.integer(db.get::<SortedSet>(key)?.map_or(0, |zset| selection.ranks(&zset).len() as i64));
+    Ok(())
+}
+
+fn zrangestore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (destination, source, selection) = (args.word()?, args.word()?, Selection::parse(args, Form::Store)?);
+    let zset = db.get::<SortedSet>(source)?.unwrap_or_else(|| db.empty());
+    let ranks = selection.ranks(&zset);
+    store_members(destination, zset.range(ranks.clone()), zset.range_work_bytes(ranks), db, reply);
+    Ok(())
+}
+
+fn zremrangebyrank(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    remove(args, By::Rank, db, reply)
+}
+
+fn zremrangebyscore(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    remove(args, By::Score, db, reply)
+}
+
+fn zremrangebylex(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    remove(args, By::Member, db, reply)
+}
+
+fn remove(mut args: Argv<'_>, by: By, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, selection) = (args.word()?, Selection::parse(args, Form::Fixed(by, Ascending))?);
+    let work_bytes = |zset: &SortedSet| zset.range_work_bytes(selection.ranks(zset));
+    db.update_long(key, work_bytes, |zset| {
+        let ranks = selection.ranks(zset);
+        reply.integer(ranks.len() as i64);
+        zset.remove_range(ranks);
+        Ok(())
+    })
+}

@@ -1,0 +1,80 @@
+//! Geo commands.
+
+use super::{Cases, Family, Pool};
+use crate::differential::reply::{Reply, exact};
+
+pub const FAMILY: Family = Family {
+    pools: POOLS,
+    contents: &[("string", "GET $same", exact), ("zset", "ZRANGE $same 0 -1 WITHSCORES", exact)],
+    ..Family::new("geo", CASES)
+};
+
+const CASES: &[Cases] = &[
+    Cases::new(&[
+        "GEOADD $key $add_option* $place $place*",
+        "GEOADD $key $place{20..200}",
+        "GEOADD {t}edge $edge $name ; GEOPOS {t}edge $name{5..5} ; GEOHASH {t}edge $name{5..5} ; ZRANGE {t}edge 0 -1 WITHSCORES",
+        "GEOPOS $key $name*",
+        "GEOHASH $key $name*",
+        "GEODIST $key $name $name $unit?",
+    ]),
+    Cases::new(&[
+        "GEOSEARCH $key FROMLONLAT $point $shape $option*",
+        "GEOSEARCH $key $shape $option* FROMMEMBER $name",
+        "GEOSEARCH $key $clause{2..3}",
+        "GEORADIUS $key $point $length $option*",
+        "GEORADIUS_RO $key $point $length $option* $store?",
+        "GEORADIUSBYMEMBER $key $name $length $option*",
+        "GEORADIUSBYMEMBER_RO $key $name $length $option*",
+        "GEOSEARCHSTORE $key $key FROMLONLAT $point $shape $option?",
+        "GEORADIUS $key $point $length $option? $store $store?",
+        "GEORADIUSBYMEMBER $key $name $length $store $option?",
+    ])
+    .compared(without_disputed_errors),
+    Cases::new(&[
+        "DEL {t}far ; GEOSEARCHSTORE {t}far $key FROMLONLAT $point $shape STOREDIST ; ZRANGE {t}far 0 -1 WITHSCORES",
+        "DEL {t}far ; GEORADIUS $key $point $length $store? STOREDIST {t}far ; ZRANGE {t}far 0 -1 WITHSCORES",
+    ])
+    .compared(rounded),
+];
+
+/// Points are all different, because Redis leaves the order of places at one distance open. They avoid the poles, where
+/// Redis misses some places.
+const POOLS: &[Pool] = &[
+    ("name", &["p<0..9>", "p<0..9>", "p<0..300>", "store"]),
+    ("place", &["$point $name"]),
+    (
+        "point",
+        &[
+            "13.<0..999999> 52.<0..999999>",
+            "13.40<0..99999> 52.50<0..99999>",
+            "<-179..179>.<0..999999> <-55..55>.<0..999999>",
+            "179.<0..999999> -0.<0..999999>",
+            "-179.<0..999999> 0.<0..999999>",
+        ],
+    ),
+    ("edge", &["180 85.05112878", "-180 -85.05112878", "0 0", "180.1 0", "0 -86", "inf 1e20", "nan 0", "$point"]),
+    ("add_option", &["NX", "xx", "CH"]),
+    ("unit", &["m", "KM", "km", "ft", "mi"]),
+    ("length", &["<0..1500> $unit", "<0..60>.5 km", "<-1..1> m", "50000 km"]),
+    ("shape", &["BYRADIUS $length", "bybox <0..900> <0..900> $unit", "BYBOX <-1..90> <0..90> km"]),
+    ("option", &["WITHDIST", "WITHCOORD", "withhash", "ASC", "desc", "COUNT <0..5>", "COUNT <1..5> ANY", "ANY"]),
+    ("clause", &["FROMMEMBER $name", "FROMLONLAT $point", "$shape", "$shape", "COUNT 2"]),
+    ("store", &["STORE $key"]),
+];
+
+/// Valkey words these errors in its own way. The transcripts have Redis's.
+fn without_disputed_errors(reply: &mut Reply) {
+    let starts: [&[u8]; 3] = [b"ERR could not decode", b"ERR member ", b"ERR exactly one of BY"];
+    if starts.iter().any(|start| reply.text.starts_with(start)) {
+        reply.text.clear();
+    }
+}
+
+/// The last digits of a stored distance depend on the oracle's C library.
+fn rounded(reply: &mut Reply) {
+    if let Ok(distance) = String::from_utf8_lossy(&reply.text).parse::<f64>() {
+        reply.text = format!("{distance:.6e}").into_bytes();
+    }
+    reply.items.iter_mut().for_each(rounded);
+}
