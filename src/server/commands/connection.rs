@@ -204,17 +204,6 @@ mod tests {
     }
 
     #[test]
-    fn a_database_is_a_number_of_32_bits() {
-        assert_eq!(parse_database(b"-2147483648"), Ok(i32::MIN));
-        for (word, text) in [
-            ("x", "ERR value is not an integer or out of range"),
-            ("2147483648", "ERR value is out of range, value must between -2147483648 and 2147483647"),
-        ] {
-            assert_eq!(parse_database(word.as_bytes()).unwrap_err().to_string(), text);
-        }
-    }
-
-    #[test]
     fn hello_takes_its_options_in_any_order() {
         assert_eq!(parse(&["HELLO"]).unwrap(), "None false ");
         assert_eq!(parse(&["HELLO", "3"]).unwrap(), "Some(Resp3) false ");
