@@ -8,6 +8,7 @@ FROM rust:1-trixie AS build
 WORKDIR /source
 # Dependencies first: they are built again only when the manifest changes.
 COPY Cargo.toml Cargo.lock ./
+COPY patches patches
 RUN mkdir -p src tests && echo '//! empty' > src/lib.rs && echo 'fn main() {}' > src/main.rs && echo '' > tests/main.rs \
     && for bench in $(sed -n 's|^path = "\(bench/.*\.rs\)"|\1|p' Cargo.toml); do \
            mkdir -p "$(dirname "$bench")" && echo 'fn main() {}' > "$bench"; done \
