@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `format` | segments, batches and records, byte by byte |
 //! | `tail` | one replica's log: the newest entries in memory, the places of the others |
+//! | `held` | one entry of a tail, with or without its payload |
 //! | `place` | entries that memory no longer holds, and reading them back |
 //! | `store` | openraft's storage traits on a replica's log |
 //! | `queue` | what waits for the writer, fairly between replicas |
@@ -27,6 +28,7 @@ mod failed_sync;
 mod format;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod held;
 #[cfg(test)]
 mod memory_disk;
 mod node_log;
@@ -61,4 +63,4 @@ pub use room::Room;
 #[cfg(test)]
 pub use simulated::{SimulatedLog, SimulatedWriter};
 pub use space::{Space, watch_space};
-pub use store::{GroupLog, WRITTEN_AGAIN_MAX};
+pub use store::{GroupLog, READ_BYTES_MAX, WRITTEN_AGAIN_MAX};

@@ -29,6 +29,8 @@ use crate::raft::log::writer::Writer;
 use crate::raft::types::LogId;
 
 const LOCK_FILE: &str = "lock";
+/// Entries that an idle replica drops from memory at a time, under the lock that its next append needs.
+const RELEASED_AT_ONCE: usize = 4096;
 
 /// When batches reach the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +65,8 @@ pub struct LogOptions {
     pub segment_bytes: u64,
     /// § What a power loss may have taken is given up: the suspicion ends with this start.
     pub accept_loss: bool,
-    /// Of each replica's entries, about how many bytes stay in memory. Older ones are read back when a follower or a restart needs them.
+    /// About how many bytes of entries stay in memory, for all replicas together. Older entries are read back when a
+    /// follower or a restart needs them.
     pub memory_bytes: u64,
 }
 
@@ -197,6 +200,12 @@ impl NodeLog {
     /// The replicas that have a log here.
     pub fn replicas(&self) -> Vec<(GroupId, ReplicaId)> {
         self.tails.lock().keys().copied().collect()
+    }
+
+    /// Drops applied entries from memory, in replicas that have appended nothing since the last call.
+    pub fn release_idle(&self) {
+        let tails: Vec<_> = self.tails.lock().values().cloned().collect();
+        tails.iter().for_each(|tail| tail.lock().release_if_idle(RELEASED_AT_ONCE));
     }
 
     /// What keeps the log longer than `bytes_max`: the entries in its oldest segments that are not purged.

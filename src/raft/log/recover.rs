@@ -24,7 +24,7 @@ use crate::raft::log::format::{
 use crate::raft::log::place::{Piece, Place, SegmentFile};
 use crate::raft::log::search::tells_durable;
 use crate::raft::log::segments::{Highest, LogEnd, OldSegment, drop_from, first_lsn};
-use crate::raft::log::tail::Tail;
+use crate::raft::log::tail::{Allowance, Tail};
 use crate::raft::log::writer::MOVED_BYTES_MIN;
 use crate::raft::types::{Batch, Entry, LogId};
 
@@ -51,7 +51,7 @@ pub struct Replayed {
     pub clean: bool,
 }
 
-/// Of each replica's entries about `memory_bytes` stay in memory.
+/// About `memory_bytes` of the entries stay in memory, an equal share for each replica.
 pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Replayed, LogError> {
     let listed = disk.list(directory).map_err(|error| LogError::io("list", directory, error))?;
     let mut paths: Vec<(u64, PathBuf)> =
@@ -217,10 +217,11 @@ impl Replay {
         let log_id = entry.log_id;
         let highest = highest.entry(key).or_default();
         *highest = (*highest).max(log_id.index);
+        let share_bytes = self.memory_bytes / self.replayed.tails.len().max(1) as u64;
         let tail = self.replayed.tails.entry(key).or_default();
         tail.replay(entry).map_err(|_| Contradiction)?;
         tail.written(log_id, place);
-        tail.move_to_disk(self.memory_bytes, 2);
+        tail.move_to_disk(Allowance::of(share_bytes), 2);
         Ok(())
     }
 

@@ -27,7 +27,7 @@ use crate::raft::log::tail::{Gap, Tail, found_bytes};
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes of one read for replication, so that a lagging follower does not make us clone the whole log.
-const READ_BYTES_MAX: u64 = 1 << 20;
+pub const READ_BYTES_MAX: u64 = 1 << 20;
 /// What was under way when a group lost its quorum is hardly ever more.
 pub const WRITTEN_AGAIN_MAX: u64 = RESERVE_BYTES / 2;
 /// Entries cloned at a time for apply: after a start that may be the whole log.
@@ -259,6 +259,8 @@ impl RaftLogReader<TypeConfig> for GroupLog {
                 match log.entries(next, end).await {
                     Ok(entries) => {
                         let next = entries.last()?.log_id.index + 1;
+                        // openraft reads by this stream only to apply.
+                        log.tail.lock().applied_end = next;
                         Some((entries.into_iter().map(Ok).collect(), next))
                     }
                     Err(error) => Some((vec![Err(error)], end)),

@@ -2,9 +2,8 @@
 
 use std::collections::VecDeque;
 
-use openraft::EntryPayload;
-
 use crate::raft::log::format::payload;
+use crate::raft::log::held::Held;
 use crate::raft::log::place::{Found, Place};
 use crate::raft::types::{Entry, LogId, Vote};
 
@@ -13,11 +12,21 @@ const ENTRY_OVERHEAD_BYTES: u64 = 64;
 /// The same of one that is kept: it stays in memory, or its place does. A log of tiny entries, as a single client's, must be purged before it takes up
 /// several times what it may.
 const KEPT_OVERHEAD_BYTES: u64 = 200;
-const _: () = assert!(size_of::<Kept>() as u64 <= KEPT_OVERHEAD_BYTES);
-/// Of the newest entries, large ones stay in memory: they are still to be sent and applied. There are more than a leader has under way.
-pub const LARGE_KEPT: usize = 16;
-/// Bytes of payloads in memory above which only the newest of them stays: a value may have 512 MB.
+const _: () = assert!(size_of::<Kept>() == 32);
+/// This many of the newest entries stay in memory until they are applied, even if they are large. A leader has fewer
+/// in flight.
+pub const LARGE_KEPT: usize = 8;
+/// Bytes of payloads in memory above which only the newest large entry stays: a value may have 512 MB.
 const LARGE_KEPT_BYTES: u64 = 64 << 20;
+
+/// Bytes of payloads that a tail may keep in memory.
+#[derive(Debug, Clone, Copy)]
+pub struct Allowance {
+    /// Above this, applied entries leave memory.
+    pub applied_bytes: u64,
+    /// Above this, all written entries do, and apply reads them back.
+    pub bytes: u64,
+}
 
 #[derive(Clone, Default)]
 pub struct Tail {
@@ -31,6 +40,10 @@ pub struct Tail {
     moved: usize,
     /// Of payloads in memory that can leave it, once they are written.
     memory_bytes: u64,
+    /// Entries before this index have been handed to apply.
+    pub applied_end: u64,
+    /// An entry was appended since the last call of `release_if_idle`.
+    is_active: bool,
     /// All entries wait to be written once more.
     pub is_written_again: bool,
 }
@@ -40,20 +53,6 @@ pub struct Tail {
 struct Kept {
     held: Held,
     end: u64,
-}
-
-#[derive(Clone)]
-enum Held {
-    /// Not yet written, for all that is known here.
-    Queued(Entry),
-    Written(Entry, Place),
-    /// Written, and nothing worth reading back.
-    Stays(Entry),
-    Moved {
-        log_id: LogId,
-        length: usize,
-        place: Place,
-    },
 }
 
 /// Entries that do not continue the log.
@@ -75,29 +74,15 @@ pub fn found_bytes(found: &Found) -> u64 {
     }
 }
 
+impl Allowance {
+    pub fn of(bytes: u64) -> Self {
+        Self { applied_bytes: bytes, bytes }
+    }
+}
+
 impl Kept {
     fn log_id(&self) -> LogId {
-        match &self.held {
-            Held::Queued(entry) | Held::Written(entry, _) | Held::Stays(entry) => entry.log_id,
-            Held::Moved { log_id, .. } => *log_id,
-        }
-    }
-
-    fn memory_bytes(&self) -> u64 {
-        match &self.held {
-            Held::Queued(entry) | Held::Written(entry, _) => payload(entry).len() as u64,
-            // What cannot leave must not drive out what could stay.
-            Held::Stays(_) | Held::Moved { .. } => 0,
-        }
-    }
-
-    fn found(&self) -> Found {
-        match &self.held {
-            Held::Queued(entry) | Held::Written(entry, _) | Held::Stays(entry) => Found::Here(entry.clone()),
-            Held::Moved { log_id, length, place } => {
-                Found::Away { log_id: *log_id, length: *length, place: place.clone() }
-            }
-        }
+        self.held.log_id()
     }
 }
 
@@ -109,6 +94,11 @@ impl Tail {
     /// About how much memory the tail takes: the payloads that are not only on disk, and the index of all entries.
     pub fn resident_bytes(&self) -> u64 {
         self.memory_bytes + (self.entries.capacity() * size_of::<Kept>()) as u64
+    }
+
+    /// Bytes of the payloads that are in memory and can leave it.
+    pub fn memory_bytes(&self) -> u64 {
+        self.memory_bytes
     }
 
     /// Bytes held.
@@ -166,8 +156,9 @@ impl Tail {
             Some(_) | None => (),
         }
         let end = self.end() + KEPT_OVERHEAD_BYTES + payload(&entry).len() as u64;
-        let kept = Kept { held: Held::Queued(entry), end };
-        self.memory_bytes += kept.memory_bytes();
+        let kept = Kept { held: Held::queued(entry), end };
+        self.memory_bytes += kept.held.memory_bytes();
+        self.is_active = true;
         self.entries.push_back(kept);
         Ok(())
     }
@@ -177,44 +168,44 @@ impl Tail {
         let Some(number) = self.first_index().and_then(|first| log_id.index.checked_sub(first)) else { return };
         let kept = usize::try_from(number).ok().and_then(|number| self.entries.get_mut(number));
         let Some(Kept { held, .. }) = kept.filter(|kept| kept.log_id() == log_id) else { return };
-        match held {
-            Held::Queued(entry) => {
-                let entry = Entry { log_id, payload: std::mem::replace(&mut entry.payload, EntryPayload::Blank) };
-                *held = match place {
-                    Some(place) => Held::Written(entry, place),
-                    None => {
-                        self.memory_bytes -= payload(&entry).len() as u64;
-                        Held::Stays(entry)
-                    }
-                };
+        self.memory_bytes -= held.memory_bytes();
+        held.written(place);
+        self.memory_bytes += held.memory_bytes();
+    }
+
+    /// Drops the payloads of the oldest written entries, at most `entries` of them, until the rest is within the
+    /// allowance. They are read back if they are asked for.
+    pub fn move_to_disk(&mut self, allowance: Allowance, entries: usize) {
+        for _ in 0..entries {
+            let Some(kept) = self.entries.get(self.moved) else { return };
+            let is_applied = kept.log_id().index < self.applied_end;
+            let large_kept = if self.memory_bytes > LARGE_KEPT_BYTES { 1 } else { LARGE_KEPT };
+            let stays = if is_applied {
+                self.memory_bytes <= allowance.applied_bytes
+            } else {
+                self.memory_bytes <= allowance.bytes
+                    || (kept.held.is_in_parts() && self.entries.len() - self.moved <= large_kept)
+            };
+            if stays || kept.held.is_queued() {
+                return;
             }
-            // Again: the file of the old place may go.
-            Held::Written(_, old) | Held::Moved { place: old, .. } => *old = place.unwrap_or_else(|| old.clone()),
-            Held::Stays(_) => (),
+            if let Some(moved) = kept.held.moved(self.moved.checked_sub(1).map(|before| &self.entries[before].held)) {
+                self.memory_bytes -= kept.held.memory_bytes();
+                self.entries[self.moved].held = moved;
+            }
+            self.moved += 1;
         }
     }
 
-    /// Keeps at most about `bytes` of payloads in memory, or the newest `LARGE_KEPT` entries if those are more, up to `LARGE_KEPT_BYTES`: the oldest that
-    /// are written are read back if they are asked for. At most `entries` go at a time.
-    pub fn move_to_disk(&mut self, bytes: u64, entries: usize) {
-        for _ in 0..entries {
-            if self.memory_bytes <= bytes {
-                return;
-            }
-            let newer = self.entries.len() - self.moved;
-            let kept_max = if self.memory_bytes > LARGE_KEPT_BYTES { 1 } else { LARGE_KEPT };
-            let Some(kept) = self.entries.get_mut(self.moved) else { return };
-            match &kept.held {
-                Held::Queued(_) => return,
-                Held::Written(_, Place::Parts(_)) if newer <= kept_max => return,
-                Held::Stays(_) | Held::Moved { .. } => (),
-                Held::Written(entry, place) => {
-                    let (log_id, length) = (entry.log_id, payload(entry).len());
-                    self.memory_bytes -= length as u64;
-                    kept.held = Held::Moved { log_id, length, place: place.clone() };
-                }
-            }
-            self.moved += 1;
+    /// If nothing was appended since the last call, drops the payloads of up to `entries` applied entries, and the room
+    /// that purged entries have left.
+    pub fn release_if_idle(&mut self, entries: usize) {
+        if std::mem::take(&mut self.is_active) {
+            return;
+        }
+        self.move_to_disk(Allowance { applied_bytes: 0, bytes: u64::MAX }, entries);
+        if self.entries.len() < self.entries.capacity() / 4 {
+            self.entries.shrink_to(self.entries.len() * 2);
         }
     }
 
@@ -231,7 +222,7 @@ impl Tail {
     pub fn truncate_from(&mut self, index: u64) {
         while self.last_here().is_some_and(|last| last >= index) {
             let dropped = self.entries.pop_back().expect("there is a last one");
-            self.memory_bytes -= dropped.memory_bytes();
+            self.memory_bytes -= dropped.held.memory_bytes();
         }
         self.moved = self.moved.min(self.entries.len());
     }
@@ -241,7 +232,7 @@ impl Tail {
         while self.first_index().is_some_and(|first| first <= log_id.index) {
             let dropped = self.entries.pop_front().expect("there is a first one");
             self.purged_bytes = dropped.end;
-            self.memory_bytes -= dropped.memory_bytes();
+            self.memory_bytes -= dropped.held.memory_bytes();
             self.moved = self.moved.saturating_sub(1);
         }
         // The same index with another term replaces what recovery assumed of segments that are gone.
@@ -256,13 +247,14 @@ impl Tail {
         let from = (start.max(first) - first) as usize;
         let to = (end.max(first) - first) as usize;
         let length = self.entries.len();
-        self.entries.range(from.min(length)..to.clamp(from.min(length), length)).map(Kept::found)
+        self.entries.range(from.min(length)..to.clamp(from.min(length), length)).map(|kept| kept.held.found())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use openraft::EntryPayload;
 
     use super::*;
     use crate::raft::types::{Batch, LeaderId};
@@ -308,11 +300,24 @@ mod tests {
                 let payload = EntryPayload::Normal(Batch(Bytes::from(vec![0; (LARGE_KEPT_BYTES / part) as usize])));
                 tail.push(Entry { log_id: log_id(index), payload }).expect("follows");
                 tail.written(log_id(index), Some(Place::Parts([].into())));
-                tail.move_to_disk(0, 2);
+                tail.move_to_disk(Allowance::of(0), 2);
             }
             tail.range(0, u64::MAX).filter(Found::is_here).count()
         };
         assert_eq!([64, 4, 1].map(in_memory), [LARGE_KEPT, 4, 1]);
+    }
+
+    #[test]
+    fn an_idle_tail_keeps_only_what_is_not_applied() {
+        let mut tail = Tail::default();
+        push(&mut tail, 0..10);
+        (0..10).for_each(|index| tail.written(log_id(index), Some(Place::Parts([].into()))));
+        tail.applied_end = 7;
+        let mut in_memory = || {
+            tail.release_if_idle(100);
+            tail.range(0, u64::MAX).filter(Found::is_here).count()
+        };
+        assert_eq!([in_memory(), in_memory()], [10, 3]);
     }
 
     #[test]

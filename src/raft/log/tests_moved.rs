@@ -12,7 +12,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
 use super::memory_disk::MemoryDisk;
 use super::place::{Found, Piece, Place, SegmentFile};
-use super::tail::{LARGE_KEPT, Tail};
+use super::tail::{Allowance, LARGE_KEPT, Tail};
 use super::writer::{BATCH_BYTES, MOVED_BYTES_MIN, PART_BYTES};
 use super::*;
 use crate::cluster::{GroupId, ReplicaId};
@@ -83,6 +83,20 @@ async fn old_entries_leave_memory_and_are_read_back_also_after_a_restart() {
     assert!((3..20).contains(&large), "{:?}", in_memory(&group));
 }
 
+#[tokio::test]
+async fn the_replicas_of_a_node_share_its_memory() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let log = NodeLog::open(directory.path(), OPTIONS).expect("opens").0;
+    let mut groups: Vec<GroupLog> = (1..=5).map(|group| log.group(GroupId(group), ReplicaId(1))).collect();
+    for index in 0..40 {
+        for group in &mut groups {
+            group.blocking_append([entry(1, index, 200)]).await.expect("appends");
+        }
+    }
+    let kept: usize = groups.iter().map(|group| in_memory(group).len()).sum();
+    assert_eq!(kept as u64 * 200, MEMORY_BYTES);
+}
+
 /// As many as may be under way at a time are not read back to be sent and applied.
 #[tokio::test]
 async fn the_newest_large_entries_stay_in_memory() {
@@ -131,10 +145,10 @@ fn a_place_that_comes_late_is_not_taken_for_another_entrys() {
     tail.push(entry(2, 0, 1000)).expect("follows");
     tail.written(entry(1, 0, 0).log_id, Some(place.clone()));
     tail.written(entry(1, 7, 0).log_id, Some(place.clone()));
-    tail.move_to_disk(0, 8);
+    tail.move_to_disk(Allowance::of(0), 8);
     assert!(tail.range(0, 1).all(|found| found.is_here()), "not known to be written");
     tail.written(entry(2, 0, 0).log_id, Some(place));
-    tail.move_to_disk(0, 8);
+    tail.move_to_disk(Allowance::of(0), 8);
     let found = tail.range(0, 1).next().expect("it is there");
     assert!(!found.is_here());
     assert!(found.read().is_err(), "the file holds nothing");

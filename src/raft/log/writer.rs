@@ -24,7 +24,7 @@ use crate::raft::log::node_log::{Fsync, Tails};
 use crate::raft::log::place::{Piece, Place};
 use crate::raft::log::queue::{Item, Lanes, Next, Queue, Waiter};
 use crate::raft::log::segments::{Marks, ROOM_INTERVAL, Segments};
-use crate::raft::log::tail::entry_bytes;
+use crate::raft::log::tail::{Allowance, entry_bytes};
 use crate::raft::types::{Entry, LogId};
 
 /// Bytes of one batch that are shared out among the groups. What one group's turn ends with may exceed it by `PART_BYTES`.
@@ -32,7 +32,11 @@ pub const BATCH_BYTES: usize = 1 << 20;
 /// A batch of ops larger than this goes in parts, so that votes and other groups pass between. A value of 1 MiB goes in two.
 pub const PART_BYTES: usize = 520 << 10;
 /// A shorter payload stays in memory: its place would take as much.
-pub const MOVED_BYTES_MIN: usize = 128;
+pub const MOVED_BYTES_MIN: usize = 32;
+/// The parts of its memory in which a replica keeps applied entries. A leader sends them to followers that lag; a
+/// follower needs them only just after it is elected.
+const APPLIED_PART_LEADER: u64 = 2;
+const APPLIED_PART_FOLLOWER: u64 = 16;
 /// Entries that leave memory beside as many as were written, until what a rush brought is gone.
 const MOVED_BESIDE: usize = 8;
 /// How often others get the processor before a batch is written; how long that may take, and for how long it is left when it took longer.
@@ -255,10 +259,15 @@ impl Writer {
     fn tell_places(&mut self) {
         let (segment, end) = self.segments.place_of_batch();
         let begin = end - self.batch.len() as u64;
+        let (replicas, mut used_bytes) = {
+            let tails = self.tails.lock();
+            (tails.len().max(1) as u64, tails.values().map(|tail| tail.lock().memory_bytes()).sum::<u64>())
+        };
         for run in self.placed.chunk_by(|one, next| one.key == next.key) {
             // A replica that is gone has none.
             let Some(tail) = self.tails.lock().get(&run[0].key).cloned() else { continue };
             let mut tail = tail.lock();
+            let others_bytes = used_bytes.saturating_sub(tail.memory_bytes());
             for Placed { key, log_id, share, end, length, crc32 } in run {
                 let (length, crc32) = (*length, *crc32);
                 let offset = begin + *end as u64 - u64::from(length);
@@ -278,7 +287,13 @@ impl Writer {
                 };
                 tail.written(*log_id, place);
             }
-            tail.move_to_disk(self.segments.memory_bytes(), run.len() + MOVED_BESIDE);
+            // An equal share of the node's memory, or all that the other replicas leave.
+            let node_bytes = self.segments.memory_bytes();
+            let bytes = node_bytes.saturating_sub(others_bytes).max(node_bytes / replicas);
+            let leads = tail.vote.is_some_and(|vote| vote.leader_id.node_id == run[0].key.1.0);
+            let applied_bytes = bytes / if leads { APPLIED_PART_LEADER } else { APPLIED_PART_FOLLOWER };
+            tail.move_to_disk(Allowance { applied_bytes, bytes }, run.len() + MOVED_BESIDE);
+            used_bytes = others_bytes + tail.memory_bytes();
         }
         self.placed.clear();
     }

@@ -38,7 +38,7 @@ use crate::raft::types::{Member, TypeConfig, Vote};
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 /// Bytes in flight to one replica, in KiB, unless one append alone is larger: a slow peer must not pull the log into the
 /// queue. The replication task waits here, the core does not.
-const WINDOW_KIB: u32 = 32 * 1024;
+const WINDOW_KIB: u32 = 8 * 1024;
 const BACKOFF_MS: [u64; 5] = [20, 50, 100, 200, 500];
 
 /// Makes the clients of one group.

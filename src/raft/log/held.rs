@@ -1,0 +1,127 @@
+//! How a tail holds one entry: with its payload, or as a place in the log's files. Hot path.
+//!
+//! A log of small entries has hundreds of thousands of them, so the usual place takes only 24 bytes: it is relative to
+//! a base that neighbouring entries share.
+
+use std::sync::Arc;
+
+use crate::raft::log::format::payload;
+use crate::raft::log::place::{Found, Piece, Place, SegmentFile};
+use crate::raft::types::{Entry, LogId};
+
+#[derive(Clone)]
+pub enum Held {
+    Here(Box<(Entry, Progress)>),
+    /// Moved out of memory, and in one piece.
+    Near {
+        base: Arc<Base>,
+        /// The entry's index and offset, less those of the base.
+        number: u16,
+        offset: u32,
+        length: u32,
+        crc32: u32,
+    },
+    /// Moved out of memory, and in parts.
+    Far(Box<(LogId, usize, Place)>),
+}
+
+#[derive(Clone)]
+pub enum Progress {
+    /// Not yet written, as far as is known here.
+    Queued,
+    Written(Place),
+    /// Written, and not worth reading back.
+    Stays,
+}
+
+/// The first of a run of entries that have one leader and lie in one segment.
+pub struct Base {
+    log_id: LogId,
+    segment: Arc<SegmentFile>,
+    offset: u64,
+}
+
+impl Held {
+    pub fn queued(entry: Entry) -> Self {
+        Self::Here(Box::new((entry, Progress::Queued)))
+    }
+
+    /// Shares the base of the entry `before` if it can.
+    fn away(log_id: LogId, length: usize, place: Place, before: Option<&Self>) -> Self {
+        let Place::Whole(piece) = place else { return Self::Far(Box::new((log_id, length, place))) };
+        let near = |base: &Arc<Base>| {
+            let fits = base.log_id.leader_id == log_id.leader_id && Arc::ptr_eq(&base.segment, &piece.segment);
+            let number = u16::try_from(log_id.index.checked_sub(base.log_id.index)?).ok()?;
+            let offset = u32::try_from(piece.offset.checked_sub(base.offset)?).ok()?;
+            fits.then(|| Self::Near { base: base.clone(), number, offset, length: piece.length, crc32: piece.crc32 })
+        };
+        let shared = if let Some(Self::Near { base, .. }) = before { near(base) } else { None };
+        shared
+            .or_else(|| near(&Arc::new(Base { log_id, segment: piece.segment.clone(), offset: piece.offset })))
+            .expect("an entry is near its own base")
+    }
+
+    pub fn log_id(&self) -> LogId {
+        match self {
+            Self::Here(here) => here.0.log_id,
+            Self::Near { base, number, .. } => {
+                LogId::new(base.log_id.leader_id, base.log_id.index + u64::from(*number))
+            }
+            Self::Far(far) => far.0,
+        }
+    }
+
+    /// Bytes of a payload that is in memory and can leave it. One that cannot leave must not drive out others.
+    pub fn memory_bytes(&self) -> u64 {
+        match self {
+            Self::Here(here) if !matches!(here.1, Progress::Stays) => payload(&here.0).len() as u64,
+            Self::Here(_) | Self::Near { .. } | Self::Far(_) => 0,
+        }
+    }
+
+    pub fn is_queued(&self) -> bool {
+        matches!(self, Self::Here(here) if matches!(here.1, Progress::Queued))
+    }
+
+    /// Whether it is in memory, and so large that it was written in parts.
+    pub fn is_in_parts(&self) -> bool {
+        matches!(self, Self::Here(here) if matches!(here.1, Progress::Written(Place::Parts(_))))
+    }
+
+    pub fn found(&self) -> Found {
+        match self {
+            Self::Here(here) => Found::Here(here.0.clone()),
+            &Self::Near { ref base, offset, length, crc32, .. } => {
+                let piece =
+                    Piece { segment: base.segment.clone(), offset: base.offset + u64::from(offset), length, crc32 };
+                Found::Away { log_id: self.log_id(), length: length as usize, place: Place::Whole(piece) }
+            }
+            Self::Far(far) => Found::Away { log_id: far.0, length: far.1, place: far.2.clone() },
+        }
+    }
+
+    /// Notes where the entry was written; without a place it stays in memory. § The place of an entry that is written
+    /// again replaces the old one, whose file may be deleted.
+    pub fn written(&mut self, place: Option<Place>) {
+        match (&mut *self, place) {
+            (Self::Here(here), place) => match (&here.1, place) {
+                (Progress::Queued | Progress::Written(_), Some(place)) => here.1 = Progress::Written(place),
+                (Progress::Queued, None) => here.1 = Progress::Stays,
+                (Progress::Written(_), None) | (Progress::Stays, _) => (),
+            },
+            (Self::Near { length, .. }, Some(place)) => {
+                let length = *length as usize;
+                *self = Self::away(self.log_id(), length, place, None);
+            }
+            (Self::Far(far), Some(place)) => far.2 = place,
+            (Self::Near { .. } | Self::Far(_), None) => (),
+        }
+    }
+
+    /// The entry without its payload; `None` if it has none, or cannot be read back.
+    pub fn moved(&self, before: Option<&Self>) -> Option<Self> {
+        let Self::Here(here) = self else { return None };
+        let (entry, Progress::Written(place)) = &**here else { return None };
+        Some(Self::away(entry.log_id, payload(entry).len(), place.clone(), before))
+    }
+}
