@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
 use crate::keyspace::access::Marks;
+use crate::keyspace::capture::Captures;
 use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::entry::{Entry, Lookup};
 use crate::keyspace::graveyard::Graveyard;
@@ -31,6 +32,7 @@ pub struct Context {
     pub member_hasher: MemberHasher,
     pub marks: Marks,
     pub graveyard: Graveyard,
+    pub captures: Captures,
     /// Some collection has had an element that expires.
     pub has_expiring_elements: AtomicBool,
     /// Reads that found their key, and that did not.
@@ -62,6 +64,8 @@ pub struct Bucket {
     pub(super) state: SlotState,
     pub(super) key_slot: KeySlot,
     pub(super) database: u8,
+    /// A snapshot may be reading this database in steps; see `capture.rs`.
+    pub(super) is_scanned: AtomicBool,
     /// Most buckets have one, which is then found without another wait for memory.
     pub(super) tables: SmallVec<[TableRef; 1]>,
     pub(super) size: Size,
@@ -100,6 +104,7 @@ impl Context {
             member_hasher: MemberHasher::new(secret),
             marks: Marks::default(),
             graveyard: Graveyard::default(),
+            captures: Captures::default(),
             has_expiring_elements: AtomicBool::new(false),
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
@@ -120,6 +125,7 @@ impl Bucket {
             state: SlotState::Absent,
             key_slot,
             database,
+            is_scanned: AtomicBool::new(false),
             tables: SmallVec::new(),
             size: Size::default(),
             reported: Size::default(),
@@ -265,6 +271,7 @@ impl Bucket {
 
     /// Removes the keys of this database. § Nothing is freed here: the tables go to the graveyard.
     pub fn clear_database(&mut self) {
+        self.before_losing_tables();
         self.size = Size::default();
         if !self.tables.is_empty() {
             self.context.graveyard.bury_tables(std::mem::take(&mut self.tables).into_iter().map(|table| table.table));
@@ -343,6 +350,7 @@ impl Bucket {
     /// Every change of an existing record goes through here.
     #[inline]
     fn record_mut(&mut self, index: RecordIndex) -> &mut Record {
+        self.before_change(|bucket| bucket.record(index).hash);
         SubTable::make_mut(&mut self.tables[index.table].table).get_mut(index.record)
     }
 
@@ -367,6 +375,7 @@ impl Bucket {
     }
 
     pub(super) fn insert_at(&mut self, index: RecordIndex, record: Record) {
+        self.before_change(|_| record.hash);
         if self.tables.is_empty() {
             self.tables.push(TableRef::new(0, Arc::default()));
         }
@@ -385,12 +394,14 @@ impl Bucket {
     }
 
     pub(super) fn remove_at(&mut self, index: RecordIndex) {
+        self.before_change(|bucket| bucket.record(index).hash);
         let table = SubTable::make_mut(&mut self.tables[index.table].table);
         let record = table.remove(index.record);
         let len = table.len();
         self.size.subtract(&record);
         self.context.graveyard.bury(record.discard());
         if self.is_empty() {
+            self.before_losing_tables();
             self.tables = SmallVec::new();
         } else if len < MERGE_RECORDS_MAX / 2 {
             self.merge(index.table);

@@ -1,59 +1,205 @@
-//! Capturing a keyspace for a snapshot, bucket by bucket, while ops are being applied.
+//! Capturing a keyspace for a snapshot while ops are being applied.
+//!
+//! § A snapshot shows each bucket exactly as of one position. A small bucket is exported in one step. A large one is
+//! read in steps behind a hash cursor, since an export of the whole would make writers copy all of it. Before a writer
+//! first changes a hash at or above the cursor, it saves the records with that hash, possibly none, and the cursor later
+//! skips that hash. Pieces may be imported in any order, so saved records are written out, and freed, ahead of the rest.
 //!
 //! § Replay skips an op by its buckets' positions. An op whose effect on one bucket depends on another cannot be
-//! replayed if the snapshot has one of them from before it and the other from after it. So if a snapshot has captured
-//! any bucket of such an op, it captures the others before the op changes them.
+//! replayed if the snapshot has one of them from before it and the other from after it. So if a snapshot has begun any
+//! bucket of such an op, it begins the others before the op changes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 
 use crate::keyspace::bucket::Bucket;
 use crate::keyspace::export::BucketExport;
+use crate::keyspace::record::Record;
 use crate::keyspace::store::Keyspace;
+use crate::keyspace::table::SubTable;
+use crate::keyspace::terms::{Position, SlotState};
 use crate::planted::{self, Bug};
 use crate::slot::KeySlot;
+
+/// A step ends with the record that reaches this many bytes.
+const STEP_BYTES: usize = 256 << 10;
+/// With more bytes of saved records, the snapshot should not rest.
+const SAVED_BYTES_MAX: usize = 1 << 20;
 
 /// The snapshots that are being built. Its lock is taken after the buckets' locks.
 #[derive(Debug, Default)]
 pub struct Captures(Mutex<BTreeMap<u64, Progress>>);
 
-#[derive(Debug, Default)]
-struct Progress {
-    /// The buckets below this index have been captured in their turn.
-    next: usize,
-    /// Buckets that were captured before their turn.
-    early: BTreeMap<KeySlot, BucketExport>,
-}
-
-/// Yields every bucket once. Dropping it forgets what it has captured.
+/// Yields every key once, in exports of parts of buckets. Dropping it forgets what it has captured.
 #[derive(Debug)]
 pub struct SnapshotCapture<'a> {
     keyspace: &'a Keyspace,
     id: u64,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// The buckets below this key slot have had their turn to begin.
     next: u16,
+    /// By key slot and database. A bucket that has begun before its turn always has one for database 0.
+    scans: BTreeMap<(KeySlot, u8), Scan>,
+    saved: VecDeque<(Origin, Record)>,
+    saved_bytes: usize,
+    /// A scan has taken over tables, whose memory the keyspace no longer counts.
+    holds_tables: bool,
+}
+
+/// A database of a bucket, as of the position at which its capture began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Origin {
+    pub key_slot: KeySlot,
+    pub database: u8,
+    pub position: Position,
+    pub state: SlotState,
+}
+
+#[derive(Debug)]
+struct Scan {
+    origin: Origin,
+    /// Records with a lower hash have been captured.
+    cursor: u32,
+    /// Hashes at or above the cursor whose records have been saved.
+    changed: BTreeSet<u32>,
+    /// The remaining tables that have records, once the database has been emptied or swapped. Until then they are
+    /// read from the bucket.
+    tables: Option<VecDeque<Arc<SubTable>>>,
+}
+
+/// What a scan has passed in one step.
+struct Step {
+    origin: Origin,
+    records: Option<(Arc<SubTable>, Range<usize>)>,
+    changed: BTreeSet<u32>,
 }
 
 impl Keyspace {
     pub fn begin_snapshot(&self) -> SnapshotCapture<'_> {
-        let mut builds = self.captures.0.lock();
+        let mut builds = self.context.captures.0.lock();
         let id = builds.last_key_value().map_or(0, |(id, _)| id + 1);
         builds.insert(id, Progress::default());
-        SnapshotCapture { keyspace: self, id, next: 0 }
+        SnapshotCapture { keyspace: self, id }
     }
 }
 
 impl Captures {
     /// To be called with the write locks of all the op's buckets, before its first change.
     pub(super) fn before_joint_change<'a>(&self, buckets: impl Iterator<Item = &'a Bucket> + Clone) {
-        for Progress { next, early } in self.0.lock().values_mut() {
-            let is_captured = |bucket: &Bucket| bucket.key_slot.index() < *next || early.contains_key(&bucket.key_slot);
-            if buckets.clone().any(is_captured) && !planted::is(Bug::JointOpSkipsCapture) {
-                for bucket in buckets.clone().filter(|bucket| bucket.key_slot.index() >= *next) {
-                    early.entry(bucket.key_slot).or_insert_with(|| BucketExport::of(bucket));
+        for progress in self.0.lock().values_mut() {
+            if buckets.clone().any(|bucket| progress.has_begun(bucket)) && !planted::is(Bug::JointOpSkipsCapture) {
+                buckets.clone().for_each(|bucket| progress.begin(bucket));
+            }
+        }
+    }
+}
+
+impl Bucket {
+    /// § To be called before a record with this hash is inserted, changed or removed.
+    #[inline]
+    pub(super) fn before_change(&mut self, hash: impl FnOnce(&Self) -> u32) {
+        if *self.is_scanned.get_mut() {
+            self.save_records(hash(self));
+        }
+    }
+
+    /// § To be called before this database's tables are dropped or swapped.
+    #[inline]
+    pub(super) fn before_losing_tables(&mut self) {
+        if *self.is_scanned.get_mut() {
+            self.hand_over_tables();
+        }
+    }
+
+    #[cold]
+    fn save_records(&self, hash: u32) {
+        let mut is_scanned = false;
+        for Progress { scans, saved, saved_bytes, .. } in self.context.captures.0.lock().values_mut() {
+            let Some(scan) = scans.get_mut(&(self.key_slot, self.database)).filter(|scan| scan.tables.is_none()) else {
+                continue;
+            };
+            is_scanned = true;
+            if hash >= scan.cursor && scan.changed.insert(hash) {
+                let index = self.table_of(hash);
+                let table = &self.tables[index].table;
+                let records = &table.records()[table.lower_bound(self.range(index), hash)..];
+                for record in records.iter().take_while(|record| record.hash == hash) {
+                    *saved_bytes += record.memory_bytes();
+                    saved.push_back((scan.origin, record.clone()));
                 }
             }
         }
+        self.is_scanned.store(is_scanned, Relaxed);
+    }
+
+    #[cold]
+    fn hand_over_tables(&self) {
+        for progress in self.context.captures.0.lock().values_mut() {
+            if let Some(scan) = progress.scans.get_mut(&(self.key_slot, self.database)) {
+                let remaining = self.tables[self.table_of(scan.cursor)..].iter().map(|reference| &reference.table);
+                scan.tables.get_or_insert_with(|| remaining.filter(|table| !table.is_empty()).cloned().collect());
+                progress.holds_tables |= self.size.bytes > SAVED_BYTES_MAX as u64;
+            }
+        }
+        self.is_scanned.store(false, Relaxed);
+    }
+}
+
+impl SnapshotCapture<'_> {
+    /// Whether memory that writers have replaced is piling up until it is written.
+    pub fn is_urgent(&self) -> bool {
+        self.progress(|progress| progress.saved_bytes > SAVED_BYTES_MAX || progress.holds_tables)
+    }
+
+    fn progress<R>(&self, use_it: impl FnOnce(&mut Progress) -> R) -> R {
+        let mut builds = self.keyspace.context.captures.0.lock();
+        use_it(builds.get_mut(&self.id).expect("only dropping the capture removes its progress"))
+    }
+
+    fn export(&self, origin: Origin, table: Option<Arc<SubTable>>) -> BucketExport {
+        BucketExport::of_part(origin, self.keyspace.context.member_hasher, table)
+    }
+
+    /// Exports a small bucket whole, or else begins to scan it.
+    fn take_turn(&self, key_slot: KeySlot) -> Option<BucketExport> {
+        self.keyspace.read(key_slot, |bucket| {
+            let is_small = bucket.databases().map(|database| database.size.bytes).sum::<u64>() <= STEP_BYTES as u64;
+            self.progress(|progress| {
+                let whole = (is_small && !progress.has_begun(bucket)).then(|| BucketExport::of(bucket));
+                if whole.is_none() {
+                    progress.begin(bucket);
+                }
+                progress.next += 1;
+                whole
+            })
+        })
+    }
+
+    fn advance(&self, key: (KeySlot, u8)) -> BucketExport {
+        let Step { origin, records, changed } = self.keyspace.read(key.0, |bucket| {
+            self.progress(|progress| {
+                let (step, is_done) = progress.scans.get_mut(&key).expect("only this call ends a scan").step(bucket);
+                if is_done {
+                    progress.scans.remove(&key);
+                }
+                step
+            })
+        });
+        let table = records.map(|(table, range)| {
+            if changed.is_empty() && range.len() == table.len() {
+                return table;
+            }
+            let unchanged = table.records()[range].iter().filter(|record| !changed.contains(&record.hash));
+            Arc::new(SubTable::of_records(unchanged.cloned().collect()))
+        });
+        self.export(origin, table)
     }
 }
 
@@ -61,20 +207,101 @@ impl Iterator for SnapshotCapture<'_> {
     type Item = BucketExport;
 
     fn next(&mut self) -> Option<BucketExport> {
-        let key_slot = KeySlot::new(self.next)?;
-        self.next += 1;
-        self.keyspace.read(key_slot, |bucket| {
-            let mut builds = self.keyspace.captures.0.lock();
-            let progress = builds.get_mut(&self.id).expect("only dropping the capture removes its progress");
-            progress.next = key_slot.index() + 1;
-            Some(progress.early.remove(&key_slot).unwrap_or_else(|| BucketExport::of(bucket)))
-        })
+        loop {
+            let (next, scan, saved_bytes) = self.progress(|progress| {
+                let scan = progress.scans.keys().next().copied().filter(|(key_slot, _)| key_slot.get() < progress.next);
+                (KeySlot::new(progress.next), scan, progress.saved_bytes)
+            });
+            match (scan, next) {
+                (Some(key), _) if saved_bytes < STEP_BYTES => return Some(self.advance(key)),
+                (None, Some(key_slot)) if saved_bytes < STEP_BYTES => {
+                    if let Some(whole) = self.take_turn(key_slot) {
+                        return Some(whole);
+                    }
+                }
+                (_, _) => {
+                    let (origin, mut records) = self.progress(Progress::take_saved)?;
+                    records.sort_by_key(|record| record.hash);
+                    return Some(self.export(origin, Some(Arc::new(SubTable::of_records(records)))));
+                }
+            }
+        }
     }
 }
 
 impl Drop for SnapshotCapture<'_> {
     fn drop(&mut self) {
         // Freed after the lock is released.
-        let _progress = self.keyspace.captures.0.lock().remove(&self.id);
+        let _progress = self.keyspace.context.captures.0.lock().remove(&self.id);
     }
 }
+
+impl Progress {
+    fn has_begun(&self, bucket: &Bucket) -> bool {
+        bucket.key_slot.get() < self.next || self.scans.contains_key(&(bucket.key_slot, 0))
+    }
+
+    /// Fixes the bucket's position in the snapshot, unless it is fixed already.
+    fn begin(&mut self, bucket: &Bucket) {
+        if self.has_begun(bucket) {
+            return;
+        }
+        let Bucket { key_slot, position, state, .. } = *bucket;
+        for database in bucket.databases() {
+            let origin = Origin { key_slot, database: database.database, position, state };
+            // A scan reads from the bucket only while the database has tables.
+            let tables = database.tables.is_empty().then(VecDeque::new);
+            database.is_scanned.fetch_or(tables.is_none(), Relaxed);
+            self.scans
+                .insert((key_slot, origin.database), Scan { origin, cursor: 0, changed: BTreeSet::new(), tables });
+        }
+    }
+
+    /// The oldest saved records, as far as they have one origin and fit a step.
+    fn take_saved(&mut self) -> Option<(Origin, Vec<Record>)> {
+        let (origin, mut records, mut bytes) = (self.saved.front()?.0, Vec::new(), 0);
+        while let Some((_, record)) = self.saved.pop_front_if(|(other, _)| *other == origin && bytes < STEP_BYTES) {
+            bytes += record.memory_bytes();
+            records.push(record);
+        }
+        self.saved_bytes -= bytes;
+        Some((origin, records))
+    }
+}
+
+impl Scan {
+    /// Moves the cursor on within one table. Also returns whether the scan is done.
+    fn step(&mut self, bucket: &Bucket) -> (Step, bool) {
+        // The table, and the hash at which the next one begins.
+        let (table, next_table) = match &self.tables {
+            Some(tables) => {
+                let next = tables.get(1).map(|next| next.records()[0].hash);
+                (tables.front().cloned(), next)
+            }
+            None => {
+                let database = bucket.database(self.origin.database).expect("it hands its tables over before it goes");
+                let index = database.table_of(self.cursor);
+                (Some(database.tables[index].table.clone()), database.tables.get(index + 1).map(|next| next.first))
+            }
+        };
+        let records = table.as_deref().map_or(&[][..], SubTable::records);
+        let start = records.partition_point(|record| record.hash < self.cursor);
+        let (mut end, mut bytes) = (start, 0);
+        while end < records.len() && (bytes < STEP_BYTES || records[end].hash == records[end - 1].hash) {
+            bytes += records[end].memory_bytes();
+            end += 1;
+        }
+        if end == records.len() {
+            self.tables.as_mut().map(VecDeque::pop_front);
+        }
+        let cursor = records.get(end).map(|record| record.hash).or(next_table);
+        let later = cursor.map_or_else(BTreeSet::new, |cursor| self.changed.split_off(&cursor));
+        let changed = std::mem::replace(&mut self.changed, later);
+        self.cursor = cursor.unwrap_or(u32::MAX);
+        (Step { origin: self.origin, records: table.map(|table| (table, start..end)), changed }, cursor.is_none())
+    }
+}
+
+#[cfg(test)]
+#[path = "capture_tests.rs"]
+mod tests;

@@ -36,6 +36,7 @@ impl Bucket {
         let (mut tables, mut size) = Default::default();
         for number in [first, second, first] {
             let database = self.database_mut(number);
+            database.before_losing_tables();
             std::mem::swap(&mut database.tables, &mut tables);
             std::mem::swap(&mut database.size, &mut size);
         }

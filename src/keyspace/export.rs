@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use crate::keyspace::bucket::Bucket;
+use crate::keyspace::capture::Origin;
 use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::record::Record;
 use crate::keyspace::splice::Splices;
@@ -32,7 +33,7 @@ pub struct BucketExport {
     position: Position,
     state: SlotState,
     hasher: MemberHasher,
-    /// Each database with its number, database 0 first.
+    /// Each database with its number, in ascending order.
     databases: Vec<(u8, Vec<Arc<SubTable>>)>,
     /// Indexes of the next record to encode.
     database: usize,
@@ -62,6 +63,13 @@ impl BucketExport {
             record: 0,
             splices: None,
         }
+    }
+
+    /// Some of the records of one database.
+    pub(super) fn of_part(origin: Origin, hasher: MemberHasher, table: Option<Arc<SubTable>>) -> Self {
+        let Origin { key_slot, database, position, state } = origin;
+        let databases = vec![(database, table.into_iter().collect())];
+        Self { key_slot, position, state, hasher, databases, database: 0, table: 0, record: 0, splices: None }
     }
 
     pub fn key_slot(&self) -> KeySlot {

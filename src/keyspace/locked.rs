@@ -104,7 +104,7 @@ impl LockedBuckets<'_> {
         }
         // No snapshot can capture these buckets from here on, until the locks are released.
         if self.guards.len() > 1 {
-            self.keyspace.captures.before_joint_change(self.guards.iter().map(|guard| &**guard));
+            self.keyspace.context.captures.before_joint_change(self.guards.iter().map(|guard| &**guard));
         }
     }
 }

@@ -12,6 +12,7 @@
 //! | `delta`, `stage` | slot moves |
 //! | `splice`, `restore`, `reader` | what snapshots and moves share |
 //! | `access`, `eviction/` | access marks; picking and removing victims |
+//! | `defragment`, `relocation` | moving allocations together, so that memory can be returned |
 //! | `scan`, `expiry`, `digest` | walks over all keys |
 
 mod access;
@@ -22,6 +23,7 @@ mod collection;
 #[cfg(test)]
 mod collection_tests;
 mod databases;
+mod defragment;
 mod delta;
 #[cfg(test)]
 mod delta_tests;
@@ -37,6 +39,7 @@ mod locked;
 mod prefetch;
 mod reader;
 mod record;
+mod relocation;
 mod restore;
 mod rope;
 mod scan;
@@ -60,6 +63,7 @@ pub use bucket_collections::WrongType;
 pub use capture::SnapshotCapture;
 pub use collection::{Collection, CollectionType, MemberHasher};
 pub use databases::DATABASE_COUNT;
+pub use defragment::DefragmentCursor;
 pub use delta::{Delta, Encoded};
 pub use dice::Dice;
 pub use entry::{AnyValue, Entry, Lookup};
@@ -68,6 +72,8 @@ pub use expiry::DueKey;
 pub use export::BucketExport;
 pub use locked::{LockedBuckets, ReadBuckets};
 pub use reader::ImportError;
+pub use record::SHARE_BYTES_MIN;
+pub use relocation::Relocation;
 pub use rope::{PIECE_BYTES, Patch, SharedValue};
 pub use scan::ScanCursor;
 pub use shape::{Encoding, ValueType};

@@ -16,7 +16,9 @@ use small_fixed_array::FixedArray;
 use crate::clock::Timestamp;
 use crate::keyspace::access::AccessMark;
 use crate::keyspace::collection::{Collection, MemberHasher};
+use crate::keyspace::defragment::ElementCursor;
 use crate::keyspace::prefetch::prefetch;
+use crate::keyspace::relocation::{Relocation, span_of};
 use crate::keyspace::rope::{Patch, Piece, SharedValue};
 use crate::keyspace::shape::Shape;
 use crate::keyspace::size_class::{ARC_BYTES, allocated};
@@ -27,7 +29,7 @@ pub const INLINE_BYTES_MAX: usize = u8::MAX as usize;
 /// Above this a value has its own allocation.
 pub const PACKED_BYTES_MAX: usize = 4096;
 /// A shorter `Value::Shared` is copied: as a slice of a log entry it would pin the whole entry.
-const SHARE_BYTES_MIN: usize = 32 * 1024;
+pub const SHARE_BYTES_MIN: usize = 32 * 1024;
 
 /// Bits of a record's flags, in memory and in snapshots. The upper four bits hold the [`Shape`].
 pub const FLAG_EXPIRES: u8 = 1;
@@ -327,6 +329,40 @@ impl Record {
             Body::new(key, Value::Shared(value), traits)
         };
         self.replace_body(body)
+    }
+
+    /// Moves the record's allocations for defragmentation. False if the next step has to go on with this record.
+    pub(super) fn relocate(&mut self, relocation: &mut Relocation, element: &mut ElementCursor) -> bool {
+        let large = match &mut self.body {
+            Body::Inline { bytes, .. } => {
+                relocation.relocate(bytes, |bytes| span_of(&**bytes), |bytes| bytes.clone());
+                return true;
+            }
+            Body::Large(large) => large,
+        };
+        // These clones are shallow.
+        relocation.relocate(large, |large| span_of(&**large), |large| large.clone());
+        match &mut large[0] {
+            Large::Packed(bytes) => relocation.relocate_slice(bytes),
+            Large::Big(big) => {
+                relocation.relocate(big, |big| span_of(&**big), |big| big.clone());
+                relocation.relocate_bytes(&mut big.key);
+                match &mut big.content {
+                    Content::String(string) => string.relocate(relocation),
+                    Content::Collection(collection) => {
+                        relocation.relocate(collection, |boxed| span_of(&**boxed), |boxed| Box::new(boxed.take()));
+                        while element.part < collection.parts().len() {
+                            if let Some(rank) = collection.part_mut(element.part).relocate(relocation, element.rank) {
+                                element.rank = rank;
+                                return false;
+                            }
+                            *element = ElementCursor { part: element.part + 1, rank: 0 };
+                        }
+                    }
+                }
+            }
+        }
+        !relocation.wants_another_visit()
     }
 
     pub fn discard(self) -> Discarded {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::keyspace::relocation::Relocation;
 use crate::keyspace::terms::Value;
 
 /// § Two of them are the most that is copied under a bucket's lock.
@@ -131,6 +132,23 @@ impl SharedValue {
         match &self.0 {
             Form::Whole(bytes) => bytes.len(),
             Form::Pieces(pieces) => length(pieces) + pieces.last().map_or(0, Piece::spare_bytes),
+        }
+    }
+
+    /// Moves the value for defragmentation, unless it has more pieces than may be copied under the lock.
+    pub(super) fn relocate(&mut self, relocation: &mut Relocation) {
+        let pieces = match &mut self.0 {
+            Form::Whole(bytes) => return relocation.relocate_string(bytes),
+            Form::Pieces(pieces) => relocation.relocate_arc(pieces),
+        };
+        let Some(pieces) = pieces.filter(|pieces| pieces.len() <= 2) else { return };
+        relocation.relocate_vec(pieces);
+        for piece in pieces {
+            if let Piece::Own(bytes) = piece
+                && let Some(bytes) = relocation.relocate_arc(bytes)
+            {
+                relocation.relocate_vec(bytes);
+            }
         }
     }
 

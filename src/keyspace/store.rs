@@ -10,7 +10,6 @@ use parking_lot::RwLock;
 
 use crate::clock::Timestamp;
 use crate::keyspace::bucket::{Bucket, Context, Size, WarmStep};
-use crate::keyspace::capture::Captures;
 use crate::keyspace::databases::DATABASE_COUNT;
 use crate::keyspace::prefetch::prefetch;
 use crate::keyspace::terms::{Applied, HashSecret, Position, SlotState};
@@ -26,7 +25,6 @@ pub struct Keyspace {
     pub(super) context: Arc<Context>,
     /// What a reader sees of a database that has no keys in a bucket.
     pub(super) empty: Bucket,
-    pub(super) captures: Captures,
     /// One bit per slot, for those that route requests: what counts is the buckets' state, under their locks.
     owned: [AtomicU64; SLOT_COUNT / 64],
     /// Of owned buckets, by database.
@@ -82,7 +80,6 @@ impl Keyspace {
             cells: KeySlot::all().map(cell).collect(),
             empty: Bucket::new(context.clone(), KeySlot::of_key(b""), 0),
             context,
-            captures: Captures::default(),
             owned: Default::default(),
             totals: Default::default(),
             bytes: AtomicI64::new(0),

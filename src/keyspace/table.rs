@@ -41,6 +41,11 @@ pub struct HashRange {
 }
 
 impl SubTable {
+    /// The records must be in ascending order of hash.
+    pub(super) fn of_records(records: Vec<Record>) -> Self {
+        Self { records, changes: None }
+    }
+
     /// Copy-on-write: an export may hold it.
     #[inline]
     pub(super) fn make_mut(table: &mut Arc<Self>) -> &mut Self {
@@ -72,6 +77,11 @@ impl SubTable {
 
     pub fn records(&self) -> &[Record] {
         &self.records
+    }
+
+    /// § The caller changes only addresses, so nothing is noted as changed.
+    pub(super) fn records_to_relocate(&mut self) -> &mut Vec<Record> {
+        &mut self.records
     }
 
     pub(super) fn into_records(self) -> Vec<Record> {

@@ -18,7 +18,7 @@ pub const PACKED_ELEMENT_BYTES_MAX: usize = 1024;
 const FIELD_BYTES: usize = 2;
 
 #[derive(Debug, Clone)]
-pub struct Leaf(Arc<[u8]>);
+pub struct Leaf(pub(super) Arc<[u8]>);
 
 impl Leaf {
     pub fn of(element: &[u8]) -> Self {

@@ -10,6 +10,7 @@ mod diff;
 mod iter;
 mod leaf;
 mod node;
+mod relocate;
 #[cfg(test)]
 mod tests;
 mod write;

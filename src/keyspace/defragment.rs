@@ -1,0 +1,94 @@
+//! A pass over a keyspace that moves its allocations together, in short steps. `relocation.rs` decides what moves.
+//!
+//! § It changes addresses and nothing else: no position, no counter, no access mark, nothing that is replicated. Keys
+//! that are written during a pass may be visited twice or not at all.
+
+use crate::keyspace::bucket::Bucket;
+use crate::keyspace::relocation::Relocation;
+use crate::keyspace::store::Keyspace;
+
+/// Where a pass goes on.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DefragmentCursor {
+    key_slot: usize,
+    database: u8,
+    hash: u32,
+    /// Records with this hash that are done.
+    done: usize,
+    element: ElementCursor,
+}
+
+/// Where a pass goes on within a large collection.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ElementCursor {
+    pub part: usize,
+    pub rank: usize,
+}
+
+impl Keyspace {
+    /// Takes one step, of a fraction of a millisecond; false when the pass is over. To be called on the thread that
+    /// applies ops, because the allocator offers the gaps in a page only to the thread that owns it.
+    pub fn defragment(&self, cursor: &mut DefragmentCursor, relocation: &mut Relocation) -> bool {
+        relocation.begin_step();
+        while let Some(cell) = self.cells.get(cursor.key_slot) {
+            let mut is_done = true;
+            cell.bucket.write().for_each_database(|database| {
+                if is_done && database.database >= cursor.database {
+                    if database.database > cursor.database {
+                        *cursor = DefragmentCursor::at(cursor.key_slot, database.database, 0);
+                    }
+                    is_done = database.defragment(cursor, relocation);
+                }
+            });
+            if is_done {
+                *cursor = DefragmentCursor::at(cursor.key_slot + 1, 0, 0);
+            }
+            relocation.count_look();
+            if relocation.is_step_over() {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl DefragmentCursor {
+    fn at(key_slot: usize, database: u8, hash: u32) -> Self {
+        Self { key_slot, database, hash, ..Self::default() }
+    }
+}
+
+impl Bucket {
+    /// Goes on in this database until the step is over; true if the database is done.
+    fn defragment(&mut self, cursor: &mut DefragmentCursor, relocation: &mut Relocation) -> bool {
+        let first = self.table_of(cursor.hash);
+        for reference in &mut self.tables[first..] {
+            // An export shares it.
+            let Some(table) = relocation.relocate_arc(&mut reference.table) else { continue };
+            let start = table.records().partition_point(|record| record.hash < cursor.hash);
+            let same_hash = table.records()[start..].iter().take_while(|record| record.hash == cursor.hash);
+            let start = start + same_hash.take(cursor.done).count();
+            let records = table.records_to_relocate();
+            if start == 0 {
+                relocation.relocate_vec(records);
+            }
+            for record in &mut records[start..] {
+                if record.hash != cursor.hash {
+                    *cursor = DefragmentCursor::at(cursor.key_slot, cursor.database, record.hash);
+                }
+                if !record.relocate(relocation, &mut cursor.element) {
+                    return false;
+                }
+                (cursor.done, cursor.element) = (cursor.done + 1, ElementCursor::default());
+                if relocation.is_step_over() {
+                    return false;
+                }
+            }
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+#[path = "defragment_tests.rs"]
+mod tests;

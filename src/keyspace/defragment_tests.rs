@@ -1,0 +1,81 @@
+//! Defragmentation moves every kind of value, and changes nothing but addresses.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::clock::Timestamp;
+use crate::keyspace::{Applied, HashSecret, Patch, Position, SlotState, Value, ValueType};
+use crate::slot::KeySlot;
+
+fn keyspace_with(fill: impl FnOnce(&mut Bucket)) -> Keyspace {
+    let (keyspace, key_slot) = (Keyspace::new(HashSecret([1, 2, 3, 4])), KeySlot::of_key(b"t"));
+    keyspace.set_state(key_slot.slot(), SlotState::Owned);
+    assert_eq!(keyspace.apply(key_slot, Position { index: 1, op: 0 }, fill), Applied::Done(()));
+    keyspace
+}
+
+/// The bytes that were moved, and the most in one step.
+fn pass(keyspace: &Keyspace) -> (u64, u64) {
+    let (mut cursor, mut relocation, mut step_bytes_max) = (DefragmentCursor::default(), Relocation::default(), 0);
+    relocation.moves_everything = true;
+    loop {
+        let before = relocation.moved_bytes();
+        let goes_on = keyspace.defragment(&mut cursor, &mut relocation);
+        step_bytes_max = step_bytes_max.max(relocation.moved_bytes() - before);
+        if !goes_on {
+            return (relocation.moved_bytes(), step_bytes_max);
+        }
+    }
+}
+
+fn strings(count: usize, bytes: usize) -> impl FnOnce(&mut Bucket) {
+    move |bucket| {
+        for number in 0..count {
+            let (key, value) = (format!("{{t}}{number}"), vec![number as u8; bytes]);
+            bucket.database_mut(number as u8 % 3).insert(key.as_bytes(), Value::Slice(&value), Some(Timestamp(9)));
+        }
+    }
+}
+
+#[test]
+fn a_pass_moves_every_kind_of_value_in_bounded_steps_and_changes_nothing_else() {
+    let edited = |bucket: &mut Bucket| {
+        for (number, offset) in (0..300).flat_map(|number| [(number, 0), (number, 5000)]) {
+            bucket.write(format!("{{t}}{number}").as_bytes(), Timestamp(0), Patch::new(offset, &[3; 5000]));
+        }
+    };
+    let list = |bucket: &mut Bucket| {
+        let created = bucket.update_collection(b"{t}", Timestamp(0), ValueType::List, &mut |mut list| {
+            *list.part_mut(0) = (0..5000).map(|number| vec![number as u8; 200 + number % 10 * 100]).collect();
+            list
+        });
+        assert_eq!(created, Ok(()));
+    };
+    let sizes = [(10_000, 100), (2000, 1000), (300, 10_000), (40, 400_000)];
+    let strings = sizes.map(|(count, bytes)| keyspace_with(strings(count, bytes)));
+    for (kind, keyspace) in strings.into_iter().chain([keyspace_with(edited), keyspace_with(list)]).enumerate() {
+        let state = || (keyspace.digest(), keyspace.counters(), keyspace.export(KeySlot::of_key(b"t")).position());
+        let before = state();
+        let (moved_bytes, step_bytes_max) = pass(&keyspace);
+        assert!(moved_bytes > keyspace.bytes() / 2, "kind {kind}: {moved_bytes}");
+        assert!(step_bytes_max < 512 << 10, "kind {kind}: {step_bytes_max}");
+        assert_eq!(state(), before, "kind {kind}");
+    }
+}
+
+#[test]
+fn what_an_export_shares_stays_where_it_is() {
+    let (keyspace, key_slot) = (keyspace_with(strings(30, 10_000)), KeySlot::of_key(b"t"));
+    let older = keyspace.export(key_slot);
+    assert_eq!(pass(&keyspace).0, 0);
+    assert!(Arc::ptr_eq(&older.tables()[0], &keyspace.export(key_slot).tables()[0]));
+    // A write copies the table, and the copy shares the values.
+    let applied = keyspace.apply(key_slot, Position { index: 2, op: 0 }, |bucket| bucket.set_expire(b"{t}0", None));
+    assert_eq!(applied, Applied::Done(true));
+    pass(&keyspace);
+    let newer = keyspace.export(key_slot);
+    for ((_, older), (_, newer)) in older.records().zip(newer.records()) {
+        assert_eq!(older.value().as_slice().map(<[u8]>::as_ptr), newer.value().as_slice().map(<[u8]>::as_ptr));
+    }
+    assert_eq!(newer.tables()[0].changes_since(&older.tables()[0]).map(<[u32]>::len), Some(1));
+}

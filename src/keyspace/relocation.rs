@@ -1,0 +1,179 @@
+//! Moving single allocations, so that the allocator's sparse pages become empty. `defragment.rs` finds them.
+//!
+//! The allocator fills one page of a size class before it turns to the next. So a page that has received a copy during
+//! a pass is full, or about to be, and what lies in it stays. Everything else is copied. After the pass, each page is
+//! either full or empty, and the fuller the pages were, the less has been copied.
+//!
+//! § Nothing that is shared moves. A slot move recognises unchanged data by its address, and a copy would save nothing.
+
+use std::collections::HashSet;
+use std::hash::BuildHasherDefault;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::keyspace::size_class::ARC_BYTES;
+
+/// mimalloc's largest block for each of its page sizes. A larger allocation has pages of its own.
+const PAGE_BYTES: [(usize, usize); 3] = [(10 << 10, 64 << 10), (80 << 10, 512 << 10), (512 << 10, 4 << 20)];
+/// § The work of one step, and the most that is copied under a bucket's lock at once.
+const STEP_BYTES: usize = 256 << 10;
+/// Looking at an allocation and moving it take about as long as copying this many bytes, beside its own.
+const LOOK_BYTES: usize = 64;
+const MOVE_BYTES: usize = 256;
+
+/// The state of one pass over all keyspaces of a process, which share the allocator's pages.
+#[derive(Debug, Default)]
+pub struct Relocation {
+    /// The addresses of the pages that have received a copy.
+    filled: HashSet<usize, BuildHasherDefault<ahash::AHasher>>,
+    work_bytes: usize,
+    moved_bytes: u64,
+    large: Large,
+    /// Unit tests run on another allocator, whose pages say nothing.
+    #[cfg(test)]
+    pub(super) moves_everything: bool,
+}
+
+/// A string that is too large to be copied under the lock.
+#[derive(Debug, Default)]
+enum Large {
+    #[default]
+    None,
+    Wanted(Bytes),
+    /// The original is held so that no other string gets its address.
+    Copied {
+        original: Bytes,
+        copy: Bytes,
+    },
+}
+
+impl Relocation {
+    pub fn moved_bytes(&self) -> u64 {
+        self.moved_bytes
+    }
+
+    /// To be called without a lock.
+    pub(super) fn begin_step(&mut self) {
+        self.work_bytes = 0;
+        self.large = match std::mem::take(&mut self.large) {
+            Large::Wanted(original) => Large::Copied { copy: Bytes::copy_from_slice(&original), original },
+            Large::None | Large::Copied { .. } => Large::None,
+        };
+    }
+
+    pub(super) fn is_step_over(&self) -> bool {
+        self.work_bytes >= STEP_BYTES || self.wants_another_visit()
+    }
+
+    /// Whether the next step must begin with the record that was just visited.
+    pub(super) fn wants_another_visit(&self) -> bool {
+        matches!(self.large, Large::Wanted(_))
+    }
+
+    pub(super) fn count_look(&mut self) {
+        self.work_bytes += LOOK_BYTES;
+    }
+
+    /// Replaces `owner` by a `copy` if its allocation should move. `span` gives that allocation's address and size.
+    pub(super) fn relocate<T>(
+        &mut self,
+        owner: &mut T,
+        span: fn(&T) -> (usize, usize),
+        copy: impl FnOnce(&mut T) -> T,
+    ) {
+        let (address, bytes) = span(owner);
+        if bytes <= STEP_BYTES && self.should_move(address, bytes) {
+            *owner = copy(owner);
+            self.note_moved(span(owner));
+        }
+    }
+
+    pub(super) fn relocate_vec<T>(&mut self, items: &mut Vec<T>) {
+        let span = |items: &Vec<T>| (items.as_ptr().addr(), items.capacity() * size_of::<T>());
+        self.relocate(items, span, |items| {
+            // The capacity is part of what the keyspace counts.
+            let mut copy = Vec::with_capacity(items.capacity());
+            copy.append(items);
+            copy
+        });
+    }
+
+    /// Moves the `Arc`'s own allocation and returns its content; `None` if it is shared.
+    pub(super) fn relocate_arc<'a, T: Default>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T> {
+        Arc::get_mut(arc)?;
+        self.relocate(arc, arc_span, |arc| Arc::new(std::mem::take(Arc::get_mut(arc).expect("it is not shared"))));
+        Arc::get_mut(arc)
+    }
+
+    pub(super) fn relocate_slice(&mut self, slice: &mut Arc<[u8]>) {
+        // The address comes first: the reference count is in memory that would have to be fetched.
+        let (address, bytes) = arc_span(slice);
+        if self.should_move(address, bytes) && Arc::strong_count(slice) == 1 {
+            *slice = Arc::from(&slice[..]);
+            self.note_moved(arc_span(slice));
+        }
+    }
+
+    pub(super) fn relocate_bytes(&mut self, bytes: &mut Bytes) {
+        if bytes.len() <= STEP_BYTES && bytes.is_unique() {
+            self.relocate(bytes, bytes_span, |bytes| Bytes::copy_from_slice(bytes));
+        }
+    }
+
+    /// Like `relocate_bytes`, for the one string of a record that may be large.
+    pub(super) fn relocate_string(&mut self, string: &mut Bytes) {
+        let (address, bytes) = bytes_span(string);
+        if bytes <= STEP_BYTES {
+            return self.relocate_bytes(string);
+        }
+        match std::mem::take(&mut self.large) {
+            Large::Copied { original, copy } => {
+                let is_same = bytes_span(&original) == (address, bytes);
+                drop(original);
+                if is_same && string.is_unique() {
+                    *string = copy;
+                    self.note_moved(bytes_span(string));
+                }
+            }
+            Large::None if string.is_unique() && self.should_move(address, bytes) => {
+                self.large = Large::Wanted(string.clone());
+            }
+            other @ (Large::None | Large::Wanted(_)) => self.large = other,
+        }
+    }
+
+    fn should_move(&mut self, address: usize, bytes: usize) -> bool {
+        self.count_look();
+        #[cfg(test)]
+        if self.moves_everything {
+            self.filled.clear();
+        }
+        page_of(address, bytes).is_some_and(|page| !self.filled.contains(&page))
+    }
+
+    fn note_moved(&mut self, (address, bytes): (usize, usize)) {
+        self.filled.extend(page_of(address, bytes));
+        self.work_bytes += MOVE_BYTES + bytes;
+        self.moved_bytes += bytes as u64;
+    }
+}
+
+/// `None` for an allocation that shares no page with others.
+fn page_of(address: usize, bytes: usize) -> Option<usize> {
+    let (_, page_bytes) = PAGE_BYTES.iter().find(|(bytes_max, _)| (1..=*bytes_max).contains(&bytes))?;
+    Some(address & !(page_bytes - 1))
+}
+
+/// The address and size of an allocation that holds just `content`.
+pub(super) fn span_of<T: ?Sized>(content: &T) -> (usize, usize) {
+    (std::ptr::from_ref(content).addr(), size_of_val(content))
+}
+
+fn arc_span<T: ?Sized>(arc: &Arc<T>) -> (usize, usize) {
+    (Arc::as_ptr(arc).addr(), ARC_BYTES + size_of_val(&**arc))
+}
+
+fn bytes_span(bytes: &Bytes) -> (usize, usize) {
+    span_of(&bytes[..])
+}
