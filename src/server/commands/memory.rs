@@ -19,8 +19,10 @@ pub fn run(command: MemoryCommand, context: &mut CommandContext<'_>) {
     match command {
         MemoryCommand::Stats => stats(&figures(), context.reply),
         MemoryCommand::Doctor => context.reply.verbatim("txt", doctor(&figures()).as_bytes()),
-        // The allocator releases free memory without being asked.
-        MemoryCommand::Purge => context.reply.ok(),
+        MemoryCommand::Purge => {
+            shared.purge_requested.store(true, std::sync::atomic::Ordering::Relaxed);
+            context.reply.ok();
+        }
         MemoryCommand::MallocStats => context.reply.bulk(b"The allocator keeps no statistics; see MEMORY STATS."),
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::ReadHalf;
@@ -23,7 +23,7 @@ use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Reques
 use crate::server::client::{Flow, Output, ReplyMode, Session};
 use crate::server::net::size_limits;
 use crate::server::pipeline::{Stretch, Turn};
-use crate::server::state::{Client, Meeting, Shared, Signal};
+use crate::server::state::{Client, LARGE_BYTES_MIN, Meeting, Reservation, Shared, Signal};
 use crate::server::stats::Verdict;
 
 /// Requests of one turn; the rest of what has arrived makes the next.
@@ -66,6 +66,7 @@ pub async fn serve(stream: std::net::TcpStream, client: Arc<Client>, shared: Arc
         buffer: BytesMut::new(),
         read_bytes: READ_BYTES_MIN,
         brought: 0,
+        reservation: None,
         unread_unauthenticated: 0,
         reader: RequestReader::new(ReadLimits::default()),
         requests: Requests::default(),
@@ -105,6 +106,8 @@ struct Connection<'a> {
     read_bytes: usize,
     /// Bytes of the largest turn so far: another of the kind may be given its memory at once.
     brought: usize,
+    /// Held from the start of a large request until it is answered.
+    reservation: Option<Reservation<'a>>,
     /// How many of the waiting reply bytes were made without AUTH. Replies from before a RESET do not count.
     unread_unauthenticated: usize,
     reader: RequestReader,
@@ -198,12 +201,27 @@ impl Connection<'_> {
         let output_bytes_max = self.shared.parameters.tunables().client_output_limit;
         let may_read = self.output.has_room(output_bytes_max);
         let wanted = self.next_read_bytes();
+        let (shared, announced) = (self.shared, self.reader.wanted());
         let Session { client, notifications, .. } = &mut self.session;
+        let read = async {
+            if announced < LARGE_BYTES_MIN {
+                return fill(&mut self.read_half, &mut self.buffer, wanted).await;
+            }
+            if self.reservation.is_none() {
+                self.reservation = Some(shared.large_requests.reserve(announced).await);
+            }
+            if self.buffer.capacity() == self.buffer.len() {
+                self.buffer.reserve(wanted + READ_BYTES_MIN);
+            }
+            // Little beyond the word's end: the next request has no reservation yet.
+            let bytes_max = announced.saturating_sub(self.buffer.len()) + READ_BYTES_MIN;
+            self.read_half.read_buf(&mut (&mut self.buffer).limit(bytes_max)).await
+        };
         tokio::select! {
             biased;
             () = client.signalled() => Event::Signalled,
             writable = self.output.writable() => Event::Writable(writable),
-            read = fill(&mut self.read_half, &mut self.buffer, wanted), if may_read => Event::Read(read),
+            read = read, if may_read => Event::Read(read),
             push = notified(notifications), if may_read => Event::Notified(push),
         }
     }
@@ -347,7 +365,9 @@ impl Connection<'_> {
 
     fn consume(&mut self, bytes: usize) {
         self.brought = self.brought.max(bytes);
-        if bytes < self.buffer.len() {
+        if bytes > 0 && self.reservation.take().is_some() {
+            self.buffer = BytesMut::from(&self.buffer[bytes..]);
+        } else if bytes < self.buffer.len() {
             self.buffer.advance(bytes);
         } else if self.buffer.capacity() > KEPT_BYTES_MAX {
             self.buffer = BytesMut::new();

@@ -3,8 +3,10 @@
 //! `shared` holds all of it. `clients` lists who is connected, `pause` implements CLIENT PAUSE, `route` waits for a key
 //! slot's leader within the limits of `parking`, and `migrations` and `slot_intents` track the slot moves that clients
 //! have requested or announced. `scan_marks` remembers which groups each SCAN began with.
+//! `large_requests` limits how many large requests are in memory at once.
 
 mod clients;
+mod large_requests;
 mod migrations;
 mod parking;
 mod pause;
@@ -14,6 +16,7 @@ mod shared;
 mod slot_intents;
 
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
+pub use large_requests::{LARGE_BYTES_MIN, Reservation};
 pub use migrations::{KeySlotRange, Migration, MigrationState};
 pub use pause::Paused;
 pub use route::{Routed, moved, wait_for_route};

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ use crate::cluster::Address;
 use crate::config::{Config, ConfigTable};
 use crate::raft::Replication;
 use crate::server::state::clients::{Client, ClientFilter, Clients};
+use crate::server::state::large_requests::LargeRequests;
 use crate::server::state::migrations::Migrations;
 use crate::server::state::parking::Parking;
 use crate::server::state::pause::Pause;
@@ -45,6 +46,9 @@ pub struct Shared {
     pub pause: Pause,
     pub parking: Parking,
     pub scan_marks: ScanMarks,
+    pub large_requests: LargeRequests,
+    /// Set by MEMORY PURGE, cleared by `node/resident.rs`.
+    pub purge_requested: AtomicBool,
     /// Permits for long computations.
     pub computing: Arc<Semaphore>,
     /// Pushes for the clients that asked for them; see `server/client/notifications.rs`.
@@ -96,6 +100,8 @@ impl Shared {
             latency: Latency::default(),
             pause: Pause::default(),
             scan_marks: ScanMarks::default(),
+            large_requests: LargeRequests::default(),
+            purge_requested: AtomicBool::new(false),
             notifications: broadcast::Sender::new(NOTIFICATIONS_KEPT),
             slot_intents: SlotIntents::default(),
             migrations: Migrations::default(),
