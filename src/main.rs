@@ -7,6 +7,14 @@ use kvorum::admin;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Runs ahead of the allocator's own constructor, whose first few bytes would take 6 MB of huge pages.
+#[cfg(target_os = "linux")]
+#[used]
+#[allow(unsafe_code)]
+// SAFETY: the section holds pointers to C functions, and this function makes one system call and needs no runtime.
+#[unsafe(link_section = ".init_array.00001")]
+static PREPARE_MEMORY: extern "C" fn() = kvorum::node::prepare_memory;
+
 fn main() -> ExitCode {
     admin::run_arguments(std::env::args_os().collect(), kvorum::node::run)
 }

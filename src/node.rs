@@ -10,6 +10,7 @@ mod meeting;
 mod open_files;
 mod pages;
 mod password;
+mod resident;
 mod rollback;
 
 use std::net::SocketAddr;
@@ -48,8 +49,13 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
 /// Part of the stop during which clients are sent to the new leaders.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
-/// A follower further behind is fed from the log's files, which the kernel still has in memory as a rule.
-const LOG_MEMORY_BYTES: u64 = 8 << 20;
+/// For the entries of all replicas together. A follower that is further behind is fed from the log's files.
+const LOG_MEMORY_BYTES: u64 = 16 << 20;
+
+/// For the binary to run before anything is allocated; see `platform/huge_pages.rs`.
+pub extern "C" fn prepare_memory() {
+    platform::disable_automatic_huge_pages();
+}
 
 /// Runs a node until it is told to stop, or must.
 pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
@@ -146,6 +152,7 @@ async fn serve(
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
     start_reporting(&mut background, &shared, health, rendered, logs);
+    background.spawn(resident::keep_small(shared.clone(), log.clone(), workers.handles().to_vec()));
     tracing::info!(port = config.port, address = %replication.address(), "serving clients");
 
     let outcome = tokio::select! {
@@ -398,6 +405,8 @@ fn open_log(config: &Config, accept_loss: bool) -> Result<(NodeLog, Recovered), 
     let options =
         LogOptions { fsync, segment_bytes: config.log_segment_bytes.0, accept_loss, memory_bytes: LOG_MEMORY_BYTES };
     let (log, recovered) = NodeLog::open(&config.data_dir.join(LOG_DIRECTORY), options)?;
+    // Recovery has read whole segments, and the snapshots are loaded next.
+    platform::release_free_memory();
     if let Some(dropped) = &recovered.dropped_tail {
         tracing::warn!(
             file = %dropped.path.display(),

@@ -1,9 +1,13 @@
 //! Calls to the operating system that differ between platforms, or whose defaults do. `clock.rs` selects its own clock.
 
+mod huge_pages;
 mod linux;
 mod listen;
 mod memory;
+mod resident;
 
+pub use huge_pages::{HugePages, disable_automatic_huge_pages};
 pub use linux::{boot_id, direct_write_flags, limit_unsent_bytes, proc_text, reserve_space};
 pub use listen::listen;
 pub use memory::memory_bytes_max;
+pub use resident::{anonymous_resident_bytes, collect_empty_pages, release_free_memory};

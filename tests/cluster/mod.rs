@@ -20,6 +20,8 @@ mod full_disk;
 mod growing;
 pub mod harness;
 mod low_disk;
+#[cfg(target_os = "linux")]
+mod memory;
 mod moves;
 mod open_files;
 mod passwords;

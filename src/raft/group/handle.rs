@@ -70,6 +70,8 @@ pub struct Group {
     pub(super) read_index_wait: Duration,
     /// See `has_caught_up`.
     pub(super) caught_up: AtomicBool,
+    /// The worker that applies its entries.
+    pub runtime: tokio::runtime::Handle,
 }
 
 impl Group {

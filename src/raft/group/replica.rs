@@ -184,6 +184,7 @@ impl Replica {
             account: account.clone(),
             read_index_wait: seed.timers.election_max,
             caught_up: AtomicBool::new(false),
+            runtime: runtime.clone(),
         });
         let mut tasks = JoinSet::new();
         let evictor = Evictor::new(seed.memory.clone(), account);

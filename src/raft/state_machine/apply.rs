@@ -11,10 +11,11 @@ use openraft::EntryPayload;
 use crate::clock::Timestamp;
 use crate::command::op::{self, DecodeError, Op};
 use crate::command::{Flag, Job, Outline, ReadOutcome, Target, Wait, WireError};
-use crate::keyspace::{Applied, Marking, Position, Time, WARMED_AT_ONCE};
+use crate::keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
 use crate::protocol::{OwnedArgs, REPLY_BYTES_MAX, Reply};
 use crate::raft::batch::{self, BatchKind};
+use crate::raft::log::READ_BYTES_MAX;
 use crate::raft::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
 use crate::raft::state_machine::group_op;
 use crate::raft::state_machine::group_state::GroupState;
@@ -90,7 +91,8 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
         None
     };
     let (index, seq) = (log_id.index, header.seq);
-    let mut entry_run = EntryRun { state, index, seq, stamp, ops: body, next_op: 0, warm_at: 0, wait: None };
+    let mut entry_run =
+        EntryRun { state, index, seq, stamp, entry_bytes: body.len(), ops: body, next_op: 0, warm_at: 0, wait: None };
     match own {
         Some(entry) => {
             state.metrics.commit_seconds.record(entry.proposed.elapsed().as_secs_f64());
@@ -108,6 +110,14 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
     Ok(header.count)
 }
 
+/// A large value is stored as a slice of its op, and would keep the whole entry in memory, on a follower the whole
+/// message. So the op is copied, outside the bucket's lock, unless it is nearly all of an entry that travels alone.
+#[cold]
+fn unpinned(body: Bytes, entry_bytes: usize) -> Bytes {
+    let is_alone = body.len() as u64 >= READ_BYTES_MAX && entry_bytes - body.len() <= body.len() / 16;
+    if is_alone { body } else { Bytes::copy_from_slice(&body) }
+}
+
 fn corrupt(log_id: LogId, error: &dyn std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("entry {log_id}: {error}"))
 }
@@ -119,6 +129,7 @@ struct EntryRun<'a> {
     /// The proposer's number of it.
     seq: u64,
     stamp: Timestamp,
+    entry_bytes: usize,
     /// What is left of the entry.
     ops: Bytes,
     /// Number of ops of the entry applied so far.
@@ -184,7 +195,10 @@ impl EntryRun<'_> {
         if self.next_op == self.warm_at {
             self.warm();
         }
-        let op = op::decode(&mut self.ops)?.ok_or(DecodeError::Short { have: 0, need: op::HEADER_BYTES })?;
+        let mut op = op::decode(&mut self.ops)?.ok_or(DecodeError::Short { have: 0, need: op::HEADER_BYTES })?;
+        if op.body.len() >= SHARE_BYTES_MIN {
+            op.body = unpinned(op.body, self.entry_bytes);
+        }
         let number = if planted::is(Bug::PositionWithoutOpNumber) { 0 } else { self.next_op };
         let position = Position { index: self.index, op: number };
         self.next_op += 1;
@@ -261,7 +275,17 @@ mod tests {
         let (checksum, later) = (checksum_of(0, b""), Timestamp(1700));
         chunk.push_move(slot, &MoveOp::Adopt { id, attempt, number: 0, checksum, stamp: later }, b"");
         let ops = chunk.ops.freeze();
-        let mut run = EntryRun { state: &state, index: 1, seq: 1, stamp, ops, next_op: 0, warm_at: 9, wait: None };
+        let mut run = EntryRun {
+            state: &state,
+            index: 1,
+            seq: 1,
+            stamp,
+            entry_bytes: ops.len(),
+            ops,
+            next_op: 0,
+            warm_at: 9,
+            wait: None,
+        };
         for expected in [stamp, later] {
             run.apply_next(&mut Reply::discard()).expect("sound");
             assert_eq!(run.stamp, expected);

@@ -1,7 +1,7 @@
 //! Snapshots of a data group: without fork, copy or pause.
 //!
-//! Bucket by bucket, the Arcs of the sub-tables and the position are cloned under the read lock and serialized outside it; writers copy only
-//! what they touch meanwhile. So a bucket may be newer than the snapshot's index S, and replay skips by position.
+//! The keyspace is captured bucket by bucket (`keyspace/capture.rs`) and encoded outside the locks. So a bucket may be
+//! newer than the snapshot's index S, and replay skips by position.
 //!
 //! Blocks (see `raft/snapshot/io.rs`): the postcard [`Head`], then the pieces of `keyspace::BucketExport`. Further parts, of a file that was received, have
 //! the entries behind S; such a snapshot ends with the last of them, and no bucket is newer.
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::clock::Timestamp;
 use crate::keyspace::{Bucket, Keyspace, SlotState};
 use crate::planted::{self, Bug};
+use crate::platform;
 use crate::raft::blocking::{blocking, rest};
 use crate::raft::disk::{JOIN_ANEW, is_full};
 use crate::raft::log::{Disk, GroupLog, entries_of};
@@ -35,6 +36,8 @@ use crate::slot::{KeySlot, Slot};
 /// each, clients would wait behind them. § Not while the log is full: what it grows by meanwhile has no other bound.
 const WORK_AT_ONCE: Duration = Duration::from_millis(1);
 const REST_FACTOR: u32 = 3;
+/// A rest also ends when the values that writers have replaced pile up, which is checked at this interval.
+const REST_AT_ONCE: Duration = Duration::from_millis(10);
 
 /// § Group-wide state, captured at S between two entries, and replayed from S without skipping.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -134,9 +137,16 @@ impl SnapshotStore {
         match self.files.publish(meta.clone(), &received.path).await {
             Ok(snapshot) => {
                 let (bytes, files) = (snapshot.snapshot.len, self.files.clone());
-                let loaded = state.clone();
+                let (cleared, loaded) = (state.clone(), state.clone());
+                // The old data goes first, or the replica would need twice its memory. This thread owns the pages.
+                blocking(move || {
+                    cleared.keyspace.clear_for_import();
+                    cleared.keyspace.reclaim(usize::MAX);
+                })
+                .await?;
+                platform::collect_empty_pages();
                 let load_it = move || {
-                    loaded.keyspace.clear_for_import();
+                    platform::release_free_memory();
                     load(files.disk(), &snapshot.snapshot.path, &loaded.keyspace)?.restore(&loaded)
                 };
                 blocking(load_it).await??;
@@ -251,15 +261,11 @@ impl GroupSnapshotBuilder {
         let log_bytes = || if found_no_space { 0 } else { self.log.bytes() };
         let turn = self.turns.take(log_bytes, &wanted).await;
         let (files, log, turns) = (self.files.clone(), self.log.clone(), self.turns.clone());
-        let rest_after = move |worked: Duration| {
-            if !turns.is_full(log.bytes_since_snapshot()) {
-                rest(worked * REST_FACTOR);
-            }
-        };
+        let may_rest = move || !turns.is_full(log.bytes_since_snapshot());
         blocking(move || {
             // Work that blocks goes on when nobody waits for it any more, and so does its turn.
             let _turn = turn;
-            write(files.disk(), &head, &state, &target, wanted, rest_after)
+            write(files.disk(), &head, &state, &target, wanted, may_rest)
         })
         .await?
     }
@@ -316,18 +322,23 @@ fn write(
     state: &GroupState,
     path: &Path,
     wanted: impl Fn() -> bool,
-    rest_after: impl Fn(Duration),
+    may_rest: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut writer = SnapshotWriter::create(disk, path)?;
     writer.block(&postcard::to_stdvec(head).map_err(io::Error::other)?)?;
     let (mut piece, mut began) = (Vec::new(), Instant::now());
-    for mut export in state.keyspace.begin_snapshot() {
+    let mut capture = state.keyspace.begin_snapshot();
+    while let Some(mut export) = capture.next() {
         if !wanted() {
             return Ok(());
         }
         let worked = began.elapsed();
         if worked >= WORK_AT_ONCE {
-            rest_after(worked);
+            let mut left = worked * REST_FACTOR;
+            while !left.is_zero() && may_rest() && !capture.is_urgent() {
+                rest(left.min(REST_AT_ONCE));
+                left = left.saturating_sub(REST_AT_ONCE);
+            }
             began = Instant::now();
         }
         while export.encode_into(&mut piece) {

@@ -1,0 +1,99 @@
+//! Keeps the node's resident size close to the size of its data.
+//!
+//! One task compares the two a few times a second. It has the log drop what idle replicas hold, has every worker return
+//! its free pages, defragments the keyspaces when `policy` expects a gain, and asks for huge pages where they waste
+//! nothing. None of this changes anything that is replicated.
+
+mod pass;
+mod policy;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::platform::{self, HugePages};
+use crate::raft::{self, NodeLog};
+use crate::server::Shared;
+
+use pass::Pass;
+use policy::{Pace, Policy, Reading};
+
+const TICK: Duration = Duration::from_millis(100);
+/// Work that is never urgent is done on every so many ticks.
+const SLOW_TICKS: u64 = 5;
+/// Time spent on huge pages per slow tick.
+const SWEEP_TIME_MAX: Duration = Duration::from_millis(20);
+
+/// Runs until it is aborted.
+pub async fn keep_small(shared: Arc<Shared>, log: NodeLog, workers: Vec<Handle>) {
+    let mut policy = Policy::new(read(&shared), Instant::now());
+    let (mut huge_pages, mut pass) = (HugePages::new(), None::<Pass>);
+    for tick in 1u64.. {
+        match &mut pass {
+            Some(running) => {
+                let pace = if policy.is_pressed(read(&shared)) { running.pace_if_pressed } else { Pace::Gentle };
+                if !running.advance(&shared, pace).await {
+                    release_free_memory(&workers).await;
+                    policy.note_pass(read(&shared), Instant::now());
+                    pass = None;
+                }
+            }
+            None => tokio::time::sleep(TICK).await,
+        }
+        let (reading, is_slow_tick) = (read(&shared), tick.is_multiple_of(SLOW_TICKS));
+        let is_requested = pass.is_none() && shared.purge_requested.swap(false, Ordering::Relaxed);
+        if is_slow_tick {
+            log.release_idle();
+        }
+        if is_requested || policy.is_pressed(reading) || (is_slow_tick && policy.has_settled(reading)) {
+            release_free_memory(&workers).await;
+        }
+        let reading = read(&shared);
+        match (&mut pass, policy.wants_pass(reading, Instant::now()).or(is_requested.then_some(Pace::Gentle))) {
+            (Some(running), Some(Pace::Urgent)) => running.pace_if_pressed = Pace::Urgent,
+            (None, Some(pace)) => {
+                policy.begin_pass(reading);
+                pass = Some(Pass::new(&shared, pace));
+            }
+            (Some(_), Some(Pace::Gentle)) | (_, None) => (),
+        }
+        if is_slow_tick && let Some(mut pages) = huge_pages.take() {
+            let sweep = move || {
+                pages.sweep(reading.resident_bytes, SWEEP_TIME_MAX);
+                pages
+            };
+            huge_pages = raft::blocking(sweep).await.ok();
+        }
+    }
+}
+
+fn read(shared: &Shared) -> Reading {
+    let mut reading = Reading { resident_bytes: platform::anonymous_resident_bytes(), data_bytes: 0, keys: 0 };
+    for group in shared.replication.groups() {
+        let counters = group.keyspace().counters();
+        reading.data_bytes += counters.bytes;
+        reading.keys += counters.keys;
+    }
+    reading
+}
+
+/// The bulk goes back to the kernel on a thread of its own, because the workers have heartbeats to answer.
+async fn release_free_memory(workers: &[Handle]) {
+    on_every_thread(workers, platform::collect_empty_pages).await;
+    // A panic ends the process.
+    let _ = raft::blocking(platform::release_free_memory).await;
+    on_every_thread(workers, platform::release_free_memory).await;
+}
+
+async fn on_every_thread(workers: &[Handle], call: fn()) {
+    let mut tasks = JoinSet::new();
+    for worker in workers {
+        tasks.spawn_on(async move { call() }, worker);
+    }
+    call();
+    while tasks.join_next().await.is_some() {}
+}

@@ -1,0 +1,156 @@
+//! When a node returns free memory and when it defragments, decided from its resident size and the size of its data.
+//!
+//! The allocator does not say how full its pages are. The *excess*, resident bytes less data bytes, also counts buffers
+//! that come and go, so it alone would start useless passes. Holes stay only where freed records are not replaced by
+//! records of the same size, and that shows in the data: its bytes or its keys fall, as when large values evict small ones.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// An excess above this, plus a tenth of the data, is urgent.
+const PRESSED_BYTES: u64 = 56 << 20;
+/// Less than this, plus `GAIN_PART` of the data, is not worth a pass.
+const GAIN_BYTES_MIN: u64 = 2 << 20;
+const GAIN_PART: u64 = 16;
+/// The data has changed its shape when its bytes or its keys have fallen by this part.
+const RESHAPED_PART: u64 = 32;
+/// Between two gentle passes, if the data has changed its shape and if only the excess has grown.
+const RESHAPED_PAUSE: Duration = Duration::from_secs(3);
+const GROWN_PAUSE: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Reading {
+    /// Without the program's own file. 0 where the system does not say.
+    pub resident_bytes: u64,
+    pub data_bytes: u64,
+    pub keys: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pace {
+    Gentle,
+    /// Memory is growing beyond its bound: the pass competes with clients.
+    Urgent,
+}
+
+#[derive(Debug)]
+pub struct Policy {
+    /// The excess of the node without data, and the lowest excess since the last pass.
+    fixed_bytes: u64,
+    excess_bytes_min: u64,
+    /// The most data and the most keys since the last pass began.
+    data_bytes_max: u64,
+    keys_max: u64,
+    passed: Instant,
+    /// The reading of the last `has_settled`, and how many checks since have found the same data.
+    checked: Reading,
+    quiet_checks: u32,
+}
+
+impl Reading {
+    fn excess_bytes(self) -> u64 {
+        self.resident_bytes.saturating_sub(self.data_bytes)
+    }
+}
+
+impl Policy {
+    pub fn new(reading: Reading, now: Instant) -> Self {
+        Self {
+            fixed_bytes: reading.excess_bytes(),
+            excess_bytes_min: reading.excess_bytes(),
+            data_bytes_max: reading.data_bytes,
+            keys_max: reading.keys,
+            passed: now,
+            checked: reading,
+            quiet_checks: 0,
+        }
+    }
+
+    /// Whether memory should be returned even though the node is busy and may need it again.
+    pub fn is_pressed(&self, reading: Reading) -> bool {
+        reading.excess_bytes() > PRESSED_BYTES + reading.data_bytes / 10
+    }
+
+    /// Whether the node has become quiet and may have free memory. The allocator returns pages by itself only in the
+    /// course of allocating. Buffers are freed some seconds late, so this is true again at doubling intervals.
+    pub fn has_settled(&mut self, reading: Reading) -> bool {
+        let before = std::mem::replace(&mut self.checked, reading);
+        let is_quiet = (before.data_bytes, before.keys) == (reading.data_bytes, reading.keys)
+            && reading.resident_bytes < before.resident_bytes + GAIN_BYTES_MIN;
+        self.quiet_checks = if is_quiet { self.quiet_checks.saturating_add(1) } else { 0 };
+        self.quiet_checks.is_power_of_two()
+    }
+
+    pub fn wants_pass(&mut self, reading: Reading, now: Instant) -> Option<Pace> {
+        let excess_bytes = reading.excess_bytes();
+        self.fixed_bytes = self.fixed_bytes.min(excess_bytes);
+        self.excess_bytes_min = self.excess_bytes_min.min(excess_bytes);
+        self.data_bytes_max = self.data_bytes_max.max(reading.data_bytes);
+        self.keys_max = self.keys_max.max(reading.keys);
+        let has_fallen = |now: u64, most: u64| most - now > most / RESHAPED_PART;
+        let is_reshaped =
+            has_fallen(reading.data_bytes, self.data_bytes_max) || has_fallen(reading.keys, self.keys_max);
+        if is_reshaped && self.is_pressed(reading) {
+            return Some(Pace::Urgent);
+        }
+        let gain_bytes_min = GAIN_BYTES_MIN + reading.data_bytes / GAIN_PART;
+        let is_wanted = if is_reshaped {
+            let may_gain = excess_bytes > self.fixed_bytes + gain_bytes_min || reading.resident_bytes == 0;
+            may_gain && now >= self.passed + RESHAPED_PAUSE
+        } else {
+            excess_bytes > self.excess_bytes_min + gain_bytes_min && now >= self.passed + GROWN_PAUSE
+        };
+        is_wanted.then_some(Pace::Gentle)
+    }
+
+    /// Changes during a pass count towards the next one.
+    pub fn begin_pass(&mut self, reading: Reading) {
+        (self.data_bytes_max, self.keys_max) = (reading.data_bytes, reading.keys);
+    }
+
+    pub fn note_pass(&mut self, after: Reading, now: Instant) {
+        (self.excess_bytes_min, self.passed) = (after.excess_bytes(), now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reading(resident_mb: u64, data_mb: u64, keys: u64) -> Reading {
+        Reading { resident_bytes: resident_mb << 20, data_bytes: data_mb << 20, keys }
+    }
+
+    #[test]
+    fn a_pass_is_made_only_where_it_may_gain_something() {
+        let (start, full) = (Instant::now(), reading(240, 200, 2_000_000));
+        for (what, later, seconds, pace) in [
+            ("nothing changed", full, 3600, None),
+            ("buffers grew just now", reading(300, 200, 2_000_000), 5, None),
+            ("the excess grew and stayed", reading(260, 200, 2_000_000), 20, Some(Pace::Gentle)),
+            ("a few deletes", reading(240, 198, 1_980_000), 3600, None),
+            ("many deletes", reading(240, 180, 1_800_000), 3, Some(Pace::Gentle)),
+            ("deletes that freed whole pages", reading(112, 100, 1_000_000), 3600, None),
+            ("large values evict small ones", reading(290, 200, 1_500_000), 0, Some(Pace::Urgent)),
+        ] {
+            let mut policy = Policy::new(reading(10, 0, 0), start);
+            policy.begin_pass(full);
+            policy.note_pass(full, start);
+            let now = start + Duration::from_secs(seconds);
+            assert_eq!(policy.wants_pass(later, now), pace, "{what}");
+            if pace.is_some() {
+                policy.begin_pass(later);
+                policy.note_pass(later, now);
+                assert_eq!(policy.wants_pass(later, now + Duration::from_secs(3600)), None, "again: {what}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_quiet_node_returns_memory_less_and_less_often() {
+        let mut policy = Policy::new(reading(10, 0, 0), Instant::now());
+        let checks: Vec<u32> = (0..20).filter(|_| policy.has_settled(reading(50, 20, 1000))).collect();
+        assert_eq!(checks, [1, 2, 4, 8, 16]);
+    }
+}

@@ -1,0 +1,96 @@
+//! The process's memory as the allocator and the kernel see it: returning free pages, and huge pages.
+//!
+//! Neither std nor the `mimalloc` crate offers these calls, so they are declared here. None of them changes what the
+//! program can read. Miri cannot run foreign functions; `tests/cluster/memory.rs` runs them in real nodes.
+
+#![allow(unsafe_code)]
+
+// Links the library that defines `mi_collect`.
+use mimalloc as _;
+
+use crate::platform::linux::proc_text;
+
+unsafe extern "C" {
+    // SAFETY: the signature is that of mimalloc.h, and any thread may call the function at any time.
+    safe fn mi_collect(force: bool);
+}
+
+/// Returns this thread's empty pages to the allocator. A page that other threads have emptied is noticed only by the
+/// thread that owns it.
+pub fn collect_empty_pages() {
+    mi_collect(false);
+}
+
+/// Also gives up the pages that this thread keeps in reserve, and returns all of the allocator's free pages to the
+/// kernel. That takes about 0.1 s per gigabyte.
+pub fn release_free_memory() {
+    // The allocator ignores a thread that has not allocated yet.
+    drop(std::hint::black_box(Box::new(0u8)));
+    mi_collect(true);
+}
+
+/// Resident bytes that no file backs. 0 where the system does not say.
+pub fn anonymous_resident_bytes() -> u64 {
+    let statm = proc_text("/proc/self/statm");
+    let mut pages = statm.split_whitespace().skip(1).map(|word| word.parse::<u64>().unwrap_or(0));
+    let (resident, of_files) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
+    resident.saturating_sub(of_files) * rustix::param::page_size() as u64
+}
+
+#[cfg(target_os = "linux")]
+pub(super) mod kernel {
+    use std::ffi::{c_int, c_ulong, c_void};
+    use std::io;
+    use std::ops::Range;
+
+    const PR_SET_THP_DISABLE: c_int = 41;
+    const MADV_COLLAPSE: c_int = 25;
+
+    unsafe extern "C" {
+        fn prctl(option: c_int, ...) -> c_int;
+        fn mincore(start: *mut c_void, length: usize, resident: *mut u8) -> c_int;
+        fn madvise(start: *mut c_void, length: usize, advice: c_int) -> c_int;
+    }
+
+    pub fn set_huge_pages_disabled(disabled: bool) {
+        let unused: c_ulong = 0;
+        // SAFETY: this option takes four integers and sets a flag of the process. A refusal leaves the flag as it was.
+        unsafe { prctl(PR_SET_THP_DISABLE, c_ulong::from(disabled), unused, unused, unused) };
+    }
+
+    /// How many bytes of a page-aligned range are resident.
+    pub fn resident_bytes(range: Range<usize>) -> io::Result<usize> {
+        let page_bytes = rustix::param::page_size();
+        let mut pages = vec![0u8; range.len().div_ceil(page_bytes)];
+        // SAFETY: the kernel writes one byte per page of the range, which `pages` has room for. It does not access the
+        // range, and reports an unmapped one as an error.
+        check(unsafe { mincore(std::ptr::without_provenance_mut(range.start), range.len(), pages.as_mut_ptr()) })?;
+        Ok(pages.iter().filter(|page| **page & 1 != 0).count() * page_bytes)
+    }
+
+    /// Replaces the small pages of a range by huge ones. Linux 6.1 has added this.
+    pub fn collapse(range: Range<usize>) -> io::Result<()> {
+        // SAFETY: this advice keeps the range's addresses and contents, and an unmapped range is an error.
+        check(unsafe { madvise(std::ptr::without_provenance_mut(range.start), range.len(), MADV_COLLAPSE) })
+    }
+
+    fn check(result: c_int) -> io::Result<()> {
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) mod kernel {
+    use std::io;
+    use std::ops::Range;
+
+    pub fn set_huge_pages_disabled(_: bool) {}
+
+    pub fn resident_bytes(_: Range<usize>) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub fn collapse(_: Range<usize>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}

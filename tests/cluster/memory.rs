@@ -1,0 +1,119 @@
+//! The resident size of a node follows its data.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::harness::{Cluster, Connection, Node, Reply, encode, eventually};
+
+const MB: u64 = 1 << 20;
+const WAIT: Duration = Duration::from_secs(90);
+
+/// A figure of /proc/PID/status, in bytes.
+fn status_bytes(node: &Node, name: &str) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("the node runs");
+    let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("the kernel reports it");
+    line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1024
+}
+
+/// Without the binary, whose size depends on the build.
+fn resident_bytes(node: &Node) -> u64 {
+    status_bytes(node, "RssAnon:")
+}
+
+fn wait_until_below(node: &Node, bytes: u64) {
+    let what = || format!("at most {bytes} resident bytes, not {}", resident_bytes(node));
+    eventually(WAIT, what, || resident_bytes(node) <= bytes);
+}
+
+fn value(number: usize, bytes: usize) -> String {
+    format!("{number:08}").repeat(bytes / 8)
+}
+
+fn pipeline(connection: &mut Connection, requests: impl Iterator<Item = Vec<String>>) {
+    let requests: Vec<Vec<u8>> = requests.map(|words| encode(&words)).collect();
+    for requests in requests.chunks(500) {
+        connection.send_raw(&requests.concat()).expect("sends");
+        for _ in requests {
+            let reply = connection.receive().expect("a reply");
+            assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
+        }
+    }
+}
+
+fn fill(connection: &mut Connection, numbers: Range<usize>, bytes: usize) {
+    pipeline(connection, numbers.map(|number| vec!["SET".to_owned(), format!("key:{number}"), value(number, bytes)]));
+}
+
+#[test]
+fn an_empty_node_with_three_groups_is_small() {
+    let cluster = Cluster::start(3, &["--threads", "2"]);
+    cluster.nodes.iter().for_each(|node| wait_until_below(node, 20 * MB));
+}
+
+#[test]
+fn an_idle_node_keeps_neither_flushed_keys_nor_its_log_in_memory() {
+    let cluster = Cluster::start(1, &["--threads", "2"]);
+    let node = &cluster.nodes[0];
+    let (empty, mut connection) = (resident_bytes(node), node.connect());
+    fill(&mut connection, 0..10_000, 4000);
+    assert!(resident_bytes(node) > empty + 32 * MB);
+    assert_eq!(connection.call(&["FLUSHALL"]).expect("a reply").text(), "OK");
+    wait_until_below(node, empty + 7 * MB);
+}
+
+#[test]
+fn memory_freed_by_scattered_deletes_goes_back_to_the_system() {
+    let cluster = Cluster::start(1, &["--threads", "2"]);
+    let node = &cluster.nodes[0];
+    let (empty, mut connection) = (resident_bytes(node), node.connect());
+    // Of each size, enough keys stay to hold on to every page of the allocator.
+    let kinds = [(0..20_000, 1000), (20_000..23_000, 10_000), (23_000..23_600, 40_000)];
+    kinds.iter().for_each(|(numbers, bytes)| fill(&mut connection, numbers.clone(), *bytes));
+    let stays = |number: &usize| number.is_multiple_of(if *number < 20_000 { 40 } else { 10 });
+    let deleted = (0..23_600).filter(|number| !stays(number));
+    pipeline(&mut connection, deleted.map(|number| vec!["DEL".to_owned(), format!("key:{number}")]));
+    wait_until_below(node, empty + 18 * MB);
+    assert_eq!(connection.call(&["MEMORY", "PURGE"]).expect("a reply").text(), "OK");
+    for (numbers, bytes) in kinds {
+        for number in numbers.filter(stays) {
+            assert_eq!(
+                connection.call(&["GET", &format!("key:{number}")]).expect("a reply").text(),
+                value(number, bytes)
+            );
+        }
+    }
+}
+
+#[test]
+fn many_clients_with_large_values_take_turns_in_memory() {
+    let cluster = Cluster::start(1, &["--threads", "2"]);
+    let node = &cluster.nodes[0];
+    let before = status_bytes(node, "VmRSS:");
+    let request = encode(&["SET", "key", &value(0, 2 << 20)]);
+    std::thread::scope(|scope| {
+        for mut connection in (0..100).map(|_| node.connect()) {
+            let request = &request;
+            scope.spawn(move || {
+                connection.set_timeout(WAIT);
+                connection.send_raw(request).expect("sends");
+                assert_eq!(connection.receive().expect("a reply").text(), "OK");
+            });
+        }
+    });
+    let grown = status_bytes(node, "VmHWM:") - before;
+    assert!(grown < 150 * MB, "{grown} bytes for requests of 200 MB");
+}
+
+#[test]
+fn clients_that_stall_in_large_requests_do_not_block_others() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    let request = encode(&["SET", "stalled", &value(0, 16 << 20)]);
+    let mut stalled = node.connect();
+    stalled.send_raw(&request[..1000]).expect("sends");
+    let mut other = node.connect();
+    fill(&mut other, 0..20, 1 << 20);
+    stalled.send_raw(&request[1000..]).expect("sends");
+    assert_eq!(stalled.receive().expect("a reply").text(), "OK");
+    assert_eq!(other.call(&["GET", "key:19"]).expect("a reply").text(), value(19, 1 << 20));
+}
