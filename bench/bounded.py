@@ -1,0 +1,386 @@
+"""Peak resident size of nodes under `maxmemory`, and how much memory a node gives back.
+
+Write scenarios: three nodes take ten times `maxmemory` in SETs of new keys from many pipelined clients. Each node's peak
+resident size (VmHWM) is compared with 1.15 x maxmemory + 100 MB. Sizes are in units of 2^20 bytes, as in `200mb`.
+
+The other scenarios measure empty nodes, the resident size after most keys are deleted, flushed or expired, and SET
+throughput with and without eviction. The exit status is 1 if a node passes its bound, or a client sees an error.
+"""
+
+import argparse
+import binascii
+import itertools
+import os
+import random
+import re
+import shutil
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+MB = 1 << 20
+KEY_SLOTS = 16384
+# What a key of 16 bytes and its record take beside the value.
+KEY_BYTES = 36
+CLIENTS = 48
+EMPTY_BYTES_MAX = 30 * MB
+# How far above its empty size a node may stay after deletes, beside the remaining data, and how long it may take.
+LEFT_BYTES_MAX = 12 * MB
+RETURN_SECONDS_MAX = 60
+
+
+@dataclass(frozen=True)
+class Options:
+    binary: str
+    port: int
+    maxmemory: int
+    policy: str
+    times: float
+    flags: list[str]
+
+
+@dataclass(frozen=True)
+class Writes:
+    """The value sizes take equal shares of the bytes, in this order."""
+
+    sizes: tuple[int, ...]
+    one_tag: bool = False
+    # The shares of the run at which a leader is killed and started again.
+    outage: tuple[float, float] | None = None
+
+
+WRITES = {
+    "64b": Writes((64,)),
+    "1kb": Writes((1000,)),
+    "40kb": Writes((40_000,)),
+    "1mb": Writes((MB,)),
+    "changing": Writes((64, MB, 1000, 200_000, 10_000, 300, 40_000)),
+    "tag-1kb": Writes((1000,), one_tag=True),
+    "tag-changing": Writes((64, MB, 1000, 200_000, 10_000, 300, 40_000), one_tag=True),
+    "kill": Writes((1000,), outage=(0.4, 0.5)),
+    "tag-kill": Writes((1000,), one_tag=True, outage=(0.2, 0.65)),
+}
+
+
+def encode(*words: bytes) -> bytes:
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
+
+
+def ask(port: int, *words: str) -> str:
+    command = ["redis-cli", "-p", str(port), *words]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
+
+
+def wait_for(condition: Callable[[], bool], seconds: float) -> bool:
+    deadline = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(0.05)
+    return True
+
+
+def exchange(connection: socket.socket, requests: bytes, count: int) -> bytes:
+    """The replies must be one line each."""
+    connection.sendall(requests)
+    replies = b""
+    while replies.count(b"\n") < count:
+        more = connection.recv(1 << 16)
+        if not more:
+            raise ConnectionResetError("the node closed the connection")
+        replies += more
+    return replies
+
+
+class Node:
+    def __init__(self, command: list[str], port: int, log: str) -> None:
+        self.command, self.port, self.log = command, port, log
+        self.earlier_peak = 0
+        self.start()
+
+    def start(self) -> None:
+        with open(self.log, "a") as log:
+            self.process = subprocess.Popen(self.command, stdout=log, stderr=log)
+
+    def kill(self) -> None:
+        if self.process.poll() is None:
+            self.earlier_peak = self.peak()
+            self.process.kill()
+            self.process.wait()
+
+    def status(self, name: str) -> int:
+        with open(f"/proc/{self.process.pid}/status") as status:
+            return next(int(line.split()[1]) * 1024 for line in status if line.startswith(name))
+
+    def resident(self) -> int:
+        return self.status("VmRSS:")
+
+    def peak(self) -> int:
+        return max(self.earlier_peak, self.status("VmHWM:"))
+
+    def groups(self, field: str) -> list[int]:
+        """One of INFO's figures for each replica."""
+        return [int(figure) for figure in re.findall(rf"(?m)^group_\d+:.*\b{field}=(\d+)", ask(self.port, "info"))]
+
+
+@contextmanager
+def cluster(options: Options, count: int, flags: list[str]) -> Iterator[list[Node]]:
+    directory = tempfile.mkdtemp(prefix="kvorum-bounded-")
+    ports = range(options.port, options.port + count)
+    peers = ["--initial-cluster", ",".join(f"127.0.0.1:{port}" for port in ports)] if count > 1 else []
+    nodes: list[Node] = []
+    try:
+        for port in ports:
+            place = os.path.join(directory, str(port))
+            command = [options.binary, "server", "--port", str(port), "--data-dir", place, *peers, *flags]
+            command += ["--peer-port", str(port + 10), "--http-port", str(port + 20)]
+            nodes.append(Node(command + options.flags, port, place + ".log"))
+        if not wait_for(lambda: all("cluster_state:ok" in ask(port, "cluster", "info") for port in ports), 60):
+            sys.exit("bounded: the cluster did not form")
+        wait_for(lambda: len(set(leaders(nodes))) == count, 20)
+        yield nodes
+    finally:
+        for node in nodes:
+            node.kill()
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+def leaders(nodes: list[Node]) -> list[int]:
+    """The port that serves each key slot; 0 where none is known."""
+    ports = [0] * KEY_SLOTS
+    text = next(filter(None, (ask(node.port, "cluster", "nodes") for node in nodes)), "")
+    for fields in (line.split() for line in text.splitlines() if "@" in line):
+        port = int(fields[1].split("@")[0].rsplit(":", 1)[1])
+        for ends in (field.split("-") for field in fields[8:] if field[0].isdigit()):
+            first, last = int(ends[0]), int(ends[-1])
+            ports[first : last + 1] = [port] * (last - first + 1)
+    return ports
+
+
+class Load:
+    """Clients that SET new keys. Keys have hash tags, so that a prepared pipeline fits one node whatever its number."""
+
+    def __init__(self, nodes: list[Node], one_tag: bool) -> None:
+        self.nodes = nodes
+        self.tags = [b"%04x" % number for number in range(1 if one_tag else 1 << 16)]
+        self.ports = leaders(nodes)
+        self.refreshed = time.monotonic()
+        self.lock = threading.Lock()
+        self.numbers = itertools.count()
+        self.sets = self.bytes = 0
+        self.errors: Counter[str] = Counter()
+        self.broken = 0
+
+    def port_of(self, tag: bytes) -> int:
+        return self.ports[binascii.crc_hqx(tag, 0) % KEY_SLOTS]
+
+    def refresh(self) -> None:
+        time.sleep(0.05)
+        with self.lock:
+            if time.monotonic() > self.refreshed + 0.2:
+                self.ports, self.refreshed = leaders(self.nodes), time.monotonic()
+
+    def prepare(self, port: int, size: int) -> list[list[bytes]]:
+        """Pipelines, cut where the keys' number goes."""
+        depth = max(2, min(128, 256_000 // size))
+        tags = (tag for tag in map(random.choice, itertools.repeat(self.tags, 1 << 16)) if self.port_of(tag) == port)
+        pipelines = []
+        for _ in range(max(1, min(8, MB // (depth * size)))):
+            keys = [b"{%s}%02x########" % (tag, index) for index, tag in zip(range(depth), tags, strict=False)]
+            pipelines.append(b"".join(encode(b"SET", key, b"v" * size) for key in keys).split(b"########"))
+        return pipelines
+
+    def client(self, size: int, is_done: Callable[[], bool]) -> None:
+        while not is_done():
+            port = self.port_of(random.choice(self.tags))
+            try:
+                with socket.create_connection(("127.0.0.1", port or self.nodes[0].port), timeout=60) as connection:
+                    self.write(connection, self.prepare(port, size), size, is_done)
+            except OSError:
+                self.broken += 1
+            if not is_done():
+                self.refresh()
+
+    def write(self, connection: socket.socket, pipelines: list[list[bytes]], size: int, is_done: Callable[[], bool]) -> None:
+        """Returns at the first reply that is not OK."""
+        for parts in itertools.cycle(pipelines):
+            count = len(parts) - 1
+            if is_done() or count == 0:
+                return
+            replies = exchange(connection, (b"%08x" % next(self.numbers)).join(parts), count)
+            done = replies.count(b"+OK")
+            with self.lock:
+                self.sets += done
+                self.bytes += done * (KEY_BYTES + size)
+                if done < count:
+                    lines = replies.decode().splitlines()
+                    self.errors.update(line for line in lines if not line.startswith(("+OK", "-MOVED")))
+                    return
+
+    def run(self, size: int, is_done: Callable[[], bool]) -> None:
+        def ends() -> bool:
+            return is_done() or self.errors.total() > 10_000 or self.broken > 10_000
+
+        threads = [threading.Thread(target=self.client, args=(size, ends), daemon=True) for _ in range(CLIENTS)]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+
+    def run_until(self, size: int, total_bytes: float) -> None:
+        self.run(size, lambda: self.bytes >= total_bytes)
+
+    def rate(self, size: int, seconds: float) -> float:
+        began, before = time.monotonic(), self.sets
+        self.run(size, lambda: time.monotonic() > began + seconds)
+        return (self.sets - before) / (time.monotonic() - began)
+
+
+def interrupt(load: Load, kill_bytes: float, start_bytes: float) -> None:
+    wait_for(lambda: load.bytes >= kill_bytes, 300)
+    victim = next(node for node in load.nodes if node.port == load.port_of(load.tags[0]))
+    victim.kill()
+    wait_for(lambda: load.bytes >= start_bytes, 300)
+    victim.start()
+
+
+def write_scenario(options: Options, name: str) -> bool:
+    writes, total = WRITES[name], options.times * options.maxmemory
+    with cluster(options, 3, ["--maxmemory", str(options.maxmemory), "--maxmemory-policy", options.policy]) as nodes:
+        load, terms, began = Load(nodes, writes.one_tag), sum(nodes[0].groups("term")), time.monotonic()
+        outage = threading.Thread(target=interrupt, args=(load, *(total * share for share in writes.outage or ())))
+        if writes.outage:
+            outage.start()
+        for number, size in enumerate(writes.sizes, 1):
+            load.run_until(size, total * number / len(writes.sizes))
+        seconds = time.monotonic() - began
+        if writes.outage:
+            outage.join()
+        caught_up = wait_for(lambda: len({tuple(node.groups("applied")) for node in nodes}) == 1, 60)
+        changes, peaks = sum(nodes[0].groups("term")) - terms, [node.peak() for node in nodes]
+        installs = 0
+        for node in nodes:
+            with open(node.log) as log:
+                installs += log.read().count("installed a snapshot")
+    bound = 1.15 * options.maxmemory + 100 * MB
+    undisturbed = bool(writes.outage) or changes + load.broken == 0
+    passed = max(peaks) <= bound and not load.errors and undisturbed and caught_up
+    print(
+        f"{name:14} peak {' '.join(f'{peak / MB:4.0f}' for peak in peaks)} of {bound / MB:.0f} MB, "
+        f"{load.sets / seconds:7.0f} SET/s, {load.bytes / seconds / MB:4.0f} MB/s, {load.errors.total()} errors, "
+        f"{load.broken} failed connections, {changes} leader changes, {installs} snapshots installed"
+        f"{'' if caught_up else ', not caught up'}{'' if passed else '  FAILED'}"
+    )
+    for error, count in load.errors.most_common(3):
+        print(f"{'':14} {count} x {error}")
+    return passed
+
+
+def throughput_scenario(options: Options, name: str) -> bool:
+    """Both runs of a round write new keys, the second at a limit of what the first has stored."""
+    free, evicting = [], []
+    with cluster(options, 3, ["--maxmemory-policy", options.policy]) as nodes:
+        load = Load(nodes, one_tag=False)
+        for _ in range(3):
+            ask(options.port, "config", "set", "maxmemory", "0")
+            for node in nodes:
+                ask(node.port, "flushall")
+            load.rate(64, 1)
+            free.append(load.rate(64, 3))
+            ask(options.port, "config", "set", "maxmemory", str(sum(nodes[0].groups("bytes"))))
+            load.rate(64, 1)
+            evicting.append(load.rate(64, 3))
+    with_limit, without = statistics.median(evicting), statistics.median(free)
+    print(f"{name:14} {with_limit:.0f} SET/s while evicting, {without:.0f} without: {with_limit / without:.2f}")
+    return not load.errors
+
+
+def empty_scenario(options: Options, name: str) -> bool:
+    sizes = []
+    for count in (1, 3):
+        with cluster(options, count, []) as nodes:
+            time.sleep(2)
+            sizes.append(max(node.resident() for node in nodes))
+    passed = max(sizes) <= EMPTY_BYTES_MAX
+    print(f"{name:14} {sizes[0] / MB:.1f} MB alone, {sizes[1] / MB:.1f} MB as one of three{'' if passed else '  FAILED'}")
+    return passed
+
+
+def send_all(port: int, requests: Iterable[bytes]) -> None:
+    remaining = iter(requests)
+    with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
+        while batch := list(itertools.islice(remaining, 500)):
+            if b"-" in (replies := exchange(connection, b"".join(batch), len(batch))):
+                sys.exit(f"bounded: {replies[replies.index(b'-') :][:100]!r}")
+
+
+# Keys, value size, and the request that removes a key. Without a request, FLUSHALL removes all.
+REMOVALS: dict[str, tuple[int, int, tuple[bytes, ...] | None]] = {
+    "delete-64b": (1_000_000, 64, (b"DEL",)),
+    "delete-1kb": (200_000, 1000, (b"DEL",)),
+    "delete-10kb": (20_000, 10_000, (b"DEL",)),
+    "expire-1kb": (200_000, 1000, (b"PEXPIRE", b"1000")),
+    "flush-1kb": (200_000, 1000, None),
+}
+
+
+def removal_scenario(options: Options, name: str) -> bool:
+    """Removes 99 % of the keys, chosen at random."""
+    count, size, request = REMOVALS[name]
+    keys = [b"key:%012d" % number for number in range(count)]
+    with cluster(options, 1, []) as [node]:
+        empty = node.resident()
+        send_all(node.port, (encode(b"SET", key, b"v" * size) for key in keys))
+        full, left = node.resident(), count // 100 if request else 0
+        if request:
+            send_all(node.port, (encode(request[0], key, *request[1:]) for key in random.sample(keys, count - left)))
+        else:
+            ask(node.port, "flushall")
+        began, bound = time.monotonic(), empty + left * (KEY_BYTES + size) + LEFT_BYTES_MAX
+        passed = wait_for(lambda: node.resident() <= bound, RETURN_SECONDS_MAX)
+        seconds = time.monotonic() - began
+        print(
+            f"{name:14} empty {empty / MB:.0f} MB, full {full / MB:.0f} MB, {node.resident() / MB:.0f} MB "
+            f"after {seconds:.1f} s{'' if passed else '  FAILED'}"
+        )
+    return passed
+
+
+SCENARIOS: dict[str, Callable[[Options, str], bool]] = {
+    "empty": empty_scenario,
+    **dict.fromkeys(REMOVALS, removal_scenario),
+    **dict.fromkeys(WRITES, write_scenario),
+    "throughput": throughput_scenario,
+}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("kvorum", help="the binary")
+    parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=list(SCENARIOS), metavar="SCENARIO",
+                        help=", ".join(SCENARIOS))  # fmt: skip
+    parser.add_argument("--maxmemory-mb", type=int, default=200)
+    parser.add_argument("--policy", default="allkeys-lru")
+    parser.add_argument("--times", type=float, default=10, help="bytes written, in multiples of maxmemory")
+    parser.add_argument("--kvorum-flags", default="")
+    parser.add_argument("--port", type=int, default=19000)
+    given = parser.parse_args()
+    binary, flags = os.path.abspath(given.kvorum), given.kvorum_flags.split()
+    options = Options(binary, given.port, given.maxmemory_mb * MB, given.policy, given.times, flags)
+    results = []
+    for name in given.only:
+        results.append(SCENARIOS[name](options, name))
+        sys.stdout.flush()
+    sys.exit(0 if all(results) else 1)
+
+
+if __name__ == "__main__":
+    main()
