@@ -11,6 +11,7 @@ pub const FAMILY: Family = Family {
         ("set", "SMEMBERS $same", unordered),
         ("zset", "ZRANGE $same 0 -1 WITHSCORES", by_value),
     ],
+    is_disputed,
     ..Family::new("zset", CASES)
 };
 
@@ -108,11 +109,17 @@ const POOLS: &[Pool] = &[
     ("match", &["MATCH m1*", "match ?", "MATCH *"]),
 ];
 
-/// Compares fractions and zeros by their value. Redis prints some doubles with a digit more than they need, and keeps
+/// Valkey takes a negative offset into a large sorted set for 0.
+fn is_disputed(request: &[&[u8]]) -> bool {
+    request.windows(3).any(|words| words[0].eq_ignore_ascii_case(b"limit") && words[1].starts_with(b"-"))
+}
+
+/// Compares long numbers and zeros by their value. Redis prints some doubles with a digit more than they need, and keeps
 /// the sign of a zero in a large sorted set only.
 fn by_value(reply: &mut Reply) {
     let number = str::from_utf8(&reply.text).ok().and_then(|text| text.parse::<f64>().ok());
-    if let Some(number) = number.filter(|number| *number == 0.0 || reply.text.len() > 16) {
+    let is_double = matches!(reply.kind, b'$' | b',');
+    if let Some(number) = number.filter(|number| is_double && (*number == 0.0 || reply.text.len() > 16)) {
         reply.text = format!("{:e}", number + 0.0).into_bytes();
     }
     reply.items.iter_mut().for_each(by_value);

@@ -53,8 +53,12 @@ impl Area {
         };
         let is_near = |steps: RangeInclusive<i64>| -1 <= *steps.start() && *steps.end() <= 1;
         let covers = |level: &u32| is_near(reach(&rows, row, *level)) && is_near(reach(&columns, column, *level));
+        // Redis starts a level coarser in a cell on the map's border. The level decides the order of an unsorted search.
+        let finest = self.finest_level();
+        let is_on_border =
+            [row, column].iter().any(|index| [0, (1 << finest) - 1].contains(&(index >> (LEVEL_MAX - finest))));
         // At level 1 a cell and its neighbours are the whole map.
-        let level = (2..=self.finest_level()).rev().find(covers).unwrap_or(1);
+        let level = (2..=finest).rev().skip(is_on_border.into()).find(covers).unwrap_or(1);
         let (north_steps, east_steps) = (reach(&rows, row, level), reach(&columns, column, level));
         let mut scores = SmallVec::new();
         for (north, east) in STEPS {
