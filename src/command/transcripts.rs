@@ -173,6 +173,11 @@ fn lists_answer_as_redis_does() {
 }
 
 #[test]
+fn sort_breaks_ties_and_follows_expiry() {
+    check("sort");
+}
+
+#[test]
 fn hyperloglogs_have_the_bytes_of_redis() {
     check("hyperloglog");
 }

@@ -30,7 +30,7 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 14] = [
+pub const TRANSCRIPTS: [(&str, &str); 15] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
@@ -43,6 +43,7 @@ pub const TRANSCRIPTS: [(&str, &str); 14] = [
     ("streams", include_str!("streams.txt")),
     ("lcs", include_str!("lcs.txt")),
     ("hyperloglog", include_str!("hyperloglog.txt")),
+    ("sort", include_str!("sort.txt")),
     ("lists", include_str!("lists.txt")),
     ("command", include_str!("command.txt")),
 ];

@@ -10,6 +10,7 @@ mod hash;
 mod hyperloglog;
 mod list;
 mod set;
+mod sort;
 mod stream;
 mod string;
 mod zset;
@@ -27,6 +28,7 @@ pub const FAMILIES: &[Family] = &[
     list::FAMILY,
     set::FAMILY,
     stream::FAMILY,
+    sort::FAMILY,
     string::FAMILY,
     zset::FAMILY,
 ];

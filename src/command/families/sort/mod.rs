@@ -1,5 +1,14 @@
-//! SORT.
+//! SORT and SORT_RO. They use op codes 280 to 284.
+//!
+//! Both take the same steps: copy the elements, look up their weights, sort, and look up what GET asks for.
+
+mod order;
+mod pattern;
+mod request;
+mod run;
+mod texts;
+mod view;
 
 use crate::command::spec::Family;
 
-pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[] };
+pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[run::commands] };

@@ -1,0 +1,86 @@
+//! Putting elements in order.
+//!
+//! § Elements with equal weights are ordered by their own bytes. Only equal elements tie, so the result depends neither
+//! on the order in which they came nor on the sorting algorithm.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use crate::command::errors::{SortError, WireError};
+use crate::command::families::sort::texts::Texts;
+use crate::command::parse::{parse_double, parse_lax_double};
+
+/// The options ALPHA, DESC and LIMIT.
+#[derive(Debug, Clone, Copy)]
+pub struct Order {
+    pub is_alpha: bool,
+    pub is_descending: bool,
+    pub offset: usize,
+    pub count: usize,
+}
+
+/// The elements of a request before they are sorted.
+#[derive(Debug)]
+pub struct Unsorted {
+    pub elements: Texts,
+    /// One for each element. Without BY the elements are their own weights.
+    pub weights: Option<Texts>,
+    /// `None` if the elements are in order already, and LIMIT has been applied.
+    pub order: Option<Order>,
+}
+
+impl Order {
+    /// The positions that LIMIT keeps of `len` elements in order.
+    pub fn kept(self, len: usize) -> Range<usize> {
+        self.offset.min(len)..self.offset.saturating_add(self.count).min(len)
+    }
+
+    /// The `items` that LIMIT keeps, in order. The others are not sorted.
+    fn arrange<T>(self, items: &mut [T], ascending: impl Fn(&T, &T) -> Ordering) -> &[T] {
+        let compare = |a: &T, b: &T| if self.is_descending { ascending(b, a) } else { ascending(a, b) };
+        let kept = self.kept(items.len());
+        if kept.end < items.len() {
+            items.select_nth_unstable_by(kept.end, compare);
+        }
+        if 0 < kept.start && kept.start < kept.end {
+            items[..kept.end].select_nth_unstable_by(kept.start, compare);
+        }
+        items[kept.clone()].sort_unstable_by(compare);
+        &items[kept]
+    }
+}
+
+impl Unsorted {
+    pub fn work_bytes(&self) -> usize {
+        self.elements.work_bytes() + self.weights.as_ref().map_or(0, Texts::work_bytes)
+    }
+
+    pub fn sort(self) -> Result<Texts, WireError> {
+        let Some(order) = self.order else { return Ok(self.elements) };
+        let weights = self.weights.as_ref().unwrap_or(&self.elements);
+        let weighted = (0..weights.len()).map(|index| weights.get(index)).zip(self.elements.iter());
+        let mut sorted = Texts::default();
+        if order.is_alpha {
+            // A missing weight comes before any text.
+            let mut items: Vec<_> = weighted.collect();
+            order.arrange(&mut items, Ord::cmp).iter().for_each(|(_, element)| sorted.push([*element]));
+        } else {
+            let scored = weighted.map(|(weight, element)| Some((weight.map_or(Some(0.0), score_of)?, element)));
+            let mut items = scored.collect::<Option<Vec<_>>>().ok_or(SortError::NotADouble)?;
+            let arranged = order.arrange(&mut items, |a, b| a.0.total_cmp(&b.0).then_with(|| a.1.cmp(b.1)));
+            arranged.iter().for_each(|(_, element)| sorted.push([*element]));
+        }
+        Ok(sorted)
+    }
+}
+
+/// A weight as a number, never -0. As in Redis, a number that overflows or underflows a double is refused.
+fn score_of(weight: &[u8]) -> Option<f64> {
+    let score = parse_lax_double(weight)?;
+    if score.is_normal() {
+        return Some(score);
+    }
+    let number = weight.split(|byte| *byte == 0).next()?.trim_ascii_start();
+    let is_in_range = !score.is_subnormal() && (number.is_empty() || parse_double(number).is_some());
+    is_in_range.then_some(score + 0.0)
+}

@@ -1,0 +1,62 @@
+//! A sequence of byte strings in one buffer, so that sorting allocates nothing per element.
+
+use crate::protocol::Reply;
+
+/// Handling a text takes about as long as copying this many bytes, beside the text's own.
+const TEXT_WORK_BYTES: usize = 64;
+
+/// Each text may be missing, as the value of a key that does not exist is.
+#[derive(Debug, Default)]
+pub struct Texts {
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+    is_present: Vec<bool>,
+}
+
+impl Texts {
+    pub fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// The length of all texts together.
+    pub fn byte_count(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub fn get(&self, index: usize) -> Option<&[u8]> {
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
+        self.is_present[index].then(|| &self.bytes[start..self.ends[index]])
+    }
+
+    /// All texts, with the empty text for a missing one.
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        (0..self.len()).map(|index| self.get(index).unwrap_or_default())
+    }
+
+    /// Appends the text that consists of these pieces.
+    pub fn push<'a>(&mut self, pieces: impl IntoIterator<Item = &'a [u8]>) {
+        pieces.into_iter().for_each(|piece| self.bytes.extend_from_slice(piece));
+        self.ends.push(self.bytes.len());
+        self.is_present.push(true);
+    }
+
+    pub fn push_missing(&mut self) {
+        self.ends.push(self.bytes.len());
+        self.is_present.push(false);
+    }
+
+    /// An estimate of the work of going through all texts once.
+    pub fn work_bytes(&self) -> usize {
+        self.bytes.len() + self.len() * TEXT_WORK_BYTES
+    }
+
+    pub fn reply(&self, reply: &mut Reply) {
+        reply.array(self.len());
+        for index in 0..self.len() {
+            match self.get(index) {
+                Some(text) => reply.bulk(text),
+                None => reply.null(),
+            }
+        }
+    }
+}

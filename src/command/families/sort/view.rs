@@ -1,0 +1,56 @@
+//! What sorting needs of the data, so that one function serves the write SORT and the read SORT_RO.
+
+use crate::command::errors::{SortError, WireError};
+use crate::command::spec::{Db, DbMut};
+use crate::keyspace::Value;
+use crate::keyspace::types::hash::Hash;
+
+/// § The most work of a SORT_RO whose patterns form keys. A read cannot release its locks between two lookups, and the
+/// group's writes wait for those locks.
+pub const READ_WORK_BYTES_MAX: usize = 64 << 20;
+
+pub trait View {
+    /// `None` also for a key of another type.
+    fn string(&mut self, key: &[u8]) -> Option<Value<'_>>;
+
+    /// `None` also for a key of another type.
+    fn hash(&mut self, key: &[u8]) -> Option<Hash>;
+
+    /// Runs `work`, which takes about as long as copying `bytes` bytes.
+    fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError>;
+}
+
+/// A read that fails once it has worked too long.
+pub struct BoundedRead<'d, 'a> {
+    pub db: &'d mut Db<'a>,
+    pub bytes_left: usize,
+}
+
+impl View for DbMut<'_, '_> {
+    fn string(&mut self, key: &[u8]) -> Option<Value<'_>> {
+        DbMut::string(self, key).ok()?
+    }
+
+    fn hash(&mut self, key: &[u8]) -> Option<Hash> {
+        self.get(key).ok()?
+    }
+
+    fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError> {
+        Ok(DbMut::compute(self, bytes, work))
+    }
+}
+
+impl View for BoundedRead<'_, '_> {
+    fn string(&mut self, key: &[u8]) -> Option<Value<'_>> {
+        self.db.string(key).ok()?
+    }
+
+    fn hash(&mut self, key: &[u8]) -> Option<Hash> {
+        self.db.get(key).ok()?
+    }
+
+    fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError> {
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(SortError::TooLongForARead)?;
+        Ok(work())
+    }
+}
