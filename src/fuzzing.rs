@@ -24,6 +24,11 @@ pub fn config(input: &[u8]) {
     let _ = crate::config::load(&flags, &|_| None, &|_| Ok(text.to_owned()));
 }
 
+/// Bytes are refused, or read as a value that survives being written and read again.
+pub fn rdb(input: &[u8]) {
+    crate::command::check_rdb_round_trip(input);
+}
+
 thread_local! {
     // A keyspace takes longer to make than an input to run.
     static REPLICAS: [Keyspace; 2] = [replica(), replica()];

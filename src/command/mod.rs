@@ -36,6 +36,8 @@ pub use errors::{
     DumpError, GeoError, HashError, HyperLogLogError, ListError, SetError, SortError, SortedSetError, StreamError,
     WireError,
 };
+#[cfg(fuzzing)]
+pub use families::check_rdb_round_trip;
 pub use families::plan_expire_due;
 pub use families::{eviction_code, plan_eviction};
 pub use growth::{growth_bytes, needed_bytes};

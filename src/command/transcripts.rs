@@ -158,6 +158,11 @@ fn conditional_writes_answer_as_redis_and_valkey_do() {
 }
 
 #[test]
+fn restore_answers_as_redis_does() {
+    check("dump");
+}
+
+#[test]
 fn stream_commands_answer_as_redis_does() {
     check("streams");
 }

@@ -281,6 +281,14 @@ impl AccessMark {
         self.0.store(bits, Relaxed);
     }
 
+    /// Sets a timed mark as RESTORE's IDLETIME and FREQ ask. A weighted mark has room for neither and stays as it is.
+    pub fn restore(&self, now: Timestamp, idle_seconds: u64, frequency: Option<u8>) {
+        if !is_weighted(self.bits()) {
+            let used_at = seconds(now).wrapping_sub(idle_seconds.min((SECONDS_MASK / 2).into()) as u32);
+            self.set(used_at << 8 | frequency.map_or(COUNTER_INITIAL, |frequency| frequency.max(1).into()));
+        }
+    }
+
     /// The counter as last written, or the count of a weighted mark.
     pub fn frequency(&self) -> u8 {
         let bits = self.bits();

@@ -11,6 +11,7 @@
 //! | `KVORUM_DIFFERENTIAL_SECONDS` | instead of that number, the time per family and protocol |
 
 mod cases;
+mod exchange;
 pub mod oracle;
 mod reply;
 mod template;

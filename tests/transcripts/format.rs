@@ -30,7 +30,7 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 15] = [
+pub const TRANSCRIPTS: [(&str, &str); 16] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
@@ -40,6 +40,7 @@ pub const TRANSCRIPTS: [(&str, &str); 15] = [
     ("hashes", include_str!("hashes.txt")),
     ("sets", include_str!("sets.txt")),
     ("keys", include_str!("keys.txt")),
+    ("dump", include_str!("dump.txt")),
     ("streams", include_str!("streams.txt")),
     ("lcs", include_str!("lcs.txt")),
     ("hyperloglog", include_str!("hyperloglog.txt")),

@@ -17,6 +17,8 @@ mod zset;
 
 use crate::command::spec::{Applier, Duration, Family, OpCode};
 
+#[cfg(fuzzing)]
+pub use dump::check_rdb_round_trip;
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
 pub use string::{SET_IF_EQUAL, large_patch};
 

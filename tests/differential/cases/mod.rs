@@ -4,6 +4,7 @@
 //! All keys share one hash tag. Expire times are absolute, and long past or far ahead, so no reply depends on a clock.
 
 mod bitmap;
+mod dump;
 mod generic;
 mod geo;
 mod hash;
@@ -21,6 +22,7 @@ use super::reply::{Compare, exact, unordered, unordered_pairs};
 pub const FAMILIES: &[Family] = &[
     // One line per family.
     bitmap::FAMILY,
+    dump::FAMILY,
     generic::FAMILY,
     geo::FAMILY,
     hash::FAMILY,

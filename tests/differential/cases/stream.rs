@@ -64,7 +64,7 @@ const CASES: &[Cases] = &[
 ];
 
 const STREAM_CONTENTS: &[Contents] =
-    &[CONTENTS[0], ("stream", "XINFO STREAM $same FULL COUNT 0", described_without_progress)];
+    &[CONTENTS[0], ("stream", "XINFO STREAM $same FULL COUNT 0", described_as_in_redis_7_0)];
 
 const POOLS: &[Pool] = &[
     ("pair", &["a $value", "a $value", "$field $member"]),
@@ -122,6 +122,18 @@ fn described(reply: &mut Reply) {
 
 fn described_without_progress(reply: &mut Reply) {
     blank(reply, &[b"entries-read", b"lag"]);
+}
+
+/// Redis 7.0 shows no active time.
+fn described_as_in_redis_7_0(reply: &mut Reply) {
+    described_without_progress(reply);
+    let groups = reply.items.last_mut().into_iter().flat_map(|groups| &mut groups.items);
+    for consumer in groups.filter_map(|group| group.items.last_mut()).flat_map(|consumers| &mut consumers.items) {
+        consumer.text.clear();
+        if let Some(at) = consumer.items.iter().position(|item| item.text == b"active-time") {
+            consumer.items.drain(at..at + 2);
+        }
+    }
 }
 
 /// Blanks the times and the sizes of Redis's radix tree in a reply of XINFO, and the fields with these `names`.

@@ -1,0 +1,126 @@
+//! The two commands, and the trailer that makes a payload of a value.
+//!
+//! ```text
+//! value (see rdb/) | RDB version u16 | CRC-64 of all that u64          little-endian
+//! ```
+
+use std::time::Duration;
+
+use crate::clock::Timestamp;
+use crate::command::errors::{DumpError, WireError};
+use crate::command::families::dump::rdb::{self, Input, Version};
+use crate::command::parse::{Argv, integer_argument};
+use crate::command::spec::{Db, DbMut, Expiry, commands, reply_or_error};
+use crate::keyspace::types::list::List;
+use crate::keyspace::{AnyValue, Collection, MemberHasher};
+use crate::protocol::{REPLY_BYTES_MAX, Reply};
+
+commands! { [Keyspace]
+    "dump"     2 [Readonly]      key(1, Read) tips(Varies) read(dump);
+    "restore" -4 [Write DenyOom] acl(Dangerous) key(1, Replace) long_write(285, restore);
+}
+
+/// What a payload may expand to, as `Input` counts it. § Replicas must agree on it.
+const EXPANDED_BYTES_MAX: u64 = 2 << 30;
+/// Serializing a byte of memory, or restoring a byte of a payload, takes about as long as copying this many.
+const DUMP_WORK_PER_BYTE: usize = 8;
+const RESTORE_WORK_PER_BYTE: usize = 64;
+
+#[derive(Debug, Default)]
+struct Options {
+    replaces: bool,
+    is_ttl_absolute: bool,
+    idle_seconds: Option<u64>,
+    frequency: Option<u8>,
+}
+
+fn dump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let key = args.word()?;
+    let entry = db.peek(key);
+    let value = if entry.is_some_and(|entry| entry.is_string()) {
+        db.string(key)?.map(|string| AnyValue::String(string.into_shared()))
+    } else {
+        db.collection(key)?.map(AnyValue::Collection)
+    };
+    match entry.zip(value) {
+        None => reply.null(),
+        Some((entry, value)) => db.compute(entry.memory_bytes().saturating_mul(DUMP_WORK_PER_BYTE), reply, |reply| {
+            reply_or_error(reply, |reply| {
+                let payload = seal(value)?;
+                reply.bulk_pieces(payload.len(), [payload.into()]);
+                Ok(())
+            });
+        }),
+    }
+    Ok(())
+}
+
+fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, ttl, payload, now) = (args.word()?, args.word()?, args.word()?, db.now());
+    let options = Options::parse(args)?;
+    if !options.replaces && db.entry(key).is_some() {
+        return Err(DumpError::KeyExists.into());
+    }
+    let expiry = match integer_argument(ttl)? {
+        ..0 => return Err(DumpError::Ttl.into()),
+        0 => Expiry::Never,
+        ms if options.is_ttl_absolute => Expiry::At(Timestamp(ms)),
+        ms => Expiry::At(now.saturating_add(Duration::from_millis(ms.unsigned_abs()))),
+    };
+    let hasher = Collection::from(db.empty::<List>()).hasher();
+    let value = db.compute(payload.len().saturating_mul(RESTORE_WORK_PER_BYTE), || open(payload, hasher, now))?;
+    db.set_any(key, value, expiry);
+    if (options.idle_seconds.is_some() || options.frequency.is_some())
+        && let Some(entry) = db.entry(key)
+    {
+        entry.mark().restore(now, options.idle_seconds.unwrap_or(0), options.frequency);
+    }
+    reply.ok();
+    Ok(())
+}
+
+impl Options {
+    fn parse(mut args: Argv<'_>) -> Result<Self, WireError> {
+        let mut options = Self::default();
+        while let Some(keyword) = args.keyword() {
+            match keyword.as_bytes() {
+                b"replace" => options.replaces = true,
+                b"absttl" => options.is_ttl_absolute = true,
+                b"idletime" if options.frequency.is_none() => {
+                    options.idle_seconds = Some(args.integer()?.try_into().map_err(|_| DumpError::IdleTime)?);
+                }
+                b"freq" if options.idle_seconds.is_none() => {
+                    options.frequency = Some(args.integer()?.try_into().map_err(|_| DumpError::Frequency)?);
+                }
+                _ => return Err(WireError::Syntax),
+            }
+        }
+        Ok(options)
+    }
+}
+
+fn seal(value: AnyValue) -> Result<Vec<u8>, WireError> {
+    let (mut payload, Version(version)) = rdb::write_value(value, REPLY_BYTES_MAX).ok_or(WireError::ReplyTooLarge)?;
+    payload.extend(version.to_le_bytes());
+    payload.extend(rdb::crc64(&payload).to_le_bytes());
+    Ok(payload)
+}
+
+/// The payload's value, without the hash fields that are due at `now`.
+fn open(payload: &[u8], hasher: MemberHasher, now: Timestamp) -> Result<AnyValue, DumpError> {
+    let (summed, checksum) = payload.split_last_chunk().ok_or(DumpError::Trailer)?;
+    let (body, version) = summed.split_last_chunk().ok_or(DumpError::Trailer)?;
+    let version = Version(u16::from_le_bytes(*version));
+    if !version.is_known() || rdb::crc64(summed) != u64::from_le_bytes(*checksum) {
+        return Err(DumpError::Trailer);
+    }
+    let mut input = Input::new(body, EXPANDED_BYTES_MAX);
+    let mut value = rdb::read_value(input.byte()?, version, &mut input, hasher)?;
+    if !input.is_empty() {
+        return Err(DumpError::Format);
+    }
+    if let AnyValue::Collection(collection) = &mut value {
+        collection.remove_due(now);
+    }
+    Ok(value)
+}

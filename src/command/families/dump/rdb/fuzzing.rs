@@ -1,0 +1,19 @@
+//! The property that the fuzz target and the mutation test check.
+
+use crate::command::families::dump::rdb::{Input, Version, read_value, write_value};
+use crate::keyspace::{HashSecret, MemberHasher};
+
+const EXPANDED_BYTES_MAX: u64 = 16 << 20;
+
+/// Any bytes are read as a value or refused. A value is written so that reading and writing it again gives the same
+/// bytes. Says whether the bytes were a value.
+pub fn check_round_trip(bytes: &[u8]) -> bool {
+    let rewrite = |bytes: &[u8], expanded_bytes_max| {
+        let (mut input, hasher) = (Input::new(bytes, expanded_bytes_max), MemberHasher::new(HashSecret([1; 4])));
+        let value = read_value(input.byte().ok()?, Version::VALKEY_9, &mut input, hasher).ok()?;
+        Some(write_value(value, usize::MAX).expect("there is no limit").0)
+    };
+    let Some(written) = rewrite(bytes, EXPANDED_BYTES_MAX) else { return false };
+    assert_eq!(rewrite(&written, u64::MAX).as_ref(), Some(&written), "from {bytes:02x?}");
+    true
+}

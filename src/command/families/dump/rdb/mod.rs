@@ -1,0 +1,34 @@
+//! Values in Redis's RDB format: a type byte and the value's bytes. Nothing here knows of commands or payloads.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `kinds` | the type bytes and versions |
+//! | `read`, `read_stream`, `write` | values |
+//! | `input`, `output` | lengths, strings and times |
+//! | `packed` | listpacks, ziplists and intsets |
+//! | `lzf`, `crc` | decompression and the checksum |
+//!
+//! § Reading runs at apply on a client's bytes. It never panics, and allocates only for bytes that it has read, never
+//! by a size that the input announces.
+
+mod crc;
+#[cfg(any(test, fuzzing))]
+mod fuzzing;
+mod input;
+mod kinds;
+mod lzf;
+mod output;
+mod packed;
+mod read;
+mod read_stream;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub use crc::crc64;
+#[cfg(fuzzing)]
+pub use fuzzing::check_round_trip;
+pub use input::Input;
+pub use kinds::Version;
+pub use read::read_value;
+pub use write::write_value;

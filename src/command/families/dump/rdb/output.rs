@@ -1,0 +1,52 @@
+//! Writes RDB's lengths and strings, as `input.rs` draws them. Strings are written as they are, without compression.
+
+use crate::clock::Timestamp;
+use crate::command::families::dump::rdb::kinds::Version;
+
+#[derive(Debug)]
+pub struct Output {
+    pub bytes: Vec<u8>,
+    /// The oldest version whose readers understand the bytes.
+    pub version: Version,
+    bytes_max: usize,
+}
+
+impl Output {
+    pub fn new(bytes_max: usize) -> Self {
+        Self { bytes: Vec::new(), version: Version::REDIS_2_6, bytes_max }
+    }
+
+    pub fn need(&mut self, version: Version) {
+        self.version = self.version.max(version);
+    }
+
+    /// `None` if `bytes` more would pass the limit.
+    pub fn check_room(&self, bytes: usize) -> Option<()> {
+        (self.bytes.len().saturating_add(bytes) <= self.bytes_max).then_some(())
+    }
+
+    pub fn length(&mut self, length: u64) {
+        match length {
+            ..0x40 => self.bytes.push(length as u8),
+            0x40..0x4000 => self.bytes.extend((0x4000 | length as u16).to_be_bytes()),
+            0x4000..=0xFFFF_FFFF => self.bytes.extend([0x80].into_iter().chain((length as u32).to_be_bytes())),
+            _ => self.bytes.extend([0x81].into_iter().chain(length.to_be_bytes())),
+        }
+    }
+
+    pub fn count(&mut self, count: usize) {
+        self.length(count as u64);
+    }
+
+    pub fn time(&mut self, time: Timestamp) {
+        self.bytes.extend(time.as_ms().to_le_bytes());
+    }
+
+    /// `None` if the string would pass the limit.
+    pub fn string(&mut self, string: &[u8]) -> Option<()> {
+        self.check_room(string.len())?;
+        self.count(string.len());
+        self.bytes.extend_from_slice(string);
+        Some(())
+    }
+}

@@ -1,0 +1,191 @@
+//! Writes a value in an old and plain type that holds all of it, so that as many servers as possible can read it.
+//!
+//! | value | readers |
+//! |---|---|
+//! | a stream with a consumer whose active time is not its seen time | Redis 7.2 and later, Valkey |
+//! | a stream with a name or value of 16,378, 2,097,146 or 268,435,450 bytes (see `packed.rs`) | Redis 8.8 |
+//! | a hash with expiring fields | Redis 7.4 and later; Valkey has a type of its own that Redis does not read |
+//! | any other | Redis 7.0 and later, Valkey |
+
+use std::ops::Range;
+
+use crate::clock::Timestamp;
+use crate::command::families::dump::rdb::kinds::{self, Version};
+use crate::command::families::dump::rdb::output::Output;
+use crate::command::families::dump::rdb::packed::Listpack;
+use crate::keyspace::types::hash::Hash;
+use crate::keyspace::types::list::List;
+use crate::keyspace::types::set::Set;
+use crate::keyspace::types::stream::{ConsumerGroup, Stream, StreamEntry, StreamId};
+use crate::keyspace::types::zset::SortedSet;
+use crate::keyspace::{AnyValue, ValueType};
+
+/// Redis's default limits on a node of a stream.
+const NODE_ENTRIES_MAX: usize = 100;
+const NODE_BYTES_MAX: usize = 4096;
+
+/// The type byte and the value, and the version that has the type. `None` if they take well over `bytes_max` bytes.
+pub fn write_value(value: AnyValue, bytes_max: usize) -> Option<(Vec<u8>, Version)> {
+    let mut output = Output::new(bytes_max);
+    match value {
+        AnyValue::String(string) => {
+            output.bytes.push(kinds::STRING);
+            output.string(&string.to_bytes())
+        }
+        AnyValue::Collection(collection) => match collection.value_type() {
+            ValueType::String => unreachable!("a string is no collection"),
+            ValueType::List => write_strings(kinds::LIST, List::from(collection).iter(), &mut output),
+            ValueType::Set => write_strings(kinds::SET, Set::from(collection).iter(), &mut output),
+            ValueType::SortedSet => write_zset(&collection.into(), &mut output),
+            ValueType::Hash => write_hash(collection.next_expiry(), &collection.into(), &mut output),
+            ValueType::Stream => write_stream(&collection.into(), &mut output),
+        },
+    }?;
+    Some((output.bytes, output.version))
+}
+
+fn write_strings(
+    kind: u8,
+    mut strings: impl ExactSizeIterator<Item: std::ops::Deref<Target = [u8]>>,
+    output: &mut Output,
+) -> Option<()> {
+    output.bytes.push(kind);
+    output.count(strings.len());
+    strings.try_for_each(|string| output.string(&string))
+}
+
+fn write_zset(zset: &SortedSet, output: &mut Output) -> Option<()> {
+    output.bytes.push(kinds::ZSET);
+    output.need(Version::REDIS_4_0);
+    output.count(zset.len());
+    for (member, score) in zset.iter() {
+        output.string(member)?;
+        output.bytes.extend(score.to_le_bytes());
+    }
+    Some(())
+}
+
+fn write_hash(earliest_expiry: Option<Timestamp>, hash: &Hash, output: &mut Output) -> Option<()> {
+    output.bytes.push(if earliest_expiry.is_some() { kinds::HASH_EXPIRING } else { kinds::HASH });
+    if let Some(earliest) = earliest_expiry {
+        output.need(Version::REDIS_7_4);
+        output.time(earliest);
+    }
+    output.count(hash.len());
+    for field in hash.iter() {
+        if let Some(earliest) = earliest_expiry {
+            output.length(field.expire_at.map_or(0, |at| at.as_ms().abs_diff(earliest.as_ms()) + 1));
+        }
+        output.string(field.name)?;
+        output.string(field.value)?;
+    }
+    Some(())
+}
+
+/// `read_stream.rs` draws the format.
+fn write_stream(stream: &Stream, output: &mut Output) -> Option<()> {
+    // A reader of the older type takes a consumer's seen time for its active time.
+    let mut consumers = stream.groups().flat_map(|(_, group)| stream.consumers(&group));
+    let (kind, version) = if consumers.all(|(_, consumer)| consumer.active_at == Some(consumer.seen_at)) {
+        (kinds::STREAM_COUNTERS, Version::REDIS_7_0)
+    } else {
+        (kinds::STREAM_ACTIVE_TIMES, Version::REDIS_7_2)
+    };
+    output.bytes.push(kind);
+    output.need(version);
+    let (nodes, extent) = (cut_into_nodes(stream), stream.extent());
+    output.count(nodes.len());
+    for ranks in nodes {
+        write_node(&stream.entries(ranks).collect::<Vec<_>>(), output)?;
+    }
+    output.count(stream.len());
+    for id in [extent.figures.last_id, extent.first_id, extent.figures.max_deleted_id] {
+        write_id(id, output);
+    }
+    output.length(extent.figures.entries_added.cast_unsigned());
+    output.count(stream.groups().len());
+    for (name, group) in stream.groups() {
+        output.string(name)?;
+        write_group(kind, stream, &group, output)?;
+    }
+    Some(())
+}
+
+fn cut_into_nodes(stream: &Stream) -> Vec<Range<usize>> {
+    let (mut nodes, mut node_bytes) = (Vec::<Range<usize>>::new(), 0);
+    for (rank, entry) in stream.entries(0..stream.len()).enumerate() {
+        node_bytes += entry.bytes();
+        match nodes.last_mut() {
+            Some(node) if node.len() < NODE_ENTRIES_MAX && node_bytes <= NODE_BYTES_MAX => node.end += 1,
+            Some(_) | None => {
+                nodes.push(rank..rank + 1);
+                node_bytes = entry.bytes();
+            }
+        }
+    }
+    nodes
+}
+
+/// The node takes its id and its names from its first entry.
+fn write_node(entries: &[StreamEntry<'_>], output: &mut Output) -> Option<()> {
+    let (first, mut listpack) = (entries.first()?, Listpack::default());
+    output.check_room(first.bytes())?;
+    let names = first.fields().map(|(name, _)| name);
+    [entries.len(), 0, names.clone().count()].into_iter().for_each(|count| listpack.integer(count as i64));
+    names.clone().for_each(|name| listpack.string(name));
+    listpack.integer(0);
+    for entry in entries {
+        let has_node_names = entry.fields().map(|(name, _)| name).eq(names.clone());
+        let field_count = entry.fields().count() as i64;
+        listpack.integer(if has_node_names { kinds::ENTRY_HAS_NODE_NAMES } else { 0 });
+        listpack.integer(entry.id.ms.wrapping_sub(first.id.ms).cast_signed());
+        listpack.integer(entry.id.sequence.wrapping_sub(first.id.sequence).cast_signed());
+        if has_node_names {
+            entry.fields().for_each(|(_, value)| listpack.string(value));
+            listpack.integer(3 + field_count);
+        } else {
+            listpack.integer(field_count);
+            entry.fields().flat_map(<[_; 2]>::from).for_each(|word| listpack.string(word));
+            listpack.integer(4 + 2 * field_count);
+        }
+    }
+    if listpack.has_disputed_size {
+        // § A server that expects the other form stops at an assertion. This version makes it refuse the value instead.
+        output.need(Version::REDIS_8_8);
+    }
+    output.string(&first.id.to_bits().to_be_bytes())?;
+    output.string(&listpack.into_bytes())
+}
+
+fn write_group(kind: u8, stream: &Stream, group: &ConsumerGroup, output: &mut Output) -> Option<()> {
+    write_id(group.last_id, output);
+    output.length(group.entries_read.unwrap_or(-1).cast_unsigned());
+    output.count(stream.pending_from(group, StreamId::ZERO).len());
+    for pending in stream.pending_from(group, StreamId::ZERO) {
+        write_raw_id(pending.id, output)?;
+        output.time(pending.delivered_at);
+        output.length(pending.deliveries.cast_unsigned());
+    }
+    output.count(stream.consumers(group).len());
+    for (name, consumer) in stream.consumers(group) {
+        output.string(name)?;
+        output.time(consumer.seen_at);
+        if kind == kinds::STREAM_ACTIVE_TIMES {
+            output.time(consumer.active_at.unwrap_or(Timestamp(-1)));
+        }
+        let mut ids = stream.owned_ids(consumer.number, StreamId::ZERO);
+        output.count(ids.len());
+        ids.try_for_each(|id| write_raw_id(id, output))?;
+    }
+    Some(())
+}
+
+fn write_id(id: StreamId, output: &mut Output) {
+    output.length(id.ms);
+    output.length(id.sequence);
+}
+
+fn write_raw_id(id: StreamId, output: &mut Output) -> Option<()> {
+    let bytes = id.to_bits().to_be_bytes();
+    output.check_room(bytes.len()).map(|()| output.bytes.extend(bytes))
+}
