@@ -2,8 +2,8 @@
 
 /// Up to here the classes are 16 bytes apart.
 const SMALL_BYTES_MAX: usize = 128;
-/// Above this, only the pages that are touched count.
-const CLASS_BYTES_MAX: usize = 64 << 10;
+/// Above this, only the pages that are touched count. Up to here a whole block does, because blocks are reused.
+const CLASS_BYTES_MAX: usize = 512 << 10;
 const PAGE_BYTES: usize = 4096;
 /// The two counts in front of an `Arc`'s content.
 pub const ARC_BYTES: usize = 2 * size_of::<usize>();
@@ -28,7 +28,7 @@ mod tests {
 
     #[test]
     fn a_request_is_rounded_up_to_its_class() {
-        let requests = [0, 1, 80, 81, 128, 129, 256, 257, 1025, 65_536, 65_537];
-        assert_eq!(requests.map(allocated), [0, 16, 80, 96, 128, 160, 256, 320, 1280, 65_536, 69_632]);
+        let requests = [0, 1, 80, 81, 128, 129, 256, 257, 1025, 65_536, 65_537, 524_289];
+        assert_eq!(requests.map(allocated), [0, 16, 80, 96, 128, 160, 256, 320, 1280, 65_536, 81_920, 528_384]);
     }
 }
