@@ -49,7 +49,9 @@ pub async fn keep_small(shared: Arc<Shared>, log: NodeLog, workers: Vec<Handle>)
         if is_slow_tick {
             log.release_idle();
         }
-        if is_requested || policy.is_pressed(reading) || (is_slow_tick && policy.has_settled(reading)) {
+        // A pass empties most pages only towards its end, and loses time while it waits for the workers.
+        let is_pressed = policy.is_pressed(reading) && (pass.is_none() || is_slow_tick);
+        if is_requested || is_pressed || (is_slow_tick && policy.has_settled(reading)) {
             release_free_memory(&workers).await;
         }
         let reading = read(&shared);

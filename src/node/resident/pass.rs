@@ -12,6 +12,9 @@ use crate::server::Shared;
 
 /// How long `advance` works and rests before it returns.
 const STINT: Duration = Duration::from_millis(100);
+/// The longest that a worker's other tasks wait. Both are well below the heartbeat interval.
+const GENTLE_WORK_MAX: Duration = Duration::from_millis(1);
+const URGENT_WORK_MAX: Duration = Duration::from_millis(20);
 
 pub struct Pass {
     pub pace_if_pressed: Pace,
@@ -20,13 +23,15 @@ pub struct Pass {
     cursor: DefragmentCursor,
     relocation: Relocation,
     began: Instant,
+    /// When it last stopped working.
+    paused: Instant,
 }
 
 impl Pass {
     pub fn new(shared: &Shared, pace_if_pressed: Pace) -> Self {
         let groups = shared.replication.groups().iter().map(|group| group.id()).collect();
         let (cursor, relocation) = Default::default();
-        Self { pace_if_pressed, groups, cursor, relocation, began: Instant::now() }
+        Self { pace_if_pressed, groups, cursor, relocation, began: Instant::now(), paused: Instant::now() }
     }
 
     /// False when the pass is over.
@@ -47,29 +52,45 @@ impl Pass {
     /// False when the group is done, or gone.
     async fn advance_in(&mut self, shared: &Shared, id: GroupId, pace: Pace, ends: Instant) -> bool {
         let Some(group) = shared.replication.group(id) else { return false };
-        // At most a fifth of one core, or three quarters.
-        let (work, rest) = match pace {
-            Pace::Gentle => (Duration::from_millis(1), Duration::from_millis(4)),
-            Pace::Urgent => (Duration::from_millis(3), Duration::from_millis(1)),
-        };
         let (mut cursor, mut relocation, runtime) =
             (self.cursor, std::mem::take(&mut self.relocation), group.runtime.clone());
+        let mut paused = self.paused;
         let stint = async move {
             let mut goes_on = true;
-            while goes_on && Instant::now() < ends {
-                let rests = Instant::now() + work;
+            loop {
+                let rests = Instant::now() + work_time(pace, paused.elapsed());
                 while goes_on && Instant::now() < rests {
                     goes_on = group.keyspace().defragment(&mut cursor, &mut relocation);
                 }
-                tokio::time::sleep(rest).await;
+                paused = Instant::now();
+                if !goes_on || paused >= ends {
+                    break;
+                }
+                tokio::time::sleep(rest_time(pace)).await;
             }
-            (goes_on, cursor, relocation)
+            (goes_on, cursor, relocation, paused)
         };
         let mut task = JoinSet::new();
         task.spawn_on(stint, &runtime);
         // It fails only when the worker is stopping.
-        let Some(Ok((goes_on, cursor, relocation))) = task.join_next().await else { return false };
-        (self.cursor, self.relocation) = (cursor, relocation);
+        let Some(Ok((goes_on, cursor, relocation, paused))) = task.join_next().await else { return false };
+        (self.cursor, self.relocation, self.paused) = (cursor, relocation, paused);
         goes_on
+    }
+}
+
+/// A gentle pass takes at most a fifth of a worker. An urgent one takes three quarters, also when apply has kept the
+/// worker for long: one large value can evict thousands of small ones, and the pass must not fall behind that.
+fn work_time(pace: Pace, rested: Duration) -> Duration {
+    match pace {
+        Pace::Gentle => (rested / 4).min(GENTLE_WORK_MAX),
+        Pace::Urgent => (rested * 3).min(URGENT_WORK_MAX),
+    }
+}
+
+fn rest_time(pace: Pace) -> Duration {
+    match pace {
+        Pace::Gentle => 4 * GENTLE_WORK_MAX,
+        Pace::Urgent => Duration::from_millis(1),
     }
 }

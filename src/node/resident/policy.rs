@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// An excess above this, plus a tenth of the data, is urgent.
-const PRESSED_BYTES: u64 = 56 << 20;
+const PRESSED_BYTES: u64 = 48 << 20;
 /// Less than this, plus `GAIN_PART` of the data, is not worth a pass.
 const GAIN_BYTES_MIN: u64 = 2 << 20;
 const GAIN_PART: u64 = 16;
