@@ -347,9 +347,10 @@ def removal_scenario(options: Options, name: str) -> bool:
         began, bound = time.monotonic(), empty + left * (KEY_BYTES + size) + LEFT_BYTES_MAX
         passed = wait_for(lambda: node.resident() <= bound, RETURN_SECONDS_MAX)
         seconds = time.monotonic() - began
+        time.sleep(4)
         print(
-            f"{name:14} empty {empty / MB:.0f} MB, full {full / MB:.0f} MB, {node.resident() / MB:.0f} MB "
-            f"after {seconds:.1f} s{'' if passed else '  FAILED'}"
+            f"{name:14} empty {empty / MB:.0f} MB, full {full / MB:.0f} MB, {bound / MB:.0f} MB after {seconds:.1f} s, "
+            f"then {node.resident() / MB:.0f} MB{'' if passed else '  FAILED'}"
         )
     return passed
 
@@ -360,12 +361,14 @@ SCENARIOS: dict[str, Callable[[Options, str], bool]] = {
     **dict.fromkeys(WRITES, write_scenario),
     "throughput": throughput_scenario,
 }
+# The runs with changing sizes and with kills include these value sizes.
+DEFAULT_SCENARIOS = [name for name in SCENARIOS if name not in ("1kb", "40kb", "tag-1kb")]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("kvorum", help="the binary")
-    parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=list(SCENARIOS), metavar="SCENARIO",
+    parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=DEFAULT_SCENARIOS, metavar="SCENARIO",
                         help=", ".join(SCENARIOS))  # fmt: skip
     parser.add_argument("--maxmemory-mb", type=int, default=200)
     parser.add_argument("--policy", default="allkeys-lru")
