@@ -1,0 +1,205 @@
+"""Hashes, lists, sets and sorted sets: huge ones under stress, and speed and size beside Valkey.
+
+huge        A hash, a list and a sorted set are filled, read whole, snapshotted, moved while they are written to, and
+            deleted, on three nodes. The exit status is 1 if a leader changes or an element is missing.
+throughput  redis-benchmark's default tests with pipelines of 16, in turns on three nodes and on a Valkey Cluster with
+            as many copies.
+bytes       Bytes per element by used_memory, for many small collections and for one large one.
+scaling     The node's processor time per operation on collections of 100,000 and of a million elements.
+"""
+
+import argparse
+import itertools
+import os
+import random
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+
+from bounded import Node, Options, ask, cluster, encode, exchange, send_all, wait_for
+
+# For each type: the command that adds elements, the words of element n, and the commands that count and read them.
+TYPES: dict[str, tuple[bytes, Callable[[int], list[bytes]], str, list[str]]] = {
+    "hash": (b"HSET", lambda n: [b"field:%08d" % n, b"value:%08d" % n], "hlen", ["hkeys"]),
+    "list": (b"RPUSH", lambda n: [b"item:%08d" % n], "llen", ["lrange", "0", "-1"]),
+    "set": (b"SADD", lambda n: [b"member:%08d" % n], "scard", ["smembers"]),
+    "zset": (b"ZADD", lambda n: [b"%d" % (n * 7919 % 1_000_003), b"member:%08d" % n], "zcard", ["zrange", "0", "-1"]),
+}
+WRITES = ["set", "incr", "lpush", "rpush", "lpop", "rpop", "sadd", "hset", "spop", "zadd", "zpopmin", "mset", "xadd"]
+READS = ["get", "lrange_100", "lrange_300", "lrange_600"]
+
+
+def additions(kind: str, key: bytes, numbers: range) -> Iterator[bytes]:
+    command, words = TYPES[kind][:2]
+    for start in range(0, len(numbers), 100):
+        yield encode(command, key, *(word for number in numbers[start : start + 100] for word in words(number)))
+
+
+def leader_of(nodes: list[Node], key: str) -> Node:
+    return next(node for node in nodes if not ask(node.port, "type", key).startswith("MOVED"))
+
+
+def snapshot_count(node: Node) -> int:
+    with open(node.log) as log:
+        return log.read().count("wrote a snapshot")
+
+
+def move_while_writing(nodes: list[Node], kind: str, count: int) -> int:
+    """Returns the number of elements afterwards."""
+    _, slot, _, group = ask(nodes[0].port, "cluster", "hashslot", kind).split()[:4]
+    target, port, added = "1" if group != "1" else "2", leader_of(nodes, kind).port, [count]
+
+    def write() -> None:
+        with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
+            for request in additions(kind, kind.encode(), range(count, 1 << 26)):
+                if exchange(connection, request, 1).startswith(b"-"):
+                    return
+                added[0] += 100
+                time.sleep(0.005)
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    ask(nodes[0].port, "cluster", "kvorum", "move", slot, target)
+    writer.join()
+    return added[0]
+
+
+def stress(nodes: list[Node], kind: str, count: int) -> bool:
+    times, terms = [time.monotonic()], sum(nodes[0].groups("term"))
+    leader, (length, (read, *bounds)) = leader_of(nodes, kind), TYPES[kind][2:]
+    send_all(leader.port, additions(kind, kind.encode(), range(count)))
+    times.append(time.monotonic())
+    is_whole = ask(leader.port, read, kind, *bounds).count("\n") == count
+    times.append(time.monotonic())
+    # The second snapshot from now begins after the last element was added.
+    before = snapshot_count(leader)
+    while snapshot_count(leader) < before + 2:
+        send_all(leader.port, [encode(b"SET", b"{%s}filler" % kind.encode(), b"x" * 100_000)] * 10)
+    times.append(time.monotonic())
+    count = move_while_writing(nodes, kind, count)
+    times.append(time.monotonic())
+    is_whole &= ask(leader_of(nodes, kind).port, length, kind).strip() == str(count)
+    is_whole &= wait_for(lambda: len({ask(node.port, "debug", "digest") for node in nodes}) == 1, 120)
+    ask(leader_of(nodes, kind).port, "del", kind)
+    time.sleep(2)
+    changes = sum(nodes[0].groups("term")) - terms
+    steps = zip(["filled", "read", "snapshotted", "moved"], itertools.pairwise(times), strict=True)
+    took = ", ".join(f"{step} in {end - start:.1f} s" for step, (start, end) in steps)
+    print(f"{kind}: {took}; {'complete' if is_whole else 'INCOMPLETE'}, {changes} leader changes", flush=True)
+    return is_whole and changes == 0
+
+
+def huge(options: Options, given: argparse.Namespace) -> bool:
+    with cluster(options, 3, []) as nodes:
+        # The scheduler would move leaders and slots to even out the load.
+        subprocess.run([options.binary, "cluster", "pause-rebalance", "--node", f"127.0.0.1:{options.port}"], check=True)
+        return all([stress(nodes, kind, given.elements) for kind in ("hash", "list", "zset")])
+
+
+@contextmanager
+def valkey(binary: str, port: int, flags: list[str]) -> Iterator[None]:
+    with tempfile.TemporaryDirectory() as directory:
+        command = [binary, "--port", str(port), "--bind", "127.0.0.1", "--dir", directory, "--save", "", *flags]
+        process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        try:
+            wait_for(lambda: "PONG" in ask(port, "ping"), 10)
+            yield
+        finally:
+            process.kill()
+            process.wait()
+
+
+def rate(benchmark: str, port: int, test: str) -> float:
+    requests = "30000" if test.startswith("lrange") else "300000"
+    command = [benchmark, "--cluster", "-p", str(port), "-P", "16", "-n", requests, "-t", test, "--csv"]
+    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    return float(output.splitlines()[-1].split(",")[1].strip('"'))
+
+
+def throughput(options: Options, given: argparse.Namespace) -> bool:
+    ports = range(options.port + 100, options.port + 109)
+    with ExitStack() as stack:
+        stack.enter_context(cluster(options, 3, []))
+        for port in ports:
+            flags = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]
+            stack.enter_context(valkey(given.valkey, port, flags))
+        create = ["redis-cli", "--cluster", "create", *(f"127.0.0.1:{port}" for port in ports)]
+        subprocess.run([*create, "--cluster-replicas", "2", "--cluster-yes"], capture_output=True, check=True)
+        wait_for(lambda: sum(ask(port, "info", "replication").count("state=online") for port in ports) == 6, 60)
+        for test in WRITES + READS:
+            ours, theirs = (rate(given.benchmark, port, test) for port in (options.port, ports[0]))
+            print(f"{test:11} {ours:8.0f} against {theirs:8.0f} requests/s: {ours / theirs:.2f}", flush=True)
+    return True
+
+
+def bytes_per_element(port: int, kind: str, keys: int, elements: int) -> float:
+    def used() -> int:
+        return int(re.findall(r"used_memory:(\d+)", ask(port, "info", "memory"))[0])
+
+    ask(port, "flushall", "sync")
+    before = used()
+    send_all(port, (request for key in range(keys) for request in additions(kind, b"key:%08d" % key, range(elements))))
+    return (used() - before) / (keys * elements)
+
+
+def sizes(options: Options, given: argparse.Namespace) -> bool:
+    with cluster(options, 1, []), valkey(given.valkey, options.port + 100, []):
+        for kind, (keys, elements) in itertools.product(TYPES, [(20_000, 10), (1, 200_000)]):
+            ours, theirs = (bytes_per_element(options.port + step, kind, keys, elements) for step in (0, 100))
+            print(f"{kind:5} of {elements:6}: {ours:5.1f} against {theirs:5.1f} bytes per element", flush=True)
+    return True
+
+
+def microseconds_per_operation(node: Node, kind: str, elements: int) -> float:
+    """Each operation overwrites or finds a random element that exists."""
+
+    def processor_seconds() -> float:
+        with open(f"/proc/{node.process.pid}/stat") as stat:
+            return sum(map(int, stat.read().split()[13:15])) / os.sysconf("SC_CLK_TCK")
+
+    ask(node.port, "flushall")
+    send_all(node.port, additions(kind, b"k", range(elements)))
+    command, words = TYPES[kind][:2]
+    numbers = random.choices(range(elements), k=300_000)
+    if kind == "list":
+        requests = [encode(b"LSET", b"k", b"%d" % number, *words(number)) for number in numbers]
+    else:
+        requests = [encode(command, b"k", *words(number)) for number in numbers]
+    before = processor_seconds()
+    send_all(node.port, requests)
+    return (processor_seconds() - before) * 1e6 / len(requests)
+
+
+def scaling(options: Options, given: argparse.Namespace) -> bool:
+    # Without snapshots, whose cost follows the size of the data.
+    with cluster(options, 1, ["--appendfsync", "no", "--log-bytes-max", "4gb"]) as [node]:
+        for kind in TYPES:
+            small, large = (microseconds_per_operation(node, kind, elements) for elements in (100_000, 1_000_000))
+            print(f"{kind:5} {small:.2f} us, then {large:.2f} us: {large / small:.2f}", flush=True)
+    return True
+
+
+SCENARIOS = {"huge": huge, "throughput": throughput, "bytes": sizes, "scaling": scaling}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--kvorum", required=True, help="the binary")
+    parser.add_argument("--valkey", default="valkey-server")
+    parser.add_argument("--benchmark", default="redis-benchmark", help="of Redis 7.2 or later, which has XADD")
+    parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=list(SCENARIOS))
+    parser.add_argument("--elements", type=int, default=5_000_000, help="of each huge collection")
+    parser.add_argument("--port", type=int, default=19200)
+    given = parser.parse_args()
+    options = Options(os.path.abspath(given.kvorum), given.port, 0, "noeviction", 0, [])
+    sys.exit(0 if all([SCENARIOS[name](options, given) for name in given.only]) else 1)
+
+
+if __name__ == "__main__":
+    main()
