@@ -194,7 +194,7 @@ mod tests {
             let has_keys = !row.key_specs.is_empty();
             let agrees = match row.run {
                 Run::Read(_) => row.has(Flag::Readonly) && has_keys,
-                Run::Write { .. } | Run::Logged { .. } => row.has(Flag::Write) && has_keys,
+                Run::Write { .. } | Run::Logged { .. } => row.has(Flag::Write) && (has_keys || row.check_reach.is_some()),
                 Run::Node(_) => !has_keys,
                 Run::Container => !has_keys && row.is_container(),
             };
