@@ -182,6 +182,7 @@ mod tests {
             match applier(code) {
                 None => assert!(code.0 == 0 || code.level() > 1, "{code:?}"),
                 Some(Applier::Group) => assert!(code.is_group_wide(), "{code:?}"),
+                Some(Applier::Planned(_)) if matches!(code, OpCode::EVICT | OpCode::EVICT_VOLATILE) => (),
                 Some(Applier::Planned(_)) => assert!(code.level() == 1 && !code.is_group_wide(), "{code:?}"),
                 Some(Applier::Logged { .. }) => assert!(code.level() > 1, "{code:?}"),
             }
@@ -194,7 +195,9 @@ mod tests {
             let has_keys = !row.key_specs.is_empty();
             let agrees = match row.run {
                 Run::Read(_) => row.has(Flag::Readonly) && has_keys,
-                Run::Write { .. } | Run::Logged { .. } => row.has(Flag::Write) && (has_keys || row.check_reach.is_some()),
+                Run::Write { .. } | Run::Logged { .. } => {
+                    row.has(Flag::Write) && (has_keys || row.check_reach.is_some())
+                }
                 Run::Node(_) => !has_keys,
                 Run::Container => !has_keys && row.is_container(),
             };

@@ -22,6 +22,7 @@ pub enum NodeCommand {
     Wait,
     Debug,
     Shutdown,
+    FunctionFlush,
     Readonly,
     Readwrite,
     Asking,

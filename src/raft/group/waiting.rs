@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use crate::command::WireError;
 use crate::raft::group::handle::{Group, OUTCOME_WAIT_MAX};
-use crate::raft::proposal::{BlockingRequest, Chunk, ChunkOutcome, WaiterId};
+use crate::raft::proposal::{AwaitedKeys, BlockingRequest, Chunk, ChunkOutcome, WaiterId};
 
 /// A client's place among a group's waiters. Dropping it gives the place up.
 #[derive(Debug)]
@@ -21,6 +21,10 @@ pub struct Waiting<'g> {
 }
 
 impl Group {
+    pub fn awaited_keys(&self) -> AwaitedKeys {
+        self.state.waiters.awaited_keys()
+    }
+
     /// Makes the first attempt, and returns when it has an outcome or has registered the waiter.
     pub async fn begin_waiting(&self, request: BlockingRequest) -> Result<Waiting<'_>, WireError> {
         let (id, registered) = self.state.waiters.add(request.clone());

@@ -16,4 +16,4 @@ pub use group_commit::Cohorts;
 pub use inflights::Window;
 pub use pending::{Pending, PendingEntry};
 pub use submissions::{Submission, Submissions};
-pub use waiters::{BlockingRequest, Waiters};
+pub use waiters::{AwaitedKeys, BlockingRequest, Waiters};

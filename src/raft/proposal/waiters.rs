@@ -40,6 +40,14 @@ pub struct BlockingRequest {
     pub protocol: Protocol,
 }
 
+/// How many keys clients wait for.
+#[derive(Debug, Clone, Copy)]
+pub struct AwaitedKeys {
+    pub all: usize,
+    /// Those whose deletion ends a wait.
+    pub needed: usize,
+}
+
 #[derive(Debug, Default)]
 pub struct Waiters {
     registry: Mutex<Registry>,
@@ -135,6 +143,13 @@ impl Waiters {
         }
         self.publish(&mut registry);
         Some(waiter.request)
+    }
+
+    pub fn awaited_keys(&self) -> AwaitedKeys {
+        let registry = self.registry.lock();
+        let keys = registry.queues.values().flat_map(BTreeMap::values);
+        let needed = keys.clone().filter(|queues| queues.iter().any(|queue| queue.kind.needs_key)).count();
+        AwaitedKeys { all: keys.count(), needed }
     }
 
     #[inline]

@@ -132,6 +132,9 @@ pub struct ServerFigures {
 pub struct ClientFigures {
     pub connected: usize,
     pub blocked: usize,
+    /// Keys that clients wait for, and those among them whose deletion ends a wait.
+    pub awaited_keys: usize,
+    pub needed_keys: usize,
     pub peer_connections: usize,
     pub maxclients: usize,
     pub query_bytes_max: usize,
@@ -283,7 +286,10 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
 fn clients(shared: &Shared) -> ClientFigures {
     let all = shared.clients.select(&ClientFilter::default());
     let (query_bytes_max, output_bytes_max) = shared.clients.largest_buffers();
+    let awaited: Vec<_> = shared.replication.groups().iter().map(|group| group.awaited_keys()).collect();
     ClientFigures {
+        awaited_keys: awaited.iter().map(|keys| keys.all).sum(),
+        needed_keys: awaited.iter().map(|keys| keys.needed).sum(),
         connected: all.len(),
         blocked: all.iter().filter(|client| client.is_blocked()).count(),
         peer_connections: shared.replication.peers().iter().filter(|peer| peer.connected_for.is_some()).count(),

@@ -11,12 +11,7 @@ use crate::server::commands::info_figures::{Figures, Section, ratio};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Fields that a section ends with whatever the node does.
-const CLIENTS_REST: &[(&str, &str)] = &[
-    ("tracking_clients", "0"),
-    ("clients_in_timeout_table", "0"),
-    ("total_blocking_keys", "0"),
-    ("total_blocking_keys_on_nokey", "0"),
-];
+const CLIENTS_REST: &[(&str, &str)] = &[("tracking_clients", "0"), ("clients_in_timeout_table", "0")];
 /// There are no scripts and functions.
 const MEMORY_SCRIPTS: &[(&str, &str)] = &[
     ("used_memory_lua", "0"),
@@ -234,6 +229,8 @@ fn clients(figures: &Figures, text: &mut Text) {
     text.field("client_recent_max_output_buffer", clients.output_bytes_max);
     text.field("blocked_clients", clients.blocked + figures.parked.requests);
     text.fields(CLIENTS_REST);
+    text.field("total_blocking_keys", clients.awaited_keys);
+    text.field("total_blocking_keys_on_nokey", clients.needed_keys);
 }
 
 fn memory(figures: &Figures, text: &mut Text) {

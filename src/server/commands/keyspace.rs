@@ -154,8 +154,7 @@ fn draw_from(group: &Group, database: u8, seed: u64) -> Option<Bytes> {
 
 /// FLUSHDB, or without a database FLUSHALL. ASYNC and SYNC are the same: memory is given back in the background.
 pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandContext<'_>) -> Flow {
-    let known = |word: &[u8]| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async");
-    if args.len() > 2 || args.get(1).is_some_and(|word| !known(word)) {
+    if !is_flush_mode(&args.behind(1)) {
         WireError::Syntax.reply(context.reply);
         return Flow::Continue;
     }
@@ -166,6 +165,17 @@ pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandC
         Flush::Unknown => return Flow::Close,
     }
     Flow::Continue
+}
+
+/// There are no function libraries, so all of them are gone.
+pub fn flush_functions(args: &Args<'_>, context: &mut CommandContext<'_>) {
+    if is_flush_mode(&args.behind(2)) { context.reply.ok() } else { WireError::Syntax.reply(context.reply) }
+}
+
+/// Whether the words are SYNC, ASYNC or none.
+fn is_flush_mode(words: &Args<'_>) -> bool {
+    words.len() <= 1
+        && words.iter().all(|word| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async"))
 }
 
 enum Flush {

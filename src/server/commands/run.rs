@@ -36,6 +36,7 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Wait
         | NodeCommand::Debug
         | NodeCommand::Shutdown
+        | NodeCommand::FunctionFlush
         | NodeCommand::Config(_)
         | NodeCommand::Memory(_)
         | NodeCommand::Command(_)
@@ -75,6 +76,7 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         | NodeCommand::Wait
         | NodeCommand::Debug
         | NodeCommand::Shutdown
+        | NodeCommand::FunctionFlush
         | NodeCommand::Config(_)
         | NodeCommand::Memory(_)
         | NodeCommand::Command(_)
@@ -103,6 +105,7 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Dbsize => keyspace::database_size(context).await,
         NodeCommand::Flushall => return keyspace::flush(args, None, context).await,
         NodeCommand::Flushdb => return keyspace::flush(args, Some(context.session.database), context).await,
+        NodeCommand::FunctionFlush => keyspace::flush_functions(args, context),
         NodeCommand::Wait => wait::wait(args, context).await,
         NodeCommand::Cluster(which) => cluster::run(which, args, context).await,
         NodeCommand::Info => info::info(args, context),
