@@ -98,7 +98,8 @@ def stress(nodes: list[Node], kind: str, count: int) -> bool:
 def huge(options: Options, given: argparse.Namespace) -> bool:
     with cluster(options, 3, []) as nodes:
         # The scheduler would move leaders and slots to even out the load.
-        subprocess.run([options.binary, "cluster", "pause-rebalance", "--node", f"127.0.0.1:{options.port}"], check=True)
+        pause = [options.binary, "cluster", "pause-rebalance", "--node", f"127.0.0.1:{options.port}"]
+        subprocess.run(pause, check=True)
         return all([stress(nodes, kind, given.elements) for kind in ("hash", "list", "zset")])
 
 
