@@ -65,9 +65,8 @@ fn a_snapshot_shows_each_bucket_exactly_as_of_its_position() {
         }
         // What each bucket held when the snapshot began it.
         let mut expected = BTreeMap::new();
-        let mut capture = source.begin_snapshot();
         let (mut piece, mut records) = (Vec::new(), 0);
-        while let Some(mut export) = capture.next() {
+        for mut export in source.begin_snapshot() {
             records += export.key_count();
             while export.encode_into(&mut piece) {
                 restored.import(&std::mem::take(&mut piece)).expect("a sound piece");

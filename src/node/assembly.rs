@@ -116,15 +116,11 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     // The newest topology, once the replication layer exists; what was formed until then.
     let known = Arc::new(OnceLock::<Weak<Replication>>::new());
     let (inbox_known, formed_topology) = (known.clone(), topology.clone());
-    let inbox = PeerInbox {
-        hints,
-        questions,
-        connections,
-        known: Arc::new(move |node| match inbox_known.get().and_then(Weak::upgrade) {
-            Some(replication) => replication.newest_topology().node(node).is_some(),
-            None => formed_topology.node(node).is_some(),
-        }),
+    let is_known = move |node| match inbox_known.get().and_then(Weak::upgrade) {
+        Some(replication) => replication.newest_topology().node(node).is_some(),
+        None => formed_topology.node(node).is_some(),
     };
+    let inbox = PeerInbox { hints, questions, connections, known: Arc::new(is_known) };
     let peers = transport_config(config, parameters.clone(), &log, &file, &topology, disk.clone());
     let level = peers.level.clone();
     let transport = {

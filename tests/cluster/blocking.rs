@@ -26,7 +26,7 @@ fn block_all<const N: usize>(node: &Node, lines: [&str; N]) -> [Connection; N] {
     let mut count = 0;
     lines.map(|line| {
         let mut connection = node.connect();
-        connection.send(&words(line)).unwrap();
+        connection.send(&words(line)).expect("sends");
         count += 1;
         wait_for_blocked(node, count);
         connection
@@ -34,7 +34,7 @@ fn block_all<const N: usize>(node: &Node, lines: [&str; N]) -> [Connection; N] {
 }
 
 fn answer(connection: &mut Connection) -> String {
-    connection.receive().unwrap().text()
+    connection.receive().expect("answers").text()
 }
 
 #[test]

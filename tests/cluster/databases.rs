@@ -8,7 +8,7 @@ use super::moves::{place, start_move};
 
 fn check(connection: &mut Connection, table: &[(&str, &str)]) {
     for (line, expected) in table {
-        assert_eq!(connection.call(&line.split(' ').collect::<Vec<_>>()).unwrap().text(), *expected, "{line}");
+        assert_eq!(connection.call(&line.split(' ').collect::<Vec<_>>()).expect("answers").text(), *expected, "{line}");
     }
 }
 
