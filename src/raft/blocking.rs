@@ -2,6 +2,8 @@
 
 use std::io;
 
+use futures_util::FutureExt;
+
 /// Lets others have the core, in blocking work that is in no hurry.
 pub fn rest(duration: std::time::Duration) {
     #[cfg(test)]
@@ -21,4 +23,33 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+}
+
+/// Like [`blocking`], for work that reads what others change meanwhile. The work may await only [`interleave`].
+pub async fn blocking_interleaved<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> io::Result<T> {
+    #[cfg(test)]
+    if crate::clock::simulated::clocks().is_some() {
+        return Ok(blocking(|| work).await?.await);
+    }
+    blocking(|| work.now_or_never().expect("only a simulation pauses blocking work")).await
+}
+
+/// Marks a point in blocking work at which other threads may run. A simulation has no other threads, so it sometimes
+/// pauses the work here. Everywhere else this does nothing.
+pub async fn interleave() {
+    #[cfg(test)]
+    if IS_INTERLEAVING.get() && crate::random::draw_u64().is_multiple_of(1024) {
+        tokio::time::sleep(std::time::Duration::from_millis(crate::random::draw_u64() % 16)).await;
+    }
+}
+
+#[cfg(test)]
+thread_local! {
+    static IS_INTERLEAVING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// Whether this thread's simulation pauses at [`interleave`].
+#[cfg(test)]
+pub fn set_interleaving(is_on: bool) {
+    IS_INTERLEAVING.set(is_on);
 }

@@ -39,6 +39,8 @@ mod types;
 
 pub use batch::CHUNK_BYTES_MAX;
 pub use blocking::blocking;
+#[cfg(test)]
+pub use blocking::set_interleaving;
 pub(crate) use bootstrap::formation::demands_password;
 pub use bootstrap::{FormationConfig, FormationError, Formed, Newcomer, form, power_loss};
 pub use disk::{JOIN_ANEW, Membership, NodeFile, NodeRecord, replace_file};

@@ -8,6 +8,7 @@
 //! which is on the real disk; see `tests/`.
 
 mod client;
+mod collection_scripts;
 mod eviction_scripts;
 mod faults;
 mod forming;
@@ -23,6 +24,9 @@ mod network;
 mod node;
 #[cfg(tokio_unstable)]
 mod planted_bugs;
+mod queue_calls;
+mod queue_clients;
+mod queues;
 mod quiet;
 mod scenario;
 mod scripts;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::planted::{Bug, plant};
+use crate::simulation::collection_scripts::JOINT_COLLECTIONS;
 use crate::simulation::eviction_scripts::EVICTIONS;
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::member_scripts::MEMBER_CRASHES;
@@ -92,6 +93,7 @@ const BUGS: &[Row] = &[
     row(Bug::PositionWithoutOpNumber, DRAWN, 1, &[OVERTOOK, LOST]),
     row(Bug::SnapshotAheadOfLog, LOSS_OF_ALL, 6, &[OTHER_STATE, AHEAD_OF_LOG]),
     row(Bug::SnapshotSentAlone, LOST_SENDER, 1, &[BUCKET_AHEAD]),
+    row(Bug::JointOpSkipsCapture, JOINT_COLLECTIONS, 1, &[OTHER_STATE]),
     row(Bug::ExpiryByLocalClock, DRAWN, 1, &[EXPIRED, BACK, TIME_BACK]),
     row(Bug::EachReplicaChooses, DRAWN, 1, &[OTHER_STATE]),
     row(Bug::EvictionAsksOwnMark, EVICTIONS, 1, &[OTHER_STATE]),

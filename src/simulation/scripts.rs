@@ -4,6 +4,7 @@ use crate::clock::simulated;
 use crate::cluster::GroupId;
 use crate::config::ReadMode;
 use crate::raft::Fsync;
+use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
 use crate::simulation::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
@@ -15,7 +16,7 @@ use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 29] = [
+pub const SCRIPTS: [Scenario; 31] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -45,6 +46,8 @@ pub const SCRIPTS: [Scenario; 29] = [
     HOT_SLOTS,
     EVICTIONS,
     VOLATILE_EVICTIONS,
+    JOINT_COLLECTIONS,
+    MOVING_COLLECTIONS,
 ];
 
 pub const FIRST: GroupId = GroupId(1);

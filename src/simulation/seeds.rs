@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::admin;
 use crate::config::Config;
+use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
 #[cfg(tokio_unstable)]
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
@@ -137,8 +138,9 @@ fn no_fresh_seed_breaks_an_invariant() {
 #[test]
 #[cfg(tokio_unstable)]
 fn no_script_breaks_an_invariant() {
-    // Three have tests of their own, beside this one.
-    let here = |script: &Scenario| ![GROWTH.name, MEMBER_CRASHES.name, LOST_FOUNDER.name].contains(&script.name);
+    // These have tests of their own, beside this one.
+    let apart = [GROWTH, MEMBER_CRASHES, LOST_FOUNDER, JOINT_COLLECTIONS, MOVING_COLLECTIONS].map(|script| script.name);
+    let here = |script: &Scenario| !apart.contains(&script.name);
     SCRIPTS.into_iter().filter(here).for_each(|script| run_seed(1, script.name));
     print();
 }
@@ -163,6 +165,12 @@ fn a_node_is_lost_as_it_founds_the_cluster() {
 fn nodes_come_and_go_while_others_fail() {
     let seeds = number("KVORUM_SIMULATION_GROWTH").map_or(1..2, |first| first..first + 10);
     seeds.for_each(|seed| run_seed(seed, GROWTH.name));
+    print();
+}
+
+#[test]
+fn no_element_of_a_collection_is_lost_or_delivered_twice() {
+    [JOINT_COLLECTIONS, MOVING_COLLECTIONS].into_iter().for_each(|script| run_seed(1, script.name));
     print();
 }
 

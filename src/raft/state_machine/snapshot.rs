@@ -19,7 +19,7 @@ use crate::clock::Timestamp;
 use crate::keyspace::{Bucket, Keyspace, SlotState};
 use crate::planted::{self, Bug};
 use crate::platform;
-use crate::raft::blocking::{blocking, rest};
+use crate::raft::blocking::{blocking, blocking_interleaved, interleave, rest};
 use crate::raft::disk::{JOIN_ANEW, is_full};
 use crate::raft::log::{Disk, GroupLog, entries_of};
 use crate::raft::snapshot::{
@@ -262,10 +262,10 @@ impl GroupSnapshotBuilder {
         let turn = self.turns.take(log_bytes, &wanted).await;
         let (files, log, turns) = (self.files.clone(), self.log.clone(), self.turns.clone());
         let may_rest = move || !turns.is_full(log.bytes_since_snapshot());
-        blocking(move || {
+        blocking_interleaved(async move {
             // Work that blocks goes on when nobody waits for it any more, and so does its turn.
             let _turn = turn;
-            write(files.disk(), &head, &state, &target, wanted, may_rest)
+            write(files.disk(), &head, &state, &target, wanted, may_rest).await
         })
         .await?
     }
@@ -316,7 +316,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
 }
 
 /// Writes and fsyncs the file; stops half-way when it is not wanted any more.
-fn write(
+async fn write(
     disk: &dyn Disk,
     head: &Head,
     state: &GroupState,
@@ -345,6 +345,7 @@ fn write(
             writer.block(&piece)?;
             piece.clear();
         }
+        interleave().await;
     }
     writer.finish(state.level.load(Ordering::Relaxed)).map(|_| ())
 }

@@ -1,0 +1,197 @@
+//! The commands that the clients of the collection scenarios draw. `queue_clients.rs` sends them and judges the replies.
+
+use crate::random::simulated::Chance;
+use crate::simulation::queues::{KINDS, Kind, Ledger, Place, Queue};
+
+/// In seconds. A client with timeout 0 waits through faults and moves.
+const TIMEOUTS: [f64; 6] = [0.005, 0.02, 0.05, 0.3, 2.0, 0.0];
+/// A burst makes a tree of any collection.
+const BURST_ELEMENTS: usize = 30;
+const LONG_BYTES: usize = 150;
+const EDITED_DATABASES: [u64; 3] = [0, 1, 5];
+
+/// Commands on keys that belong to no queue; only the comparison of replicas checks their effects. `@name` is one of
+/// two keys, `#` a number, `#*` an even count of numbers that is often too large to stay packed, and `~` a long string.
+const EDITS: &[&str] = &[
+    "HSET @hash # # # ~",
+    "HSET @hash #*",
+    "HINCRBY @hash count #",
+    "HSETEX @hash PX 500 FIELDS 2 # # soon #",
+    "HPEXPIRE @hash 300 FIELDS 3 # # count",
+    "HPERSIST @hash FIELDS 2 soon count",
+    "HDEL @hash # # # #",
+    "HGETALL @hash",
+    "RENAME @hash @hash",
+    "SADD @set # ~",
+    "SADD @set #*",
+    "SPOP @set",
+    "SPOP @set 20",
+    "SMOVE @set @set #",
+    "SUNIONSTORE @set @set @set",
+    "SDIFFSTORE @set @set @set",
+    "MOVE @set 3",
+    "ZADD @zset #*",
+    "ZINCRBY @zset # #",
+    "ZPOPMAX @zset 3",
+    "ZREMRANGEBYRANK @zset 5 40",
+    "ZUNIONSTORE @zset 2 @zset @set",
+    "COPY @zset @zset DB 3 REPLACE",
+    "RPUSH @list #* ~",
+    "LTRIM @list 20 1500",
+    "LMOVE @list @list LEFT RIGHT",
+    "PEXPIRE @zset 200",
+    "UNLINK @hash @set",
+];
+
+#[derive(Debug, Clone, Copy)]
+pub enum Role {
+    Producer,
+    Consumer,
+    /// Moves elements between the keys and databases of their queue.
+    Mover,
+    Editor,
+}
+
+#[derive(Debug, Clone)]
+pub struct Call {
+    /// The hash tag of its keys.
+    pub tag: &'static str,
+    pub database: u64,
+    /// Words with spaces between them.
+    pub command: String,
+    pub effect: Effect,
+    /// The first key of a command that blocks without a timeout.
+    pub waits_at: Option<Place>,
+}
+
+/// What a call's outcome means for the ledger.
+#[derive(Debug, Clone)]
+pub enum Effect {
+    Push(Place, Vec<String>),
+    /// Takes at most one element.
+    Pop(Queue),
+    /// Moves at most one element to this key, from which the client then removes it.
+    Reserve(Place),
+    Remove(String),
+    /// Reads at most one new entry, which the client then acknowledges.
+    ReadGroup(Place),
+    /// Reads keys that are only ever written together, with one value.
+    ReadEqual,
+    Nothing,
+}
+
+impl Role {
+    pub fn draw(self, tag: &'static str, ledger: &mut Ledger, now_ms: u64, chance: &mut Chance) -> Call {
+        let place = pick(&Queue { kind: pick(&KINDS, chance), tag }.places(), chance);
+        match self {
+            Self::Producer => {
+                let (count, padding_bytes) = match chance.below(100) {
+                    0 => (BURST_ELEMENTS, LONG_BYTES),
+                    1..5 => (1, LONG_BYTES),
+                    5..20 => (2, 0),
+                    _ => (1, 0),
+                };
+                let count = if place.queue.kind == Kind::Stream { 1 } else { count };
+                Call::push(place, (0..count).map(|_| ledger.create(place.queue, padding_bytes, now_ms)).collect())
+            }
+            Self::Consumer => consume(place, chance),
+            Self::Mover => shift(place, chance),
+            Self::Editor => edit(tag, chance),
+        }
+    }
+}
+
+impl Call {
+    pub fn at(place: Place, command: String, effect: Effect) -> Self {
+        Self { tag: place.queue.tag, database: place.database, command, effect, waits_at: None }
+    }
+
+    /// A stream takes one element at a time.
+    pub fn push(place: Place, elements: Vec<String>) -> Self {
+        let (key, words) = (place.key(), elements.join(" "));
+        let command = match place.queue.kind {
+            Kind::List | Kind::ReliableList => format!("RPUSH {key} {words}"),
+            Kind::Set => format!("SADD {key} {words}"),
+            Kind::SortedSet => format!("ZADD {key} 1 {}", elements.join(" 2 ")),
+            Kind::Stream => format!("XADD {key} * element {words}"),
+        };
+        Self::at(place, command, Effect::Push(place, elements))
+    }
+
+    /// Asks for all the elements that a consumer could get from the key.
+    pub fn contents(place: Place) -> Self {
+        let key = place.key();
+        let command = match place.queue.kind {
+            Kind::List | Kind::ReliableList => format!("LRANGE {key} 0 -1"),
+            Kind::Set => format!("SMEMBERS {key}"),
+            Kind::SortedSet => format!("ZRANGE {key} 0 -1"),
+            Kind::Stream => format!("XREADGROUP GROUP group consumer STREAMS {key} >"),
+        };
+        Self::at(place, command, Effect::Nothing)
+    }
+}
+
+pub fn pick<T: Copy>(choices: &[T], chance: &mut Chance) -> T {
+    choices[chance.below(choices.len() as u64) as usize]
+}
+
+fn consume(place: Place, chance: &mut Chance) -> Call {
+    // A reliable list is consumed from its first key only; the second holds what is reserved.
+    let place = if place.queue.kind == Kind::ReliableList { Place { side: 0, ..place } } else { place };
+    let (key, other, timeout) = (place.key(), place.other().key(), pick(&TIMEOUTS, chance));
+    let pop = Effect::Pop(place.queue);
+    let (command, effect) = match (place.queue.kind, chance.below(2)) {
+        (Kind::List, 0) => (format!("BLPOP {key} {other} {timeout}"), pop),
+        (Kind::List, _) => (format!("BLMPOP {timeout} 1 {key} RIGHT"), pop),
+        (Kind::ReliableList, _) => {
+            (format!("BLMOVE {key} {other} LEFT RIGHT {timeout}"), Effect::Reserve(place.other()))
+        }
+        (Kind::Set, _) => return Call::at(place, format!("SPOP {key}"), pop),
+        (Kind::SortedSet, 0) => (format!("BZPOPMIN {key} {other} {timeout}"), pop),
+        (Kind::SortedSet, _) => (format!("BZPOPMAX {key} {timeout}"), pop),
+        (Kind::Stream, _) => {
+            let options = format!("COUNT 1 BLOCK {}", (timeout * 1000.0) as u64);
+            (format!("XREADGROUP GROUP group consumer {options} STREAMS {key} >"), Effect::ReadGroup(place))
+        }
+    };
+    Call { waits_at: (timeout == 0.0).then_some(place), ..Call::at(place, command, effect) }
+}
+
+/// No such command adds or removes an element, whatever its outcome.
+fn shift(place: Place, chance: &mut Chance) -> Call {
+    let (key, other) = (place.key(), place.other().key());
+    let command = match (place.queue.kind, chance.below(100)) {
+        (Kind::Stream, _) => format!("XPENDING {key} group"),
+        (_, 0) if place.queue.tag.is_empty() => "SWAPDB 0 1".to_owned(),
+        (_, 0..20) => format!("MOVE {key} {}", 1 - place.database),
+        (Kind::List | Kind::ReliableList, 40..) => format!("LMOVE {key} {other} RIGHT LEFT"),
+        (Kind::List | Kind::ReliableList | Kind::Set | Kind::SortedSet, _) => format!("RENAMENX {key} {other}"),
+    };
+    Call::at(place, command, Effect::Nothing)
+}
+
+fn edit(tag: &'static str, chance: &mut Chance) -> Call {
+    let (database, value) = (pick(&EDITED_DATABASES, chance), chance.draw());
+    let (command, effect) = match chance.below(8) {
+        0 => (format!("MSET {tag}a {value} {tag}b {value} {tag}c {value}"), Effect::Nothing),
+        1 => (format!("MGET {tag}a {tag}b {tag}c"), Effect::ReadEqual),
+        _ => {
+            let words: Vec<_> = pick(EDITS, chance).split(' ').map(|word| fill_in(word, tag, chance)).collect();
+            (words.join(" "), Effect::Nothing)
+        }
+    };
+    Call { tag, database, command, effect, waits_at: None }
+}
+
+fn fill_in(word: &str, tag: &str, chance: &mut Chance) -> String {
+    match (word, word.strip_prefix('@')) {
+        (_, Some(name)) => format!("{tag}{name}{}", chance.below(2)),
+        ("#", None) => chance.below(1000).to_string(),
+        ("#*", None) => {
+            let count = 2 + 2 * chance.below(150);
+            (0..count).map(|_| chance.below(1000).to_string()).collect::<Vec<_>>().join(" ")
+        }
+        ("~", None) => format!("{:x<LONG_BYTES$}", chance.below(10)),
+        (_, None) => word.to_owned(),
+    }
+}
