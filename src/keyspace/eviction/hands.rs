@@ -48,7 +48,7 @@ pub struct Sampling<'a> {
     pub keyspace: &'a Keyspace,
     pub judge: Judge,
     /// Whether the key at a packed address is left out.
-    pub is_excluded: &'a dyn Fn(u64) -> bool,
+    pub is_excluded: Option<&'a dyn Fn(u64) -> bool>,
     /// § Records, sub-tables and buckets that may still be looked at. It bounds the work when few keys qualify.
     pub budget: usize,
     pub found: &'a mut Vec<Candidate>,
@@ -140,7 +140,7 @@ impl Hand {
                     (previous, sampling.budget) = (address, sampling.budget.saturating_sub(1));
                     let Some(score) = sampling.judge.score(record, next_expiry) else { continue };
                     has_evictable = true;
-                    if !(sampling.is_excluded)(address) {
+                    if !sampling.is_excluded.is_some_and(|is_excluded| is_excluded(address)) {
                         sampling.found.push(Candidate { address, mark: record.mark.bits(), score });
                     }
                 }

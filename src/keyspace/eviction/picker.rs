@@ -21,6 +21,9 @@ const BUDGET: usize = 160_000;
 /// Victims that are chosen from one sample.
 const BATCH_VICTIMS_MAX: u64 = 64;
 const POOL_CANDIDATES: usize = 16;
+/// Picked keys are left out of samples once they are this part of all keys. Fewer hardly ever come up again, and
+/// looking each sample up would cost as much as scoring it.
+const EXCLUDED_PART: u64 = 64;
 /// Coldness is the mean score of the coldest keys in a sample.
 const PROBE_SAMPLES: usize = 128;
 const PROBE_COLDEST: usize = 8;
@@ -116,8 +119,10 @@ impl Picker {
     fn sample(&mut self, keyspace: &Keyspace, policy: Policy, clock: Timestamp, count: usize, budget: usize) -> usize {
         let salt = self.hands.laps.wrapping_mul(0x85EB_CA6B);
         let judge = Judge { policy, ages: keyspace.context.marks.ages(clock), clock, salt };
-        let is_excluded = |address| self.picked.contains(&address);
-        let mut sampling = Sampling { keyspace, judge, is_excluded: &is_excluded, budget, found: &mut self.pool };
+        let is_picked = |address| self.picked.contains(&address);
+        let are_many = self.picked.len() as u64 * EXCLUDED_PART > policy.evictable_keys(&keyspace.counters());
+        let is_excluded = are_many.then_some::<&dyn Fn(u64) -> bool>(&is_picked);
+        let mut sampling = Sampling { keyspace, judge, is_excluded, budget, found: &mut self.pool };
         self.hands.sample(&mut sampling, count);
         sampling.budget
     }
