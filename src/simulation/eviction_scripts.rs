@@ -47,13 +47,9 @@ fn evictions(world: &mut World) -> Result<(), String> {
         load(world);
         world.idle(TICK_MS)?;
     }
-    if !world
-        .idle_until(SETTLE_MS_MAX, |world| world.is_at_rest() && used_bytes(world).all(|used| used <= LIMIT_BYTES))?
-    {
+    let is_full = |world: &World| used_bytes(world).all(|used| (LIMIT_BYTES / 2..=LIMIT_BYTES).contains(&used));
+    if !world.idle_until(SETTLE_MS_MAX, |world| world.is_at_rest() && is_full(world))? {
         return Err(format!("the nodes use {:?} bytes of {LIMIT_BYTES}", used_bytes(world).collect::<Vec<_>>()));
-    }
-    if used_bytes(world).any(|used| used < LIMIT_BYTES / 2) {
-        return Err(format!("the cache is not full: {:?} bytes", used_bytes(world).collect::<Vec<_>>()));
     }
     if matches!(world.scenario.eviction, Some((_, EvictionPolicy::VolatileLru))) {
         for key in kept() {

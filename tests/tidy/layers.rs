@@ -49,6 +49,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "transport",
             "state_machine",
             "bootstrap",
+            "memory",
             "group",
             "replication",
         ],

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::command::growth_bytes;
 use crate::raft::batch::CHUNK_BYTES_MAX;
 use crate::raft::group::proposer::{Leadership, Proposer};
-use crate::raft::memory::{Demand, Evictions};
+use crate::raft::memory::Evictions;
 use crate::raft::proposal::{ChunkOutcome, Submission};
 
 /// The longest that an entry waits for room. Its clients give up after `OUTCOME_WAIT_MAX`.
@@ -27,8 +27,6 @@ const ALONE: Duration = Duration::from_secs(5);
 /// The longest that an entry waits for an excess that is not its own, such as that of a replica which has just arrived.
 const CATCH_UP_MAX: Duration = Duration::from_millis(250);
 const HELP_POLL: Duration = Duration::from_millis(2);
-/// For its own writes a group gives up at most this part of its data in one step. It may be light after that.
-const OWN_PART: u64 = 4;
 
 /// What the proposer remembers from one entry to the next.
 #[derive(Debug, Default)]
@@ -99,7 +97,7 @@ impl Proposer {
     fn step(&mut self, leadership: &Leadership) -> Evictions {
         let demand = self.evictor.demand(leadership.window.in_flight().0, 0);
         let is_due = demand.is_pressed && !self.state.is_short_of_space();
-        self.evictor.pick(if is_due { demand.share_bytes.min(demand.step_bytes) } else { 0 })
+        self.evictor.pick(if is_due { demand.share_of_entry(0) } else { 0 })
     }
 
     async fn make_room(&mut self, leadership: &Leadership, growth: u64) -> Room {
@@ -120,7 +118,7 @@ impl Proposer {
             let is_alone = self.room.alone_until.is_some_and(|until| now < until);
             let shortfall = demand.excess_bytes.saturating_sub(goal).max(0).unsigned_abs();
             let least = if is_alone { shortfall.min(growth) } else { 0 };
-            let evictions = self.evictor.pick(share_of_entry(&demand, growth).max(least));
+            let evictions = self.evictor.pick(demand.share_of_entry(growth).max(least));
             if evictions.bytes >= shortfall {
                 return Room::Made(evictions);
             }
@@ -196,9 +194,4 @@ impl RoomState {
         self.tolerated = Some((limit, tolerated));
         tolerated
     }
-}
-
-/// The bytes to evict in an entry whose writes may add `growth`.
-fn share_of_entry(demand: &Demand, growth: u64) -> u64 {
-    demand.share_bytes.min(growth.min(demand.evictable_bytes / OWN_PART) + demand.step_bytes)
 }

@@ -11,4 +11,3 @@ mod shares;
 
 pub use accounts::{Account, MemoryAccounts, Report};
 pub use evictor::{Evictions, Evictor};
-pub use shares::Demand;

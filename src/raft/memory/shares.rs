@@ -15,9 +15,11 @@ use crate::cluster::GroupId;
 const HEADROOM_PART: u64 = 100;
 /// Relative to the heaviest group on the node.
 const LIGHT_WEIGHT: f64 = 0.25;
-/// Beyond the room for its own writes, one entry evicts at most this part of a node's data. Leaders see each other's
+/// Beyond the room for writes, one entry evicts at most this part of a node's data. Leaders see each other's
 /// evictions late, so larger steps would together evict too much.
 const STEP_PART: u64 = 64;
+/// For writes that await room, a group gives up at most this part of its data in one entry. It may be light after that.
+const WRITES_PART: u64 = 4;
 
 /// The limit of one node, and its replicas.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -48,14 +50,24 @@ pub struct Demand {
     pub excess_bytes: i64,
     /// Bytes that the group should evict. 0 if it is light.
     pub share_bytes: u64,
-    /// The most that one entry evicts beyond the room for its own writes.
-    pub step_bytes: u64,
+    /// The most that one entry evicts beyond the room for writes.
+    step_bytes: u64,
+    /// What other groups await on the fullest node.
+    wanted_bytes: u64,
     /// The group should evict even if nothing is written to it.
     pub is_pressed: bool,
     /// Another group on the fullest node has keys to evict.
     pub has_help: bool,
     /// An estimate of what the group itself could evict.
     pub evictable_bytes: u64,
+}
+
+impl Demand {
+    /// The bytes to evict in an entry whose own writes may add `growth_bytes`.
+    pub fn share_of_entry(&self, growth_bytes: u64) -> u64 {
+        let for_writes = growth_bytes.saturating_add(self.wanted_bytes).min(self.evictable_bytes / WRITES_PART);
+        self.share_bytes.min(for_writes + self.step_bytes)
+    }
 }
 
 impl NodeUse {
@@ -109,6 +121,7 @@ pub fn demand(nodes: &[NodeUse], group: GroupId, growth_bytes: i64) -> Demand {
             demand.excess_bytes = excess;
             demand.has_help = others().any(|other| other.evictable_bytes > 0);
             demand.step_bytes = (node.used_bytes() / STEP_PART).max(1);
+            demand.wanted_bytes = used - node.used_bytes();
             demand.evictable_bytes = own.evictable_bytes;
         }
         let (weight, headroom) = (node.relative_weight(own), node.headroom_bytes());
@@ -178,6 +191,7 @@ mod tests {
         let mut full = node(&[(800_000, 1.0), (0, 1.0)]);
         full.groups[1].wanted_bytes = 500_000;
         assert!(full.is_pressed());
+        assert_eq!(demand(std::slice::from_ref(&full), GroupId(1), 0).share_of_entry(0), 212_500);
         assert_eq!(shares(&[full]), [310_000, 0]);
     }
 
