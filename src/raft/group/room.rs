@@ -122,8 +122,9 @@ impl Proposer {
             if evictions.bytes >= shortfall {
                 return Room::Made(evictions);
             }
-            let wait = wait.get_or_insert(Wait { began: now, best: (demand.excess_bytes, now) });
-            if demand.excess_bytes < wait.best.0 {
+            let wait = wait.get_or_insert(Wait { began: now, best: (i64::MAX, now) });
+            let is_stalled = demand.excess_bytes >= wait.best.0;
+            if !is_stalled {
                 wait.best = (demand.excess_bytes, now);
             }
             let can_evict = demand.evictable_bytes > 0 && (demand.share_bytes > 0 || least > 0);
@@ -139,7 +140,7 @@ impl Proposer {
                 self.evictor.memory.want(&self.evictor.account, growth);
             }
             self.propose_evictions(leadership, evictions).await;
-            if !self.await_evictions(leadership).await {
+            if !self.await_evictions(leadership, if is_stalled { HELP_POLL } else { Duration::ZERO }).await {
                 return Room::LeadershipEnded;
             }
         }
@@ -166,13 +167,17 @@ impl Proposer {
 
     /// Waits until the entries in flight are applied or, if there are none, until another group may have evicted.
     /// False if the leadership has ended or is being handed over.
-    async fn await_evictions(&mut self, leadership: &Leadership) -> bool {
+    ///
+    /// § The caller passes a `pause` if the last round freed nothing. openraft may refuse entries at once for a while
+    /// before the intake closes, and the proposer must not spin meanwhile.
+    async fn await_evictions(&mut self, leadership: &Leadership, pause: Duration) -> bool {
         let pressed = &self.evictor.account.pressed;
         let progress = async {
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
             if leadership.window.in_flight().0 == 0 {
                 let _ = tokio::time::timeout(HELP_POLL, pressed.notified()).await;
-                // A wake-up that was already waiting must not keep the tasks that apply entries from running.
-                tokio::task::yield_now().await;
             }
             while leadership.window.in_flight().0 > 0 {
                 leadership.window.freed().await;
