@@ -1,16 +1,21 @@
-//! How much memory a command may add, judged by its words alone.
+//! How much memory a command may add.
 
 use std::sync::LazyLock;
 
-use crate::command::families::SET_IF_EQUAL;
+use crate::clock::Timestamp;
+use crate::command::families::{SET_IF_EQUAL, bitfield_bytes};
 use crate::command::outline::Outline;
 use crate::command::parse::parse_integer;
 use crate::command::spec::{Flag, OpCode, Row};
 use crate::command::table;
+use crate::keyspace::{Keyspace, Lookup, Time};
 use crate::protocol::Args;
 
 /// What a new key may take beyond the body of its op: its record, and the allocator's rounding.
 const KEY_OVERHEAD_BYTES: u64 = 32;
+
+/// A smaller SET counts as a new key. Looking its key up would cost more than the room that is then made too early.
+const LOOKED_UP_BYTES_MIN: usize = 16 << 10;
 
 /// By op code: whether its command is refused when memory is full.
 static GROWS: LazyLock<[bool; OpCode::COUNT]> = LazyLock::new(|| {
@@ -29,6 +34,27 @@ pub fn growth_bytes(batch: &[u8]) -> u64 {
     growing.map(|op| op.argument_bytes() as u64 + KEY_OVERHEAD_BYTES).sum()
 }
 
+/// The part of [`growth_bytes`] that large SETs do not add, because their keys exist already.
+pub fn replaced_bytes(batch: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> u64 {
+    if batch.len() < LOOKED_UP_BYTES_MIN {
+        return 0;
+    }
+    let is_large_set = |op: &Outline<'_>| {
+        let sets = [OpCode::SET, OpCode::SETNX, OpCode::SETEX, OpCode::PSETEX, OpCode::GETSET, SET_IF_EQUAL];
+        op.body.len() >= LOOKED_UP_BYTES_MIN && sets.contains(&op.header.code)
+    };
+    let replaced = |op: Outline<'_>| {
+        let key = op.words().next()?;
+        keyspace.read_owned(op.header.key_slot, op.header.database, |bucket| {
+            match bucket.peek(key, Time::new(stamp, stamp)) {
+                Lookup::Hit(entry) => entry.memory_bytes().min(op.body.len()) as u64,
+                Lookup::Miss | Lookup::Due => 0,
+            }
+        })
+    };
+    Outline::all(batch).filter(is_large_set).filter_map(replaced).sum()
+}
+
 /// The memory that a request needs at least if it succeeds; `None` if it is allowed when memory is full.
 pub fn needed_bytes(row: &Row, args: &Args<'_>) -> Option<u64> {
     if !row.has(Flag::DenyOom) {
@@ -38,6 +64,7 @@ pub fn needed_bytes(row: &Row, args: &Args<'_>) -> Option<u64> {
     let padding = match row.name {
         "setrange" if args.get(3).is_some_and(|value| !value.is_empty()) => offset(),
         "setbit" => offset() / 8,
+        "bitfield" => bitfield_bytes(args) as u64,
         _ => 0,
     };
     Some(args.span() as u64 + padding)

@@ -40,7 +40,7 @@ pub use errors::{
 pub use families::check_rdb_round_trip;
 pub use families::plan_expire_due;
 pub use families::{eviction_code, plan_eviction};
-pub use growth::{growth_bytes, needed_bytes};
+pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
 pub use introspection::{command_reply, help_reply};
 pub use outline::Outline;
 pub use parse::{GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, integer_argument, parse_integer};

@@ -38,10 +38,12 @@ fn run(cluster: &Cluster, commands: impl Iterator<Item = Vec<String>>) -> Vec<Re
             assert!(!waited.is_over(WAIT), "no node takes {:?}", commands[open[0]][1]);
             let node = turn % connections.len();
             let connection = &mut connections[node];
-            connection.send_raw(&open.iter().flat_map(|index| encode(&commands[*index])).collect::<Vec<_>>()).unwrap();
+            connection
+                .send_raw(&open.iter().flat_map(|index| encode(&commands[*index])).collect::<Vec<_>>())
+                .expect("the node answers");
             for index in open {
                 let is_moved = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with("MOVED "));
-                replies[index] = Some(connection.receive().unwrap()).filter(|reply| !is_moved(reply));
+                replies[index] = Some(connection.receive().expect("the node answers")).filter(|reply| !is_moved(reply));
             }
         }
     }
@@ -70,7 +72,7 @@ fn present(cluster: &Cluster, prefix: &str, numbers: Range<usize>) -> usize {
 }
 
 fn say(cluster: &Cluster, words: &[&str]) -> String {
-    cluster.client().call(words).unwrap().text()
+    cluster.client().call(words).expect("the node answers").text()
 }
 
 fn configure(cluster: &Cluster, name: &str, value: &str) {
@@ -81,7 +83,11 @@ fn configure(cluster: &Cluster, name: &str, value: &str) {
 
 fn used_bytes(node: &Node) -> u64 {
     let info = node.ask(&["INFO", "memory"]).text();
-    info.lines().find_map(|line| line.strip_prefix("used_memory_dataset:")).expect("a field").parse().unwrap()
+    info.lines()
+        .find_map(|line| line.strip_prefix("used_memory_dataset:"))
+        .expect("a field")
+        .parse()
+        .expect("the node answers")
 }
 
 /// Every node comes to use most of the limit and no more, and all hold the same keys.
@@ -183,9 +189,12 @@ fn a_value_larger_than_the_limit_is_refused_and_one_that_fits_takes_room_from_al
     let cluster = start(3, "allkeys-lru", &[]);
     write(&cluster, "key", 0..CAPACITY * 3 / 4, &[]);
     let (too_large, offset) = ("v".repeat(LIMIT as usize + 1), LIMIT.to_string());
-    for refused in
-        [&["SET", "large", &too_large][..], &["SETRANGE", "large", &offset, "v"], &["SETBIT", "large", "40000000", "1"]]
-    {
+    for refused in [
+        &["SET", "large", &too_large][..],
+        &["SETRANGE", "large", &offset, "v"],
+        &["SETBIT", "large", "40000000", "1"],
+        &["BITFIELD", "large", "SET", "u8", "#6000000", "1"],
+    ] {
         assert_eq!(say(&cluster, refused), OOM);
     }
     assert_eq!(present(&cluster, "key", 0..CAPACITY), CAPACITY * 3 / 4);
@@ -193,6 +202,27 @@ fn a_value_larger_than_the_limit_is_refused_and_one_that_fits_takes_room_from_al
     assert_eq!(say(&cluster, &["SET", "large", &too_large[..bytes]]), "OK");
     assert_full(&cluster.nodes, LIMIT);
     assert_eq!(say(&cluster, &["STRLEN", "large"]), bytes.to_string());
+}
+
+#[test]
+fn overwriting_a_large_value_evicts_nothing() {
+    let cluster = start(1, "allkeys-weighted", &[]);
+    let large = "v".repeat(LIMIT as usize * 4 / 10);
+    assert_eq!(say(&cluster, &["SET", "large", &large]), "OK");
+    write(&cluster, "key", 0..CAPACITY * 4 / 10, &[]);
+    assert_eq!(say(&cluster, &["SET", "large", &large, "NX"]), "(nil)");
+    assert_eq!(say(&cluster, &["SET", "large", &large]), "OK");
+    assert_eq!(present(&cluster, "key", 0..CAPACITY), CAPACITY * 4 / 10);
+}
+
+#[test]
+fn a_delete_makes_room_for_a_write_behind_it_in_the_same_pipeline() {
+    let cluster = start(1, "noeviction", &[]);
+    assert_eq!(say(&cluster, &["SET", "large", &"v".repeat(LIMIT as usize / 2)]), "OK");
+    assert_eq!(try_write(&cluster, "key", 0..CAPACITY, &[]).last().unwrap().text(), OOM);
+    let pipeline = [&["DEL", "large"][..], &["SET", "small", "v"]]
+        .map(|words| words.iter().map(|word| word.to_string()).collect());
+    assert_eq!(run(&cluster, pipeline.into_iter()), [Reply::Integer(1), Reply::Simple("OK".to_owned())]);
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod zset;
 
 use crate::command::spec::{Applier, Duration, Family, OpCode};
 
+pub use bitmap::bitfield_bytes;
 #[cfg(fuzzing)]
 pub use dump::check_rdb_round_trip;
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};

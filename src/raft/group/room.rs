@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::command::growth_bytes;
+use crate::command::{growth_bytes, replaced_bytes};
 use crate::raft::batch::CHUNK_BYTES_MAX;
 use crate::raft::group::proposer::{Leadership, Proposer};
 use crate::raft::memory::Evictions;
@@ -60,7 +60,10 @@ impl Proposer {
         in_vain: bool,
     ) {
         let growth_of = |submission: &Submission| growth_bytes(submission.chunk.op_bytes());
-        let mut growth: u64 = submissions.iter().map(growth_of).sum();
+        let (keyspace, stamp) = (&self.state.keyspace, self.state.stamp());
+        let replaced_by = |submission: &Submission| replaced_bytes(submission.chunk.op_bytes(), keyspace, stamp);
+        let written: u64 = submissions.iter().map(growth_of).sum();
+        let mut growth = written - submissions.iter().map(replaced_by).sum::<u64>();
         let room =
             if growth == 0 { Room::Made(self.step(leadership)) } else { self.make_room(leadership, growth).await };
         self.evictor.memory.want(&self.evictor.account, 0);
@@ -80,7 +83,7 @@ impl Proposer {
             }
         };
         // A very large chunk becomes its entry without being copied, but only if it is alone in it.
-        if growth > 2 * CHUNK_BYTES_MAX as u64 {
+        if written > 2 * CHUNK_BYTES_MAX as u64 {
             self.propose_evictions(leadership, std::mem::take(&mut evictions)).await;
         }
         // The victims go first, so that no write of this entry is evicted by it.

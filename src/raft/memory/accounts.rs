@@ -193,9 +193,12 @@ impl MemoryAccounts {
         holders.any(|node| !fits(node.limit_bytes) || node.is_exhausted())
     }
 
+    /// § A replica that is catching up is left out: its size is that of the past, and no eviction now would change it.
     pub fn report(&self) -> Report {
         let mut books = self.books.lock();
-        Report { node: books.nodes(self.limit_bytes(), self.policy()).swap_remove(0), tick: books.tick }
+        let mut node = books.nodes(self.limit_bytes(), self.policy()).swap_remove(0);
+        node.groups.retain(|held| !books.accounts[&held.group].0.is_replaying.load(Relaxed));
+        Report { node, tick: books.tick }
     }
 
     pub fn hear(&self, peer: NodeId, report: Report) {

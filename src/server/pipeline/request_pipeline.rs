@@ -131,9 +131,12 @@ impl Turn<'_, '_> {
             ReplyMode::SkipNext | ReplyMode::SkipThis => 1,
         };
         let end = self.requests.len().min(from + count_max);
+        let mut has_write = false;
         for request in from..end {
             let args = self.requests.get(request, self.bytes);
             let stop = match dispatch(&args, self.shared, self.session, paused) {
+                // A delete ahead of it may make the room.
+                Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => Stop::Bound,
                 Dispatch::Refused { row, error } => {
                     self.stretch.push(request, Task::Refused { row, error });
                     continue;
@@ -143,6 +146,7 @@ impl Turn<'_, '_> {
                     continue;
                 }
                 Dispatch::Keyed(keyed) => {
+                    has_write |= keyed.target.code().is_some();
                     self.stretch.push_keyed(request, keyed, self.shared, self.session);
                     continue;
                 }

@@ -4,8 +4,8 @@
 //! each send a megabyte would take far more than the log can write at once. So a connection reserves a large request's
 //! bytes before it reads them, and meanwhile they wait in the socket.
 //!
-//! § A reservation lapses after `HOLD_MAX`: a client that sends slowly, or whose group has no quorum, must not stop the
-//! large requests of others.
+//! § A reservation lapses after `HOLD_MAX`, and nobody waits for one longer than `WAIT_MAX`: clients that send slowly,
+//! or whose group has no quorum, must not stop the large requests of others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ pub const LARGE_BYTES_MIN: usize = 128 << 10;
 /// Enough to keep the entries of several groups in flight. A larger request waits until it is alone.
 const RESERVED_BYTES_MAX: u32 = 12 << 20;
 const HOLD_MAX: Duration = Duration::from_millis(500);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct LargeRequests {
@@ -49,14 +50,16 @@ impl LargeRequests {
     pub async fn reserve(&self, bytes: usize) -> Reservation<'_> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(RESERVED_BYTES_MAX);
         let mut room = std::pin::pin!(self.free.clone().acquire_many_owned(bytes));
+        let give_up = Instant::now() + WAIT_MAX;
         let permit = loop {
-            match tokio::time::timeout_at(self.end_lapsed(), &mut room).await {
-                Ok(permit) => break permit.expect("the semaphore is never closed"),
-                Err(_) => continue,
+            match tokio::time::timeout_at(self.end_lapsed().min(give_up), &mut room).await {
+                Ok(permit) => break Some(permit.expect("the semaphore is never closed")),
+                Err(_) if Instant::now() >= give_up => break None,
+                Err(_) => (),
             }
         };
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
-        self.held.lock().insert(number, (Instant::now() + HOLD_MAX, permit));
+        self.held.lock().extend(permit.map(|permit| (number, (Instant::now() + HOLD_MAX, permit))));
         Reservation { requests: self, number }
     }
 
@@ -96,5 +99,12 @@ mod tests {
         assert_eq!(began.elapsed(), Duration::ZERO);
         let _third = requests.reserve(LARGE_BYTES_MIN).await;
         assert_eq!(began.elapsed(), HOLD_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_stalled_requests_hold_up_another_for_a_bounded_time() {
+        let (requests, began) = (LargeRequests::default(), Instant::now());
+        let _stalled = futures_util::future::join_all((0..10).map(|_| requests.reserve(usize::MAX))).await;
+        assert_eq!(began.elapsed(), WAIT_MAX);
     }
 }

@@ -67,6 +67,11 @@ fn bitfield_ro(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result
     Ok(())
 }
 
+/// The length of string that a BITFIELD request needs; 0 if it only reads, or is malformed.
+pub fn bitfield_bytes(args: &Args<'_>) -> usize {
+    parse_steps(Argv::of_request(args.behind(1))).ok().and_then(|steps| written_end(&steps)).unwrap_or(0)
+}
+
 fn bitfield_access(args: &Args<'_>) -> Access {
     let only_reads = parse_steps(Argv::of_request(args.behind(1))).is_ok_and(|steps| written_end(&steps).is_none());
     if only_reads { Access::Read } else { Access::Update }

@@ -9,6 +9,8 @@ mod single;
 
 use crate::command::spec::Family;
 
+pub use bitfield::bitfield_bytes;
+
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),
     blocks: &[single::commands, search::commands, bitop::commands, bitfield::commands],
