@@ -5,9 +5,13 @@
 
 use std::io;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
+
+/// Memory that a blocking thread allocated and another thread freed stays resident until the blocking thread ends.
+const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct Workers {
@@ -19,7 +23,8 @@ impl Workers {
     pub fn start(count: usize) -> io::Result<Self> {
         let mut workers = Self { handles: Vec::new(), threads: Vec::new() };
         for index in 0..count.max(1) {
-            let runtime = Builder::new_current_thread().enable_all().build()?;
+            let runtime =
+                Builder::new_current_thread().enable_all().thread_keep_alive(BLOCKING_THREAD_IDLE_MAX).build()?;
             workers.handles.push(runtime.handle().clone());
             let (stop, stopped) = oneshot::channel::<()>();
             let run = move || {

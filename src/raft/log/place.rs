@@ -81,11 +81,25 @@ impl Found {
     /// Blocks where the entry is on disk. § What does not read back as it was written is an error that stops the node: a follower, or apply,
     /// would otherwise be given another entry than the one that was agreed.
     pub fn read(self) -> io::Result<Entry> {
+        let buffer = self.buffer();
+        self.read_into(buffer)
+    }
+
+    /// The memory that [`Self::read_into`] needs.
+    pub fn buffer(&self) -> Vec<u8> {
+        match self {
+            Self::Here(_) => Vec::new(),
+            Self::Away { length, .. } => Vec::with_capacity(*length),
+        }
+    }
+
+    /// Like [`Self::read`], with memory that another thread may have allocated.
+    pub fn read_into(self, mut bytes: Vec<u8>) -> io::Result<Entry> {
         let (log_id, length, place) = match self {
             Self::Here(entry) => return Ok(entry),
             Self::Away { log_id, length, place } => (log_id, length, place),
         };
-        let mut bytes = vec![0; length];
+        bytes.resize(length, 0);
         let mut rest = &mut bytes[..];
         for piece in place.pieces() {
             let (into, after) = rest.split_at_mut(piece.length as usize);

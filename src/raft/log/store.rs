@@ -204,11 +204,13 @@ fn within(entries: impl Iterator<Item = Found>) -> Vec<Found> {
 }
 
 async fn read(found: Vec<Found>) -> io::Result<Vec<Entry>> {
-    let read = |found: Vec<Found>| found.into_iter().map(Found::read).collect();
     if found.iter().all(Found::is_here) {
-        return read(found);
+        return found.into_iter().map(Found::read).collect();
     }
-    blocking(move || read(found)).await?
+    // Allocated on this thread, which frees them. Freed memory returns to the heap of the thread that allocated it, and
+    // an idle blocking thread does not give it back: a replay of the log would leave hundreds of megabytes there.
+    let buffers: Vec<Vec<u8>> = found.iter().map(Found::buffer).collect();
+    blocking(move || found.into_iter().zip(buffers).map(|(found, buffer)| found.read_into(buffer)).collect()).await?
 }
 
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
