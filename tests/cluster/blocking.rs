@@ -85,6 +85,19 @@ fn a_wait_ends_by_its_timeout_by_client_unblock_or_with_its_client() {
     assert_eq!((say(node, "RPUSH q kept"), say(node, "LLEN q")), ("1".into(), "1".into()));
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_waiter_that_closes_behind_unread_requests_takes_no_element() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    let [mut waiter] = block_all(node, ["BLPOP q 0"]);
+    waiter.send(&["PING"]).unwrap();
+    std::thread::sleep(Duration::from_millis(20));
+    drop(waiter);
+    std::thread::sleep(Duration::from_millis(100));
+    assert_eq!((say(node, "RPUSH q kept"), say(node, "LLEN q")), ("1".into(), "1".into()));
+}
+
 #[test]
 fn a_waiter_is_not_closed_for_being_idle() {
     let cluster = Cluster::start(1, &["--timeout", "1"]);

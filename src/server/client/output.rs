@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use tokio::io::Interest;
@@ -26,7 +25,6 @@ const PART_BYTES: usize = 256 << 10;
 const SMALL_PART_BYTES: usize = 16 << 10;
 /// A reply buffer larger than this is given back after use. Buffers double as they grow.
 const KEPT_BYTES_MAX: usize = 128 << 10;
-const HANG_UP_LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub struct Output<'a> {
@@ -234,13 +232,24 @@ pub fn whole_reply_bytes_max(shared: &Shared) -> usize {
     left.min(shared.parameters.tunables().client_output_limit).max(SMALL_BYTES)
 }
 
-/// Ends when the client has closed its side. Requests that were not read yet keep a socket readable, so it is looked at now and then.
+/// Ends when the client has closed its side.
+///
+/// Requests that were not read yet keep a socket readable. A wait for priority data, which is never registered, ends only
+/// on the close. § So a closed waiter leaves its queue before it can take an element.
+#[cfg(target_os = "linux")]
 pub async fn hung_up(stream: &WriteHalf<'_>) {
+    let _closed_or_failed = stream.ready(Interest::PRIORITY).await;
+}
+
+/// Ends when the client has closed its side. Requests that were not read yet keep a socket readable, so it is polled.
+#[cfg(not(target_os = "linux"))]
+pub async fn hung_up(stream: &WriteHalf<'_>) {
+    const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
     while let Ok(ready) = stream.ready(Interest::READABLE).await {
         if ready.is_read_closed() {
             return;
         }
-        tokio::time::sleep(HANG_UP_LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
