@@ -188,7 +188,10 @@ fn target_of(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Result<Targ
     if !shared.has_single_group() {
         return Err(refusal);
     }
-    Ok(Target { row, key_slot: command::key_slots_of(row, args)?[0], is_joint: true })
+    let key_slots = command::key_slots_of(row, args)?;
+    // A redirect names the slot of the first key, which is the one that the client routed by.
+    let key_slot = command::keys_of(row, args).next().map_or(key_slots[0], KeySlot::of_key);
+    Ok(Target { row, key_slot, is_joint: true })
 }
 
 /// Whether the request may wait. XREAD and XREADGROUP do so only with BLOCK.

@@ -42,6 +42,8 @@ pub struct Turn<'a, 'o> {
 enum Stop {
     /// The turn's end, or the stretch's bound.
     Bound,
+    /// The last request was a read that may look up many keys, so the worker's other tasks go next.
+    Yield,
     Alone {
         row: &'static Row,
         command: NodeCommand,
@@ -72,6 +74,7 @@ impl Turn<'_, '_> {
             if answered == collected {
                 match stop {
                     Stop::Bound => (),
+                    Stop::Yield => tokio::task::yield_now().await,
                     Stop::Alone { row, command } => {
                         if self.run_alone(next, row, command).await == Flow::Close {
                             return Ok(Flow::Close);
@@ -147,7 +150,11 @@ impl Turn<'_, '_> {
                 }
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
+                    let is_costly = keyed.target.row.check_reach.is_some() && keyed.target.code().is_none();
                     self.stretch.push_keyed(request, keyed, self.shared, self.session);
+                    if is_costly {
+                        return (Stop::Yield, request + 1 - from);
+                    }
                     continue;
                 }
                 Dispatch::Alone { row, command } => Stop::Alone { row, command },
