@@ -34,7 +34,7 @@ fn options_are_read_in_any_order_and_case() {
         let expected = ScanOptions {
             cursor: 17,
             count: 5,
-            filter: KeyFilter { database: 0, pattern: Some(b"a*"), type_name: Some(b"string") },
+            filter: KeyFilter { database: 0, pattern: Some(b"a*"), type_name: Some(b"String") },
         };
         assert_eq!(options, expected);
     });
