@@ -1,7 +1,7 @@
 """Peak resident size of nodes under `maxmemory`, and how much memory a node gives back.
 
-Write scenarios: three nodes take ten times `maxmemory` in SETs of new keys from many pipelined clients. Each node's peak
-resident size (VmHWM) is compared with 1.15 x maxmemory + 100 MB. Sizes are in units of 2^20 bytes, as in `200mb`.
+Write scenarios: three nodes take ten times `maxmemory` in SETs of new keys from many pipelined clients. Each node's
+peak resident size (VmHWM) is compared with 1.15 x maxmemory + 100 MB. Sizes are in units of 2^20 bytes, as in `200mb`.
 
 The other scenarios measure empty nodes, the resident size after most keys are deleted, flushed or expired, and SET
 throughput with and without eviction. The exit status is 1 if a node passes its bound, or a client sees an error.
@@ -209,7 +209,8 @@ class Load:
             if not is_done():
                 self.refresh()
 
-    def write(self, connection: socket.socket, pipelines: list[list[bytes]], size: int, is_done: Callable[[], bool]) -> None:
+    def write(self, connection: socket.socket, pipelines: list[list[bytes]], size: int,
+              is_done: Callable[[], bool]) -> None:
         """Returns at the first reply that is not OK."""
         for parts in itertools.cycle(pipelines):
             count = len(parts) - 1
@@ -310,7 +311,8 @@ def empty_scenario(options: Options, name: str) -> bool:
             time.sleep(2)
             sizes.append(max(node.resident() for node in nodes))
     passed = max(sizes) <= EMPTY_BYTES_MAX
-    print(f"{name:14} {sizes[0] / MB:.1f} MB alone, {sizes[1] / MB:.1f} MB as one of three{'' if passed else '  FAILED'}")
+    verdict = "" if passed else "  FAILED"
+    print(f"{name:14} {sizes[0] / MB:.1f} MB alone, {sizes[1] / MB:.1f} MB as one of three{verdict}")
     return passed
 
 
