@@ -11,8 +11,8 @@ const INTRODUCTION: &str = "\
 <!-- Generated from the command table: KVORUM_UPDATE_DOCS=1 cargo test --test main command_docs -->
 
 These are all the commands that Kvorum knows; any other gets Redis's unknown-command error. Replies are Redis's, apart
-from the differences in [compatibility.md](compatibility.md). The keys of one command must share a key slot: give them
-a common hash tag, as in `{user:1}:name`.
+from the differences in [compatibility.md](compatibility.md). In a cluster with several groups, the keys of one command
+must share a key slot: give them a common hash tag, as in `{user:1}:name`.
 
 In the syntax, `[a]` is optional, `a | b` is a choice, and `a...` is one or more. *Since* is the Kvorum release that
 added the command.
