@@ -4,8 +4,8 @@
 //! each send a megabyte would take far more than the log can write at once. So a connection reserves a large request's
 //! bytes before it reads them, and meanwhile they wait in the socket.
 //!
-//! § A reservation lapses after `HOLD_MAX`, and nobody waits for one longer than `WAIT_MAX`: clients that send slowly,
-//! or whose group has no quorum, must not stop the large requests of others.
+//! § A reservation lapses after `HOLD_MAX`, and a request goes ahead without one when none has finished for
+//! `STALL_MAX`: clients that send slowly, or whose group has no quorum, must not stop the large requests of others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub const LARGE_BYTES_MIN: usize = 128 << 10;
 /// Enough to keep the entries of several groups in flight. A larger request waits until it is alone.
 const RESERVED_BYTES_MAX: u32 = 12 << 20;
 const HOLD_MAX: Duration = Duration::from_millis(500);
-const WAIT_MAX: Duration = Duration::from_secs(1);
+const STALL_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct LargeRequests {
@@ -29,6 +29,7 @@ pub struct LargeRequests {
     /// By number, so the oldest comes first.
     held: Mutex<BTreeMap<u64, (Instant, OwnedSemaphorePermit)>>,
     numbers: AtomicU64,
+    last_finished: Mutex<Instant>,
 }
 
 /// Ends when it is dropped.
@@ -41,7 +42,7 @@ pub struct Reservation<'a> {
 impl Default for LargeRequests {
     fn default() -> Self {
         let free = Arc::new(Semaphore::new(RESERVED_BYTES_MAX as usize));
-        Self { free, held: Mutex::default(), numbers: AtomicU64::new(0) }
+        Self { free, held: Mutex::default(), numbers: AtomicU64::new(0), last_finished: Mutex::new(Instant::now()) }
     }
 }
 
@@ -50,11 +51,13 @@ impl LargeRequests {
     pub async fn reserve(&self, bytes: usize) -> Reservation<'_> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(RESERVED_BYTES_MAX);
         let mut room = std::pin::pin!(self.free.clone().acquire_many_owned(bytes));
-        let give_up = Instant::now() + WAIT_MAX;
+        let began = Instant::now();
+        let give_up = || began.max(*self.last_finished.lock()) + STALL_MAX;
         let permit = loop {
-            match tokio::time::timeout_at(self.end_lapsed().min(give_up), &mut room).await {
+            let deadline = self.end_lapsed().min(give_up());
+            match tokio::time::timeout_at(deadline, &mut room).await {
                 Ok(permit) => break Some(permit.expect("the semaphore is never closed")),
-                Err(_) if Instant::now() >= give_up => break None,
+                Err(_) if Instant::now() >= give_up() => break None,
                 Err(_) => (),
             }
         };
@@ -79,6 +82,7 @@ impl LargeRequests {
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         self.requests.held.lock().remove(&self.number);
+        *self.requests.last_finished.lock() = Instant::now();
     }
 }
 
@@ -105,6 +109,17 @@ mod tests {
     async fn many_stalled_requests_hold_up_another_for_a_bounded_time() {
         let (requests, began) = (LargeRequests::default(), Instant::now());
         let _stalled = futures_util::future::join_all((0..10).map(|_| requests.reserve(usize::MAX))).await;
-        assert_eq!(began.elapsed(), WAIT_MAX);
+        assert_eq!(began.elapsed(), STALL_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_keep_their_turns_while_others_finish() {
+        let (requests, began) = (LargeRequests::default(), Instant::now());
+        let send = async || {
+            let _reservation = requests.reserve(usize::MAX).await;
+            tokio::time::sleep(HOLD_MAX / 2).await;
+        };
+        futures_util::future::join_all((0..20).map(|_| send())).await;
+        assert_eq!(began.elapsed(), HOLD_MAX * 10);
     }
 }
