@@ -31,9 +31,10 @@ const CASES: &[Cases] = &[
         "GEORADIUSBYMEMBER $key $name $length $store $option?",
     ])
     .compared(without_disputed_errors),
+    // The distances are deleted at once, because the keys' contents are compared without rounding.
     Cases::new(&[
-        "DEL {t}far ; GEOSEARCHSTORE {t}far $key FROMLONLAT $point $shape STOREDIST ; ZRANGE {t}far 0 -1 WITHSCORES",
-        "DEL {t}far ; GEORADIUS $key $point $length $store? STOREDIST {t}far ; ZRANGE {t}far 0 -1 WITHSCORES",
+        "GEOSEARCHSTORE {t}far $key FROMLONLAT $point $shape STOREDIST ; ZRANGE {t}far 0 -1 WITHSCORES ; DEL {t}far",
+        "GEORADIUS $key $point $length $store? STOREDIST {t}far ; ZRANGE {t}far 0 -1 WITHSCORES ; DEL {t}far",
     ])
     .compared(rounded),
 ];
