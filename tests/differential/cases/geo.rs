@@ -5,7 +5,7 @@ use crate::differential::reply::{Reply, exact};
 
 pub const FAMILY: Family = Family {
     pools: POOLS,
-    contents: &[("string", "GET $same", exact), ("zset", "ZRANGE $same 0 -1 WITHSCORES", exact)],
+    contents: &[("string", "GET $same", exact), ("zset", "ZRANGE $same 0 -1 WITHSCORES", rounded)],
     ..Family::new("geo", CASES)
 };
 
@@ -31,7 +31,6 @@ const CASES: &[Cases] = &[
         "GEORADIUSBYMEMBER $key $name $length $store $option?",
     ])
     .compared(without_disputed_errors),
-    // The distances are deleted at once, because the keys' contents are compared without rounding.
     Cases::new(&[
         "GEOSEARCHSTORE {t}far $key FROMLONLAT $point $shape STOREDIST ; ZRANGE {t}far 0 -1 WITHSCORES ; DEL {t}far",
         "GEORADIUS $key $point $length $store? STOREDIST {t}far ; ZRANGE {t}far 0 -1 WITHSCORES ; DEL {t}far",
@@ -72,9 +71,11 @@ fn without_disputed_errors(reply: &mut Reply) {
     }
 }
 
-/// The last digits of a stored distance depend on the oracle's C library.
+/// The last digits of a stored distance depend on the oracle's C library. Positions are integers, and stay exact.
 fn rounded(reply: &mut Reply) {
-    if let Ok(distance) = String::from_utf8_lossy(&reply.text).parse::<f64>() {
+    if let Ok(distance) = String::from_utf8_lossy(&reply.text).parse::<f64>()
+        && distance.fract() != 0.0
+    {
         reply.text = format!("{distance:.6e}").into_bytes();
     }
     reply.items.iter_mut().for_each(rounded);
