@@ -173,6 +173,13 @@ pub struct Config {
     #[arg(long, default_value_t = 5, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=64),
           help_heading = "Limits")]
     pub maxmemory_samples: u32,
+    /// Stop a script or function that runs longer than this. None of its writes are kept.
+    #[arg(long, default_value_t = 5000, value_name = "MS", value_parser = value_parser!(u32).range(1..=3_600_000),
+          help_heading = "Limits")]
+    pub script_time_limit_ms: u32,
+    /// Stop a script or function that takes more memory than this. None of its writes are kept.
+    #[arg(long, default_value = "256mb", value_name = "SIZE", help_heading = "Limits")]
+    pub script_memory_limit: ByteSize,
     /// Number of worker threads; 0 means one per two cores, up to 16.
     #[arg(long, default_value_t = 0, value_name = "COUNT", value_parser = value_parser!(u32).range(0..=256),
           help_heading = "Limits")]
@@ -473,6 +480,7 @@ impl Config {
             ("proto-max-bulk-len", self.proto_max_bulk_len, MB, 512 * MB),
             ("client-query-buffer-limit", self.client_query_buffer_limit, MB, 1024 * GB),
             ("client-output-limit", self.client_output_limit, MB, 1024 * GB),
+            ("script-memory-limit", self.script_memory_limit, MB, 64 * GB),
         ];
         for (name, size, min, max) in bounds {
             if size.0 < min || size.0 > max {

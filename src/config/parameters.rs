@@ -189,6 +189,12 @@ pub(super) static PARAMETERS: &[Parameter] = &[
         }),
         Change::Allowed,
     ),
+    live("script-time-limit-ms", Kind::Integer { min: 1, max: 3_600_000 }, |config| {
+        config.script_time_limit_ms.to_string()
+    }),
+    live("script-memory-limit", Kind::Memory { min: MB, max: MB << 16 }, |config| {
+        config.script_memory_limit.0.to_string()
+    }),
     live("slowlog-log-slower-than", Kind::Integer { min: -1, max: i64::MAX }, |config| {
         config.slowlog_log_slower_than.to_string()
     }),

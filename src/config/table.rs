@@ -42,6 +42,9 @@ pub struct Tunables {
     pub proto_max_bulk_len: usize,
     pub client_query_buffer_limit: usize,
     pub client_output_limit: usize,
+    pub script_time_limit_ms: u64,
+    /// In bytes.
+    pub script_memory_limit: usize,
     /// Negative is off, 0 is every command.
     pub slowlog_log_slower_than_us: i64,
     pub slowlog_max_len: usize,
@@ -350,6 +353,8 @@ impl Tunables {
             proto_max_bulk_len: number(values, "proto-max-bulk-len"),
             client_query_buffer_limit: number(values, "client-query-buffer-limit"),
             client_output_limit: number(values, "client-output-limit"),
+            script_time_limit_ms: number(values, "script-time-limit-ms"),
+            script_memory_limit: number(values, "script-memory-limit"),
             slowlog_log_slower_than_us: number(values, "slowlog-log-slower-than"),
             slowlog_max_len: number(values, "slowlog-max-len"),
             latency_monitor_threshold_ms: number(values, "latency-monitor-threshold"),

@@ -271,6 +271,7 @@ impl Declaration {
             | Category::Bitmap
             | Category::Connection
             | Category::Set
+            | Category::Scripting
             | Category::SortedSet
             | Category::List
             | Category::Hash

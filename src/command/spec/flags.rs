@@ -19,6 +19,8 @@ pub enum Flag {
     AllowBusy,
     /// `Row::keys` does not find all keys; the key specifications do.
     MovableKeys,
+    /// The command has key specifications, but a request may name no key.
+    NoMandatoryKeys,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +35,7 @@ pub enum Category {
     Dangerous,
     Admin,
     Connection,
+    Scripting,
     Bitmap,
     Set,
     SortedSet,
@@ -58,6 +61,10 @@ pub enum Tip {
     SpecialRoute,
     /// The merged reply is a success if all replies are.
     AllOk,
+    /// The merged reply is a success if any reply is.
+    OneOk,
+    /// An element of the merged reply is 1 if it is 1 in all replies.
+    And,
     Sum,
     Min,
     /// The client needs code of its own to merge the replies.
@@ -84,6 +91,7 @@ impl Flag {
             Self::NoMulti => "no_multi",
             Self::AllowBusy => "allow_busy",
             Self::MovableKeys => "movablekeys",
+            Self::NoMandatoryKeys => "no_mandatory_keys",
         }
     }
 }
@@ -109,6 +117,7 @@ impl Category {
         Self::Blocking,
         Self::Dangerous,
         Self::Connection,
+        Self::Scripting,
     ];
 
     /// As `COMMAND` prints it, with the `@`.
@@ -124,6 +133,7 @@ impl Category {
             Self::Dangerous => "@dangerous",
             Self::Admin => "@admin",
             Self::Connection => "@connection",
+            Self::Scripting => "@scripting",
             Self::Bitmap => "@bitmap",
             Self::Set => "@set",
             Self::SortedSet => "@sortedset",
@@ -147,6 +157,8 @@ impl Tip {
             Self::Split => "request_policy:multi_shard",
             Self::SpecialRoute => "request_policy:special",
             Self::AllOk => "response_policy:all_succeeded",
+            Self::OneOk => "response_policy:one_succeeded",
+            Self::And => "response_policy:agg_logical_and",
             Self::Sum => "response_policy:agg_sum",
             Self::Min => "response_policy:agg_min",
             Self::SpecialMerge => "response_policy:special",
