@@ -17,7 +17,9 @@ use crate::keyspace::access::Marks;
 use crate::keyspace::capture::Captures;
 use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::entry::{Entry, Lookup};
+use crate::keyspace::event::Event;
 use crate::keyspace::graveyard::Graveyard;
+use crate::keyspace::journal::Journal;
 use crate::keyspace::prefetch::{prefetch, prefetch_shared};
 use crate::keyspace::record::{Discarded, Record, Traits};
 use crate::keyspace::rope::Patch;
@@ -33,6 +35,7 @@ pub struct Context {
     pub marks: Marks,
     pub graveyard: Graveyard,
     pub captures: Captures,
+    pub journal: Journal,
     /// Some collection has had an element that expires.
     pub has_expiring_elements: AtomicBool,
     /// Reads that found their key, and that did not.
@@ -105,6 +108,7 @@ impl Context {
             marks: Marks::default(),
             graveyard: Graveyard::default(),
             captures: Captures::default(),
+            journal: Journal::default(),
             has_expiring_elements: AtomicBool::new(false),
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
@@ -322,7 +326,7 @@ impl Bucket {
         let index = self.find(hash, key)?;
         let record = self.record(index);
         if record.next_expiry().is_some_and(|at| at <= stamp) {
-            self.remove_due(index, stamp);
+            self.remove_due(index, key, stamp);
             // Sub-tables may have been merged.
             return self.find(hash, key);
         }
@@ -331,15 +335,22 @@ impl Bucket {
     }
 
     #[cold]
-    fn remove_due(&mut self, index: RecordIndex, stamp: Timestamp) {
+    fn remove_due(&mut self, index: RecordIndex, key: &[u8], stamp: Timestamp) {
         if self.record(index).expire_at().is_some_and(|at| at <= stamp) {
             self.remove_at(index);
             self.context.expired.fetch_add(1, Relaxed);
+            self.notify(Event::Expired, key);
         } else {
+            let mut is_emptied = false;
             self.update_collection_at(index, &mut |mut collection| {
                 collection.remove_due(stamp);
+                is_emptied = collection.is_empty();
                 collection
             });
+            self.notify(Event::Hexpired, key);
+            if is_emptied {
+                self.notify(Event::Del, key);
+            }
         }
     }
 
@@ -371,6 +382,9 @@ impl Bucket {
     /// Inserts the record of a key that is being created.
     pub(super) fn insert_new(&mut self, index: RecordIndex, mut record: Record) {
         record.mark = self.context.marks.new_mark(record.hash, record.memory_bytes());
+        if self.context.journal.is_on() {
+            self.record_event(Event::New, record.key());
+        }
         self.insert_at(index, record);
     }
 

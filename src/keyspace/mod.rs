@@ -8,6 +8,7 @@
 //! | `store`, `locked` | the keyspace, its counters, and the ways to lock buckets |
 //! | `bucket*`, `databases`, `table`, `record` | how keys lie in memory, from the outside in |
 //! | `rope`, `tree/`, `collection`, `types/` | long strings; the B+tree; collections as storage and as commands see them |
+//! | `event`, `journal` | what an op has changed, for WATCH, tracking and notifications |
 //! | `export`, `import`, `capture` | snapshots |
 //! | `delta`, `stage` | slot moves |
 //! | `splice`, `restore`, `reader` | what snapshots and moves share |
@@ -30,11 +31,13 @@ mod delta_tests;
 mod dice;
 mod digest;
 mod entry;
+mod event;
 mod eviction;
 mod expiry;
 mod export;
 mod graveyard;
 mod import;
+mod journal;
 mod locked;
 mod prefetch;
 mod reader;
@@ -67,9 +70,11 @@ pub use defragment::DefragmentCursor;
 pub use delta::{Delta, Encoded};
 pub use dice::Dice;
 pub use entry::{AnyValue, Entry, Lookup};
+pub use event::{Event, EventClass};
 pub use eviction::{AccessHint, Eviction, Picker, Policy, Ranking, Victim};
 pub use expiry::DueKey;
 pub use export::BucketExport;
+pub use journal::{Change, JOURNAL_BYTES_MAX, Listening};
 pub use locked::{LockedBuckets, ReadBuckets};
 pub use reader::ImportError;
 pub use record::SHARE_BYTES_MIN;

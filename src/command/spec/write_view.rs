@@ -229,6 +229,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     pub fn swap_databases(&mut self, databases: [u8; 2]) {
         self.has_changed = true;
         self.buckets.iter_mut().for_each(|bucket| bucket.swap_databases(databases));
+        self.buckets.first().record_swap(databases);
     }
 
     /// Deletes the key, and says whether it existed.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::clock::Timestamp;
 use crate::keyspace::access;
 use crate::keyspace::bucket::Bucket;
+use crate::keyspace::event::Event;
 use crate::planted::{self, Bug};
 
 /// What an eviction op says.
@@ -33,5 +34,6 @@ impl Bucket {
         self.context.marks.note_evicted(hash, count, record.memory_bytes());
         self.context.evicted.fetch_add(1, Relaxed);
         self.remove_at(index);
+        self.notify(Event::Evicted, key);
     }
 }

@@ -50,9 +50,13 @@ pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply)
         // § Keys that wait for a move's outcome would survive it: nothing happens, and the empty reply has it tried again.
         OpCode::FLUSH | OpCode::FLUSH_ALL if state.read_slots(|slots| slots.unsettled_count() > 0) => return Ok(()),
         OpCode::FLUSH => {
-            KeySlot::all().for_each(|key_slot| state.keyspace.flush_database(key_slot, op.database, position))
+            KeySlot::all().for_each(|key_slot| state.keyspace.flush_database(key_slot, op.database, position));
+            state.keyspace.record_flush(Some(op.database));
         }
-        OpCode::FLUSH_ALL => KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position)),
+        OpCode::FLUSH_ALL => {
+            KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position));
+            state.keyspace.record_flush(None);
+        }
         other => unreachable!("{other:?} is no group-wide op"),
     }
     reply.ok();
