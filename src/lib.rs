@@ -19,6 +19,7 @@
 //! | 1 | [`keyspace`] | one group's keys and values in memory |
 //! | 1 | [`cluster`] | the topology, the rules for changing it, routing |
 //! | 2 | [`command`] | the command table, each command's function, the op codec, error replies |
+//! | 2 | [`script`] | Lua: the sandbox, the `redis` API, the script cache |
 //! | 3 | [`raft`] | groups, log, snapshots, leases, transport; the only user of openraft |
 //! | 4 | [`rebalance`] | deciding where replicas, leaders and slots belong, and moving them there |
 //! | 5 | [`admin`] | the command line and the HTTP port |
@@ -45,6 +46,7 @@ pub mod protocol;
 pub mod raft;
 pub mod random;
 pub mod rebalance;
+pub mod script;
 pub mod server;
 #[cfg(test)]
 mod simulation;

@@ -19,6 +19,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("keyspace", 1),
     ("cluster", 1),
     ("command", 2),
+    ("script", 2),
     ("raft", 3),
     ("rebalance", 4),
     ("admin", 5),

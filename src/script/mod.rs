@@ -1,0 +1,40 @@
+//! Lua 5.1 for scripts and functions: the script cache, a pool of sandboxed interpreters, and the `redis` API.
+//!
+//! This module knows no command. A script reaches the data only through the [`Host`] that its caller passes to
+//! [`Scripts::run`], and the host decides when a script has run too long.
+//!
+//! | Files | Hold |
+//! |---|---|
+//! | `scripts`, `cache` | the entry points, the pool and the script cache |
+//! | `program`, `shebang`, `register` | scripts, libraries and their flags |
+//! | `interpreter`, `compile` | one Lua state and the programs that it has compiled |
+//! | `bridge`, `failure` | how a running script reaches its host, is stopped, and reports errors |
+//! | `api`, `to_lua`, `to_reply` | `redis.*` and the conversions between RESP and Lua |
+//! | `sandbox`, `strings`, `pattern`, `random` | the globals, and replacements for parts of Lua's standard library |
+//! | `libraries` | `cjson`, `cmsgpack`, `struct` and `bit` |
+
+mod api;
+mod bridge;
+mod cache;
+mod compile;
+mod error;
+mod failure;
+mod host;
+mod interpreter;
+mod libraries;
+mod pattern;
+mod program;
+mod random;
+mod register;
+mod sandbox;
+mod scripts;
+mod shebang;
+mod strings;
+mod to_lua;
+mod to_reply;
+
+pub use cache::Origin;
+pub use error::ScriptError;
+pub use host::{Host, Limits, Permission, Stop};
+pub use program::{Flags, FunctionInfo, Library, Program, Script};
+pub use scripts::{Figures, Scripts};

@@ -1,0 +1,137 @@
+//! A node's script cache and its pool of interpreters. Compiling and running may take long, so callers do both off the
+//! async workers. No lock is held meanwhile.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use crate::protocol::Reply;
+use crate::script::cache::{Cache, Origin};
+use crate::script::compile::{COMPILE_BYTES_MAX, COMPILE_TIME_MAX, SOURCE_BYTES_MAX};
+use crate::script::error::ScriptError;
+use crate::script::host::{Host, Limits, PollOnly, Stop};
+use crate::script::interpreter::Interpreter;
+use crate::script::program::{Library, Program, Script, Sha, sha_of};
+
+/// Interpreters that are kept between runs. A run that finds none makes its own.
+const IDLE_INTERPRETERS_MAX: usize = 16;
+
+#[derive(Default)]
+pub struct Scripts {
+    cache: Mutex<Cache>,
+    idle: Mutex<Vec<Interpreter>>,
+    flush_count: AtomicU64,
+}
+
+/// What INFO reports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Figures {
+    pub script_count: usize,
+    /// Bytes of the script cache.
+    pub script_bytes: usize,
+    /// Scripts evicted since the node started.
+    pub evicted_count: u64,
+    /// Heap bytes of the interpreters that are not running.
+    pub lua_bytes: usize,
+}
+
+impl Scripts {
+    /// Checks that `source` compiles, and caches it. Quick if it is cached already.
+    pub fn load(&self, source: &[u8], origin: Origin) -> Result<Arc<Script>, ScriptError> {
+        if source.len() > SOURCE_BYTES_MAX {
+            return Err(ScriptError::SourceTooLarge);
+        }
+        let sha = sha_of(source);
+        if let Some(script) = self.cache.lock().get(&sha, origin) {
+            return Ok(script);
+        }
+        let script = Arc::new(Script::new(source, sha)?);
+        let start = Instant::now();
+        let mut poll = || if start.elapsed() > COMPILE_TIME_MAX { Err(Stop::TimeLimit) } else { Ok(()) };
+        let limits = Limits { memory_bytes: COMPILE_BYTES_MAX };
+        match self.with_interpreter(|interpreter| interpreter.load_script(&script, limits, &mut PollOnly(&mut poll))) {
+            Ok(()) => self.cache.lock().insert(sha, script, origin),
+            Err(ScriptError::Stopped(Stop::TimeLimit)) => Err(ScriptError::CompileTimeout),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The cached script with this SHA-1, given in either case.
+    pub fn get(&self, sha: &[u8]) -> Option<Arc<Script>> {
+        let mut sha = Sha::try_from(sha).ok()?;
+        sha.make_ascii_lowercase();
+        self.cache.lock().get(&sha, Origin::Eval)
+    }
+
+    /// Empties the script cache. Each interpreter frees its compiled copies when it is next used.
+    pub fn flush(&self) {
+        let flushed = self.cache.lock().flush();
+        drop(flushed);
+        self.flush_count.fetch_add(1, Ordering::Release);
+    }
+
+    pub fn figures(&self) -> Figures {
+        let lua_bytes = self.idle.lock().iter().map(Interpreter::heap_bytes).sum();
+        let cache = self.cache.lock();
+        Figures {
+            script_count: cache.count(),
+            script_bytes: cache.bytes(),
+            evicted_count: cache.evicted_count(),
+            lua_bytes,
+        }
+    }
+
+    /// Runs a library's code to learn its functions. The caller keeps the library; once the caller drops it, the
+    /// interpreters forget it too.
+    pub fn load_library(
+        &self,
+        source: &[u8],
+        limits: Limits,
+        poll: &mut dyn FnMut() -> Result<(), Stop>,
+    ) -> Result<Arc<Library>, ScriptError> {
+        if source.len() > SOURCE_BYTES_MAX {
+            return Err(ScriptError::SourceTooLarge);
+        }
+        match self.with_interpreter(|interpreter| interpreter.load_library(source, limits, &mut PollOnly(poll))) {
+            Err(ScriptError::Stopped(Stop::TimeLimit)) => Err(ScriptError::LoadTimeout),
+            outcome => outcome,
+        }
+    }
+
+    /// Appends exactly one reply, which may be the script's error, or none if the script is stopped.
+    pub fn run(
+        &self,
+        program: &Program,
+        keys: &[&[u8]],
+        args: &[&[u8]],
+        limits: Limits,
+        host: &mut dyn Host,
+        reply: &mut Reply,
+    ) -> Result<(), Stop> {
+        let start = reply.len();
+        let outcome = self.with_interpreter(|interpreter| interpreter.run(program, [keys, args], limits, host, reply));
+        let Err(error) = outcome else { return Ok(()) };
+        reply.truncate(start);
+        if let ScriptError::Stopped(stop) = error {
+            return Err(stop);
+        }
+        error.reply(reply);
+        Ok(())
+    }
+
+    fn with_interpreter<T>(&self, work: impl FnOnce(&mut Interpreter) -> T) -> T {
+        let pooled = self.idle.lock().pop();
+        let mut interpreter = pooled.unwrap_or_else(Interpreter::new);
+        interpreter.note_flushes(self.flush_count.load(Ordering::Acquire));
+        let outcome = work(&mut interpreter);
+        if interpreter.make_reusable() {
+            let mut idle = self.idle.lock();
+            if idle.len() < IDLE_INTERPRETERS_MAX {
+                idle.push(interpreter);
+            }
+        }
+        outcome
+    }
+}

@@ -1,0 +1,126 @@
+//! A script's result as the reply to its client. Tables are read raw, so none of the script's code runs here. Hot path.
+
+use mlua::{Table, Value};
+
+use crate::protocol::{Protocol, REPLY_BYTES_MAX, Reply};
+use crate::script::bridge::{BYTES_PER_WORK, Bridge};
+use crate::script::failure::bounded_text;
+use crate::script::host::Stop;
+
+/// Nesting of a script's reply. A table that lies deeper becomes an error element, as in Redis.
+pub const DEPTH_MAX: usize = 256;
+
+pub fn write(bridge: &Bridge, value: &Value, reply: &mut Reply) -> mlua::Result<()> {
+    Writer { bridge, start: reply.len(), reply }.value(value, 0)
+}
+
+struct Writer<'a> {
+    bridge: &'a Bridge,
+    reply: &'a mut Reply,
+    /// Where this reply begins in `reply`.
+    start: usize,
+}
+
+impl Writer<'_> {
+    fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
+        self.charge(0)?;
+        match value {
+            Value::String(text) => {
+                let text = text.as_bytes();
+                self.charge(text.len())?;
+                self.reply.bulk(&text);
+            }
+            Value::Integer(number) => self.reply.integer(*number),
+            // Redis on x86-64 gives the least integer for NaN and for every number that is out of range.
+            Value::Number(number) if number.abs() < i64::MAX as f64 => self.reply.integer(*number as i64),
+            Value::Number(_) => self.reply.integer(i64::MIN),
+            Value::Boolean(value) if self.bridge.protocol() == Protocol::Resp3 => self.reply.boolean(*value),
+            Value::Boolean(true) => self.reply.integer(1),
+            Value::Table(_) if depth >= DEPTH_MAX => self.reply.error("ERR reached lua stack limit"),
+            Value::Table(table) => self.table(table, depth + 1)?,
+            _ => self.reply.null(),
+        }
+        Ok(())
+    }
+
+    /// § A small heap can describe a huge reply, because tables can share or contain each other.
+    fn charge(&self, bytes: usize) -> mlua::Result<()> {
+        let total = self.reply.len() - self.start + bytes;
+        if total > REPLY_BYTES_MAX {
+            return Err(self.bridge.stop(Stop::MemoryLimit));
+        }
+        self.bridge.check_buffer(total)?;
+        self.bridge.spend(4 + bytes / BYTES_PER_WORK)
+    }
+
+    fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+        if self.scalar(table)? {
+            return Ok(());
+        }
+        if let Value::Table(map) = table.raw_get("map")? {
+            self.reply.map(self.entry_count(&map)?);
+            return map.for_each(|key, value| self.value(&key, depth).and_then(|()| self.value(&value, depth)));
+        }
+        if let Value::Table(set) = table.raw_get("set")? {
+            self.reply.set(self.entry_count(&set)?);
+            return set.for_each(|key, _: Value| self.value(&key, depth));
+        }
+        // An array ends at its first nil.
+        let count = table.sequence_values::<Value>().count();
+        self.reply.array(count);
+        (1..=count).try_for_each(|index| self.value(&table.raw_get(index)?, depth))
+    }
+
+    fn entry_count(&self, table: &Table) -> mlua::Result<usize> {
+        let mut count = 0;
+        table.for_each(|_: Value, _: Value| {
+            count += 1;
+            Ok(())
+        })?;
+        Ok(count)
+    }
+
+    /// Writes a table that stands for a single value, such as `{ok = "OK"}`. False if `table` is none of those.
+    fn scalar(&mut self, table: &Table) -> mlua::Result<bool> {
+        if let Value::String(text) = table.raw_get("err")? {
+            self.reply.error(&bounded_text(&text.as_bytes()));
+        } else if let Value::String(text) = table.raw_get("ok")? {
+            self.line(b"+", &text.as_bytes())?;
+        } else if let Some(number) = number(&table.raw_get("double")?) {
+            self.reply.double(number);
+        } else if let Value::String(digits) = table.raw_get("big_number")? {
+            let digits = digits.as_bytes();
+            match self.reply.protocol() {
+                Protocol::Resp2 => self.line(format!("${}\r\n", digits.len()).as_bytes(), &digits)?,
+                Protocol::Resp3 => self.line(b"(", &digits)?,
+            }
+        } else if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
+            && let Value::String(format) = verbatim.raw_get("format")?
+            && let Value::String(text) = verbatim.raw_get("string")?
+        {
+            let (format, text) = (format.as_bytes(), text.as_bytes());
+            let letter = |index| format.get(index).copied().filter(u8::is_ascii_graphic).map_or(' ', char::from);
+            self.charge(text.len())?;
+            self.reply.verbatim(&(0..3).map(letter).collect::<String>(), &text);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// § Line breaks in `text` become spaces, so that a script cannot forge a second reply.
+    fn line(&mut self, header: &[u8], text: &[u8]) -> mlua::Result<()> {
+        self.charge(text.len())?;
+        self.reply.append_raw(header);
+        for (index, part) in text.split(|byte| matches!(byte, b'\r' | b'\n')).enumerate() {
+            self.reply.append_raw(if index == 0 { b"" } else { b" " });
+            self.reply.append_raw(part);
+        }
+        self.reply.append_raw(b"\r\n");
+        Ok(())
+    }
+}
+
+fn number(value: &Value) -> Option<f64> {
+    value.as_number().or_else(|| value.as_integer().map(|integer| integer as f64))
+}
