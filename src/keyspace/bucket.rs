@@ -209,6 +209,9 @@ impl Bucket {
         let found = self.find_live(self.hash(key), key, stamp);
         let counter = if found.is_ok() { &self.context.hits } else { &self.context.misses };
         counter.fetch_add(1, Relaxed);
+        if found.is_err() {
+            self.notify(Event::KeyMiss, key);
+        }
         Some(Entry::new(self.record(found.ok()?), self))
     }
 

@@ -83,10 +83,15 @@ impl Keyspace {
 }
 
 impl Bucket {
+    #[inline]
+    pub fn is_journal_on(&self) -> bool {
+        self.context.journal.is_on()
+    }
+
     /// Records an event on a key of this database.
     #[inline]
     pub fn notify(&self, event: Event, key: &[u8]) {
-        if self.context.journal.is_on() {
+        if self.is_journal_on() {
             self.record_event(event, key);
         }
     }

@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::stored_value;
-use crate::keyspace::{Bucket, Entry, Patch, Value};
+use crate::keyspace::{Bucket, Entry, Event, Patch, Value};
 use crate::protocol::{ArgRange, Args, Reply};
 use crate::slot::{KEY_SLOT_COUNT, KeySlot};
 
@@ -163,6 +163,31 @@ impl Apply<'_> {
     /// Like [`Self::read`], with the check of [`Self::string`].
     pub fn read_string(&mut self, key: &[u8], reply: &Reply) -> Result<Option<Entry<'_>>, WireError> {
         only_string(self.read(key, reply))
+    }
+
+    /// Deletes the key with the event `del`, and says whether it existed.
+    pub fn delete(&mut self, key: &[u8]) -> bool {
+        let existed = self.bucket.remove(key, self.stamp);
+        if existed {
+            self.bucket.notify(Event::Del, key);
+        }
+        existed
+    }
+
+    /// Gives an existing key an expire time. A time that has passed deletes the key.
+    pub fn expire(&mut self, key: &[u8], at: Timestamp) {
+        if at <= self.stamp {
+            self.delete(key);
+        } else {
+            self.bucket.set_expire(key, Some(at));
+            self.bucket.notify(Event::Expire, key);
+        }
+    }
+
+    /// Removes the expire time of a key that has one.
+    pub fn persist(&mut self, key: &[u8]) {
+        self.bucket.set_expire(key, None);
+        self.bucket.notify(Event::Persist, key);
     }
 
     /// `bytes` to be written at `offset`. Panics if a large one was prepared for another place.

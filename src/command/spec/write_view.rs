@@ -4,6 +4,9 @@
 //! access marks, the limit on a string's length, and moving long work out of the bucket's lock.
 //!
 //! § A command's function is deterministic, and checks everything before its first change: there is no rollback.
+//!
+//! § A function that changes a key says so with [`DbMut::notify`], or uses a method that takes the event. WATCH and
+//! client-side caches rely on that. The view adds `new`, `expired`, and the `del` of an emptied collection.
 
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
@@ -11,7 +14,9 @@ use crate::command::spec::codec::STRING_BYTES_MAX;
 use crate::command::spec::job::{LOCKED_BYTES_MAX, WORK_PER_BODY_BYTE};
 use crate::command::spec::read_view::string_of;
 use crate::command::spec::wait::Wait;
-use crate::keyspace::{AnyValue, Collection, CollectionType, Dice, Entry, LockedBuckets, Patch, Position, Value};
+use crate::keyspace::{
+    AnyValue, Collection, CollectionType, Dice, Entry, Event, LockedBuckets, Patch, Position, Value,
+};
 use crate::protocol::Reply;
 
 /// An op's buckets under their write locks, at the entry's stamp. § A key that is due at the stamp counts as absent.
@@ -24,6 +29,8 @@ pub struct DbMut<'a, 'lock> {
     /// The work that the op's own size suggests.
     op_bytes: usize,
     has_changed: bool,
+    /// The last update removed its collection's last element, and `del` has not been recorded yet.
+    has_emptied: bool,
     wait: Option<Box<Wait>>,
     /// Work done by [`Self::compute`] since the lock was last taken.
     locked_bytes: usize,
@@ -48,6 +55,17 @@ pub enum Expiry {
     Keep,
 }
 
+/// What storing a value did to its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stored {
+    Created,
+    Replaced,
+    /// The value was an empty collection or had expired already, so the key was deleted.
+    Deleted,
+    /// The same, and there was no key.
+    Nothing,
+}
+
 impl<'a, 'lock> DbMut<'a, 'lock> {
     pub fn new(buckets: &'a mut LockedBuckets<'lock>, occasion: Occasion) -> Self {
         let Occasion { database, position, stamp, body_bytes } = occasion;
@@ -59,6 +77,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             stamp,
             op_bytes,
             has_changed: false,
+            has_emptied: false,
             wait: None,
             locked_bytes: 0,
             computed_bytes: 0,
@@ -100,9 +119,19 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             Expiry::Keep => self.entry(key).and_then(|entry| entry.expire_at()),
         };
         if expire_at.is_some_and(|at| at <= self.stamp) {
-            self.remove(key);
+            self.delete(key);
         } else {
             self.buckets.of(key, self.database).replace(key, value, expire_at, self.stamp);
+        }
+    }
+
+    /// [`Self::set_string`] with the events of SET.
+    pub fn set(&mut self, key: &[u8], value: Value<'_>, expiry: Expiry) {
+        self.set_string(key, value, expiry);
+        match expiry {
+            Expiry::At(at) if at <= self.stamp => (),
+            Expiry::At(_) => [Event::Set, Event::Expire].into_iter().for_each(|event| self.notify(event, key)),
+            Expiry::Never | Expiry::Keep => self.notify(Event::Set, key),
         }
     }
 
@@ -165,13 +194,14 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
                 result = change.take().map(|change| change(&mut value));
             }
             let collection: Collection = value.into();
-            is_missing = was_empty && collection.is_empty();
+            let is_empty = collection.is_empty();
+            (is_missing, self.has_emptied) = (was_empty && is_empty, !was_empty && is_empty);
             collection
         });
         updated.map_err(|_| WireError::WrongType)?;
         if let (Some((work_bytes, mut value)), Some(change)) = (long, change) {
             let result = self.compute(work_bytes, || change(&mut value));
-            self.set_any(key, AnyValue::Collection(value.into()), Expiry::Keep);
+            self.has_emptied = self.set_any(key, AnyValue::Collection(value.into()), Expiry::Keep) == Stored::Deleted;
             return result;
         }
         self.has_changed |= !is_missing;
@@ -179,12 +209,25 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     }
 
     /// Makes the key this collection, without an expiry, whatever it was. An empty collection deletes the key.
-    pub fn store(&mut self, key: &[u8], value: impl CollectionType) {
-        self.set_any(key, AnyValue::Collection(value.into()), Expiry::Never);
+    pub fn store(&mut self, key: &[u8], value: impl CollectionType, event: Event) {
+        match self.set_any(key, AnyValue::Collection(value.into()), Expiry::Never) {
+            Stored::Created | Stored::Replaced => self.notify(event, key),
+            Stored::Deleted => self.notify(Event::Del, key),
+            Stored::Nothing => (),
+        }
     }
 
-    /// Like [`Self::set_string`], for a value of any type.
-    pub fn set_any(&mut self, key: &[u8], value: AnyValue, expiry: Expiry) {
+    /// Stores a value that comes from elsewhere, as RENAME, COPY and RESTORE do, and says whether the key exists now.
+    /// As in Redis the key counts as new even if it replaces another.
+    pub fn recreate(&mut self, key: &[u8], value: AnyValue, expiry: Expiry) -> bool {
+        let stored = self.set_any(key, value, expiry);
+        self.notify_if(stored == Stored::Replaced, Event::New, key);
+        self.notify_if(stored == Stored::Deleted, Event::Del, key);
+        matches!(stored, Stored::Created | Stored::Replaced)
+    }
+
+    /// Like [`Self::set_string`], for a value of any type. The caller records the events, a `del` too.
+    pub fn set_any(&mut self, key: &[u8], value: AnyValue, expiry: Expiry) -> Stored {
         let old_expire_at = self.entry(key).map(|entry| entry.expire_at());
         let is_nothing = matches!(&value, AnyValue::Collection(collection) if collection.is_empty());
         self.has_changed |= old_expire_at.is_some() || !is_nothing;
@@ -193,10 +236,35 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             Expiry::At(at) => Some(at),
             Expiry::Keep => old_expire_at.flatten(),
         };
-        if expire_at.is_some_and(|at| at <= self.stamp) {
+        let has_expired = expire_at.is_some_and(|at| at <= self.stamp);
+        if has_expired {
             self.remove(key);
         } else {
             self.buckets.of(key, self.database).insert_any(key, value, expire_at);
+        }
+        match (old_expire_at.is_some(), is_nothing || has_expired) {
+            (false, false) => Stored::Created,
+            (true, false) => Stored::Replaced,
+            (true, true) => Stored::Deleted,
+            (false, true) => Stored::Nothing,
+        }
+    }
+
+    /// Records what the command has just done to the key. If that has emptied its collection, `del` follows.
+    pub fn notify(&mut self, event: Event, key: &[u8]) {
+        let has_emptied = std::mem::take(&mut self.has_emptied);
+        if self.buckets.first().is_journal_on() {
+            let bucket = self.buckets.of(key, self.database);
+            bucket.notify(event, key);
+            if has_emptied {
+                bucket.notify(Event::Del, key);
+            }
+        }
+    }
+
+    pub fn notify_if(&mut self, has_happened: bool, event: Event, key: &[u8]) {
+        if has_happened {
+            self.notify(event, key);
         }
     }
 
@@ -232,7 +300,14 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         self.buckets.first().record_swap(databases);
     }
 
-    /// Deletes the key, and says whether it existed.
+    /// Deletes the key with the event `del`, and says whether it existed.
+    pub fn delete(&mut self, key: &[u8]) -> bool {
+        let existed = self.remove(key);
+        self.notify_if(existed, Event::Del, key);
+        existed
+    }
+
+    /// Like [`Self::delete`], for a caller that records another event.
     pub fn remove(&mut self, key: &[u8]) -> bool {
         self.has_changed = true;
         self.buckets.of(key, self.database).remove(key, self.stamp)

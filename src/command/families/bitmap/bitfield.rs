@@ -4,7 +4,7 @@ use crate::command::errors::WireError;
 use crate::command::families::bitmap::field::{Field, Overflow};
 use crate::command::parse::{Argv, Keyword};
 use crate::command::spec::{Access, Db, DbMut, commands};
-use crate::keyspace::Value;
+use crate::keyspace::{Event, Value};
 use crate::protocol::{Args, Reply};
 
 commands! { [Bitmap]
@@ -32,6 +32,8 @@ fn bitfield(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
         reply_fields(&steps, db.read_string(key, reply)?, reply);
         return Ok(());
     };
+    let grows = db.string(key)?.is_none_or(|string| string.len() < end);
+    let mut event = grows.then_some(Event::Silent);
     // As in Redis the string grows to hold every written field, even one whose write then fails. This is also the last
     // step that can be refused.
     db.edit_string(key, end, b"")?;
@@ -53,7 +55,13 @@ fn bitfield(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
             continue;
         };
         field.set(key, new, db)?;
+        if grows || old != new {
+            event = Some(Event::Setbit);
+        }
         reply.integer(if matches!(change, Some(Change::Set(_))) { old } else { new });
+    }
+    if let Some(event) = event {
+        db.notify(event, key);
     }
     Ok(())
 }

@@ -46,7 +46,7 @@ fn bitop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
     }
     reply.integer(longest as i64);
     if longest == 0 {
-        db.remove(destination);
+        db.delete(destination);
         return Ok(());
     }
     // A short source is padded with zeros. That changes nothing for OR and XOR, and makes the rest of an AND zero.
@@ -61,7 +61,7 @@ fn bitop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
             db.compute(source.len(), || operation.fold(&mut result, &source));
         }
     }
-    db.set_string(destination, Value::Shared(Bytes::from(result).into()), Expiry::Never);
+    db.set(destination, Value::Shared(Bytes::from(result).into()), Expiry::Never);
     // As in Redis the result's encoding is `raw`, even if it looks like a number.
     db.edit_string(destination, 0, b"")
 }

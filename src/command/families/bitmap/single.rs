@@ -4,6 +4,7 @@ use crate::command::errors::WireError;
 use crate::command::families::bitmap::field::Field;
 use crate::command::parse::Argv;
 use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::Event;
 use crate::protocol::Reply;
 
 commands! { [Bitmap]
@@ -14,8 +15,12 @@ commands! { [Bitmap]
 fn setbit(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, bit) = (args.word()?, Field::parse_bit(args.word()?)?);
     let Ok(new @ (0 | 1)) = args.integer() else { return Err(WireError::BitValue) };
-    reply.integer(bit.get(db.string(key)?.as_ref()));
-    bit.set(key, new, db)
+    let string = db.string(key)?;
+    let (old, grows) = (bit.get(string.as_ref()), string.is_none_or(|string| string.len() < bit.end_byte()));
+    bit.set(key, new, db)?;
+    db.notify_if(grows || old != new, Event::Setbit, key);
+    reply.integer(old);
+    Ok(())
 }
 
 fn getbit(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -12,7 +12,7 @@ use crate::command::families::dump::rdb::{self, Input, Version};
 use crate::command::parse::{Argv, integer_argument};
 use crate::command::spec::{Db, DbMut, Expiry, commands, reply_or_error};
 use crate::keyspace::types::list::List;
-use crate::keyspace::{AnyValue, Collection, MemberHasher};
+use crate::keyspace::{AnyValue, Collection, Event, MemberHasher};
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
 
 commands! { [Keyspace]
@@ -69,7 +69,9 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     };
     let hasher = Collection::from(db.empty::<List>()).hasher();
     let value = db.compute(payload.len().saturating_mul(RESTORE_WORK_PER_BYTE), || open(payload, hasher, now))?;
-    db.set_any(key, value, expiry);
+    if db.recreate(key, value, expiry) {
+        db.notify(Event::Restore, key);
+    }
     if (options.idle_seconds.is_some() || options.frequency.is_some())
         && let Some(entry) = db.entry(key)
     {

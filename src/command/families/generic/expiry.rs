@@ -94,11 +94,7 @@ fn apply_expire(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply)
         reply.integer(0);
         return Ok(());
     }
-    if expire_at <= apply.stamp {
-        apply.bucket.remove(key, apply.stamp);
-    } else {
-        apply.bucket.set_expire(key, Some(expire_at));
-    }
+    apply.expire(key, expire_at);
     reply.integer(1);
     Ok(())
 }
@@ -112,7 +108,7 @@ fn apply_persist(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply
     let key = op.bytes()?;
     let had_one = apply.bucket.live(key, apply.stamp).is_some_and(|entry| entry.expire_at().is_some());
     if had_one {
-        apply.bucket.set_expire(key, None);
+        apply.persist(key);
     }
     reply.integer(i64::from(had_one));
     Ok(())

@@ -26,14 +26,14 @@ fn apply_del(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) ->
     let mut count = 0;
     while !op.is_empty() {
         let key = op.bytes()?;
-        count += i64::from(apply.bucket.remove(key, apply.stamp));
+        count += i64::from(apply.delete(key));
     }
     reply.integer(count);
     Ok(())
 }
 
 fn del(keys: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    reply.integer(keys.filter(|key| db.remove(key)).count() as i64);
+    reply.integer(keys.filter(|key| db.delete(key)).count() as i64);
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use crate::command::parse::{Argv, database_argument, parse_integer};
 use crate::command::spec::{
     Apply, DamagedBody, DbMut, Expiry, OpCode, OpReader, OpWriter, commands, plan_arguments, refuse,
 };
-use crate::keyspace::{AnyValue, Entry};
+use crate::keyspace::{AnyValue, Entry, Event};
 use crate::protocol::{Args, Reply};
 
 commands! { [Keyspace]
@@ -38,8 +38,9 @@ struct CopyOptions {
 fn rename(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (source, destination) = (args.word()?, args.word()?);
     let moved = db.entry(source).map(Moved::of).ok_or(WireError::NoSuchKey)?;
-    db.remove(source);
-    moved.store(destination, db);
+    if source != destination {
+        moved.rename(source, destination, db);
+    }
     reply.ok();
     Ok(())
 }
@@ -49,8 +50,7 @@ fn renamenx(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
     let moved = db.entry(source).map(Moved::of).ok_or(WireError::NoSuchKey)?;
     let is_free = db.entry(destination).is_none();
     if is_free {
-        db.remove(source);
-        moved.store(destination, db);
+        moved.rename(source, destination, db);
     }
     reply.integer(i64::from(is_free));
     Ok(())
@@ -68,6 +68,7 @@ fn copy(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
     reply.integer(i64::from(copied.is_some()));
     if let Some(copied) = copied {
         copied.store(destination, db);
+        db.notify(Event::CopyTo, destination);
     }
     Ok(())
 }
@@ -85,6 +86,9 @@ fn move_key(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
         moved.store(key, db);
         db.select(from);
         db.remove(key);
+        db.notify(Event::MoveFrom, key);
+        db.select(to);
+        db.notify(Event::MoveTo, key);
     }
     Ok(())
 }
@@ -115,8 +119,7 @@ fn apply_rename(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply)
         return refuse(WireError::NoSuchKey, reply);
     };
     if source != destination {
-        apply.bucket.remove(source, apply.stamp);
-        moved.insert(destination, apply);
+        moved.rename_within(source, destination, apply);
     }
     reply.ok();
     Ok(())
@@ -130,8 +133,7 @@ fn apply_renamenx(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Repl
     // The destination is also taken if it is the source.
     let is_free = apply.bucket.live(destination, apply.stamp).is_none();
     if is_free {
-        apply.bucket.remove(source, apply.stamp);
-        moved.insert(destination, apply);
+        moved.rename_within(source, destination, apply);
     }
     reply.integer(i64::from(is_free));
     Ok(())
@@ -159,6 +161,7 @@ fn apply_copy(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -
     reply.integer(i64::from(copied.is_some()));
     if let Some(copied) = copied {
         copied.insert(destination, apply);
+        apply.bucket.notify(Event::CopyTo, destination);
     }
     Ok(())
 }
@@ -184,10 +187,28 @@ impl Moved {
     }
 
     fn insert(self, key: &[u8], apply: &mut Apply<'_>) {
+        // As in Redis the key counts as new even if it replaces another.
+        if apply.bucket.live(key, apply.stamp).is_some() {
+            apply.bucket.notify(Event::New, key);
+        }
         apply.bucket.insert_any(key, self.value, self.expire_at);
     }
 
     fn store(self, key: &[u8], db: &mut DbMut<'_, '_>) {
-        db.set_any(key, self.value, self.expire_at.map_or(Expiry::Never, Expiry::At));
+        db.recreate(key, self.value, self.expire_at.map_or(Expiry::Never, Expiry::At));
+    }
+
+    fn rename_within(self, source: &[u8], destination: &[u8], apply: &mut Apply<'_>) {
+        apply.bucket.remove(source, apply.stamp);
+        self.insert(destination, apply);
+        apply.bucket.notify(Event::RenameFrom, source);
+        apply.bucket.notify(Event::RenameTo, destination);
+    }
+
+    fn rename(self, source: &[u8], destination: &[u8], db: &mut DbMut<'_, '_>) {
+        db.remove(source);
+        self.store(destination, db);
+        db.notify(Event::RenameFrom, source);
+        db.notify(Event::RenameTo, destination);
     }
 }

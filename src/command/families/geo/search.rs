@@ -10,6 +10,7 @@ use crate::command::families::geo::query::{Center, Form, Order, Query, destinati
 use crate::command::families::zset::store_members;
 use crate::command::parse::Argv;
 use crate::command::spec::{Db, DbMut, KeyFind, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::zset::SortedSet;
 use crate::protocol::{Args, Reply};
 
@@ -110,8 +111,10 @@ fn write(mut args: Argv<'_>, form: Form, db: &mut DbMut<'_, '_>, reply: &mut Rep
     let work_bytes = places.iter().map(|place| DISTANCE_WORK_BYTES + place.member.len()).sum();
     let score =
         |place: &Place<'_>| if query.stores_distance { place.meters / query.unit().meters } else { place.score };
+    let members = places.iter().map(|place| (place.member, score(place)));
+    let event = if form == Form::SearchStore { Event::Geosearchstore } else { Event::Georadiusstore };
     match destination {
-        Some(key) => store_members(key, places.iter().map(|place| (place.member, score(place))), work_bytes, db, reply),
+        Some(key) => store_members(key, members, work_bytes, event, db, reply),
         None => db.compute(work_bytes, || reply_places(&places, &query, reply)),
     }
     Ok(())

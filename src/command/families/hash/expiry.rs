@@ -5,6 +5,7 @@ use crate::command::errors::{HashError, WireError};
 use crate::command::families::hash::read::find;
 use crate::command::parse::{Argv, ExpireUnit, Keyword, parse_integer};
 use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::hash::{FIELD_EXPIRY_MAX, Hash};
 use crate::protocol::Reply;
 
@@ -49,14 +50,18 @@ pub fn expire_time(
     unit.absolute(amount, now).filter(|at| *at <= FIELD_EXPIRY_MAX).ok_or(WireError::InvalidExpire(command))
 }
 
-/// Like `DbMut::update`, for a change that may copy the values of the fields that `args` name.
+/// Like `DbMut::update`, for a change that may copy the values of the fields that `args` name. The change
+/// returns its event, if it has changed anything.
 pub fn update_fields(
     mut args: Argv<'_>,
     db: &mut DbMut<'_, '_>,
-    change: impl FnOnce(&mut Hash, Argv<'_>) -> Result<(), WireError>,
+    change: impl FnOnce(&mut Hash, Argv<'_>) -> Result<Option<Event>, WireError>,
 ) -> Result<(), WireError> {
     let (key, count) = (args.word()?, args.len());
-    db.update_long(key, |hash: &Hash| hash.work_bytes(count), |hash| change(hash, args))
+    if let Some(event) = db.update_long(key, |hash: &Hash| hash.work_bytes(count), |hash| change(hash, args))? {
+        db.notify(event, key);
+    }
+    Ok(())
 }
 
 fn hexpire(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -88,21 +93,24 @@ fn expire(
         let is_allowed = take_condition(&mut args)?;
         reply.array(take_field_count(&mut args, HashError::ExpireFieldCountNotPositive)?);
         hash.allow_expiry();
+        let mut event = None;
         for name in args {
             reply.integer(match hash.get(name).map(|field| is_allowed(field.expire_at, at)) {
                 None => NO_FIELD,
                 Some(false) => UNCHANGED,
                 Some(true) if at <= now => {
                     hash.remove(name);
+                    event = Some(Event::Hdel);
                     DELETED
                 }
                 Some(true) => {
                     hash.set_expiry(name, Some(at));
+                    event = Some(Event::Hexpire);
                     CHANGED
                 }
             });
         }
-        Ok(())
+        Ok(event)
     })
 }
 
@@ -124,11 +132,14 @@ fn take_condition(args: &mut Argv<'_>) -> Result<Condition, WireError> {
 fn hpersist(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     update_fields(args, db, |hash, mut args| {
         reply.array(take_field_count(&mut args, HashError::FieldCountNotPositive)?);
+        let mut is_changed = false;
         for name in args {
-            reply.integer(hash.get(name).map_or(NO_FIELD, |field| field.expire_at.map_or(NO_EXPIRY, |_| CHANGED)));
+            let outcome = hash.get(name).map_or(NO_FIELD, |field| field.expire_at.map_or(NO_EXPIRY, |_| CHANGED));
+            reply.integer(outcome);
+            is_changed |= outcome == CHANGED;
             hash.set_expiry(name, None);
         }
-        Ok(())
+        Ok(is_changed.then_some(Event::Hpersist))
     })
 }
 

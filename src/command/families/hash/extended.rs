@@ -8,6 +8,7 @@ use crate::command::families::hash::expiry::{expire_time, take_field_count, upda
 use crate::command::families::hash::write::fields_of;
 use crate::command::parse::{Argv, ExpireUnit, Keyword, integer_argument, parse_integer};
 use crate::command::spec::{DbMut, Expiry, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::hash::{Field, Hash};
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
 
@@ -35,7 +36,7 @@ struct Options<'a> {
 fn hgetdel(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     update_fields(args, db, |hash, mut args| {
         let count = take_field_count(&mut args, HashError::FieldCountNotPositive)?;
-        reply_values(hash, args.take(count), reply, |hash, name| _ = hash.remove(name))
+        reply_values(hash, args.take(count), reply, |hash, name| hash.remove(name).then_some(Event::Hdel))
     })
 }
 
@@ -43,45 +44,56 @@ fn hgetex(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(
     let now = db.now();
     update_fields(args, db, |hash, args| {
         let Options { words, expiry, .. } = Options::parse(args, Command::Get, now)?;
-        reply_values(hash, words, reply, |hash, name| match expiry {
-            None | Some(Expiry::Keep) => (),
-            Some(Expiry::Never) => hash.set_expiry(name, None),
-            Some(Expiry::At(at)) if at <= now => _ = hash.remove(name),
-            Some(Expiry::At(at)) => hash.set_expiry(name, Some(at)),
+        let event = reply_values(hash, words, reply, |hash, name| {
+            let old = hash.get(name)?.expire_at;
+            match expiry? {
+                Expiry::Keep => None,
+                Expiry::Never => {
+                    hash.set_expiry(name, None);
+                    old.map(|_| Event::Hpersist)
+                }
+                Expiry::At(at) if at <= now => hash.remove(name).then_some(Event::Hdel),
+                Expiry::At(at) => {
+                    hash.set_expiry(name, Some(at));
+                    Some(Event::Hexpire)
+                }
+            }
         })?;
         if expiry.is_some() {
             hash.allow_expiry();
         }
-        Ok(())
+        Ok(event)
     })
 }
 
-/// Answers with the value of each field, and then lets `change` act on that field.
+/// Answers with the value of each field, and then lets `change` act on that field. Returns the event of the changes.
 fn reply_values(
     hash: &mut Hash,
     names: Take<Argv<'_>>,
     reply: &mut Reply,
-    change: impl Fn(&mut Hash, &[u8]),
-) -> Result<(), WireError> {
+    change: impl Fn(&mut Hash, &[u8]) -> Option<Event>,
+) -> Result<Option<Event>, WireError> {
     // § The size is taken from the data and not from the reply, so that all replicas refuse alike.
     let lengths = names.clone().filter_map(|name| hash.get(name)).map(|field| field.value.len());
     if lengths.fold(0, usize::saturating_add) > REPLY_BYTES_MAX {
         return Err(WireError::ReplyTooLarge);
     }
     reply.array(names.len());
+    let mut event = None;
     for name in names {
         match hash.get(name) {
             Some(field) => reply.bulk(field.value),
             None => reply.null(),
         }
-        change(hash, name);
+        event = change(hash, name).or(event);
     }
-    Ok(())
+    Ok(event)
 }
 
 fn hsetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, now) = (args.word()?, db.now());
     let Options { words, expiry, must_exist } = Options::parse(args, Command::Set, now)?;
+    let mut has_removed = false;
     let is_set = db.update(key, |hash: &mut Hash| {
         let mut exists = words.clone().step_by(2).map(|name| hash.get(name).is_some());
         if must_exist.is_some_and(|must_exist| exists.any(|exists| exists != must_exist)) {
@@ -96,13 +108,21 @@ fn hsetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
                 }
                 Some(Expiry::At(at)) if at <= now => {
                     hash.allow_expiry();
-                    hash.remove(field.name)
+                    has_removed |= hash.remove(field.name);
+                    continue;
                 }
                 Some(Expiry::At(at)) => hash.insert(Field { expire_at: Some(at), ..field }),
             };
         }
         Ok(true)
     })?;
+    match expiry {
+        Some(Expiry::At(at)) if at <= now => db.notify_if(has_removed, Event::Hdel, key),
+        Some(Expiry::At(_)) => {
+            [Event::Hset, Event::Hexpire].into_iter().for_each(|event| db.notify_if(is_set, event, key))
+        }
+        None | Some(Expiry::Never | Expiry::Keep) => db.notify_if(is_set, Event::Hset, key),
+    }
     reply.integer(is_set.into());
     Ok(())
 }

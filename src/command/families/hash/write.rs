@@ -5,6 +5,7 @@
 use crate::command::errors::{HashError, WireError};
 use crate::command::parse::{Argv, Float80, IntegerText, parse_integer};
 use crate::command::spec::{DbMut, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::hash::{Field, Hash};
 use crate::protocol::Reply;
 
@@ -39,22 +40,27 @@ fn set_fields(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, command: &'static str)
     if !args.len().is_multiple_of(2) {
         return Err(WireError::WrongArity(command));
     }
-    db.update(key, |hash: &mut Hash| {
+    let added = db.update(key, |hash: &mut Hash| {
         hash.reserve(args.len() / 2);
         Ok(fields_of(args).map(|field| i64::from(hash.insert(field))).sum())
-    })
+    })?;
+    db.notify(Event::Hset, key);
+    Ok(added)
 }
 
 fn hsetnx(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, field) = (args.word()?, Field::new(args.word()?, args.word()?));
     let is_set = db.update(key, |hash: &mut Hash| Ok(hash.get(field.name).is_none() && hash.insert(field)))?;
+    db.notify_if(is_set, Event::Hset, key);
     reply.integer(is_set.into());
     Ok(())
 }
 
 fn hdel(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let key = args.word()?;
-    reply.integer(db.update(key, |hash: &mut Hash| Ok(args.map(|name| i64::from(hash.remove(name))).sum()))?);
+    let removed = db.update(key, |hash: &mut Hash| Ok(args.map(|name| i64::from(hash.remove(name))).sum()))?;
+    db.notify_if(removed > 0, Event::Hdel, key);
+    reply.integer(removed);
     Ok(())
 }
 
@@ -67,7 +73,9 @@ fn hincrby(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         hash.insert(Field { name, value: IntegerText::new(sum).as_bytes(), expire_at: old.expire_at });
         reply.integer(sum);
         Ok(())
-    })
+    })?;
+    db.notify(Event::Hincrby, key);
+    Ok(())
 }
 
 fn hincrbyfloat(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -83,5 +91,7 @@ fn hincrbyfloat(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -
         hash.insert(Field { name, value: &sum, expire_at: old.expire_at });
         reply.bulk(&sum);
         Ok(())
-    })
+    })?;
+    db.notify(Event::Hincrbyfloat, key);
+    Ok(())
 }

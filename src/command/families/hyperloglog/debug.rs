@@ -5,7 +5,7 @@ use crate::command::families::hyperloglog::sketch::{self, Layout, Sketch};
 use crate::command::families::hyperloglog::sparse;
 use crate::command::parse::{Argv, Keyword};
 use crate::command::spec::{DbMut, Expiry, commands};
-use crate::keyspace::Value;
+use crate::keyspace::{Event, Value};
 use crate::protocol::{Reply, byte_char};
 
 commands! { [HyperLogLog]
@@ -35,6 +35,7 @@ fn pfdebug(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
             let (header, registers) = (sketch.header, sketch.registers()?);
             if layout == Layout::Sparse {
                 db.set_string(key, Value::Slice(&sketch::encode(header, Layout::Dense, &registers)), Expiry::Keep);
+                db.notify(Event::Silent, key);
             }
             if form == b"todense" {
                 reply.integer((layout == Layout::Sparse).into());

@@ -13,7 +13,7 @@ use crate::command::families::hyperloglog::sketch::{
 use crate::command::families::hyperloglog::{dense, sparse};
 use crate::command::parse::Argv;
 use crate::command::spec::{Db, DbMut, Expiry, commands, reply_or_error};
-use crate::keyspace::Value;
+use crate::keyspace::{Event, Value};
 use crate::protocol::Reply;
 
 commands! { [HyperLogLog]
@@ -37,6 +37,7 @@ fn pfadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
     } else {
         add_all(key, elements.map(Observation::of), bytes, db)?
     };
+    db.notify_if(is_changed, Event::Pfadd, key);
     reply.integer(is_changed.into());
     Ok(())
 }
@@ -137,7 +138,9 @@ fn pfmerge(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<
         db.compute(WORK_BYTES, || sketch.merge_into(&mut union))?;
     }
     reply.ok();
-    store_changed(destination, sketch::encode(header, layout, &union), db)
+    store_changed(destination, sketch::encode(header, layout, &union), db)?;
+    db.notify(Event::Pfadd, destination);
+    Ok(())
 }
 
 /// Stores a sketch whose cached estimate no longer holds. The key keeps its expiry.

@@ -1,9 +1,10 @@
 //! Writes to one list that return no elements: the pushes, LSET, LINSERT, LREM and LTRIM. Hot path.
 
 use crate::command::errors::{ListError, WireError};
-use crate::command::families::list::ends::parse_signed_count;
+use crate::command::families::list::ends::{parse_signed_count, push_event};
 use crate::command::parse::{Argv, Keyword, Ranks, rank_of};
 use crate::command::spec::{DbMut, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::list::{End, List};
 use crate::protocol::Reply;
 
@@ -48,17 +49,21 @@ fn push(
     db: &mut DbMut<'_, '_>,
     reply: &mut Reply,
 ) -> Result<(), WireError> {
-    db.update(args.word()?, |list: &mut List| {
+    let key = args.word()?;
+    let len = db.update(key, |list: &mut List| {
         if if_missing == IfMissing::Create || !list.is_empty() {
             args.for_each(|element| list.push(end, element));
         }
-        reply.integer(list.len() as i64);
-        Ok(())
-    })
+        Ok(list.len())
+    })?;
+    db.notify_if(len > 0, push_event(end), key);
+    reply.integer(len as i64);
+    Ok(())
 }
 
 fn lset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    db.update(args.word()?, |list: &mut List| {
+    let key = args.word()?;
+    db.update(key, |list: &mut List| {
         if list.is_empty() {
             return Err(WireError::NoSuchKey);
         }
@@ -66,7 +71,9 @@ fn lset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
         list.replace(rank.ok_or(ListError::IndexOutOfRange)?, args.word()?);
         reply.ok();
         Ok(())
-    })
+    })?;
+    db.notify(Event::Lset, key);
+    Ok(())
 }
 
 fn linsert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -77,20 +84,23 @@ fn linsert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         _ => return Err(WireError::Syntax),
     };
     let (pivot, element) = (args.word()?, args.word()?);
-    db.update_long(key, search_bytes, |list| {
+    let is_inserted = db.update_long(key, search_bytes, |list| {
         let found = list.find(pivot, 0..list.len()).next();
         if let Some(rank) = found {
             list.insert(rank + offset, element);
         }
         reply.integer(if found.is_some() || list.is_empty() { list.len() as i64 } else { -1 });
-        Ok(())
-    })
+        Ok(found.is_some())
+    })?;
+    db.notify_if(is_inserted, Event::Linsert, key);
+    Ok(())
 }
 
 fn lrem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, (end, count), element) = (args.word()?, parse_signed_count(&mut args)?, args.word()?);
     let limit = if count == 0 { usize::MAX } else { count };
     let removed = db.update_long(key, search_bytes, |list| Ok(list.remove_equal(element, end, limit)))?;
+    db.notify_if(removed > 0, Event::Lrem, key);
     reply.integer(removed as i64);
     Ok(())
 }
@@ -100,13 +110,16 @@ fn lrem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
 fn ltrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, ranks) = (args.word()?, Ranks::parse(&mut args)?);
     let cut_bytes = |list: &List| list.work_bytes(list.len() - ranks.within(list.len()).len());
-    db.update_long(key, cut_bytes, |list| {
-        let kept = ranks.within(list.len());
+    let exists = db.update_long(key, cut_bytes, |list| {
+        let (kept, exists) = (ranks.within(list.len()), !list.is_empty());
         list.remove(kept.end..list.len());
         list.remove(0..kept.start);
-        reply.ok();
-        Ok(())
-    })
+        Ok(exists)
+    })?;
+    // As in Redis, also if nothing was cut.
+    db.notify_if(exists, Event::Ltrim, key);
+    reply.ok();
+    Ok(())
 }
 
 fn search_bytes(list: &List) -> usize {

@@ -1,7 +1,8 @@
-//! The ways in which a request names an end of a list.
+//! The ways in which requests and events name an end of a list.
 
 use crate::command::errors::WireError;
 use crate::command::parse::{Argv, Keyword};
+use crate::keyspace::Event;
 use crate::keyspace::types::list::End;
 
 /// `word` is in lower case.
@@ -10,6 +11,20 @@ pub fn end_of(word: &[u8]) -> Option<End> {
         b"left" => Some(End::Left),
         b"right" => Some(End::Right),
         _ => None,
+    }
+}
+
+pub fn push_event(end: End) -> Event {
+    match end {
+        End::Left => Event::Lpush,
+        End::Right => Event::Rpush,
+    }
+}
+
+pub fn pop_event(end: End) -> Event {
+    match end {
+        End::Left => Event::Lpop,
+        End::Right => Event::Rpop,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Moving one element from a list to another: LMOVE, RPOPLPUSH and their blocking forms. Hot path.
 
 use crate::command::errors::WireError;
-use crate::command::families::list::ends::parse_end;
+use crate::command::families::list::ends::{parse_end, pop_event, push_event};
 use crate::command::parse::Argv;
 use crate::command::spec::{DbMut, Wait, commands};
 use crate::keyspace::ValueType;
@@ -77,10 +77,13 @@ impl<'a> Move<'a> {
             Ok(())
         };
         db.update_long(self.destination, |_| item.len(), push)?;
+        db.notify(push_event(self.to), self.destination);
         drop(source);
         db.update(self.source, |list: &mut List| {
             list.remove(list.ranks_at(self.from, 1));
-            Ok(true)
-        })
+            Ok(())
+        })?;
+        db.notify(pop_event(self.from), self.source);
+        Ok(true)
     }
 }

@@ -1,7 +1,7 @@
 //! Taking elements from an end of a list: LPOP, RPOP, LMPOP and their blocking forms. Hot path.
 
 use crate::command::errors::WireError;
-use crate::command::families::list::ends::end_of;
+use crate::command::families::list::ends::{end_of, pop_event};
 use crate::command::parse::{Argv, MultiPop, blocking_multi_pop_keys, multi_pop_keys, pop_count};
 use crate::command::spec::{DbMut, Wait, commands};
 use crate::keyspace::ValueType;
@@ -102,6 +102,7 @@ impl Pop {
         let bytes = |list: &List| list.copy_bytes(list.ranks_at(self.end, self.count.unwrap_or(1)));
         for key in keys {
             if db.update_long(key, bytes, |list| Ok(self.take_from(key, list, reply)))? {
+                db.notify_if(self.count != Some(0), pop_event(self.end), key);
                 return Ok(true);
             }
         }

@@ -6,6 +6,7 @@ use crate::command::errors::WireError;
 use crate::command::families::set::read::reply_members;
 use crate::command::parse::{Argv, parse_integer};
 use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::set::{Member, Set};
 use crate::protocol::Reply;
 
@@ -72,7 +73,12 @@ fn store(operation: Operation, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply
         None => db.empty(),
     };
     reply.integer(result.len() as i64);
-    db.store(destination, result);
+    let event = match operation {
+        Operation::Intersection => Event::Sinterstore,
+        Operation::Union => Event::Sunionstore,
+        Operation::Difference => Event::Sdiffstore,
+    };
+    db.store(destination, result, event);
     Ok(())
 }
 

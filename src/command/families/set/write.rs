@@ -3,8 +3,8 @@
 use crate::command::errors::WireError;
 use crate::command::parse::{Argv, parse_integer};
 use crate::command::spec::{DbMut, commands};
-use crate::keyspace::Dice;
 use crate::keyspace::types::set::Set;
+use crate::keyspace::{Dice, Event};
 use crate::protocol::Reply;
 
 commands! { [Set]
@@ -16,16 +16,20 @@ commands! { [Set]
 
 fn sadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, first) = (args.word()?, args.clone().word()?);
-    db.update(key, |set: &mut Set| {
+    let added = db.update(key, |set: &mut Set| {
         set.reserve(first, args.len());
-        reply.integer(args.map(|member| i64::from(set.insert(member))).sum());
-        Ok(())
-    })
+        Ok(args.map(|member| i64::from(set.insert(member))).sum())
+    })?;
+    db.notify_if(added > 0, Event::Sadd, key);
+    reply.integer(added);
+    Ok(())
 }
 
 fn srem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let key = args.word()?;
-    reply.integer(db.update(key, |set: &mut Set| Ok(args.map(|member| i64::from(set.remove(member))).sum()))?);
+    let removed = db.update(key, |set: &mut Set| Ok(args.map(|member| i64::from(set.remove(member))).sum()))?;
+    db.notify_if(removed > 0, Event::Srem, key);
+    reply.integer(removed);
     Ok(())
 }
 
@@ -39,7 +43,9 @@ fn smove(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
     let is_member = db.compute(member.len(), move || set.contains(member));
     if is_member && source != destination {
         db.update(source, |set: &mut Set| Ok(set.remove(member)))?;
-        db.update(destination, |set: &mut Set| Ok(set.insert(member)))?;
+        db.notify(Event::Srem, source);
+        let is_added = db.update(destination, |set: &mut Set| Ok(set.insert(member)))?;
+        db.notify_if(is_added, Event::Sadd, destination);
     }
     reply.integer(is_member.into());
     Ok(())
@@ -50,30 +56,29 @@ fn spop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
     if args.len() > 1 {
         return Err(WireError::Syntax);
     }
-    let Some(count) = args.next() else {
-        return db.update_long(
-            key,
-            |set: &Set| set.work_bytes(1),
-            |set| {
-                pop(set, &mut dice, reply);
-                Ok(())
-            },
-        );
-    };
-    let count = parse_integer(count).and_then(|count| usize::try_from(count).ok()).ok_or(WireError::NotPositive)?;
-    let bytes = |set: &Set| set.work_bytes(count.min(set.len()));
-    db.update_long(key, bytes, |set| {
-        reply.set(count.min(set.len()));
-        if count < set.len() {
-            (0..count).for_each(|_| pop(set, &mut dice, reply));
-        } else {
-            let all = std::mem::replace(set, set.emptied());
-            if !reply.is_discarded() {
-                all.iter().for_each(|member| reply.bulk(&member));
+    let parse = |word| parse_integer(word).and_then(|count| usize::try_from(count).ok()).ok_or(WireError::NotPositive);
+    let count = args.next().map(parse).transpose()?;
+    let bytes = |set: &Set| set.work_bytes(count.map_or(1, |count| count.min(set.len())));
+    let has_popped = db.update_long(key, bytes, |set| {
+        let len = set.len();
+        match count {
+            None => pop(set, &mut dice, reply),
+            Some(count) if count < len => {
+                reply.set(count);
+                (0..count).for_each(|_| pop(set, &mut dice, reply));
+            }
+            Some(_) => {
+                reply.set(len);
+                let all = std::mem::replace(set, set.emptied());
+                if !reply.is_discarded() {
+                    all.iter().for_each(|member| reply.bulk(&member));
+                }
             }
         }
-        Ok(())
-    })
+        Ok(set.len() < len)
+    })?;
+    db.notify_if(has_popped, Event::Spop, key);
+    Ok(())
 }
 
 /// Removes a random member and answers with it, or with null if there is none.

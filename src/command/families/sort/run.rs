@@ -13,7 +13,7 @@ use crate::command::spec::{Db, DbMut, KeyFind, check_reply_size, commands, reply
 use crate::keyspace::types::list::{End, List};
 use crate::keyspace::types::set::Set;
 use crate::keyspace::types::zset::SortedSet;
-use crate::keyspace::{Collection, ValueType};
+use crate::keyspace::{Collection, Event, ValueType};
 use crate::protocol::Reply;
 
 commands! { [Set SortedSet List Dangerous]
@@ -53,7 +53,7 @@ fn sort(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(),
     // The result is freed within `compute` too.
     db.compute(result.work_bytes(), || { result }.iter().for_each(|text| list.push(End::Right, text)));
     reply.integer(list.len() as i64);
-    db.store(destination, list);
+    db.store(destination, list, Event::Sortstore);
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use crate::command::families::stream::ids::{NewId, parse_id, reply_id};
 use crate::command::families::stream::trim::Trim;
 use crate::command::parse::{Argv, Keyword};
 use crate::command::spec::{DbMut, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::stream::{Figures, Stream, StreamId};
 use crate::protocol::Reply;
 
@@ -42,11 +43,16 @@ fn xadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
         let id = choose_id(new_id, figures.last_id, now)?;
         stream.push(id, args);
         stream.set_figures(Figures { last_id: id, entries_added: figures.entries_added.wrapping_add(1), ..figures });
-        stream.remove_first(trim.count(stream));
-        Ok(Some(id))
+        let trimmed = trim.count(stream);
+        stream.remove_first(trimmed);
+        Ok(Some((id, trimmed)))
     };
     match db.update_long(key, |stream| trim.work_bytes(stream), add)? {
-        Some(id) => reply_id(id, reply),
+        Some((id, trimmed)) => {
+            db.notify(Event::Xadd, key);
+            db.notify_if(trimmed > 0, Event::Xtrim, key);
+            reply_id(id, reply);
+        }
         None => reply.null(),
     }
     Ok(())
@@ -65,7 +71,8 @@ fn choose_id(new_id: NewId, last_id: StreamId, now: Timestamp) -> Result<StreamI
 }
 
 fn xdel(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let deleted = db.update(args.word()?, |stream: &mut Stream| {
+    let key = args.word()?;
+    let deleted = db.update(key, |stream: &mut Stream| {
         if !stream.exists() {
             return Ok(0);
         }
@@ -82,6 +89,7 @@ fn xdel(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
         }
         Ok(deleted)
     })?;
+    db.notify_if(deleted > 0, Event::Xdel, key);
     reply.integer(deleted);
     Ok(())
 }
@@ -120,6 +128,7 @@ fn xsetid(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
         });
         Ok(())
     })?;
+    db.notify(Event::Xsetid, key);
     reply.ok();
     Ok(())
 }

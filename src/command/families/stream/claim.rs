@@ -4,7 +4,7 @@ use crate::clock::Timestamp;
 use crate::command::errors::{StreamError, WireError};
 use crate::command::families::stream::ids::{parse_id, parse_start, reply_id};
 use crate::command::families::stream::pending::no_key_or_group;
-use crate::command::families::stream::read_group::reply_entries_by_id;
+use crate::command::families::stream::read_group::{GroupChanges, reply_entries_by_id};
 use crate::command::parse::{Argv, Keyword};
 use crate::command::spec::{DbMut, commands};
 use crate::keyspace::types::stream::{Consumer, ConsumerGroup, Pending, Stream, StreamId};
@@ -46,7 +46,7 @@ enum Outcome {
 
 fn xclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, group_name, name, now) = (args.word()?, args.word()?, args.word()?, db.now());
-    let word_count = args.len();
+    let (word_count, mut changes) = (args.len(), GroupChanges::default());
     let claim = |stream: &mut Stream| {
         let mut group = stream.group(group_name).ok_or_else(|| no_key_or_group(key, group_name))?;
         let mut terms = Terms::new(integer(&mut args, "min-idle-time", "XCLAIM")?, now);
@@ -56,13 +56,21 @@ fn xclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
         if terms.last_id > group.last_id {
             group.last_id = terms.last_id;
             stream.set_group(group_name, &group);
+            changes.has_progress = true;
         }
+        changes.has_new_consumer = stream.consumer(&group, name).is_none();
         let mut consumer = stream.meet_consumer(&group, name, now);
-        ids.retain(|id| terms.claim(stream, &group, &mut consumer, *id) == Outcome::Claimed);
+        ids.retain(|id| {
+            let outcome = terms.claim(stream, &group, &mut consumer, *id);
+            changes.has_progress |= outcome != Outcome::Left;
+            outcome == Outcome::Claimed
+        });
         stream.set_consumer(&group, name, &consumer);
         terms.reply(&ids, stream, reply)
     };
-    db.update_long(key, |stream: &Stream| stream.work_bytes(word_count), claim)
+    let replied = db.update_long(key, |stream: &Stream| stream.work_bytes(word_count), claim);
+    changes.notify(key, db);
+    replied
 }
 
 fn xautoclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -84,8 +92,10 @@ fn xautoclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
         let pending_count = stream.group(group_name).map_or(0, |group| stream.pending_from(&group, start).len());
         stream.work_bytes(pending_count.min(examined_max))
     };
-    db.update_long(key, work_bytes, |stream| {
+    let mut changes = GroupChanges::default();
+    let replied = db.update_long(key, work_bytes, |stream| {
         let group = stream.group(group_name).ok_or_else(|| no_key_or_group(key, group_name))?;
+        changes.has_new_consumer = stream.consumer(&group, name).is_none();
         let mut consumer = stream.meet_consumer(&group, name, terms.now);
         let pending_from = |stream: &Stream, id| stream.pending_from(&group, id).next().map(|pending| pending.id);
         let (mut claimed, mut deleted, mut cursor) = (Vec::new(), Vec::new(), pending_from(stream, start));
@@ -99,12 +109,15 @@ fn xautoclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
             cursor = id.next().and_then(|next| pending_from(stream, next));
         }
         stream.set_consumer(&group, name, &consumer);
+        changes.has_progress = claimed.len() + deleted.len() > 0;
         reply.array(3);
         reply_id(cursor.unwrap_or_default(), reply);
         terms.reply(&claimed, stream, reply)?;
         reply_ids(&deleted, reply);
         Ok(())
-    })
+    });
+    changes.notify(key, db);
+    replied
 }
 
 impl Terms {
@@ -135,8 +148,7 @@ impl Terms {
 
     fn claim(&self, stream: &mut Stream, group: &ConsumerGroup, consumer: &mut Consumer, id: StreamId) -> Outcome {
         if stream.entry(id).is_none() {
-            stream.acknowledge(group, id);
-            return Outcome::Deleted;
+            return if stream.acknowledge(group, id) { Outcome::Deleted } else { Outcome::Left };
         }
         let delivered = match stream.pending(group, id) {
             Some(pending) if pending.idle_ms(self.now).max(0) >= self.idle_ms_min => pending.deliveries,

@@ -5,6 +5,7 @@ use crate::command::families::stream::ids::{parse_id, parse_id_or_extreme};
 use crate::command::families::stream::range::ITEM_WORK_BYTES;
 use crate::command::parse::Argv;
 use crate::command::spec::{DbMut, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::stream::{ConsumerGroup, Stream, StreamId};
 use crate::protocol::Reply;
 
@@ -45,6 +46,7 @@ fn create(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
         stream.set_figures(figures);
         Ok(())
     })?;
+    db.notify(Event::XgroupCreate, key);
     reply.ok();
     Ok(())
 }
@@ -69,6 +71,7 @@ fn setid(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
         stream.set_group(name, &group);
         Ok(())
     })?;
+    db.notify(Event::XgroupSetid, key);
     reply.ok();
     Ok(())
 }
@@ -78,7 +81,9 @@ fn destroy(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     let destroy = |stream: &mut Stream| {
         if stream.exists() { Ok(stream.destroy_group(name)) } else { Err(StreamError::GroupWithoutKey.into()) }
     };
-    reply.integer(db.update_long(key, |stream| work_on_group(stream, name), destroy)?.into());
+    let existed = db.update_long(key, |stream| work_on_group(stream, name), destroy)?;
+    db.notify_if(existed, Event::XgroupDestroy, key);
+    reply.integer(existed.into());
     Ok(())
 }
 
@@ -93,14 +98,20 @@ fn createconsumer(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply)
         }
         Ok(is_new)
     })?;
+    db.notify_if(is_new, Event::XgroupCreateconsumer, key);
     reply.integer(is_new.into());
     Ok(())
 }
 
 fn delconsumer(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, group, name) = (args.word()?, args.word()?, args.word()?);
-    let delete = |stream: &mut Stream| Ok(stream.delete_consumer(&existing_group(stream, key, group)?, name));
-    reply.integer(db.update_long(key, |stream| work_on_group(stream, group), delete)? as i64);
+    let delete = |stream: &mut Stream| {
+        let group = existing_group(stream, key, group)?;
+        Ok(stream.consumer(&group, name).map(|_| stream.delete_consumer(&group, name)))
+    };
+    let pending_count = db.update_long(key, |stream| work_on_group(stream, group), delete)?;
+    db.notify_if(pending_count.is_some(), Event::XgroupDelconsumer, key);
+    reply.integer(pending_count.unwrap_or(0) as i64);
     Ok(())
 }
 

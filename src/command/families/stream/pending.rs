@@ -5,6 +5,7 @@ use crate::command::families::stream::ids::{parse_end, parse_id, parse_start, re
 use crate::command::families::stream::range::{ITEM_WORK_BYTES, announce_item};
 use crate::command::parse::{Argv, IntegerText};
 use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::stream::{ConsumerGroup, Pending, Stream, StreamId};
 use crate::protocol::Reply;
 
@@ -30,6 +31,7 @@ fn xack(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
         args.clone().try_for_each(|word| parse_id(word).map(drop))?;
         Ok(args.flat_map(parse_id).filter(|id| stream.acknowledge(&group, *id)).count())
     })?;
+    db.notify_if(count > 0, Event::Silent, key);
     reply.integer(count as i64);
     Ok(())
 }

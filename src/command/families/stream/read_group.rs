@@ -10,8 +10,8 @@ use crate::command::families::stream::range::reply_entry;
 use crate::command::families::stream::read::{FIRST_HALF, ReadRequest, Reader, reply_key, reply_stream_count};
 use crate::command::parse::Argv;
 use crate::command::spec::{DbMut, Expiry, Wait, commands};
-use crate::keyspace::AnyValue;
 use crate::keyspace::types::stream::{ConsumerGroup, Pending, Stream, StreamId};
+use crate::keyspace::{AnyValue, Event};
 use crate::protocol::{Args, Reply};
 
 commands! { [Stream]
@@ -33,6 +33,15 @@ enum Source {
 enum Delivery {
     New(Range<usize>),
     Again(Vec<StreamId>),
+}
+
+/// What a consumer's command has changed in a stream. The time at which the consumer was last seen does not count, or
+/// polling an idle stream would be a write.
+#[derive(Debug, Default)]
+pub struct GroupChanges {
+    pub has_new_consumer: bool,
+    /// The group's pending entries or its last delivered id have changed.
+    pub has_progress: bool,
 }
 
 /// A request that is being carried out.
@@ -71,21 +80,33 @@ fn xreadgroup(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
         };
         work_bytes = work_bytes.saturating_add(stream.work_bytes(1 + available.min(reading.request.count)));
         streams.insert(key, stream);
-        sources.push((key, source));
+        sources.push((key, source, GroupChanges::default()));
     }
     let (is_served, replied) = db.compute(work_bytes, || {
-        let deliver = |(key, source)| Some((key, reading.deliver(streams.get_mut(key)?, source)?));
-        let deliveries: Vec<(&[u8], Delivery)> = sources.into_iter().filter_map(deliver).collect();
+        let deliveries: Vec<(&[u8], Delivery)> = sources
+            .iter_mut()
+            .filter_map(|(key, source, changes)| {
+                Some((*key, reading.deliver(streams.get_mut(key)?, *source, changes)?))
+            })
+            .collect();
         reply_stream_count(deliveries.len(), reply);
         (!deliveries.is_empty(), deliveries.iter().try_for_each(|(key, got)| got.reply(key, &streams[key], reply)))
     });
     for (key, stream) in streams {
         db.set_any(key, AnyValue::Collection(stream.into()), Expiry::Keep);
     }
+    sources.iter().for_each(|(key, _, changes)| changes.notify(key, db));
     if !is_served && let Some(wait) = reading.request.wait() {
         db.wait(Wait { needs_keys: true, ..wait });
     }
     replied
+}
+
+impl GroupChanges {
+    pub fn notify(&self, key: &[u8], db: &mut DbMut<'_, '_>) {
+        db.notify_if(self.has_new_consumer, Event::XgroupCreateconsumer, key);
+        db.notify_if(self.has_progress, Event::Silent, key);
+    }
 }
 
 impl Source {
@@ -107,13 +128,15 @@ impl<'a> Reading<'a> {
     }
 
     /// `None` if the stream has no place in the reply.
-    fn deliver(&self, stream: &mut Stream, source: Source) -> Option<Delivery> {
+    fn deliver(&self, stream: &mut Stream, source: Source, changes: &mut GroupChanges) -> Option<Delivery> {
         let mut group = stream.group(self.group)?;
+        changes.has_new_consumer = stream.consumer(&group, self.consumer).is_none();
         let mut consumer = stream.meet_consumer(&group, self.consumer, self.now);
         let delivery = match source {
             Source::Pending(start) => {
                 let ids: Vec<StreamId> = stream.owned_ids(consumer.number, start).take(self.request.count).collect();
                 ids.iter().for_each(|id| self.deliver_again(stream, &group, *id));
+                changes.has_progress = !ids.is_empty();
                 Some(Delivery::Again(ids))
             }
             Source::New => {
@@ -127,7 +150,8 @@ impl<'a> Reading<'a> {
                         consumer.active_at = Some(self.now);
                     }
                 }
-                (!ranks.is_empty()).then(|| {
+                changes.has_progress = !ranks.is_empty();
+                changes.has_progress.then(|| {
                     stream.set_group(self.group, &group);
                     Delivery::New(ranks)
                 })

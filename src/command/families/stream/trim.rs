@@ -7,6 +7,7 @@ use crate::command::errors::{StreamError, WireError};
 use crate::command::families::stream::ids::parse_id;
 use crate::command::parse::{Argv, Keyword};
 use crate::command::spec::{DbMut, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::stream::{Stream, StreamId};
 use crate::protocol::Reply;
 
@@ -107,7 +108,9 @@ fn xtrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
         stream.remove_first(count);
         Ok(count)
     };
-    reply.integer(db.update_long(key, |stream| trim.work_bytes(stream), remove)? as i64);
+    let removed = db.update_long(key, |stream| trim.work_bytes(stream), remove)?;
+    db.notify_if(removed > 0, Event::Xtrim, key);
+    reply.integer(removed as i64);
     Ok(())
 }
 

@@ -89,7 +89,7 @@ fn apply_getdel(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply)
         Ok(None) => reply.null(),
         Ok(Some(entry)) => {
             reply_value(Some(&entry.value()), reply);
-            apply.bucket.remove(key, apply.stamp);
+            apply.delete(key);
         }
     }
     Ok(())

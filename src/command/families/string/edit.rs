@@ -4,7 +4,7 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::integer_argument;
 use crate::command::spec::{Apply, DamagedBody, Op, OpCode, OpReader, OpWriter, STRING_BYTES_MAX, commands, refuse};
-use crate::keyspace::{Keyspace, Patch, Value};
+use crate::keyspace::{Event, Keyspace, Patch, Value};
 use crate::protocol::{Args, Reply};
 
 commands! { [String]
@@ -31,6 +31,7 @@ fn apply_append(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply)
     }
     let patch = apply.patch(old_length, value);
     reply.integer(apply.bucket.write(key, apply.stamp, patch) as i64);
+    apply.bucket.notify(Event::Append, key);
     Ok(())
 }
 
@@ -68,6 +69,7 @@ fn apply_setrange(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Repl
             apply.bucket.insert(key, Value::Slice(b""), None);
         }
         let patch = apply.patch(offset, value);
+        apply.bucket.notify(Event::Setrange, key);
         apply.bucket.write(key, apply.stamp, patch)
     };
     reply.integer(length as i64);

@@ -37,14 +37,14 @@ pub fn set_if_equal(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Repl
         reply.null();
     }
     if is_equal {
-        db.set_string(key, value, expiry);
+        db.set(key, value, expiry);
     }
     Ok(())
 }
 
 fn delifeq(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, expected) = (args.word()?, args.word()?);
-    reply.integer(i64::from(holds(key, expected, db)? && db.remove(key)));
+    reply.integer(i64::from(holds(key, expected, db)? && db.delete(key)));
     Ok(())
 }
 

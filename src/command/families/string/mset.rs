@@ -5,6 +5,7 @@ use crate::command::errors::WireError;
 use crate::command::families::string::options::{Form, NX, Options, XX};
 use crate::command::parse::Argv;
 use crate::command::spec::{Apply, DamagedBody, DbMut, Expiry, OpReader, OpWriter, commands};
+use crate::keyspace::Event;
 use crate::protocol::{Args, Reply};
 
 commands! { [String]
@@ -58,6 +59,7 @@ fn insert_pairs(op: &mut OpReader<'_>, apply: &mut Apply<'_>) -> Result<(), Dama
         let key = op.bytes()?;
         let value = op.value()?;
         apply.bucket.insert(key, value, None);
+        apply.bucket.notify(Event::Set, key);
     }
     Ok(())
 }
@@ -81,7 +83,7 @@ fn msetnx(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(
 
 fn set_pairs(mut args: Argv<'_>, db: &mut DbMut<'_, '_>) -> Result<(), WireError> {
     while let Some(key) = args.next() {
-        db.set_string(key, args.value()?, Expiry::Never);
+        db.set(key, args.value()?, Expiry::Never);
     }
     Ok(())
 }
@@ -101,7 +103,7 @@ fn msetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
     let is_refused = options.has(NX | XX) && keys.any(|key| db.entry(key).is_some() == options.has(NX));
     if !is_refused {
         for _ in 0..count {
-            db.set_string(args.word()?, args.value()?, expiry);
+            db.set(args.word()?, args.value()?, expiry);
         }
     }
     reply.integer(i64::from(!is_refused));

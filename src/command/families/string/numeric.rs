@@ -6,7 +6,7 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::{Float80, IntegerText, integer_argument, parse_integer};
 use crate::command::spec::{Apply, DamagedBody, OpReader, OpWriter, commands, refuse};
-use crate::keyspace::Value;
+use crate::keyspace::{Event, Value};
 use crate::protocol::{Args, Reply};
 
 commands! { [String]
@@ -62,6 +62,7 @@ fn apply_incrby(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply)
         return Ok(());
     };
     apply.bucket.insert(key, Value::Slice(IntegerText::new(new).as_bytes()), expire_at);
+    apply.bucket.notify(Event::Incrby, key);
     reply.integer(new);
     Ok(())
 }
@@ -94,6 +95,7 @@ fn apply_incrbyfloat(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut R
     };
     let text = new.format();
     apply.bucket.insert(key, Value::Slice(&text), expire_at);
+    apply.bucket.notify(Event::Incrbyfloat, key);
     reply.bulk(&text);
     Ok(())
 }

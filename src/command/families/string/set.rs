@@ -13,6 +13,7 @@ use crate::command::parse::ExpireUnit;
 use crate::command::spec::{
     Access, Apply, DamagedBody, OpReader, OpWriter, commands, plan_arguments, refuse, reply_value,
 };
+use crate::keyspace::{Bucket, Event};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, Reply};
 use crate::random;
@@ -89,6 +90,7 @@ fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) ->
     // Most SETs do not depend on what was there.
     if flags == 0 && new_expire_at.is_none_or(|at| at > stamp) && !planted::is(Bug::EachReplicaChooses) {
         apply.bucket.replace(key, value, new_expire_at, stamp);
+        notify_set(apply.bucket, key, new_expire_at);
         reply.ok();
         return Ok(());
     }
@@ -107,9 +109,10 @@ fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) ->
         }
         // § Due at the stamp already (EXAT in the past): absent for every later op and read, so do not store it.
         if expire_at.is_some_and(|at| at <= apply.stamp) {
-            apply.bucket.remove(key, apply.stamp);
+            apply.delete(key);
         } else {
             apply.bucket.insert(key, value, expire_at);
+            notify_set(apply.bucket, key, new_expire_at);
         }
     }
     if flags & INTEGER_REPLY != 0 {
@@ -118,6 +121,16 @@ fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) ->
         if refused { reply.null() } else { reply.ok() }
     }
     Ok(())
+}
+
+#[inline]
+fn notify_set(bucket: &Bucket, key: &[u8], new_expire_at: Option<Timestamp>) {
+    if bucket.is_journal_on() {
+        bucket.notify(Event::Set, key);
+        if new_expire_at.is_some() {
+            bucket.notify(Event::Expire, key);
+        }
+    }
 }
 
 fn plan_getex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
@@ -150,15 +163,8 @@ fn apply_getex(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) 
     }
     reply_value(Some(&entry.value()), reply);
     match expire_at {
-        Some(at) if at <= apply.stamp => {
-            apply.bucket.remove(key, apply.stamp);
-        }
-        Some(at) => {
-            apply.bucket.set_expire(key, Some(at));
-        }
-        None if flags & PERSIST != 0 => {
-            apply.bucket.set_expire(key, None);
-        }
+        Some(at) => apply.expire(key, at),
+        None if flags & PERSIST != 0 && entry.expire_at().is_some() => apply.persist(key),
         None => {}
     }
     Ok(())

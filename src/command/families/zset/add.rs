@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use crate::command::errors::{SortedSetError, WireError};
 use crate::command::parse::{Argv, Keyword, double_argument};
 use crate::command::spec::{DbMut, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::zset::{Scored, SortedSet};
 use crate::protocol::Reply;
 
@@ -34,6 +35,7 @@ pub fn add_members(
     reply: &mut Reply,
 ) -> Result<(), WireError> {
     let work_bytes = |zset: &SortedSet| zset.search_work_bytes(members.len());
+    let mut is_changed = false;
     db.update_long(key, work_bytes, |zset| {
         zset.reserve(members.len());
         let (mut count, mut new) = (0, None);
@@ -42,6 +44,7 @@ pub fn add_members(
                 new = options.new_score(old, *score);
                 new
             });
+            is_changed |= new.is_some() && new != old;
             count += i64::from(new.is_some() && (old.is_none() || (options.counts_changed && new != old)));
         }
         match (options.increments, new) {
@@ -52,7 +55,9 @@ pub fn add_members(
             (true, None) => reply.null(),
         }
         Ok(())
-    })
+    })?;
+    db.notify_if(is_changed, if options.increments { Event::Zincr } else { Event::Zadd }, key);
+    Ok(())
 }
 
 fn zadd(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -97,6 +102,7 @@ fn zrem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
     let (key, count) = (args.word()?, args.len());
     let work_bytes = |zset: &SortedSet| zset.search_work_bytes(count);
     let removed = db.update_long(key, work_bytes, |zset| Ok(args.filter(|member| zset.remove(member)).count()))?;
+    db.notify_if(removed > 0, Event::Zrem, key);
     reply.integer(removed as i64);
     Ok(())
 }

@@ -7,6 +7,7 @@ use crate::command::families::zset::inputs::{Aggregate, Inputs, Operation, Sourc
 use crate::command::families::zset::results::{Layout, store_members};
 use crate::command::parse::{Argv, Keyword, count_from, parse_double};
 use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::Event;
 use crate::protocol::Reply;
 
 commands! { [SortedSet]
@@ -137,7 +138,12 @@ fn store(
     let inputs = Inputs::new(operation, &sources, keys, &options.weights);
     let members = db.compute(inputs.work_bytes(), || inputs.combine(options.aggregate));
     let scored = members.iter().map(|(member, score)| (&**member, *score));
-    store_members(destination, scored, inputs.work_bytes(), db, reply);
+    let event = match operation {
+        Operation::Intersection => Event::Zinterstore,
+        Operation::Union => Event::Zunionstore,
+        Operation::Difference => Event::Zdiffstore,
+    };
+    store_members(destination, scored, inputs.work_bytes(), event, db, reply);
     Ok(())
 }
 

@@ -7,8 +7,8 @@ use crate::command::families::zset::results::Layout;
 use crate::command::families::zset::selection::Direction::{self, Ascending, Descending};
 use crate::command::parse::{Argv, MultiPop, blocking_multi_pop_keys, multi_pop_keys, pop_count};
 use crate::command::spec::{DbMut, Wait, commands};
-use crate::keyspace::ValueType;
 use crate::keyspace::types::zset::SortedSet;
+use crate::keyspace::{Event, ValueType};
 use crate::protocol::Reply;
 
 // The multi-pops are long writes once they have enough arguments to hold a COUNT.
@@ -130,6 +130,8 @@ impl Pop {
         let work_bytes = |zset: &SortedSet| zset.range_work_bytes(self.ranks(zset));
         for key in keys {
             if db.update_long(key, work_bytes, |zset| Ok(self.take_from(key, zset, reply)))? {
+                let event = if self.direction == Ascending { Event::Zpopmin } else { Event::Zpopmax };
+                db.notify_if(self.count > 0, event, key);
                 return Ok(true);
             }
         }

@@ -6,6 +6,7 @@ use crate::command::families::zset::selection::Direction::{Ascending, Descending
 use crate::command::families::zset::selection::{By, Form, Selection};
 use crate::command::parse::Argv;
 use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::Event;
 use crate::keyspace::types::zset::SortedSet;
 use crate::protocol::Reply;
 
@@ -80,7 +81,7 @@ fn zrangestore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) ->
     let (destination, source, selection) = (args.word()?, args.word()?, Selection::parse(args, Form::Store)?);
     let zset = db.get::<SortedSet>(source)?.unwrap_or_else(|| db.empty());
     let ranks = selection.ranks(&zset);
-    store_members(destination, zset.range(ranks.clone()), zset.range_work_bytes(ranks), db, reply);
+    store_members(destination, zset.range(ranks.clone()), zset.range_work_bytes(ranks), Event::Zrangestore, db, reply);
     Ok(())
 }
 
@@ -99,10 +100,17 @@ fn zremrangebylex(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
 fn remove(mut args: Argv<'_>, by: By, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, selection) = (args.word()?, Selection::parse(args, Form::Fixed(by, Ascending))?);
     let work_bytes = |zset: &SortedSet| zset.range_work_bytes(selection.ranks(zset));
-    db.update_long(key, work_bytes, |zset| {
+    let removed = db.update_long(key, work_bytes, |zset| {
         let ranks = selection.ranks(zset);
-        reply.integer(ranks.len() as i64);
-        zset.remove_range(ranks);
-        Ok(())
-    })
+        zset.remove_range(ranks.clone());
+        Ok(ranks.len())
+    })?;
+    let event = match by {
+        By::Rank => Event::Zremrangebyrank,
+        By::Score => Event::Zremrangebyscore,
+        By::Member => Event::Zremrangebylex,
+    };
+    db.notify_if(removed > 0, event, key);
+    reply.integer(removed as i64);
+    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use crate::command::errors::WireError;
 use crate::command::spec::{Db, DbMut, check_reply_size};
+use crate::keyspace::Event;
 use crate::keyspace::types::zset::{Scored, SortedSet};
 use crate::protocol::{Protocol, Reply};
 
@@ -64,6 +65,7 @@ pub fn store_members<'a>(
     key: &[u8],
     members: impl ExactSizeIterator<Item = Scored<'a>>,
     member_bytes: usize,
+    event: Event,
     db: &mut DbMut<'_, '_>,
     reply: &mut Reply,
 ) {
@@ -74,5 +76,5 @@ pub fn store_members<'a>(
         }
     });
     reply.integer(zset.len() as i64);
-    db.store(key, zset);
+    db.store(key, zset, event);
 }
