@@ -1,7 +1,22 @@
 //! The Lua libraries that scripts expect of Redis: `cjson`, `cmsgpack`, `struct` and `bit`.
+//!
+//! Results and error messages are Redis's. These functions run outside the interpreter, whose limits on memory and time
+//! do not see them, so each one keeps to three rules:
+//!
+//! * It builds strings in an `Output`, which has a limit, and never allocates by a length that it read from its input.
+//! * It reports its work to a `Meter`, which lets the engine's instruction hook stop the script in the middle of a call.
+//! * It does not recurse to a depth that a script chooses, and holds fewer values than mlua has references for.
+//!
+//! `limits.rs` has the numbers, and `export.rs` turns a Rust function into one that a script can call.
 
-pub fn install(_: &mlua::Lua, _: &mlua::Table) -> mlua::Result<()> {
-    Ok(())
-}
+mod bit;
+mod call;
+mod error;
+mod export;
+mod install;
+mod json;
+mod limits;
+mod msgpack;
+mod structs;
 
-pub fn reset(_: &mlua::Lua) {}
+pub use install::{install, reset};
