@@ -33,8 +33,8 @@ mod spec;
 pub mod table;
 
 pub use errors::{
-    DumpError, GeoError, HashError, HyperLogLogError, ListError, SetError, SortError, SortedSetError, StreamError,
-    WireError,
+    DumpError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError, SortError, SortedSetError,
+    StreamError, WireError,
 };
 #[cfg(fuzzing)]
 pub use families::check_rdb_round_trip;
@@ -53,6 +53,7 @@ pub use spec::{
     PlanFn, ReadFn, ReadOutcome, Row, Run, SlowlogCommand, ViewFn, Wait, check_reach, check_reply_size, key_positions,
     key_slot_of, key_slots_of, keys_of,
 };
+pub use spec::{ChannelKind, PubsubCommand, SubscriptionKind};
 
 #[cfg(test)]
 mod transcripts;

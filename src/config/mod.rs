@@ -19,7 +19,7 @@ pub use load::{ConfigError, ConfigFile, LoadedConfig, load, unknown_variables};
 pub(crate) use load::{is_setting_variable, load_unchecked};
 pub use options::Config;
 pub use parameters::TCP_BACKLOG;
-pub use table::{ConfigTable, Tunables};
+pub use table::{BufferLimit, ConfigTable, Tunables};
 pub use units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, YesNo,
 };

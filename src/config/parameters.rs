@@ -179,7 +179,8 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     live(OUTPUT_LIMIT, Kind::Memory { min: OUTPUT_LIMIT_MIN, max: OUTPUT_LIMIT_MAX }, |config| {
         config.client_output_limit.0.to_string()
     }),
-    // Of normal clients the hard limit is in force, within the bounds of the one above; the rest is remembered.
+    // Of normal clients the hard limit is in force, within the bounds of the one above. The class `pubsub` is in force
+    // too; the rest is remembered.
     row(
         OUTPUT_LIMITS,
         Kind::OutputLimits,

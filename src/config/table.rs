@@ -42,6 +42,8 @@ pub struct Tunables {
     pub proto_max_bulk_len: usize,
     pub client_query_buffer_limit: usize,
     pub client_output_limit: usize,
+    /// For subscribers and monitors.
+    pub pubsub_output_limit: BufferLimit,
     pub script_time_limit_ms: u64,
     /// In bytes.
     pub script_memory_limit: usize,
@@ -56,6 +58,15 @@ pub struct Tunables {
     /// `maxmemory` on this node, with a percentage resolved. 0 is no limit.
     pub maxmemory_bytes: u64,
     pub maxmemory_samples: usize,
+}
+
+/// One class of `client-output-buffer-limit`. A size of 0 is no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BufferLimit {
+    pub hard_bytes: usize,
+    /// May be passed for `soft_seconds` at a stretch.
+    pub soft_bytes: usize,
+    pub soft_seconds: u64,
 }
 
 /// Current values of all parameters of one node.
@@ -332,6 +343,13 @@ fn output_limits(text: &str, current: &str) -> Result<String, String> {
     Ok(limits.join(" "))
 }
 
+/// The last class of what `output_limits` returns.
+fn pubsub_limit(limits: &str) -> BufferLimit {
+    let mut numbers = limits.rsplit(' ').map(|word| word.parse().unwrap_or(usize::MAX));
+    let [soft_seconds, soft_bytes, hard_bytes] = std::array::from_fn(|_| numbers.next().unwrap_or(0));
+    BufferLimit { hard_bytes, soft_bytes, soft_seconds: soft_seconds as u64 }
+}
+
 impl Tunables {
     /// Every value was normalized by its row's kind, initial values included (a test holds them to it).
     fn from_values(values: &Values, memory_bytes: u64) -> Self {
@@ -353,6 +371,7 @@ impl Tunables {
             proto_max_bulk_len: number(values, "proto-max-bulk-len"),
             client_query_buffer_limit: number(values, "client-query-buffer-limit"),
             client_output_limit: number(values, "client-output-limit"),
+            pubsub_output_limit: pubsub_limit(&values[OUTPUT_LIMITS]),
             script_time_limit_ms: number(values, "script-time-limit-ms"),
             script_memory_limit: number(values, "script-memory-limit"),
             slowlog_log_slower_than_us: number(values, "slowlog-log-slower-than"),

@@ -11,8 +11,10 @@ mod commands;
 mod handles;
 mod latency;
 mod names;
+mod pubsub;
 
 pub use commands::{CommandCounts, CommandStats, ErrorStats};
 pub use handles::{GroupMetrics, LogMetrics, NodeMetrics};
 pub use latency::{LatencyCounts, LatencyHistogram};
 pub use names::{Rendered, install};
+pub use pubsub::PubsubMetrics;

@@ -48,6 +48,11 @@ pub(super) const GROUP_SNAPSHOTS: &str = "kvorum_snapshots_total";
 pub(super) const PARKED_REQUESTS: &str = "kvorum_parked_requests";
 pub(super) const PARKED_REQUESTS_TOTAL: &str = "kvorum_parked_requests_total";
 pub(super) const PARKED_SECONDS_MAX: &str = "kvorum_parked_seconds_max";
+pub(super) const PUBSUB_CLIENTS: &str = "kvorum_pubsub_clients";
+pub(super) const PUBSUB_PUBLISHED: &str = "kvorum_pubsub_messages_published_total";
+pub(super) const PUBSUB_DROPPED: &str = "kvorum_pubsub_messages_dropped_total";
+pub(super) const MAILBOX_BYTES: &str = "kvorum_mailbox_bytes";
+pub(super) const MAILBOX_OVERFLOWS: &str = "kvorum_mailbox_overflows_total";
 pub(super) const LOG_FSYNC_SECONDS: &str = "kvorum_log_fsync_seconds";
 pub(super) const LOG_WRITE_BYTES: &str = "kvorum_log_write_bytes_total";
 pub(super) const LOG_BATCH_RECORDS: &str = "kvorum_log_batch_records";
@@ -109,6 +114,11 @@ static METRICS: &[(&str, Described, &str)] = &[
     (PARKED_REQUESTS, Gauge, "Requests waiting for a leader to be known."),
     (PARKED_REQUESTS_TOTAL, Counter, "Requests that had to wait for a leader to be known."),
     (PARKED_SECONDS_MAX, Gauge, "Longest that a request has waited for a leader since the start."),
+    (PUBSUB_CLIENTS, Gauge, "Connections with at least one subscription."),
+    (PUBSUB_PUBLISHED, Counter, "Messages published on this node by PUBLISH and SPUBLISH."),
+    (PUBSUB_DROPPED, Counter, "Messages lost for a node: no link to it, a full queue, or patterns too slow to match."),
+    (MAILBOX_BYTES, Gauge, "Messages, invalidations and MONITOR lines that wait for their connections."),
+    (MAILBOX_OVERFLOWS, Counter, "Connections closed because they read their pushes too slowly."),
     (LOG_FSYNC_SECONDS, Histogram(&SECONDS), "Time of one fdatasync of the write-ahead log."),
     (LOG_WRITE_BYTES, Counter, "Bytes written to the write-ahead log."),
     (LOG_BATCH_RECORDS, Histogram(&COUNTS), "Records in one write of the write-ahead log."),

@@ -8,6 +8,7 @@
 //! | `pipeline` | routing and answering the requests of one socket read |
 //! | `commands` | the commands that a node answers itself |
 //! | `client` | one client's session, replies and pushes |
+//! | `pubsub` | publishing across the cluster, and the routing of shard channels |
 //! | `state` | what all connections share |
 //! | `stats` | counters, rates, the slow log and latency events |
 
@@ -15,6 +16,7 @@ mod client;
 mod commands;
 mod net;
 mod pipeline;
+mod pubsub;
 mod state;
 mod stats;
 
@@ -23,5 +25,7 @@ pub use commands::REDIS_VERSION;
 #[cfg(test)]
 pub use net::SimulatedConnection;
 pub use net::{Listener, serve_again};
+pub use pubsub::end_moved_subscriptions;
 pub use state::{Client, ClientFilter, ClientNames, Clients, Meeting, Shared, Signal};
+pub use state::{Push, Source};
 pub use stats::Stats;

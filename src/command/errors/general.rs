@@ -4,7 +4,8 @@
 
 use crate::cluster::NodeId;
 use crate::command::errors::{
-    DumpError, GeoError, HashError, HyperLogLogError, ListError, SetError, SortError, SortedSetError, StreamError,
+    DumpError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError, SortError, SortedSetError,
+    StreamError,
 };
 use crate::protocol::{Args, Reply, byte_char};
 use crate::slot::KeySlot;
@@ -163,6 +164,8 @@ pub enum WireError {
     HyperLogLog(#[from] HyperLogLogError),
     #[error(transparent)]
     List(#[from] ListError),
+    #[error(transparent)]
+    Pubsub(#[from] PubsubError),
     #[error(transparent)]
     Set(#[from] SetError),
     #[error(transparent)]

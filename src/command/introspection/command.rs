@@ -192,7 +192,7 @@ fn key_uses(request: &Args<'_>) -> Result<Vec<(usize, &'static [KeyFlag])>, Wire
         Some(word) if row.is_container() => table::subcommand(row, word).ok_or(WireError::GetkeysUnknown)?,
         Some(_) | None => row,
     };
-    if row.key_specs.is_empty() {
+    if row.key_specs.iter().all(|spec| spec.flags.contains(&KeyFlag::NotKey)) {
         return Err(WireError::GetkeysWithoutKeys);
     }
     if !row.accepts(request.len()) {

@@ -266,6 +266,7 @@ impl Declaration {
             Category::Fast => has(Flag::Fast),
             Category::Slow => !has(Flag::Fast),
             Category::Blocking => has(Flag::Blocking),
+            Category::Pubsub => has(Flag::Pubsub),
             Category::Keyspace
             | Category::String
             | Category::Bitmap

@@ -49,6 +49,7 @@ pub enum Group {
     Set,
     SortedSet,
     Stream,
+    Pubsub,
     HyperLogLog,
     Geo,
 }
@@ -77,6 +78,7 @@ impl Group {
         Self::Stream,
         Self::HyperLogLog,
         Self::Geo,
+        Self::Pubsub,
         Self::Generic,
         Self::Scripting,
         Self::Connection,
@@ -98,6 +100,7 @@ impl Group {
             Self::Set => "set",
             Self::SortedSet => "sorted-set",
             Self::Stream => "stream",
+            Self::Pubsub => "pubsub",
             Self::HyperLogLog => "hyperloglog",
             Self::Geo => "geo",
         }

@@ -6,6 +6,7 @@ pub enum Flag {
     Readonly,
     DenyOom,
     Admin,
+    Pubsub,
     Noscript,
     Blocking,
     Loading,
@@ -43,6 +44,7 @@ pub enum Category {
     Hash,
     HyperLogLog,
     Geo,
+    Pubsub,
     Stream,
 }
 
@@ -79,6 +81,7 @@ impl Flag {
             Self::Readonly => "readonly",
             Self::DenyOom => "denyoom",
             Self::Admin => "admin",
+            Self::Pubsub => "pubsub",
             Self::Noscript => "noscript",
             Self::Blocking => "blocking",
             Self::Loading => "loading",
@@ -111,6 +114,7 @@ impl Category {
         Self::HyperLogLog,
         Self::Geo,
         Self::Stream,
+        Self::Pubsub,
         Self::Admin,
         Self::Fast,
         Self::Slow,
@@ -141,6 +145,7 @@ impl Category {
             Self::Hash => "@hash",
             Self::HyperLogLog => "@hyperloglog",
             Self::Geo => "@geo",
+            Self::Pubsub => "@pubsub",
             Self::Stream => "@stream",
         }
     }

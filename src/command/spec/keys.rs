@@ -52,6 +52,8 @@ pub enum KeyFlag {
 pub enum Access {
     /// Looks at the key without revealing its value (STRLEN).
     Peek,
+    /// The word is no key, but routes the request like one (SPUBLISH).
+    Route,
     /// Reveals the value (GET).
     Read,
     /// Reveals the value and changes it (INCR).
@@ -170,6 +172,7 @@ impl Access {
     pub fn flags(self) -> &'static [KeyFlag] {
         match self {
             Self::Peek => &[KeyFlag::ReadOnly],
+            Self::Route => &[KeyFlag::NotKey],
             Self::Read => &[KeyFlag::ReadOnly, KeyFlag::Access],
             Self::Update => &[KeyFlag::ReadWrite, KeyFlag::Access, KeyFlag::Update],
             Self::Edit => &[KeyFlag::ReadWrite, KeyFlag::Update],

@@ -8,6 +8,7 @@ mod flags;
 mod job;
 mod keys;
 mod node_command;
+mod pubsub_command;
 mod read_view;
 mod replies;
 mod routing;
@@ -32,6 +33,7 @@ pub use node_command::{
     ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
     LatencyCommand, MemoryCommand, NodeCommand, SlowlogCommand,
 };
+pub use pubsub_command::{ChannelKind, PubsubCommand, SubscriptionKind};
 pub use read_view::{Db, ReadOutcome, ViewFn};
 pub use replies::{check_reply_size, reply_or_error, reply_range, reply_value};
 pub use routing::{check_reach, key_positions, key_slot_of, key_slots_of, keys_of};

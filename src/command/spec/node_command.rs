@@ -1,5 +1,7 @@
 //! The commands that are answered by the server layer, as closed enums: the server matches them without reading names again.
 
+use crate::command::spec::pubsub_command::{ChannelKind, PubsubCommand};
+
 /// Everything the server layer answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeCommand {
@@ -27,6 +29,9 @@ pub enum NodeCommand {
     Readwrite,
     Asking,
     Migrate,
+    Monitor,
+    Publish(ChannelKind),
+    Pubsub(PubsubCommand),
     Client(ClientCommand),
     Config(ConfigCommand),
     Memory(MemoryCommand),

@@ -9,6 +9,6 @@ mod reply_locations;
 mod session;
 
 pub use notifications::notify_clients;
-pub use output::{Output, hung_up, whole_reply_bytes_max};
+pub use output::{Output, whole_reply_bytes_max};
 pub use reply_locations::{Assembled, Place, Rest, assemble, bytes_of};
 pub use session::{Flow, ReplyMode, Session};

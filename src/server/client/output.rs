@@ -14,7 +14,7 @@ use tokio::net::tcp::WriteHalf;
 
 use crate::protocol::{Protocol, Reply};
 use crate::server::client::reply_locations::Rest;
-use crate::server::state::Shared;
+use crate::server::state::{Client, Mailbox, Shared};
 
 /// Reply bytes that wait on this node, all connections together, before each is held to [`SMALL_BYTES`].
 const NODE_BYTES_MAX: usize = 1 << 30;
@@ -57,13 +57,43 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// For a command that writes its reply while something else watches the socket.
-    pub fn reply_and_stream(&mut self) -> (&mut Reply, &WriteHalf<'a>) {
-        (&mut self.reply, &self.stream)
+    /// Puts all pushes that have arrived ahead of the next reply. § Only between two replies.
+    #[inline]
+    pub fn take_pushes(&mut self, mailbox: &Mailbox) {
+        if !mailbox.is_empty() {
+            mailbox.take(&mut self.reply, usize::MAX);
+        }
     }
 
-    pub fn stream(&self) -> &WriteHalf<'a> {
-        &self.stream
+    /// Takes a part of the client's pushes if the socket has taken all earlier output. Until then they stay in the mailbox,
+    /// where large ones share their memory with other clients'. § Only between two replies.
+    pub fn take_some_pushes(&mut self, client: &Client) {
+        if self.waiting.is_empty() {
+            client.mailbox.take(&mut self.reply, PART_BYTES);
+            if !client.mailbox.is_empty() {
+                client.announce_pushes();
+            }
+        }
+    }
+
+    /// Sends earlier replies and pushes while a command waits. Ends when the client has gone. Cancel-safe.
+    pub async fn send_until_closed(&mut self, client: &Client) {
+        loop {
+            self.take_some_pushes(client);
+            let had_backlog = !self.waiting.is_empty();
+            if self.send().is_err() {
+                return;
+            }
+            if had_backlog && self.waiting.is_empty() {
+                continue;
+            }
+            tokio::select! {
+                biased;
+                () = hung_up(&self.stream) => return,
+                writable = self.writable() => if writable.is_err() { return },
+                () = client.pushed() => tokio::task::yield_now().await,
+            }
+        }
     }
 
     /// Takes the turn's replies back if they are these, and all that is unsent.
@@ -237,13 +267,13 @@ pub fn whole_reply_bytes_max(shared: &Shared) -> usize {
 /// Requests that were not read yet keep a socket readable. A wait for priority data, which is never registered, ends only
 /// on the close. § So a closed waiter leaves its queue before it can take an element.
 #[cfg(target_os = "linux")]
-pub async fn hung_up(stream: &WriteHalf<'_>) {
+async fn hung_up(stream: &WriteHalf<'_>) {
     let _closed_or_failed = stream.ready(Interest::PRIORITY).await;
 }
 
 /// Ends when the client has closed its side. Requests that were not read yet keep a socket readable, so it is polled.
 #[cfg(not(target_os = "linux"))]
-pub async fn hung_up(stream: &WriteHalf<'_>) {
+async fn hung_up(stream: &WriteHalf<'_>) {
     const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
     while let Ok(ready) = stream.ready(Interest::READABLE).await {
         if ready.is_read_closed() {

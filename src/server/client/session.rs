@@ -95,9 +95,15 @@ impl Session {
 
     pub fn set_protocol(&mut self, protocol: Protocol) {
         self.protocol = protocol;
+        self.client.mailbox.set_protocol(protocol);
         // RESP2 has no pushes.
         self.notifications = self.notifications.take().filter(|_| protocol == Protocol::Resp3);
         self.client.switches.resp3.store(protocol == Protocol::Resp3, Ordering::Relaxed);
+    }
+
+    /// Whether the client could not tell most replies from messages, and so may run only a few commands.
+    pub fn is_in_subscriber_mode(&self) -> bool {
+        self.protocol == Protocol::Resp2 && self.client.is_subscriber()
     }
 
     pub fn select(&mut self, database: u8) {
@@ -114,6 +120,10 @@ impl Session {
         }
         self.refused = None;
         self.set_protocol(Protocol::Resp2);
+        shared.pubsub.forget(&self.client);
+        shared.monitors.remove(&self.client);
+        // § What has arrived while RESET ran would follow its reply, and be taken for the next reply.
+        self.client.mailbox.clear();
         self.select(0);
         let switches = &self.client.switches;
         for switch in [&switches.no_evict, &switches.no_touch, &switches.readonly] {

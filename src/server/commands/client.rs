@@ -159,7 +159,7 @@ fn list_filter(args: &Args<'_>) -> Result<ClientFilter, WireError> {
     let mut filter = ClientFilter::default();
     match (args.get(2), args.len()) {
         (None, _) => (),
-        (Some(option), 4) if option.eq_ignore_ascii_case(b"type") => filter.nobody = !is_type(&args[3])?,
+        (Some(option), 4) if option.eq_ignore_ascii_case(b"type") => filter_by_type(&args[3], &mut filter)?,
         (Some(option), 4..) if option.eq_ignore_ascii_case(b"id") => {
             // A number that no client can have is no error.
             let ids = (3..args.len()).map(|at| parse_integer(&args[at]).ok_or(WireError::InvalidClientId));
@@ -175,13 +175,16 @@ fn positive_id(word: &[u8]) -> Option<u64> {
     parse_integer(word).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0)
 }
 
-/// Whether a client type that Redis knows is that of our clients.
-fn is_type(word: &[u8]) -> Result<bool, WireError> {
-    if word.eq_ignore_ascii_case(b"normal") {
-        return Ok(true);
+fn filter_by_type(word: &[u8], filter: &mut ClientFilter) -> Result<(), WireError> {
+    let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    if is("normal") || is("pubsub") {
+        filter.is_subscriber = Some(is("pubsub"));
+    } else if is("master") || is("replica") || is("slave") {
+        filter.nobody = true;
+    } else {
+        return Err(WireError::UnknownClientType(WireError::echo(word)));
     }
-    let known = [&b"master"[..], b"replica", b"slave", b"pubsub"].iter().any(|name| word.eq_ignore_ascii_case(name));
-    if known { Ok(false) } else { Err(WireError::UnknownClientType(WireError::echo(word))) }
+    Ok(())
 }
 
 fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow, WireError> {
@@ -218,7 +221,7 @@ fn kill_filter(args: &Args<'_>, own: u64) -> Result<ClientFilter, WireError> {
         if option.eq_ignore_ascii_case(b"id") {
             filter.ids = Some([positive_id(value).ok_or(WireError::ClientIdNotPositive)?].into());
         } else if option.eq_ignore_ascii_case(b"type") {
-            filter.nobody |= !is_type(value)?;
+            filter_by_type(value, &mut filter)?;
         } else if option.eq_ignore_ascii_case(b"addr") {
             filter.addr = Some(value.into());
         } else if option.eq_ignore_ascii_case(b"laddr") {
@@ -305,7 +308,8 @@ mod tests {
     fn client_kill_spares_the_caller_unless_told_otherwise() {
         assert_eq!(filter(&["client", "kill", "type", "normal"]).unwrap().except, Some(7));
         assert_eq!(filter(&["client", "kill", "type", "normal", "skipme", "no"]).unwrap().except, None);
-        assert!(filter(&["client", "kill", "type", "pubsub"]).unwrap().nobody);
+        assert!(filter(&["client", "kill", "type", "replica"]).unwrap().nobody);
+        assert_eq!(filter(&["client", "kill", "type", "pubsub"]).unwrap().is_subscriber, Some(true));
         assert_eq!(filter(&["client", "kill", "id", "3"]).unwrap().ids, Some([3].into()));
     }
 

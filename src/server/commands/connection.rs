@@ -14,6 +14,11 @@ const DEFAULT_USER: &[u8] = b"default";
 
 pub fn ping(args: &Args<'_>, context: &mut CommandContext<'_>) {
     match (args.len(), args.get(1)) {
+        (1 | 2, message) if context.session.is_in_subscriber_mode() => {
+            context.reply.array(2);
+            context.reply.bulk(b"pong");
+            context.reply.bulk(message.unwrap_or_default());
+        }
         (1, _) => context.reply.simple("PONG"),
         (2, Some(message)) => context.reply.bulk(message),
         (_, _) => WireError::WrongArity("ping").reply(context.reply),

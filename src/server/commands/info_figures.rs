@@ -7,7 +7,7 @@ use crate::clock::{Boottime, Timestamp};
 use crate::cluster::GroupId;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts};
 use crate::metrics::CommandCounts;
-use crate::server::state::{ClientFilter, Shared};
+use crate::server::state::{ClientFilter, Shared, SubscriptionFigures};
 use crate::server::stats::{PerSecond, UsageFigures};
 
 /// In the order in which they are printed.
@@ -91,6 +91,7 @@ impl Section {
 pub struct Figures {
     pub server: ServerFigures,
     pub clients: ClientFigures,
+    pub pubsub: SubscriptionFigures,
     pub process: UsageFigures,
     pub startup_bytes: u64,
     /// The highest `used_bytes` so far.
@@ -164,6 +165,7 @@ pub struct StatFigures {
     pub peer_written_bytes: u64,
     /// AUTH and HELLO with a wrong user or password.
     pub denied_auths: u64,
+    pub mailbox_overflows: u64,
 }
 
 #[derive(Debug, Default, Clone)]
@@ -203,6 +205,7 @@ impl Figures {
         Self {
             server: server(shared, parameter("hz").unwrap_or_default()),
             clients: clients(shared),
+            pubsub: shared.pubsub.figures(),
             process: UsageFigures::read(),
             startup_bytes: shared.startup_bytes,
             used_bytes_max: shared.used_bytes_max.fetch_max(used_bytes, Ordering::Relaxed).max(used_bytes),
@@ -324,6 +327,7 @@ fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
         peer_read_bytes: peer_read_bytes.saturating_sub(baseline.peer_read_bytes),
         peer_written_bytes: peer_written_bytes.saturating_sub(baseline.peer_written_bytes),
         denied_auths: load(&shared.stats.denied_auths),
+        mailbox_overflows: load(&shared.stats.mailbox_overflows),
     }
 }
 

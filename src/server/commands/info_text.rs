@@ -81,9 +81,6 @@ const STATS_EXPIRY: &[(&str, &str)] =
 const STATS_EVICTION: &[(&str, &str)] =
     &[("evicted_clients", "0"), ("total_eviction_exceeded_time", "0"), ("current_eviction_exceeded_time", "0")];
 const STATS_REST: &[(&str, &str)] = &[
-    ("pubsub_channels", "0"),
-    ("pubsub_patterns", "0"),
-    ("pubsubshard_channels", "0"),
     ("latest_fork_usec", "0"),
     ("total_forks", "0"),
     ("migrate_cached_sockets", "0"),
@@ -228,6 +225,7 @@ fn clients(figures: &Figures, text: &mut Text) {
     text.field("client_recent_max_input_buffer", clients.query_bytes_max);
     text.field("client_recent_max_output_buffer", clients.output_bytes_max);
     text.field("blocked_clients", clients.blocked + figures.parked.requests);
+    text.field("pubsub_clients", figures.pubsub.clients);
     text.fields(CLIENTS_REST);
     text.field("total_blocking_keys", clients.awaited_keys);
     text.field("total_blocking_keys_on_nokey", clients.needed_keys);
@@ -305,6 +303,10 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.field("keyspace_hits", stats.keyspace_hits);
     text.field("keyspace_misses", stats.keyspace_misses);
     text.field("keyspace_hit_ratio", format_args!("{:.4}", figures.hit_ratio()));
+    text.field("pubsub_channels", figures.pubsub.channels);
+    text.field("pubsub_patterns", figures.pubsub.patterns);
+    text.field("pubsubshard_channels", figures.pubsub.shard_channels);
+    text.field("client_output_buffer_limit_disconnections", stats.mailbox_overflows);
     text.fields(STATS_REST);
     text.field("acl_access_denied_auth", stats.denied_auths);
     // There is one user, who may do all.

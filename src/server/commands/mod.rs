@@ -22,10 +22,12 @@ mod led;
 mod memory;
 pub mod node_questions;
 mod observe;
+mod pubsub;
 mod run;
 mod scan;
 mod wait;
 
 pub use context::{CommandContext, REDIS_VERSION};
 pub use node_questions::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX};
-pub use run::{run, run_alone, runs_in_place};
+pub use pubsub::refusal_to_listener;
+pub use run::{run, run_alone, run_at_top_level, runs_in_place};

@@ -1,9 +1,10 @@
 //! Which function answers which command, and when: in place or alone. Hot path: PING.
 
-use crate::command::{self, NodeCommand, WireError};
+use crate::command::{self, NodeCommand, PubsubError, WireError};
 use crate::protocol::Args;
 use crate::server::client::Flow;
 use crate::server::commands::context::CommandContext;
+use crate::server::commands::pubsub::{self, Setting};
 use crate::server::commands::{client, cluster, config, connection, info, keyspace, memory, observe, scan, wait};
 
 /// Whether `run` answers the command; otherwise `run_alone` does.
@@ -17,6 +18,7 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Readwrite
         | NodeCommand::Asking
         | NodeCommand::Migrate
+        | NodeCommand::Publish(_)
         | NodeCommand::Help => true,
         // AUTH, HELLO, RESET, SELECT and CLIENT REPLY change how the requests behind them are treated.
         NodeCommand::Auth
@@ -36,6 +38,8 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Wait
         | NodeCommand::Debug
         | NodeCommand::Shutdown
+        | NodeCommand::Monitor
+        | NodeCommand::Pubsub(_)
         | NodeCommand::FunctionFlush
         | NodeCommand::Config(_)
         | NodeCommand::Memory(_)
@@ -58,6 +62,7 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         // Slots move in one step here, so there is never a half-moved one to ask for.
         NodeCommand::Asking => context.reply.ok(),
         NodeCommand::Migrate => WireError::MigrateNotNeeded.reply(context.reply),
+        NodeCommand::Publish(kind) => pubsub::publish(kind, args, context),
         NodeCommand::Help => command::help_reply(args, context.reply),
         NodeCommand::Auth
         | NodeCommand::Hello
@@ -76,6 +81,8 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         | NodeCommand::Wait
         | NodeCommand::Debug
         | NodeCommand::Shutdown
+        | NodeCommand::Monitor
+        | NodeCommand::Pubsub(_)
         | NodeCommand::FunctionFlush
         | NodeCommand::Config(_)
         | NodeCommand::Memory(_)
@@ -86,12 +93,26 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
     }
 }
 
+/// [`run_alone`] for a command outside a transaction. Only there are subscriptions confirmed by pushes, and is MONITOR allowed.
+pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
+    if let NodeCommand::Pubsub(which) = command {
+        pubsub::run(which, Setting::TopLevel, args, context);
+    } else if command == NodeCommand::Monitor {
+        pubsub::monitor(context);
+    } else {
+        return run_alone(command, args, context).await;
+    }
+    Flow::Continue
+}
+
 /// Answers a command that stands between two stretches. It may wait; whether the connection goes on is the result.
 pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     match command {
         NodeCommand::Auth => connection::auth(args, context),
         NodeCommand::Hello => connection::hello(args, context),
         NodeCommand::Reset => connection::reset(context),
+        NodeCommand::Monitor => WireError::from(PubsubError::MonitorInTransaction).reply(context.reply),
+        NodeCommand::Pubsub(which) => pubsub::run(which, Setting::Transaction, args, context),
         NodeCommand::Select => connection::select(args, context),
         NodeCommand::Quit => {
             context.reply.ok();
@@ -124,6 +145,7 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         | NodeCommand::Readwrite
         | NodeCommand::Asking
         | NodeCommand::Migrate
+        | NodeCommand::Publish(_)
         | NodeCommand::Help => run(command, args, context),
     }
     Flow::Continue

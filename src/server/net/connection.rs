@@ -72,6 +72,7 @@ pub async fn serve(stream: std::net::TcpStream, client: Arc<Client>, shared: Arc
         requests: Requests::default(),
         stretch: Stretch::default(),
         is_kept: false,
+        quiet_at: None,
     };
     // A broken connection is the client's affair; nobody is left to tell.
     let _ = connection.run().await;
@@ -92,6 +93,13 @@ struct Registered {
 impl Drop for Registered {
     fn drop(&mut self) {
         self.shared.clients.remove(self.client.id);
+        self.shared.pubsub.forget(&self.client);
+        self.shared.monitors.remove(&self.client);
+        if self.client.mailbox.has_overflowed() {
+            tracing::info!(client = %self.client.addr, "closed a client that passed client-output-buffer-limit");
+            self.shared.stats.mailbox_overflows.fetch_add(1, Ordering::Relaxed);
+            self.shared.pubsub.metrics.mailbox_overflows.increment(1);
+        }
         self.shared.stats.node.connections.decrement(1.0);
     }
 }
@@ -115,6 +123,8 @@ struct Connection<'a> {
     stretch: Stretch,
     /// Its CLUSTER MEET is answered when the node has started again.
     is_kept: bool,
+    /// While the node stops: when the client will have been silent for [`QUIET`]. Pushes do not put that off.
+    quiet_at: Option<tokio::time::Instant>,
 }
 
 /// What woke an idle connection.
@@ -123,6 +133,7 @@ enum Event {
     Writable(io::Result<()>),
     /// A push for a client that asked for them.
     Notified(Bytes),
+    /// A signal, or pushes in the mailbox.
     Signalled,
 }
 
@@ -130,6 +141,9 @@ impl Connection<'_> {
     async fn run(&mut self) -> io::Result<()> {
         let mut answered = tokio::time::Instant::now();
         loop {
+            if !self.session.client.mailbox.is_empty() {
+                self.send_pushes().await?;
+            }
             let event = match self.session.client.signal() {
                 Signal::Kill => return Ok(()),
                 Signal::Drain => {
@@ -141,11 +155,11 @@ impl Connection<'_> {
                     }
                     return self.farewell().await;
                 }
-                Signal::Leave => match tokio::time::timeout(QUIET, self.wait()).await {
-                    Ok(event) => event,
+                Signal::Leave => match self.wait_until_quiet().await {
+                    Some(event) => event,
                     // The timer may be noticed before what has arrived.
-                    Err(_) if self.has_unread() => continue,
-                    Err(_) => return self.farewell().await,
+                    None if self.has_unread() => continue,
+                    None => return self.farewell().await,
                 },
                 Signal::None | Signal::Trim if self.refuses_transaction() => {
                     // § What is there to be read was sent before the node stood still: that is no silence of the client.
@@ -183,7 +197,8 @@ impl Connection<'_> {
                     self.output.reply.append_raw(&push);
                     self.send()?;
                 }
-                Event::Signalled => self.trim(),
+                Event::Signalled if self.session.client.should_trim() => self.trim(),
+                Event::Signalled => (),
             }
         }
     }
@@ -191,6 +206,28 @@ impl Connection<'_> {
     /// Between two requests of a client whose transaction is refused.
     fn refuses_transaction(&self) -> bool {
         self.session.refused.is_some() && self.buffer.is_empty() && !self.reader.is_discarding()
+    }
+
+    async fn send_pushes(&mut self) -> io::Result<()> {
+        self.output.take_some_pushes(&self.session.client);
+        let had_backlog = self.output.waiting_bytes() > 0;
+        self.send()?;
+        if !self.session.client.mailbox.is_empty() {
+            if had_backlog && self.output.waiting_bytes() == 0 {
+                self.session.client.announce_pushes();
+            }
+            // Publishers on other threads could keep this task running for ever.
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// `None` once the client has been silent for [`QUIET`].
+    async fn wait_until_quiet(&mut self) -> Option<Event> {
+        let quiet_at = self.quiet_at.take().unwrap_or_else(|| tokio::time::Instant::now() + QUIET);
+        let event = tokio::time::timeout_at(quiet_at, self.wait()).await.ok();
+        self.quiet_at = matches!(event, Some(Event::Signalled)).then_some(quiet_at);
+        event
     }
 
     fn has_unread(&self) -> bool {
@@ -219,9 +256,10 @@ impl Connection<'_> {
         };
         tokio::select! {
             biased;
-            () = client.signalled() => Event::Signalled,
             writable = self.output.writable() => Event::Writable(writable),
             read = read, if may_read => Event::Read(read),
+            // After reading, or a stream of pushes would keep a subscriber's requests from being read.
+            () = client.signalled() => Event::Signalled,
             push = notified(notifications), if may_read => Event::Notified(push),
         }
     }
@@ -350,6 +388,7 @@ impl Connection<'_> {
 
     /// Answers a request that does not reach the pipeline. CLIENT REPLY applies as to any other.
     fn refuse(&mut self, error: &str) {
+        self.output.take_pushes(&self.session.client.mailbox);
         let mark = self.output.reply.len();
         self.output.reply.error(error);
         self.shared.stats.count_error(&self.output.reply.buffer()[mark..]);
@@ -398,6 +437,7 @@ impl Connection<'_> {
             self.stretch = Stretch::default();
         }
         self.output.trim();
+        self.session.client.mailbox.trim();
         self.publish_memory();
     }
 

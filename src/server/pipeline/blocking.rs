@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::command::{Target, WireError};
 use crate::protocol::{Args, OwnedArgs, Replies, Reply};
 use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
-use crate::server::client::{Output, Session, hung_up};
+use crate::server::client::{Output, Session};
 use crate::server::pipeline::completion::compute;
 use crate::server::pipeline::dispatch::refusal_at;
 use crate::server::state::{Routed, Shared, Signal, Unblocked, wait_for_route};
@@ -121,8 +121,7 @@ impl BlockingCommand<'_, '_> {
             tokio::select! {
                 biased;
                 outcome = waiting.outcome() => return Ok((outcome, None)),
-                () = hung_up(self.output.stream()) => break Interruption::Closed,
-                writable = self.output.writable() => writable?,
+                () = self.output.send_until_closed(&client) => break Interruption::Closed,
                 () = client.interrupted() => (),
                 Ok(()) = changes.changed() => (),
                 () = tokio::time::sleep_until(deadline.map_or(check, |deadline| deadline.min(check))) => (),

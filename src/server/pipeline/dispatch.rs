@@ -9,6 +9,7 @@ use crate::protocol::Args;
 use crate::raft::{Group, Route};
 use crate::server::client::Session;
 use crate::server::commands;
+use crate::server::pubsub::{ShardRoute, route_shard_command};
 use crate::server::state::{Paused, Shared, moved};
 use crate::slot::KeySlot;
 
@@ -64,17 +65,33 @@ pub fn dispatch(args: &Args<'_>, shared: &Shared, session: &Session, paused: Opt
     if session.must_authenticate(shared) && !row.flags.contains(&Flag::NoAuth) {
         return Dispatch::Refused { row: Some(row), error: WireError::NoAuth };
     }
+    if session.client.is_listener()
+        && let Some(error) = commands::refusal_to_listener(row, session)
+    {
+        return Dispatch::Refused { row: Some(row), error: error.into() };
+    }
     if let Some(paused) = paused
         && is_held_back(row, paused)
     {
-        return hold_back(row, args, shared);
+        return hold_back(row, args, shared, session);
     }
-    dispatch_row(row, args, shared)
+    dispatch_row(row, args, shared, session)
 }
 
-fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispatch {
+fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
     match row.run {
         Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => dispatch_keyed(row, args, shared),
+        Run::Node(command @ (NodeCommand::Publish(_) | NodeCommand::Pubsub(_))) => {
+            match route_shard_command(row, command, args, shared, &session.client) {
+                ShardRoute::Refused(error) => Dispatch::Refused { row: Some(row), error },
+                ShardRoute::Park(key_slot) => Dispatch::Park(key_slot),
+                // A subscriber gets its own message before the next reply.
+                ShardRoute::Here if commands::runs_in_place(command) && !session.client.is_listener() => {
+                    Dispatch::InPlace { row, command }
+                }
+                ShardRoute::Here => Dispatch::Alone { row, command },
+            }
+        }
         Run::Node(command) if commands::runs_in_place(command) => Dispatch::InPlace { row, command },
         Run::Node(command) => Dispatch::Alone { row, command },
         Run::Container => Dispatch::Refused { row: Some(row), error: WireError::WrongArity(row.name) },
@@ -83,8 +100,8 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispatch
 
 /// As in Redis only what would run here waits for the end of the pause: who has to go to another node, or is refused, is told at once.
 #[cold]
-fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispatch {
-    let outcome = dispatch_row(row, args, shared);
+fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
+    let outcome = dispatch_row(row, args, shared, session);
     let would_run = matches!(
         outcome,
         Dispatch::InPlace { .. } | Dispatch::Alone { .. } | Dispatch::Keyed(_) | Dispatch::Blocking(_)
@@ -151,7 +168,7 @@ fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, shared: &Shared) ->
 fn is_held_back(row: &Row, paused: Paused) -> bool {
     match paused {
         Paused::All => true,
-        Paused::Writes => row.flags.contains(&Flag::Write),
+        Paused::Writes => row.flags.contains(&Flag::Write) || matches!(row.run, Run::Node(NodeCommand::Publish(_))),
     }
 }
 

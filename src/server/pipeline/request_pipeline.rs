@@ -16,14 +16,14 @@ use std::time::{Duration, Instant};
 
 use crate::clock::Boottime;
 use crate::command::{NodeCommand, Row, Target, WireError};
-use crate::protocol::{Args, Requests};
-use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Rest, Session, assemble, bytes_of, hung_up};
+use crate::protocol::{Args, Reply, Requests};
+use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Rest, Session, assemble, bytes_of};
 use crate::server::commands::{self, CommandContext};
 use crate::server::pipeline::blocking::BlockingCommand;
 use crate::server::pipeline::completion::Patience;
 use crate::server::pipeline::dispatch::{Dispatch, dispatch};
 use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
-use crate::server::state::{Client, Routed, Shared, Signal, wait_for_route};
+use crate::server::state::{Client, Routed, Shared, Signal, Source, wait_for_route};
 use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
 use crate::slot::KeySlot;
 
@@ -42,7 +42,7 @@ pub struct Turn<'a, 'o> {
 enum Stop {
     /// The turn's end, or the stretch's bound.
     Bound,
-    /// The last request was a read that may look up many keys, so the worker's other tasks go next.
+    /// The last request may look up many keys or reach many subscribers, so the worker's other tasks go next.
     Yield,
     Alone {
         row: &'static Row,
@@ -65,11 +65,15 @@ impl Turn<'_, '_> {
         let mut next = 0;
         while next < self.requests.len() {
             let (stop, collected) = self.collect(next);
+            // § Pushes that have arrived go ahead of the replies. Those that arrive meanwhile may invalidate what the
+            // stretch reads, and so follow its replies.
+            self.output.take_pushes(&self.session.client.mailbox);
             let (answered, flow) = self.answer_stretch(&mut patience).await?;
             next += answered;
             if flow == Flow::Close {
                 return Ok(Flow::Close);
             }
+            self.output.take_pushes(&self.session.client.mailbox);
             // A pass that met its bounds leaves the rest of what was collected for the next round.
             if answered == collected {
                 match stop {
@@ -144,8 +148,17 @@ impl Turn<'_, '_> {
                     self.stretch.push(request, Task::Refused { row, error });
                     continue;
                 }
+                // § A message goes out only after the writes ahead of it have committed, and the reads have been answered.
+                Dispatch::InPlace { command: NodeCommand::Publish(_), .. } if !self.stretch.loads.is_empty() => {
+                    Stop::Bound
+                }
                 Dispatch::InPlace { row, command } => {
                     self.stretch.push(request, Task::InPlace { row, command });
+                    if matches!(command, NodeCommand::Publish(_))
+                        && request - from >= self.shared.pubsub.burst_max(args[1].len())
+                    {
+                        return (Stop::Yield, request + 1 - from);
+                    }
                     continue;
                 }
                 Dispatch::Keyed(keyed) => {
@@ -266,7 +279,16 @@ impl Turn<'_, '_> {
             Task::Refused { .. } => None,
             Task::InPlace { row, .. } | Task::Keyed { target: Target { row, .. }, .. } => Some((step.request, row)),
         });
+        if self.shared.monitors.is_in_use() {
+            ran.clone().for_each(|(request, _)| self.show_to_monitors(request));
+        }
         self.note_slow(each_usec, ran);
+    }
+
+    #[cold]
+    fn show_to_monitors(&self, request: usize) {
+        let args = self.requests.get(request, self.bytes);
+        self.shared.monitors.feed(Source::Client(self.session.client.addr), self.session.database, &args);
     }
 
     /// `ran`: requests that took so long each.
@@ -311,13 +333,13 @@ impl Turn<'_, '_> {
 
     async fn run_alone(&mut self, request: usize, row: &'static Row, command: NodeCommand) -> Flow {
         let args = self.requests.get(request, self.bytes);
-        let mark = self.output.reply.len();
         let began = Boottime::now();
         self.session.client.mark_active(began, self.shared.stats.number(row));
         if self.session.reply_mode == ReplyMode::SkipNext {
             self.session.reply_mode = ReplyMode::SkipThis;
         }
-        let flow = self.run_watched(&args, command).await;
+        let (flow, mark) = self.run_watched(&args, command).await;
+        self.show_to_monitors(request);
         // As in Redis, what WAIT waits for is not work.
         let took = match command {
             NodeCommand::Wait => Duration::ZERO,
@@ -342,6 +364,7 @@ impl Turn<'_, '_> {
         let args = self.requests.get(request, self.bytes);
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
         self.shared.replication.slot_requests().note(target.key_slot.slot(), 1);
+        self.show_to_monitors(request);
         let mut command = BlockingCommand { shared: self.shared, session: self.session, output: self.output };
         // Boxed, because its state would make every connection's task larger.
         let Some(reply) = Box::pin(command.run(target, &args)).await? else { return Ok(Flow::Close) };
@@ -352,34 +375,49 @@ impl Turn<'_, '_> {
         self.shared.stats.count(target.row, if failed { Verdict::Failed } else { Verdict::Done }, Duration::ZERO);
         self.note_slow(0, std::iter::once((request, target.row)));
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
+        self.output.take_pushes(&self.session.client.mailbox);
         let mark = self.output.reply.len();
         self.output.reply.append_raw(&reply);
         self.mute(mark);
         Ok(Flow::Continue)
     }
 
-    /// Runs a command that may wait; WAIT, which may do so for ever, ends when its client hangs up.
-    async fn run_watched(&mut self, args: &Args<'_>, command: NodeCommand) -> Flow {
-        let client = self.session.client.clone();
-        let (reply, stream) = self.output.reply_and_stream();
-        let mut context = CommandContext { shared: self.shared, session: &mut *self.session, reply };
-        // Boxed: these are rare and their state would make every connection's task larger.
-        let mut running = Box::pin(commands::run_alone(command, args, &mut context));
-        tokio::select! {
-            flow = &mut running => flow,
-            () = hung_up(stream), if command == NodeCommand::Wait => {
-                client.send(Signal::Drain);
-                running.await
-            }
+    /// Runs a command that may wait, and returns where its reply begins. WAIT may wait for ever, so it lets pushes pass and
+    /// ends when its client hangs up.
+    async fn run_watched(&mut self, args: &Args<'_>, command: NodeCommand) -> (Flow, usize) {
+        let (shared, session) = (self.shared, &mut *self.session);
+        if command != NodeCommand::Wait {
+            let mark = self.output.reply.len();
+            let mut context = CommandContext { shared, session, reply: &mut self.output.reply };
+            // Boxed: these are rare and their state would make every connection's task larger.
+            return (Box::pin(commands::run_at_top_level(command, args, &mut context)).await, mark);
         }
+        let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
+        let mut context = CommandContext { shared, session, reply: &mut reply };
+        let mut running = Box::pin(commands::run_alone(command, args, &mut context));
+        let flow = tokio::select! {
+            biased;
+            flow = &mut running => flow,
+            () = Box::pin(self.output.send_until_closed(&client)) => {
+                client.send(Signal::Drain);
+                running.as_mut().await
+            }
+        };
+        drop(running);
+        let mark = self.output.reply.len();
+        self.output.reply.append_raw(reply.buffer());
+        (flow, mark)
     }
 
     /// The client counts as blocked meanwhile, by the command that waits; CLIENT UNBLOCK leaves it alone, as in Redis.
-    async fn wait_for_unpause(&self, row: &'static Row) {
+    async fn wait_for_unpause(&mut self, row: &'static Row) {
         let client = &self.session.client;
         client.mark_active(Boottime::now(), self.shared.stats.number(row));
         let _blocked = client.postpone();
-        self.shared.pause.wait().await;
+        tokio::select! {
+            () = self.shared.pause.wait() => (),
+            () = Box::pin(self.output.send_until_closed(client)) => self.shared.pause.wait().await,
+        }
     }
 
     /// Waits for a leader of the key slot's group. § Nothing behind the request runs meanwhile.

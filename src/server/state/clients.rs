@@ -15,6 +15,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::clock::Boottime;
+use crate::protocol::Reply;
+use crate::server::state::mailbox::{Audience, Mailbox, Posted, Push};
 
 /// A client that was silent for this long gives its buffers back.
 const TRIM_AFTER_MS: u64 = 2_000;
@@ -52,6 +54,10 @@ const BLOCKED_TIMED_OUT: u8 = 2;
 const BLOCKED_REFUSED: u8 = 3;
 /// By CLIENT PAUSE, which no CLIENT UNBLOCK ends.
 const POSTPONED: u8 = 4;
+
+/// The bits of `Client::listens`.
+const SUBSCRIBER: u8 = 1;
+const MONITOR: u8 = 2;
 
 /// A client counts as blocked while it holds this.
 #[derive(Debug)]
@@ -108,6 +114,10 @@ pub struct Client {
     pub fd: i32,
     pub switches: ClientSwitches,
     pub memory: ClientMemory,
+    pub mailbox: Mailbox,
+    /// How many of each `SubscriptionKind` it has; kept by `subscriptions.rs`.
+    pub(super) subscriptions: [AtomicUsize; 3],
+    listens: AtomicU8,
     created_ms: u64,
     active_ms: AtomicU64,
     /// Number of the last command in the statistics; see `server/stats/counters.rs`.
@@ -118,6 +128,8 @@ pub struct Client {
     wake: Notify,
     /// Wakes a blocking command. The connection listens to `wake` at the same time.
     interrupt: Notify,
+    /// Announces pushes while a command waits. An idle connection learns of them by `wake`.
+    pushed: Notify,
 }
 
 /// Which clients CLIENT KILL and CLIENT LIST mean; every condition given must hold.
@@ -128,6 +140,8 @@ pub struct ClientFilter {
     pub laddr: Option<Box<[u8]>>,
     /// A user other than `default`, or a client type that this server does not have.
     pub nobody: bool,
+    /// Subscribers only, or all others only.
+    pub is_subscriber: Option<bool>,
     pub except: Option<u64>,
 }
 
@@ -137,6 +151,8 @@ pub struct Clients {
     /// Those who connect now are asked to leave, too.
     leaving: AtomicBool,
     next_id: AtomicU64,
+    /// See [`Mailbox::new`].
+    mailbox_parts_bytes: Arc<AtomicUsize>,
     pub accepted: AtomicU64,
     pub rejected: AtomicU64,
 }
@@ -186,6 +202,73 @@ impl Client {
         self.interrupt.notified().await;
     }
 
+    /// Posts a push, from any thread. A RESP2 client ignores it unless it is a subscriber.
+    ///
+    /// § The push leaves ahead of the replies to request batches that begin later, and behind the replies of the batch that
+    /// is running. Only a blocking command, WAIT or a paused command lets it pass.
+    pub fn push<F: Fn(&mut Reply)>(&self, push: &mut Push<F>) {
+        self.post(push, || if self.is_subscriber() { Audience::Listener } else { Audience::Other });
+    }
+
+    /// The same for a push that the client has asked for in either protocol.
+    pub(super) fn push_to_listener<F: Fn(&mut Reply)>(&self, push: &mut Push<F>) {
+        self.post(push, || Audience::Listener);
+    }
+
+    fn post<F: Fn(&mut Reply)>(&self, push: &mut Push<F>, audience: impl FnOnce() -> Audience) {
+        match self.mailbox.post(push, self.memory.output_bytes.load(Ordering::Relaxed), audience) {
+            Posted::First => self.announce_pushes(),
+            Posted::Queued | Posted::Ignored => (),
+            Posted::Overflowed => self.send(Signal::Kill),
+        }
+    }
+
+    /// Ends `signalled` and `pushed`.
+    pub fn announce_pushes(&self) {
+        self.wake.notify_one();
+        self.pushed.notify_one();
+    }
+
+    /// Ends when the mailbox has stopped being empty since the last call. Cancel-safe.
+    pub async fn pushed(&self) {
+        self.pushed.notified().await;
+    }
+
+    /// Whether it is a subscriber or a monitor.
+    #[inline]
+    pub fn is_listener(&self) -> bool {
+        self.listens.load(Ordering::Relaxed) != 0
+    }
+
+    pub fn is_subscriber(&self) -> bool {
+        self.listens.load(Ordering::Relaxed) & SUBSCRIBER != 0
+    }
+
+    pub fn is_monitor(&self) -> bool {
+        self.listens.load(Ordering::Relaxed) & MONITOR != 0
+    }
+
+    pub(super) fn set_subscriber(&self, is_subscriber: bool) {
+        self.set_listens(SUBSCRIBER, is_subscriber);
+    }
+
+    pub(super) fn set_monitor(&self, is_monitor: bool) {
+        self.set_listens(MONITOR, is_monitor);
+    }
+
+    fn set_listens(&self, bit: u8, is_set: bool) {
+        if is_set {
+            self.listens.fetch_or(bit, Ordering::Relaxed);
+        } else {
+            self.listens.fetch_and(!bit, Ordering::Relaxed);
+        }
+    }
+
+    /// Its channels, patterns and shard channels.
+    pub fn subscription_counts(&self) -> [usize; 3] {
+        self.subscriptions.each_ref().map(|count| count.load(Ordering::Relaxed))
+    }
+
     pub fn names(&self) -> ClientNames {
         self.names.lock().clone()
     }
@@ -212,7 +295,12 @@ impl Client {
         }
     }
 
-    /// Ends when a signal was sent since the last call. Cancel-safe.
+    /// Whether a trim was sent since the last call of `signal`.
+    pub fn should_trim(&self) -> bool {
+        self.signal.load(Ordering::Acquire) == Signal::Trim as u8
+    }
+
+    /// Ends when a signal was sent or pushes were announced since the last call. Cancel-safe.
     pub async fn signalled(&self) {
         self.wake.notified().await;
     }
@@ -233,9 +321,8 @@ impl Client {
         let now = now_ms();
         let names = self.names.lock();
         let mut flags = String::new();
-        if self.is_blocked() {
-            flags.push('b');
-        }
+        let states = [(self.is_monitor(), 'O'), (self.is_subscriber(), 'P'), (self.is_blocked(), 'b')];
+        flags.extend(states.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)));
         for (set, flag) in
             [(&self.switches.readonly, 'r'), (&self.switches.no_evict, 'e'), (&self.switches.no_touch, 'T')]
         {
@@ -248,7 +335,8 @@ impl Client {
         }
         let query = self.memory.query_bytes.load(Ordering::Relaxed);
         let query_free = self.memory.query_free_bytes.load(Ordering::Relaxed);
-        let output = self.memory.output_bytes.load(Ordering::Relaxed);
+        let output = self.memory.output_bytes.load(Ordering::Relaxed) + self.mailbox.bytes();
+        let [sub, psub, ssub] = self.subscription_counts();
         let age = now.saturating_sub(self.created_ms) / 1000;
         let idle = now.saturating_sub(self.active_ms.load(Ordering::Relaxed)) / 1000;
         let mut line = Vec::with_capacity(320);
@@ -262,7 +350,7 @@ impl Client {
         let total = query + query_free + output + std::mem::size_of::<Self>();
         write!(
             rest,
-            " age={age} idle={idle} flags={flags} db={database} sub=0 psub=0 ssub=0 multi=-1 qbuf={query} qbuf-free={query_free} \
+            " age={age} idle={idle} flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi=-1 qbuf={query} qbuf-free={query_free} \
              argv-mem=0 multi-mem=0 rbs={output} rbp=0 obl=0 oll=0 omem={output} tot-mem={total} events=r cmd={command} \
              user=default redir=-1 resp={resp} lib-name=",
         )
@@ -283,6 +371,7 @@ impl ClientFilter {
         };
         !self.nobody
             && !client.is_killed()
+            && self.is_subscriber.is_none_or(|wanted| wanted == client.is_subscriber())
             && self.except != Some(client.id)
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
             && is(&self.addr, client.addr)
@@ -309,6 +398,9 @@ impl Clients {
             fd,
             switches: ClientSwitches::default(),
             memory: ClientMemory::default(),
+            mailbox: Mailbox::new(self.mailbox_parts_bytes.clone()),
+            subscriptions: Default::default(),
+            listens: AtomicU8::new(0),
             created_ms: now,
             active_ms: AtomicU64::new(now),
             last_command: AtomicU32::new(u32::MAX),
@@ -317,6 +409,7 @@ impl Clients {
             blocked: AtomicU8::new(NOT_BLOCKED),
             wake: Notify::new(),
             interrupt: Notify::new(),
+            pushed: Notify::new(),
         });
         connected.insert(client.id, client.clone());
         Some(client)
@@ -356,16 +449,24 @@ impl Clients {
     }
 
     /// Called every second: kills clients that idled longer than `timeout_ms` (0: never), trims the quiet ones.
+    /// Subscribers and monitors are never killed for idling.
     pub fn sweep(&self, timeout_ms: u64) {
         let now = now_ms();
         for client in self.connected.lock().values() {
             let idle_ms = now.saturating_sub(client.active_ms.load(Ordering::Relaxed));
-            if timeout_ms > 0 && idle_ms > timeout_ms && !client.is_blocked() {
+            if timeout_ms > 0 && idle_ms > timeout_ms && !client.is_blocked() && !client.is_listener() {
                 client.send(Signal::Kill);
-            } else if (TRIM_AFTER_MS..TRIM_AFTER_MS + 1_500).contains(&idle_ms) {
+            } else if (TRIM_AFTER_MS..TRIM_AFTER_MS + 1_500).contains(&idle_ms)
+                || (idle_ms >= TRIM_AFTER_MS && client.mailbox.has_spare_memory())
+            {
                 client.send(Signal::Trim);
             }
         }
+    }
+
+    /// What all mailboxes hold. A large push counts once for each mailbox, although they share its memory.
+    pub fn mailbox_bytes(&self) -> usize {
+        self.connected.lock().values().map(|client| client.mailbox.bytes()).sum()
     }
 
     /// (largest query buffer, largest output buffer), for INFO.
@@ -373,7 +474,7 @@ impl Clients {
         self.connected.lock().values().fold((0, 0), |(query, output), client| {
             (
                 query.max(client.memory.query_bytes.load(Ordering::Relaxed)),
-                output.max(client.memory.output_bytes.load(Ordering::Relaxed)),
+                output.max(client.memory.output_bytes.load(Ordering::Relaxed) + client.mailbox.bytes()),
             )
         })
     }

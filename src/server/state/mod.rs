@@ -4,22 +4,29 @@
 //! slot's leader within the limits of `parking`, and `migrations` and `slot_intents` track the slot moves that clients
 //! have requested or announced. `scan_marks` remembers which groups each SCAN began with.
 //! `large_requests` limits how many large requests are in memory at once.
+//! `mailbox` holds the pushes that wait for a client; `subscriptions` and `monitors` post most of them.
 
 mod clients;
 mod large_requests;
+mod mailbox;
 mod migrations;
+mod monitors;
 mod parking;
 mod pause;
 mod route;
 mod scan_marks;
 mod shared;
 mod slot_intents;
+mod subscriptions;
 
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub use large_requests::{LARGE_BYTES_MIN, Reservation};
+pub use mailbox::{Mailbox, Push};
 pub use migrations::{KeySlotRange, Migration, MigrationState};
+pub use monitors::Source;
 pub use pause::Paused;
 pub use route::{Routed, moved, wait_for_route};
 pub use scan_marks::{LedGroup, ScanMarks};
 pub use shared::{Meeting, Shared};
 pub use slot_intents::Stay;
+pub use subscriptions::{Confirm, NAME_BYTES_MAX, SubscriptionFigures};

@@ -16,10 +16,12 @@ use crate::raft::Replication;
 use crate::server::state::clients::{Client, ClientFilter, Clients};
 use crate::server::state::large_requests::LargeRequests;
 use crate::server::state::migrations::Migrations;
+use crate::server::state::monitors::Monitors;
 use crate::server::state::parking::Parking;
 use crate::server::state::pause::Pause;
 use crate::server::state::scan_marks::ScanMarks;
 use crate::server::state::slot_intents::SlotIntents;
+use crate::server::state::subscriptions::Subscriptions;
 use crate::server::stats::{Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
 
 /// Long computations at a time on a node, all clients together: each may take half a gigabyte.
@@ -39,6 +41,8 @@ pub struct Shared {
     /// Held while the file is being rewritten.
     pub rewriting: Mutex<()>,
     pub clients: Clients,
+    pub pubsub: Subscriptions,
+    pub monitors: Monitors,
     pub stats: Stats,
     pub rates: Rates,
     pub slowlog: SlowLog,
@@ -89,6 +93,8 @@ impl Shared {
             replication,
             parking: Parking::new(config.park_bytes_max.as_usize()),
             computing: Arc::new(Semaphore::new(COMPUTING_MAX)),
+            pubsub: Subscriptions::new(parameters.clone()),
+            monitors: Monitors::new(parameters.clone()),
             config,
             parameters,
             config_file,
@@ -165,6 +171,8 @@ impl Shared {
         node.memory_max_bytes.set(memory.max_bytes as f64);
         node.memory_log_bytes.set(replication.log_memory_bytes() as f64);
         node.memory_clients_bytes.set(self.client_bytes() as f64);
+        self.pubsub.metrics.clients.set(self.pubsub.figures().clients as f64);
+        self.pubsub.metrics.mailbox_bytes.set(self.clients.mailbox_bytes() as f64);
         for group in groups {
             let term = hints.leader(group.id()).map_or(0, |leader| leader.term);
             group.sample_metrics(term, replication.is_led(group.id()));
@@ -177,7 +185,8 @@ impl Shared {
             let buffers = [&client.memory.query_bytes, &client.memory.query_free_bytes, &client.memory.output_bytes];
             buffers.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum::<usize>() + size_of::<Client>()
         };
-        self.clients.select(&ClientFilter::default()).iter().map(held).sum::<usize>() as u64
+        let for_pushes = self.clients.mailbox_bytes() + self.pubsub.figures().bytes;
+        (self.clients.select(&ClientFilter::default()).iter().map(held).sum::<usize>() + for_pushes) as u64
     }
 
     pub fn has_password(&self) -> bool {

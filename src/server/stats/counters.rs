@@ -34,6 +34,8 @@ pub struct Stats {
     pub writes: AtomicU64,
     /// AUTH and HELLO with a wrong user or password.
     pub denied_auths: AtomicU64,
+    /// Connections closed because they read their pushes too slowly.
+    pub mailbox_overflows: AtomicU64,
     /// What the metrics have of `read_bytes` and `written_bytes`.
     sampled: [AtomicU64; 2],
 }
@@ -66,6 +68,7 @@ impl Default for Stats {
             reads: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             denied_auths: AtomicU64::new(0),
+            mailbox_overflows: AtomicU64::new(0),
             sampled: Default::default(),
         }
     }
@@ -124,7 +127,7 @@ impl Stats {
         self.commands.reset();
         self.errors.reset();
         let counters = [&self.read_bytes, &self.written_bytes, &self.reads, &self.writes, &self.denied_auths];
-        for counter in counters.into_iter().chain(&self.sampled) {
+        for counter in counters.into_iter().chain(&self.sampled).chain([&self.mailbox_overflows]) {
             counter.store(0, Ordering::Relaxed);
         }
     }

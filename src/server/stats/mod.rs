@@ -13,4 +13,4 @@ pub use counters::{Stats, Verdict};
 pub use latency::{Latency, LatencyEvent, LatencySample, LatencySeries};
 pub use process::UsageFigures;
 pub use rates::{Baseline, PerSecond, Rates, Totals};
-pub use slowlog::{SlowCommand, SlowLog};
+pub use slowlog::{SlowCommand, SlowLog, is_secret};

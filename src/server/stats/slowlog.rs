@@ -93,7 +93,7 @@ fn cut(args: &Args<'_>) -> Vec<Box<[u8]>> {
 }
 
 /// Passwords are not shown, as in Redis.
-fn is_secret(args: &Args<'_>, index: usize) -> bool {
+pub fn is_secret(args: &Args<'_>, index: usize) -> bool {
     let is = |at: usize, name: &[u8]| args.get(at).is_some_and(|word| word.eq_ignore_ascii_case(name));
     let follows = |distance: usize, name: &[u8]| index >= distance && is(index - distance, name);
     (is(0, b"auth") && index > 0)

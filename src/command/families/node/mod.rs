@@ -5,6 +5,7 @@ mod cluster;
 mod connection;
 mod keyspace;
 mod monitoring;
+mod pubsub;
 mod server;
 
 use crate::command::spec::Family;
@@ -17,6 +18,7 @@ pub const FAMILY: Family = Family {
         client::commands,
         server::commands,
         monitoring::commands,
+        pubsub::commands,
         cluster::commands,
     ],
 };

@@ -1,9 +1,11 @@
-//! SLOWLOG and LATENCY.
+//! MONITOR, SLOWLOG and LATENCY.
 
 use crate::command::spec::LatencyCommand::{Doctor, Graph, Histogram, History, Latest, Reset};
 use crate::command::spec::{SlowlogCommand, commands};
 
 commands! { []
+    "monitor" 1 [Admin Noscript Loading Stale] node(Monitor);
+
     "slowlog"       -2 [];
     "slowlog|get"   -2 [Admin Loading Stale] tips(ToAllNodes Varies) node(Slowlog(SlowlogCommand::Get));
     "slowlog|len"    2 [Admin Loading Stale] tips(ToAllNodes Sum Varies) node(Slowlog(SlowlogCommand::Len));

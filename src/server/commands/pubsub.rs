@@ -1,0 +1,117 @@
+//! PUBLISH, SUBSCRIBE and their variants, PUBSUB and MONITOR, and what a client that listens may run.
+
+use crate::command::{
+    ChannelKind, Flag, NodeCommand, PubsubCommand, PubsubError, Row, Run, SubscriptionKind, WireError,
+};
+use crate::protocol::{Args, Protocol, Reply};
+use crate::server::client::{Session, whole_reply_bytes_max};
+use crate::server::commands::context::CommandContext;
+use crate::server::pubsub;
+use crate::server::state::{Confirm, Shared};
+
+/// Whether a command is part of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Setting {
+    Transaction,
+    TopLevel,
+}
+
+pub fn publish(kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<'_>) {
+    match pubsub::publish(context.shared, kind, &args[1], &args[2]) {
+        Ok(count) => context.reply.integer(count as i64),
+        Err(error) => WireError::from(error).reply(context.reply),
+    }
+}
+
+pub fn run(command: PubsubCommand, setting: Setting, args: &Args<'_>, context: &mut CommandContext<'_>) {
+    if let Err(error) = answer(command, setting, args, context) {
+        error.reply(context.reply);
+    }
+}
+
+/// As in Redis, a second MONITOR gets no reply.
+pub fn monitor(context: &mut CommandContext<'_>) {
+    if !context.session.client.is_monitor() {
+        context.shared.monitors.add(&context.session.client);
+        context.reply.ok();
+    }
+}
+
+/// Why a subscriber or a monitor may not run this command.
+pub fn refusal_to_listener(row: &'static Row, session: &Session) -> Option<PubsubError> {
+    let is_for_subscribers = matches!(
+        row.run,
+        Run::Node(
+            NodeCommand::Pubsub(PubsubCommand::Subscribe(_) | PubsubCommand::Unsubscribe(_))
+                | NodeCommand::Ping
+                | NodeCommand::Quit
+                | NodeCommand::Reset
+        )
+    );
+    let touches_data =
+        || row.has(Flag::Write) || row.has(Flag::Readonly) || matches!(row.run, Run::Node(NodeCommand::Publish(_)));
+    if session.is_in_subscriber_mode() && !is_for_subscribers {
+        Some(PubsubError::SubscriberMode(row.name))
+    } else if session.client.is_monitor() && touches_data() {
+        Some(PubsubError::MonitorMode)
+    } else {
+        None
+    }
+}
+
+fn answer(
+    command: PubsubCommand,
+    setting: Setting,
+    args: &Args<'_>,
+    context: &mut CommandContext<'_>,
+) -> Result<(), WireError> {
+    let CommandContext { shared, session, reply } = context;
+    let names = || args.iter().skip(1).collect::<Vec<_>>();
+    match command {
+        PubsubCommand::Subscribe(SubscriptionKind::Shard) if setting == Setting::Transaction => {
+            return Err(PubsubError::ShardSubscriptionInTransaction.into());
+        }
+        PubsubCommand::Subscribe(kind) => {
+            shared.pubsub.subscribe(&session.client, kind, &names(), setting.confirm(reply))?;
+        }
+        PubsubCommand::Unsubscribe(kind) => {
+            shared.pubsub.unsubscribe(&session.client, kind, &names(), setting.confirm(reply));
+            // § Messages that arrived during the transaction would follow its reply, and be taken for the next reply.
+            if setting == Setting::Transaction && session.protocol == Protocol::Resp2 && !session.client.is_listener() {
+                session.client.mailbox.clear();
+            }
+        }
+        PubsubCommand::Channels(kind) => list_channels(kind, args, shared, reply)?,
+        PubsubCommand::Numsub(kind) => {
+            reply.array(2 * (args.len() - 2));
+            for channel in args.iter().skip(2) {
+                reply.bulk(channel);
+                reply.integer(shared.pubsub.subscriber_count(kind, channel) as i64);
+            }
+        }
+        PubsubCommand::Numpat => reply.integer(shared.pubsub.figures().patterns as i64),
+    }
+    Ok(())
+}
+
+fn list_channels(kind: ChannelKind, args: &Args<'_>, shared: &Shared, reply: &mut Reply) -> Result<(), WireError> {
+    if args.len() > 3 {
+        return Err(WireError::UnknownSubcommandOrArity { name: WireError::echo(&args[1]), container: "PUBSUB" });
+    }
+    let channels = shared.pubsub.channels(kind, args.get(2).unwrap_or(b"*"))?;
+    if channels.iter().map(|channel| channel.len()).sum::<usize>() > whole_reply_bytes_max(shared) {
+        return Err(PubsubError::TooManyChannels.into());
+    }
+    reply.array(channels.len());
+    channels.iter().for_each(|channel| reply.bulk(channel));
+    Ok(())
+}
+
+impl Setting {
+    fn confirm(self, reply: &mut Reply) -> Confirm<'_> {
+        match self {
+            Self::Transaction => Confirm::InReply(reply),
+            Self::TopLevel => Confirm::ByPush,
+        }
+    }
+}

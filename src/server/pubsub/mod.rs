@@ -1,0 +1,9 @@
+//! Publish/subscribe across the cluster. This node's own subscribers are in `server/state/subscriptions.rs`.
+//!
+//! `messages` publishes, and `shards` decides which nodes serve a shard channel.
+
+mod messages;
+mod shards;
+
+pub use messages::publish;
+pub use shards::{ShardRoute, end_moved_subscriptions, route_shard_command};

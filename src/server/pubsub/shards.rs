@@ -1,0 +1,73 @@
+//! Which nodes serve a shard channel: those with a replica of the group that owns the channel's slot.
+//!
+//! Clients are sent to the group's leader, as for a key. Messages go to all replicas, so a subscription survives a change of
+//! leader. It ends with `sunsubscribe` once this node has no replica of the slot.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::command::{self, NodeCommand, PubsubCommand, Row, WireError};
+use crate::protocol::Args;
+use crate::raft::Route;
+use crate::server::state::{Client, Shared, moved};
+use crate::slot::{KeySlot, Slot};
+
+/// Subscriptions are also checked this often, for one that was made just as its slot left.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Where SSUBSCRIBE, SUNSUBSCRIBE or SPUBLISH is answered.
+#[derive(Debug)]
+pub enum ShardRoute {
+    Here,
+    Refused(WireError),
+    /// The slot's group has no known leader.
+    Park(KeySlot),
+}
+
+pub fn route_shard_command(
+    row: &Row,
+    command: NodeCommand,
+    args: &Args<'_>,
+    shared: &Shared,
+    client: &Client,
+) -> ShardRoute {
+    let key_slot = match command::key_slot_of(row, args) {
+        Ok(Some(key_slot)) => key_slot,
+        Ok(None) => return ShardRoute::Here,
+        Err(WireError::CrossSlot) if shared.has_single_group() => KeySlot::of_key(&args[1]),
+        Err(error) => return ShardRoute::Refused(error),
+    };
+    let is_for_replicas = matches!(command, NodeCommand::Pubsub(PubsubCommand::Unsubscribe(_)))
+        || (matches!(command, NodeCommand::Pubsub(_)) && client.switches.readonly.load(Ordering::Relaxed));
+    if is_for_replicas && has_replica(shared, key_slot.slot()) {
+        return ShardRoute::Here;
+    }
+    match shared.replication.route(key_slot) {
+        Route::Local(_) => ShardRoute::Here,
+        Route::Moved(address) => ShardRoute::Refused(moved(key_slot, &address)),
+        Route::Park => ShardRoute::Park(key_slot),
+        Route::Down => ShardRoute::Refused(WireError::ClusterDown),
+    }
+}
+
+/// Ends the subscriptions to shard channels whose messages no longer come to this node. Runs until aborted.
+pub async fn end_moved_subscriptions(shared: Arc<Shared>) {
+    let mut changes = shared.replication.changes();
+    while !matches!(tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await, Ok(Err(_))) {
+        for slot in shared.pubsub.subscribed_slots() {
+            // A group may own a slot before the topology here says so.
+            let is_led_here = || matches!(shared.replication.route(slot.key_slot_bounds().0), Route::Local(_));
+            if !has_replica(&shared, slot) && !is_led_here() {
+                shared.pubsub.unsubscribe_slot(slot);
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+}
+
+fn has_replica(shared: &Shared, slot: Slot) -> bool {
+    let (topology, own) = (shared.replication.topology(), shared.replication.node());
+    let group = topology.group(topology.group_of(slot));
+    group.is_some_and(|group| group.replicas.values().chain(group.departing.values()).any(|node| *node == own))
+}

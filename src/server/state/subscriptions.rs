@@ -1,0 +1,326 @@
+//! Who on this node subscribes to what, and delivery to those clients. Hot path.
+//!
+//! Messages for other nodes and the routing of shard channels are in `server/pubsub/`.
+//!
+//! § Messages are posted under the registry's read lock, and confirmations under its write lock. So a client gets no message
+//! before `subscribe` or after `unsubscribe`, where a RESP2 client would take the message for a reply.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::RwLock;
+
+use crate::command::{ChannelKind, GLOB_STEPS_MAX, PubsubError, SubscriptionKind, WireError, glob_matches};
+use crate::config::ConfigTable;
+use crate::metrics::PubsubMetrics;
+use crate::protocol::Reply;
+use crate::server::state::clients::Client;
+use crate::server::state::mailbox::Push;
+use crate::slot::{KeySlot, Slot};
+
+/// The longest channel name or pattern.
+pub const NAME_BYTES_MAX: usize = 64 << 10;
+/// Subscriptions of one connection. They all end in one step when the connection does.
+const CLIENT_SUBSCRIPTIONS_MAX: usize = 250_000;
+/// Distinct patterns on a node. Every message is matched against each.
+const PATTERNS_MAX: usize = 65_536;
+/// What all subscriptions of a node may take, each counted as its name and [`SUBSCRIPTION_BYTES`].
+const NODE_BYTES_MAX: usize = 1 << 30;
+/// About what a channel's first subscription takes beside the name.
+const SUBSCRIPTION_BYTES: usize = 320;
+/// Steps of pattern matching for one message: about ten milliseconds.
+const MATCH_STEPS_MAX: usize = 1 << 23;
+/// Deliveries that a task may make before it lets others run: a few milliseconds.
+const BURST_DELIVERIES_MAX: usize = 1 << 17;
+/// So many steps of pattern matching take as long as one delivery.
+const STEPS_PER_DELIVERY: usize = 16;
+
+type Name = Arc<[u8]>;
+/// By client id.
+type Subscribers = BTreeMap<u64, Arc<Client>>;
+
+pub struct Subscriptions {
+    registry: RwLock<Registry>,
+    parameters: Arc<ConfigTable>,
+    pub metrics: PubsubMetrics,
+}
+
+/// Where the confirmations of SUBSCRIBE, UNSUBSCRIBE and their variants go.
+#[derive(Debug)]
+pub enum Confirm<'a> {
+    /// Into the mailbox, in order with the messages. CLIENT REPLY does not mute them.
+    ByPush,
+    /// Into the reply of a transaction.
+    InReply(&'a mut Reply),
+}
+
+/// For INFO and the metrics.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct SubscriptionFigures {
+    pub clients: usize,
+    pub channels: usize,
+    pub patterns: usize,
+    pub shard_channels: usize,
+    pub bytes: usize,
+}
+
+#[derive(Default)]
+struct Registry {
+    /// By [`SubscriptionKind`], as are the arrays in `by_client`.
+    by_name: [BTreeMap<Name, Subscribers>; 3],
+    by_client: BTreeMap<u64, [BTreeSet<Name>; 3]>,
+    /// The shard channels of each slot that has any.
+    by_slot: BTreeMap<Slot, BTreeSet<Name>>,
+    bytes: usize,
+    /// The lengths of the patterns of all subscriptions, each plus one.
+    pattern_bytes: usize,
+}
+
+impl std::fmt::Debug for Subscriptions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.figures().fmt(f)
+    }
+}
+
+impl Subscriptions {
+    pub fn new(parameters: Arc<ConfigTable>) -> Self {
+        Self { registry: RwLock::default(), parameters, metrics: PubsubMetrics::default() }
+    }
+
+    /// Subscribes to all `names`, or to none if that would pass a limit.
+    pub fn subscribe(
+        &self,
+        client: &Arc<Client>,
+        kind: SubscriptionKind,
+        names: &[&[u8]],
+        mut confirm: Confirm<'_>,
+    ) -> Result<(), PubsubError> {
+        let mut registry = self.registry.write();
+        registry.check_room(client, kind, names)?;
+        for name in names {
+            registry.add(client, kind, name);
+            self.confirm(client, kind, kind.subscribe_word(), Some(name), &mut confirm);
+        }
+        Ok(())
+    }
+
+    /// Without `names`, ends all of the client's subscriptions of this kind.
+    pub fn unsubscribe(&self, client: &Client, kind: SubscriptionKind, names: &[&[u8]], mut confirm: Confirm<'_>) {
+        let mut registry = self.registry.write();
+        let all = if names.is_empty() { registry.names_of(client, kind) } else { Vec::new() };
+        for name in names.iter().copied().chain(all.iter().map(|name| &name[..])) {
+            registry.remove(client, kind, name);
+            self.confirm(client, kind, kind.unsubscribe_word(), Some(name), &mut confirm);
+        }
+        if names.is_empty() && all.is_empty() {
+            self.confirm(client, kind, kind.unsubscribe_word(), None, &mut confirm);
+        }
+    }
+
+    /// Ends all of a client's subscriptions without telling it.
+    pub fn forget(&self, client: &Client) {
+        if client.is_subscriber() {
+            let mut registry = self.registry.write();
+            for kind in SubscriptionKind::ALL {
+                registry.names_of(client, kind).iter().for_each(|name| registry.remove(client, kind, name));
+            }
+        }
+    }
+
+    /// The slots that have shard channels with subscribers.
+    pub fn subscribed_slots(&self) -> Vec<Slot> {
+        self.registry.read().by_slot.keys().copied().collect()
+    }
+
+    /// Ends all subscriptions to the shard channels of a slot, and tells their clients.
+    pub fn unsubscribe_slot(&self, slot: Slot) {
+        let (mut registry, kind) = (self.registry.write(), SubscriptionKind::Shard);
+        for name in registry.by_slot.get(&slot).cloned().unwrap_or_default() {
+            for client in registry.by_name[kind as usize][&name].clone().values() {
+                registry.remove(client, kind, &name);
+                self.confirm(client, kind, kind.unsubscribe_word(), Some(&name), &mut Confirm::ByPush);
+            }
+        }
+    }
+
+    /// Posts a message to this node's subscribers and returns their number. After an error nobody has got it.
+    pub fn deliver(&self, kind: ChannelKind, channel: &[u8], message: &[u8]) -> Result<usize, PubsubError> {
+        let registry = self.registry.read();
+        let mut count = 0;
+        for (pattern, subscribers) in registry.receivers(kind, channel)? {
+            let mut push = Push::new(&self.parameters, |reply| {
+                reply.push(3 + usize::from(pattern.is_some()));
+                reply.bulk(match (kind, pattern) {
+                    (ChannelKind::Shard, _) => b"smessage",
+                    (ChannelKind::Plain, Some(_)) => b"pmessage",
+                    (ChannelKind::Plain, None) => b"message",
+                });
+                pattern.into_iter().chain([channel, message]).for_each(|word| reply.bulk(word));
+            });
+            subscribers.values().for_each(|client| client.push_to_listener(&mut push));
+            count += subscribers.len();
+        }
+        Ok(count)
+    }
+
+    /// [`Self::deliver`] for a message whose publisher cannot be told of an error: the loss is counted instead.
+    pub fn deliver_or_drop(&self, kind: ChannelKind, channel: &[u8], message: &[u8]) {
+        if self.deliver(kind, channel, message).is_err() {
+            self.metrics.messages_dropped.increment(1);
+        }
+    }
+
+    /// Publishes to this node's subscribers only, as keyspace notifications do.
+    pub fn publish_here(&self, channel: &[u8], message: &[u8]) {
+        self.deliver_or_drop(ChannelKind::Plain, channel, message);
+    }
+
+    /// The count that [`Self::deliver`] would return now; 0 if it would fail.
+    pub fn receiver_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
+        let registry = self.registry.read();
+        registry.receivers(kind, channel).map_or(0, |all| all.map(|(_, subscribers)| subscribers.len()).sum())
+    }
+
+    /// How many messages to channels with names of this length a task may deliver before it lets other tasks run.
+    pub fn burst_max(&self, channel_bytes: usize) -> usize {
+        let registry = self.registry.read();
+        let steps_max = registry.pattern_bytes.saturating_mul(channel_bytes + STEPS_PER_DELIVERY);
+        BURST_DELIVERIES_MAX / (1 + registry.by_client.len() + steps_max / STEPS_PER_DELIVERY)
+    }
+
+    /// Subscribers of exactly this channel; patterns do not count.
+    pub fn subscriber_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
+        self.registry.read().by_name[SubscriptionKind::from(kind) as usize].get(channel).map_or(0, BTreeMap::len)
+    }
+
+    /// The channels with subscribers that match `pattern`.
+    pub fn channels(&self, kind: ChannelKind, pattern: &[u8]) -> Result<Vec<Name>, WireError> {
+        let (mut steps, mut channels) = (GLOB_STEPS_MAX, Vec::new());
+        for channel in self.registry.read().by_name[SubscriptionKind::from(kind) as usize].keys() {
+            if glob_matches(pattern, channel, &mut steps)? {
+                channels.push(channel.clone());
+            }
+        }
+        Ok(channels)
+    }
+
+    pub fn figures(&self) -> SubscriptionFigures {
+        let registry = self.registry.read();
+        let [channels, patterns, shard_channels] = registry.by_name.each_ref().map(BTreeMap::len);
+        let (clients, bytes) = (registry.by_client.len(), registry.bytes);
+        SubscriptionFigures { clients, channels, patterns, shard_channels, bytes }
+    }
+
+    fn confirm(&self, client: &Client, kind: SubscriptionKind, word: &str, name: Option<&[u8]>, to: &mut Confirm<'_>) {
+        let [channels, patterns, shard_channels] = client.subscription_counts();
+        let count = if kind == SubscriptionKind::Shard { shard_channels } else { channels + patterns };
+        let write = |reply: &mut Reply| {
+            reply.push(3);
+            reply.bulk(word.as_bytes());
+            match name {
+                Some(name) => reply.bulk(name),
+                None => reply.null(),
+            }
+            reply.integer(count as i64);
+        };
+        match to {
+            Confirm::ByPush => client.push_to_listener(&mut Push::new(&self.parameters, write)),
+            Confirm::InReply(reply) => write(reply),
+        }
+    }
+}
+
+impl Registry {
+    /// The subscribers of the channel itself, then each matching pattern with its subscribers.
+    fn receivers(
+        &self,
+        kind: ChannelKind,
+        channel: &[u8],
+    ) -> Result<impl Iterator<Item = (Option<&[u8]>, &Subscribers)>, PubsubError> {
+        let (mut steps, mut matching) = (MATCH_STEPS_MAX, Vec::new());
+        if kind == ChannelKind::Plain {
+            for (pattern, subscribers) in &self.by_name[SubscriptionKind::Pattern as usize] {
+                if glob_matches(pattern, channel, &mut steps).map_err(|_| PubsubError::PatternsTooSlow)? {
+                    matching.push((Some(&pattern[..]), subscribers));
+                }
+            }
+        }
+        let direct = self.by_name[SubscriptionKind::from(kind) as usize].get(channel);
+        Ok(direct.map(|subscribers| (None, subscribers)).into_iter().chain(matching))
+    }
+
+    fn names_of(&self, client: &Client, kind: SubscriptionKind) -> Vec<Name> {
+        self.by_client.get(&client.id).map_or_else(Vec::new, |own| own[kind as usize].iter().cloned().collect())
+    }
+
+    fn check_room(&self, client: &Client, kind: SubscriptionKind, names: &[&[u8]]) -> Result<(), PubsubError> {
+        if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
+            return Err(PubsubError::NameTooLong(NAME_BYTES_MAX));
+        }
+        let own = self.by_client.get(&client.id).map(|own| &own[kind as usize]);
+        let added = || names.iter().filter(|name| own.is_none_or(|own| !own.contains(**name)));
+        let known = &self.by_name[kind as usize];
+        if client.subscription_counts().iter().sum::<usize>() + added().count() > CLIENT_SUBSCRIPTIONS_MAX {
+            Err(PubsubError::TooManySubscriptions(CLIENT_SUBSCRIPTIONS_MAX))
+        } else if self.bytes + added().map(|name| name.len() + SUBSCRIPTION_BYTES).sum::<usize>() > NODE_BYTES_MAX {
+            Err(PubsubError::SubscriptionsTooLarge(NODE_BYTES_MAX))
+        } else if kind == SubscriptionKind::Pattern
+            && known.len() + added().filter(|name| !known.contains_key(**name)).count() > PATTERNS_MAX
+        {
+            Err(PubsubError::TooManyPatterns(PATTERNS_MAX))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn add(&mut self, client: &Arc<Client>, kind: SubscriptionKind, name: &[u8]) {
+        let by_name = &mut self.by_name[kind as usize];
+        let name = by_name.get_key_value(name).map_or_else(|| Name::from(name), |(known, _)| known.clone());
+        if by_name.entry(name.clone()).or_default().insert(client.id, client.clone()).is_some() {
+            return;
+        }
+        self.bytes += name.len() + SUBSCRIPTION_BYTES;
+        match kind {
+            SubscriptionKind::Channel => (),
+            SubscriptionKind::Pattern => self.pattern_bytes += name.len() + 1,
+            SubscriptionKind::Shard => {
+                self.by_slot.entry(KeySlot::of_key(&name).slot()).or_default().insert(name.clone());
+            }
+        }
+        self.by_client.entry(client.id).or_default()[kind as usize].insert(name);
+        client.subscriptions[kind as usize].fetch_add(1, Ordering::Relaxed);
+        client.set_subscriber(true);
+    }
+
+    fn remove(&mut self, client: &Client, kind: SubscriptionKind, name: &[u8]) {
+        let Some(own) = self.by_client.get_mut(&client.id) else { return };
+        if !own[kind as usize].remove(name) {
+            return;
+        }
+        client.subscriptions[kind as usize].fetch_sub(1, Ordering::Relaxed);
+        if own.iter().all(BTreeSet::is_empty) {
+            self.by_client.remove(&client.id);
+            client.set_subscriber(false);
+        }
+        self.bytes -= name.len() + SUBSCRIPTION_BYTES;
+        if kind == SubscriptionKind::Pattern {
+            self.pattern_bytes -= name.len() + 1;
+        }
+        let by_name = &mut self.by_name[kind as usize];
+        let subscribers = by_name.get_mut(name).expect("both maps list every subscription");
+        subscribers.remove(&client.id);
+        if !subscribers.is_empty() {
+            return;
+        }
+        by_name.remove(name);
+        if kind == SubscriptionKind::Shard {
+            let slot = KeySlot::of_key(name).slot();
+            let channels = self.by_slot.get_mut(&slot).expect("every shard channel is listed under its slot");
+            channels.remove(name);
+            if channels.is_empty() {
+                self.by_slot.remove(&slot);
+            }
+        }
+    }
+}
