@@ -114,7 +114,8 @@ pub fn bounded_text(bytes: &[u8]) -> String {
 fn from_rust(lua: &Lua, bridge: &Bridge, mut error: &mlua::Error) -> mlua::Result<Value> {
     let mut position = None;
     while let mlua::Error::CallbackError { traceback, cause } = error {
-        position = caller_position(traceback).or(position);
+        // As in Lua, the error of a function that `pcall` calls directly has no position.
+        position = traceback.split("'pcall'").next().and_then(caller_position).or(position);
         error = cause;
     }
     if let Some(Raised(text)) = error.downcast_ref() {
