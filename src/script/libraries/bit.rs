@@ -24,19 +24,19 @@ const SHIFTS: [(&str, Shift); 5] = [
 pub fn library(lua: &Lua, exporter: &Exporter) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     for (name, apply) in UNARY {
-        exporter.single(lua, &library, name, move |call| Ok(apply(bits(call, 1)?)))?;
+        exporter.add(lua, &library, name, move |call| Ok(apply(bits(call, 1)?)))?;
     }
     for (name, combine) in FOLDS {
-        exporter.single(lua, &library, name, move |call| {
+        exporter.add(lua, &library, name, move |call| {
             // Backwards, because of several bad arguments Redis reports the last.
             let mut positions = (2..=call.arguments.len()).rev();
             positions.try_fold(bits(call, 1)?, |result, position| Ok(combine(result, bits(call, position)?)))
         })?;
     }
     for (name, shift) in SHIFTS {
-        exporter.single(lua, &library, name, move |call| Ok(shift(bits(call, 1)?, bits(call, 2)?.cast_unsigned())))?;
+        exporter.add(lua, &library, name, move |call| Ok(shift(bits(call, 1)?, bits(call, 2)?.cast_unsigned())))?;
     }
-    exporter.single(lua, &library, "tohex", to_hex)?;
+    exporter.add(lua, &library, "tohex", to_hex)?;
     Ok(library)
 }
 

@@ -58,6 +58,12 @@ pub enum LibraryError {
     StructTooManyValues,
 }
 
+impl From<LibraryError> for mlua::Error {
+    fn from(error: LibraryError) -> Self {
+        if let LibraryError::Lua(error) = error { error } else { Self::runtime(error) }
+    }
+}
+
 /// What is wrong with one argument.
 #[derive(Debug, thiserror::Error)]
 pub enum ArgumentFault {

@@ -6,8 +6,7 @@ use super::export::Exporter;
 use super::json::SharedSettings;
 use super::{bit, json, msgpack, structs};
 
-/// Sets `cjson`, `cmsgpack`, `struct` and `bit` in `globals`. The state's own globals must still have the base
-/// library's `error`, `next` and `select`.
+/// Sets `cjson`, `cmsgpack`, `struct` and `bit` in `globals`. The state's own globals must still be Lua's.
 pub fn install(lua: &Lua, globals: &Table) -> mlua::Result<()> {
     let exporter = Exporter::new(lua)?;
     let settings = SharedSettings::default();

@@ -13,7 +13,7 @@
 //!
 //! Sizes and defaults are those of Redis on x86-64, on every platform.
 
-use mlua::{Lua, LuaString, Table, Value};
+use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::call::Call;
 use super::error::{ArgumentFault, LibraryError};
@@ -51,9 +51,9 @@ struct Format<'a> {
 
 pub fn library(lua: &Lua, exporter: &Exporter) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    exporter.single(lua, &library, "pack", pack)?;
-    exporter.multiple(lua, &library, "unpack", unpack)?;
-    exporter.single(lua, &library, "size", size)?;
+    exporter.add(lua, &library, "pack", pack)?;
+    exporter.add(lua, &library, "unpack", unpack)?;
+    exporter.add(lua, &library, "size", size)?;
     Ok(library)
 }
 
@@ -97,7 +97,7 @@ fn pack(call: &mut Call<'_>) -> Result<LuaString, LibraryError> {
 }
 
 /// `struct.unpack(format, input [, start])`: the values, and then the position of the first byte that was not read.
-fn unpack(call: &mut Call<'_>) -> Result<Vec<Value>, LibraryError> {
+fn unpack(call: &mut Call<'_>) -> Result<MultiValue, LibraryError> {
     // Surplus arguments would hold references that the results need.
     call.arguments.truncate(3);
     let (text, input) = (call.string(1)?.as_bytes(), call.string(2)?.as_bytes());
@@ -145,7 +145,7 @@ fn unpack(call: &mut Call<'_>) -> Result<Vec<Value>, LibraryError> {
         call.meter.count_bytes(length)?;
     }
     values.push(Value::Number(offset as f64 + 1.0));
-    Ok(values)
+    Ok(values.into())
 }
 
 /// `struct.size(format)`
@@ -223,8 +223,8 @@ impl<'a> Format<'a> {
         Ok(count.map(|count| count.unsigned_abs() as usize))
     }
 
-    /// The padding before a number of `size` bytes at `offset`, which is less than `size`. Redis masks where one might
-    /// divide, and that decides the layout of sizes that are not powers of two.
+    /// The padding before a number of `size` bytes at `offset`, which is less than `size`. The mask gives Redis's
+    /// layout for sizes that are not powers of two, which a remainder would not.
     fn padding(&self, offset: usize, size: usize) -> usize {
         let mask = size.min(self.alignment_max).saturating_sub(1);
         (mask + 1 - (offset & mask)) & mask

@@ -3,10 +3,10 @@
 
 use mlua::{Lua, Table, Value};
 
-use super::super::error::LibraryError;
-use super::super::limits::{JSON_DEPTH_MAX, Meter};
 use super::settings::{ARRAY_MARK, Settings};
 use super::tokens::{Token, Tokens};
+use crate::script::libraries::error::LibraryError;
+use crate::script::libraries::limits::{JSON_DEPTH_MAX, Meter};
 
 /// A table whose elements are being read, and the place of the element that comes next.
 enum OpenTable {

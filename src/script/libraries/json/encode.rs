@@ -2,11 +2,11 @@
 
 use mlua::{Function, Table, Value};
 
-use super::super::call::{as_array_index, as_number, type_name};
-use super::super::error::LibraryError;
-use super::super::limits::{JSON_DEPTH_MAX, Meter, Output};
 use super::number::write_number;
 use super::settings::{ARRAY_MARK, NonFinite, Settings};
+use crate::script::libraries::call::{as_array_index, as_number, type_name};
+use crate::script::libraries::error::LibraryError;
+use crate::script::libraries::limits::{JSON_DEPTH_MAX, Meter, Output};
 
 struct Encoder<'a, 'call> {
     settings: Settings,

@@ -4,8 +4,8 @@ use std::io::Write;
 
 use mlua::{Lua, Value};
 
-use super::super::error::LibraryError;
-use super::super::limits::Output;
+use crate::script::libraries::error::LibraryError;
+use crate::script::libraries::limits::Output;
 
 /// Room for the longest number, such as `-1.2345678901234e-308`.
 type Buffer = [u8; 32];

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use mlua::Value;
 use parking_lot::Mutex;
 
-use super::super::call::Call;
-use super::super::error::{ArgumentFault, LibraryError};
+use crate::script::libraries::call::Call;
+use crate::script::libraries::error::{ArgumentFault, LibraryError};
 
 /// A table is encoded as an array, even when it is empty, if this field of its metatable is true.
 pub const ARRAY_MARK: &str = "__is_cjson_array";

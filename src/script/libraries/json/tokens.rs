@@ -3,10 +3,10 @@
 
 use mlua::{Lua, Value};
 
-use super::super::error::LibraryError;
-use super::super::limits::{Meter, Output};
 use super::number::{is_invalid_number, read_number};
 use super::settings::Settings;
+use crate::script::libraries::error::LibraryError;
+use crate::script::libraries::limits::{Meter, Output};
 
 pub enum Token {
     /// A string, a number, a boolean or null.

@@ -1,13 +1,13 @@
 //! The functions of `cmsgpack` and their arguments.
 
-use mlua::{Lua, LuaString, Table, Value};
+use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
-use super::super::call::Call;
-use super::super::error::{ArgumentFault, LibraryError};
-use super::super::export::Exporter;
-use super::super::limits::{Output, VALUES_MAX};
 use super::pack::Packer;
 use super::unpack::Unpacker;
+use crate::script::libraries::call::Call;
+use crate::script::libraries::error::{ArgumentFault, LibraryError};
+use crate::script::libraries::export::Exporter;
+use crate::script::libraries::limits::{Output, VALUES_MAX};
 
 /// The part of the input to unpack: at most `limit` values, from byte `offset` (counted from 0).
 #[derive(PartialEq)]
@@ -23,13 +23,13 @@ impl Window {
 
 pub fn library(lua: &Lua, exporter: &Exporter) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    exporter.single(lua, &library, "pack", pack)?;
-    exporter.multiple(lua, &library, "unpack", |call| unpack(call, Window::WHOLE))?;
-    exporter.multiple(lua, &library, "unpack_one", |call| {
+    exporter.add(lua, &library, "pack", pack)?;
+    exporter.add(lua, &library, "unpack", |call| unpack(call, Window::WHOLE))?;
+    exporter.add(lua, &library, "unpack_one", |call| {
         let offset = call.optional_integer(2)?.unwrap_or(0);
         unpack(call, Window { offset, limit: 1 })
     })?;
-    exporter.multiple(lua, &library, "unpack_limit", |call| {
+    exporter.add(lua, &library, "unpack_limit", |call| {
         let limit = call.integer(2)?;
         let offset = call.optional_integer(3)?.unwrap_or(0);
         unpack(call, Window { offset, limit })
@@ -53,7 +53,7 @@ fn pack(call: &mut Call<'_>) -> Result<LuaString, LibraryError> {
 }
 
 /// The offset at which to go on (-1 at the end of the input), followed by the values in `window`.
-fn unpack(call: &mut Call<'_>, window: Window) -> Result<Vec<Value>, LibraryError> {
+fn unpack(call: &mut Call<'_>, window: Window) -> Result<MultiValue, LibraryError> {
     // Surplus arguments would hold references that the results need.
     call.arguments.truncate(1);
     let input = call.string(1)?.as_bytes();
@@ -73,5 +73,5 @@ fn unpack(call: &mut Call<'_>, window: Window) -> Result<Vec<Value>, LibraryErro
         let next = if unpacker.rest.is_empty() { -1.0 } else { (input.len() - unpacker.rest.len()) as f64 };
         values.insert(0, Value::Number(next));
     }
-    Ok(values)
+    Ok(values.into())
 }

@@ -2,9 +2,9 @@
 
 use mlua::{Table, Value};
 
-use super::super::call::as_array_index;
-use super::super::error::LibraryError;
-use super::super::limits::{Meter, Output, PACK_DEPTH_MAX};
+use crate::script::libraries::call::as_array_index;
+use crate::script::libraries::error::LibraryError;
+use crate::script::libraries::limits::{Meter, Output, PACK_DEPTH_MAX};
 
 pub struct Packer<'a, 'call> {
     pub output: Output,

@@ -2,8 +2,8 @@
 
 use mlua::{Lua, Table, Value};
 
-use super::super::error::LibraryError;
-use super::super::limits::{Meter, UNPACK_DEPTH_MAX};
+use crate::script::libraries::error::LibraryError;
+use crate::script::libraries::limits::{Meter, UNPACK_DEPTH_MAX};
 
 pub struct Unpacker<'a, 'call> {
     pub lua: &'a Lua,
