@@ -11,6 +11,7 @@ use crate::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time};
 use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
 use crate::raft::fuzzing::contents;
 pub use crate::raft::fuzzing::{log, messages, snapshot};
+pub use crate::script::fuzzing::{cjson, cmsgpack, structs};
 use crate::slot::Slot;
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);

@@ -36,5 +36,7 @@ mod to_reply;
 pub use cache::Origin;
 pub use error::ScriptError;
 pub use host::{Host, Limits, Permission, Stop};
+#[cfg(fuzzing)]
+pub use libraries::fuzzing;
 pub use program::{Flags, FunctionInfo, Library, Program, Script};
 pub use scripts::{Figures, Scripts};

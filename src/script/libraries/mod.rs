@@ -13,10 +13,14 @@ mod bit;
 mod call;
 mod error;
 mod export;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod install;
 mod json;
 mod limits;
 mod msgpack;
 mod structs;
+#[cfg(test)]
+mod tests;
 
 pub use install::{install, reset};
