@@ -6,6 +6,7 @@
 //! it can still read a later topology far enough to say that its level is too new.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +24,7 @@ pub type ConfigValues = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterConfig {
-    /// Rises with every change.
+    /// Rises with every change of the parameters or of the function libraries.
     version: u64,
     /// The cluster has risen to [`CONFIG_LEVEL`], and the meta leader has yet to contribute its values.
     awaits_leader: bool,
@@ -83,6 +84,10 @@ impl ClusterConfig {
         weaker.iter().chain(stronger).map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
+    pub(super) fn raise_version(&mut self) {
+        self.version += 1;
+    }
+
     pub(super) fn await_leader(&mut self) {
         self.awaits_leader = true;
     }
@@ -101,13 +106,14 @@ impl Topology {
         if self.config == ClusterConfig::default() {
             return Vec::new();
         }
-        postcard::to_stdvec(&self.config).expect("numbers and texts encode")
+        postcard::to_stdvec(&(&self.config, &*self.libraries)).expect("numbers and texts encode")
     }
 
     /// Restores what [`Self::encode_trailer`] wrote. Ignores further bytes, which a later release may append.
     pub fn decode_trailer(&mut self, bytes: &[u8]) -> Result<(), postcard::Error> {
         if !bytes.is_empty() {
-            self.config = postcard::from_bytes(bytes)?;
+            let (config, libraries) = postcard::from_bytes(bytes)?;
+            (self.config, self.libraries) = (config, Arc::new(libraries));
         }
         Ok(())
     }

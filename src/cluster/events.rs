@@ -197,6 +197,7 @@ impl Topology {
             MetaOp::EvenSlots => ("slots are to be evened out".to_owned(), "an operator asked for it"),
             MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), "an operator asked for it"),
             MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), "an operator asked for it"),
+            MetaOp::ChangeLibraries(_) => (bounded(&self.libraries_changed(before)?), "a client asked for it"),
             MetaOp::Configure(change) => {
                 let (what, why) = self.configured(before, change)?;
                 return Some(Event { at, epoch: self.epoch, what: bounded(&what), why: bounded(&why) });

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Absence, Address, CONFIG_LEVEL, ClusterId, ConfigChange, Epoch, FIRST_LEVEL, FoundingPlan, GroupId, GroupInfo,
-    MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, WantedSettings, events,
+    LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, WantedSettings, events,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
@@ -148,6 +148,8 @@ pub enum MetaOp {
     },
     /// Changes cluster-wide parameters.
     Configure(ConfigChange),
+    /// Changes the function libraries.
+    ChangeLibraries(LibraryChange),
 }
 
 /// What an applied entry did.
@@ -242,7 +244,7 @@ impl MetaOp {
     /// The feature level that introduced this op. § It must not be logged or sent below that level, because older
     /// releases cannot decode it.
     pub fn level(&self) -> u16 {
-        if matches!(self, Self::Configure(_)) { CONFIG_LEVEL } else { FIRST_LEVEL }
+        if matches!(self, Self::Configure(_) | Self::ChangeLibraries(_)) { CONFIG_LEVEL } else { FIRST_LEVEL }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -332,6 +334,7 @@ impl Topology {
             }
             MetaOp::Stay { node } => self.stay(*node)?,
             MetaOp::Configure(change) => self.configure(change)?,
+            MetaOp::ChangeLibraries(change) => self.change_libraries(change)?,
         };
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);

@@ -12,6 +12,7 @@ mod founding;
 mod founding_tests;
 mod hints;
 mod ids;
+mod libraries;
 mod meta;
 #[cfg(test)]
 mod meta_tests;
@@ -36,6 +37,10 @@ pub(crate) use fixture::{info as fixture_info, node as fixture_node, topology as
 pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason};
 pub use hints::{Ballot, DiskSpace, Hints, HintsError, LeaderHint, News};
 pub use ids::{ClusterId, Epoch, GroupId, MoveId, NodeId, ReplicaId};
+pub use libraries::{
+    LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, StoredFunction,
+    StoredLibrary,
+};
 pub use meta::{MetaError, MetaOp, MetaOutcome, apply_meta};
 #[cfg(test)]
 pub use moves::MOVE_TRIES_MAX;

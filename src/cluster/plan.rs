@@ -220,6 +220,7 @@ fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed
         evening_asked: 0,
         level: FIRST_LEVEL,
         config: ClusterConfig::default(),
+        libraries: std::sync::Arc::default(),
     };
     for node in &order {
         let replica = topology.draw_replica_id();

@@ -6,11 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, Move, MoveId, NodeId, ReplicaId, Settings,
+    Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, Libraries, Move, MoveId, NodeId, ReplicaId,
+    Settings,
 };
 use crate::slot::{SLOT_COUNT, Slot};
 
@@ -104,6 +106,9 @@ pub struct Topology {
     /// Encoded apart from the other fields; see `encode_trailer`.
     #[serde(skip)]
     pub(super) config: ClusterConfig,
+    /// Encoded behind `config`.
+    #[serde(skip)]
+    pub(super) libraries: Arc<Libraries>,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

@@ -33,16 +33,18 @@ mod spec;
 pub mod table;
 
 pub use errors::{
-    DumpError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError, SortError, SortedSetError,
-    StreamError, WireError,
+    DumpError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError, SortError,
+    SortedSetError, StreamError, WireError,
 };
 #[cfg(fuzzing)]
 pub use families::check_rdb_round_trip;
 pub use families::plan_expire_due;
+pub use families::{dump_libraries, open_libraries};
 pub use families::{eviction_code, plan_eviction};
 pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
 pub use introspection::{command_reply, help_reply};
 pub use outline::Outline;
+pub use parse::glob_matches_ignoring_case;
 pub use parse::{GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, integer_argument, parse_integer};
 pub use request::Target;
 /// The name of [`Job`] in release 0.1.
@@ -54,6 +56,7 @@ pub use spec::{
     key_slot_of, key_slots_of, keys_of,
 };
 pub use spec::{ChannelKind, PubsubCommand, SubscriptionKind};
+pub use spec::{FunctionCommand, ScriptCommand};
 
 #[cfg(test)]
 mod transcripts;

@@ -59,9 +59,10 @@ pub use log::{SimulatedLog, SimulatedWriter};
 pub use memory::MemoryAccounts;
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome};
 pub use replication::{
-    AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, MoveAnswer, PART_BYTES, PeerInbox, Question,
-    Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions, check_name, check_no_copy,
-    find_peers, follow_config, join_other, report_memory, report_rollbacks, watch_membership, watch_stalls,
+    AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
+    PeerInbox, Question, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions,
+    check_name, check_no_copy, find_peers, follow_config, join_other, report_memory, report_rollbacks,
+    watch_membership, watch_stalls,
 };
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 #[cfg(test)]

@@ -75,6 +75,11 @@ impl Script {
 }
 
 impl Library {
+    /// A library that was loaded earlier, perhaps on another node, with the name and functions that it had then.
+    pub fn from_parts(source: &[u8], name: String, functions: Vec<FunctionInfo>) -> Self {
+        Self { source: source.into(), name, functions }
+    }
+
     /// The source as the client sent it, shebang included.
     pub fn source(&self) -> &[u8] {
         &self.source

@@ -37,6 +37,12 @@ pub struct Figures {
     pub lua_bytes: usize,
 }
 
+impl std::fmt::Debug for Scripts {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.figures().fmt(formatter)
+    }
+}
+
 impl Scripts {
     /// Checks that `source` compiles, and caches it. Quick if it is cached already.
     pub fn load(&self, source: &[u8], origin: Origin) -> Result<Arc<Script>, ScriptError> {

@@ -17,6 +17,7 @@ mod failing_sync;
 mod failures;
 mod formation;
 mod full_disk;
+mod functions;
 mod growing;
 pub mod harness;
 mod low_disk;

@@ -4,8 +4,8 @@
 
 use crate::cluster::NodeId;
 use crate::command::errors::{
-    DumpError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError, SortError, SortedSetError,
-    StreamError,
+    DumpError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError, SortError,
+    SortedSetError, StreamError,
 };
 use crate::protocol::{Args, Reply, byte_char};
 use crate::slot::KeySlot;
@@ -176,6 +176,8 @@ pub enum WireError {
     SortedSet(#[from] SortedSetError),
     #[error(transparent)]
     Dump(#[from] DumpError),
+    #[error(transparent)]
+    Function(#[from] FunctionError),
 
     // Where a request belongs.
     #[error("MOVED {key_slot} {host}:{port}")]

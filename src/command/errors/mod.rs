@@ -1,6 +1,7 @@
 //! Every error text that goes on the wire. `WireError` holds the general ones, and wraps those of one family.
 
 mod dump;
+mod function;
 mod general;
 mod geo;
 mod hash;
@@ -13,6 +14,7 @@ mod stream;
 mod zset;
 
 pub use dump::DumpError;
+pub use function::FunctionError;
 pub use general::WireError;
 pub use geo::GeoError;
 pub use hash::HashError;

@@ -33,6 +33,7 @@ pub use node_command::{
     ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
     LatencyCommand, MemoryCommand, NodeCommand, SlowlogCommand,
 };
+pub use node_command::{FunctionCommand, ScriptCommand};
 pub use pubsub_command::{ChannelKind, PubsubCommand, SubscriptionKind};
 pub use read_view::{Db, ReadOutcome, ViewFn};
 pub use replies::{check_reply_size, reply_or_error, reply_range, reply_value};

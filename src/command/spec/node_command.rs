@@ -24,7 +24,8 @@ pub enum NodeCommand {
     Wait,
     Debug,
     Shutdown,
-    FunctionFlush,
+    Function(FunctionCommand),
+    Script(ScriptCommand),
     Readonly,
     Readwrite,
     Asking,
@@ -74,6 +75,29 @@ pub enum ConfigCommand {
     Set,
     Resetstat,
     Rewrite,
+}
+
+/// Subcommands of `FUNCTION`; its `HELP` is `NodeCommand::Help`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FunctionCommand {
+    Load,
+    Delete,
+    Flush,
+    List,
+    Dump,
+    Restore,
+    Stats,
+    Kill,
+}
+
+/// Subcommands of `SCRIPT`; its `HELP` is `NodeCommand::Help`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScriptCommand {
+    Load,
+    Exists,
+    Flush,
+    Kill,
+    Debug,
 }
 
 /// Subcommands of `MEMORY`; its `HELP` is `NodeCommand::Help`.

@@ -20,9 +20,9 @@ use crate::random;
 
 /// How often the background task looks for new connections.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-const POLL: Duration = Duration::from_millis(5);
+pub(super) const POLL: Duration = Duration::from_millis(5);
 /// How long a change waits for a cluster that is starting, and then to be in force here. Longer than an election.
-const CHANGE_WAIT_MAX: Duration = Duration::from_secs(5);
+pub(super) const CHANGE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long a change waits for a node's disk to record it.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A peer that does not answer in this time counts as unreachable.
@@ -37,6 +37,8 @@ pub(super) struct ConfigInForce(Mutex<InForce>);
 struct InForce {
     /// The newest parameters that this node has heard of. `None` while it uses its own.
     known: Option<ClusterConfig>,
+    /// When `known` last changed.
+    known_since: Option<Instant>,
     /// What this node's flags change. They are in force here already, until the meta group has logged them.
     flags: Option<ConfigChange>,
 }
@@ -138,13 +140,33 @@ impl Replication {
             }
         }
         self.wait_for_flags().await?;
+        self.check_meta_quorum().await.map_err(ConfigureError::NoQuorum)?;
+        let change = self.config_change(ConfigSource::Command { request: random::draw_u64() }, values);
+        self.commit_config(&change).await.map_err(ConfigureError::Unknown)
+    }
+
+    /// Comes before a change that a client asked for. The error says why the meta group commits nothing.
+    pub(super) async fn check_meta_quorum(&self) -> Result<(), String> {
         wait_until(CHANGE_WAIT_MAX, || self.is_founded()).await;
         // § A leader without a quorum would keep the change in its log and commit it later. An entry without effect
         // goes first, so that the usual failure changes nothing for certain.
         let probe = self.config_change(ConfigSource::Founding, ConfigValues::new());
-        self.propose_anywhere(&MetaOp::Configure(probe)).await.map_err(ConfigureError::NoQuorum)?;
-        let change = self.config_change(ConfigSource::Command { request: random::draw_u64() }, values);
-        self.commit_config(&change).await.map_err(ConfigureError::Unknown)
+        self.propose_anywhere(&MetaOp::Configure(probe)).await
+    }
+
+    /// True if a peer has lately told of a version that this node's replica of the meta group has not applied.
+    pub(super) fn awaits_change(&self) -> bool {
+        let applied = self.newest_topology().config().map(ClusterConfig::version);
+        let in_force = self.config.0.lock();
+        in_force.known.as_ref().map(ClusterConfig::version) > applied
+            && in_force.known_since.is_some_and(|since| since.elapsed() < CHANGE_WAIT_MAX)
+    }
+
+    /// Tells all connected peers the newest version, and waits until they and this node have stored it.
+    pub(super) async fn spread_config(&self) {
+        self.learn_config(None);
+        let mut told = BTreeSet::new();
+        tokio::join!(self.exchange_with_new(&mut told), self.wait_until_stored());
     }
 
     /// The answer to [`ASK_CONFIG`].
@@ -171,8 +193,7 @@ impl Replication {
             }
             tokio::time::sleep(POLL).await;
         }
-        let mut told = BTreeSet::new();
-        tokio::join!(self.exchange_with_new(&mut told), self.wait_until_stored());
+        self.spread_config().await;
         Ok(())
     }
 
@@ -211,6 +232,7 @@ impl Replication {
         let mut in_force = self.config.0.lock();
         if newest.map(ClusterConfig::version) > in_force.known.as_ref().map(ClusterConfig::version) {
             in_force.known = newest.cloned();
+            in_force.known_since = Some(Instant::now());
             self.adopt_config(&in_force);
         }
     }
@@ -232,7 +254,7 @@ impl Replication {
 }
 
 /// False if the time ran out first.
-async fn wait_until(wait_max: Duration, condition: impl Fn() -> bool) -> bool {
+pub(super) async fn wait_until(wait_max: Duration, condition: impl Fn() -> bool) -> bool {
     let deadline = Instant::now() + wait_max;
     while !condition() {
         if Instant::now() > deadline {

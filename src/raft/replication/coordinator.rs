@@ -27,6 +27,7 @@ use crate::raft::log::{WRITTEN_AGAIN_MAX, remove_directory};
 use crate::raft::replication::cluster_config::ConfigInForce;
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::page_parts::PageParts;
+use crate::raft::replication::proposal_parts::ProposalParts;
 use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::transport::Transport;
@@ -148,6 +149,7 @@ impl Coordinator {
             transport,
             parameters,
             config: ConfigInForce::default(),
+            proposal_parts: ProposalParts::default(),
             routes: ArcSwap::from_pointee(RouteTable::new(&topology, &Hints::default(), node, &BTreeSet::new())),
             topology: ArcSwap::new(topology),
             hints: ArcSwap::default(),

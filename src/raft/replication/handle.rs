@@ -28,6 +28,7 @@ use crate::raft::memory::MemoryAccounts;
 use crate::raft::replication::cluster_config::ConfigInForce;
 use crate::raft::replication::discovered_peers::Hearsay;
 use crate::raft::replication::page_parts::PageParts;
+use crate::raft::replication::proposal_parts::ProposalParts;
 use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::replication::stalls::GroupProgress;
@@ -77,6 +78,7 @@ pub struct Replication {
     pub(super) leaves: AtomicBool,
     pub(super) late: Arc<ArcSwap<Late>>,
     pub(super) page_parts: PageParts,
+    pub(super) proposal_parts: ProposalParts,
     pub(super) changes: watch::Sender<u64>,
     pub(super) removed: watch::Sender<bool>,
     pub(super) hearsay: Mutex<Hearsay>,

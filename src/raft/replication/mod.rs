@@ -4,9 +4,9 @@
 //!
 //! | subject | files |
 //! |---|---|
-//! | requests between nodes, other than Raft's | `peers` |
+//! | requests between nodes, other than Raft's | `peers`, `proposal_parts` |
 //! | nodes that join, leave or change address | `members`, `addresses`, `membership_discovery`, `discovered_peers` |
-//! | cluster-wide settings | `cluster_config` |
+//! | cluster-wide settings and function libraries | `cluster_config`, `libraries` |
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
 //! | moving slots | `move_calls`, `page_parts` |
@@ -19,6 +19,7 @@ mod coordinator;
 mod discovered_peers;
 mod hand_over;
 mod handle;
+mod libraries;
 mod members;
 mod membership_discovery;
 mod memory;
@@ -27,6 +28,7 @@ mod move_calls;
 mod new_replicas;
 mod page_parts;
 mod peers;
+mod proposal_parts;
 mod rollback;
 mod slot_loads;
 mod slot_requests;
@@ -37,6 +39,7 @@ pub use addresses::{announce_address, check_name, check_no_copy, find_peers};
 pub use cluster_config::{ConfigureError, follow_config};
 pub use coordinator::{Coordinator, Start};
 pub use handle::{Replication, Route};
+pub use libraries::LibraryFailure;
 pub use members::join_other;
 pub use membership_discovery::watch_membership;
 pub use memory_reports::report_memory;

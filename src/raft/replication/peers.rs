@@ -15,7 +15,9 @@ use crate::raft::bootstrap::Newcomer;
 use crate::raft::group::ProposeError;
 use crate::raft::replication::addresses::{check_reachable, check_same_side};
 use crate::raft::replication::handle::Replication;
-use crate::raft::transport::{AskReply, PeerState, Receiver};
+use crate::raft::replication::proposal_parts;
+use crate::raft::transport::{ASK_BYTES_MAX, AskReply, PeerState, Receiver};
+use crate::random;
 
 /// `ask` kinds: the body is postcard of (group, replica): hand leadership of the group to the replica.
 const ASK_TRANSFER: u8 = 1;
@@ -43,6 +45,8 @@ pub(super) const ASK_ACKNOWLEDGED: u8 = 11;
 pub(super) const ASK_CONFIG: u8 = 20;
 /// The body is empty: how much memory does the data there take?
 pub(super) const ASK_MEMORY: u8 = 21;
+/// The body is a part of a meta op that is too long for [`ASK_PROPOSE`]; see `proposal_parts.rs`.
+const ASK_PROPOSE_PART: u8 = 27;
 /// The body is a report of memory use with access hints; see `memory_reports.rs`.
 pub(super) const ASK_MEMORY_REPORT: u8 = 30;
 /// Beyond it questions are dropped, and asked again.
@@ -114,6 +118,7 @@ async fn answer(replication: &Arc<Replication>, kind: u8, body: &Bytes) -> Vec<u
     match kind {
         ASK_TRANSFER => encode(&transfer_to(replication, body).await),
         ASK_PROPOSE => encode(&propose_for(replication, body).await),
+        ASK_PROPOSE_PART => encode(&propose_part_for(replication, body).await),
         ASK_COMMIT => encode(&commit_for(replication, body).await),
         ASK_JOIN => encode(&join_for(replication, body).await),
         ASK_ROLLED_BACK => encode(&replication.hear_of_rollback(body)),
@@ -176,6 +181,13 @@ async fn propose_for(replication: &Replication, body: &[u8]) -> Result<(), NotPr
     replication.propose(&op).await.map(|_| ()).map_err(NotProposed::from)
 }
 
+async fn propose_part_for(replication: &Replication, body: &[u8]) -> Result<(), NotProposed> {
+    match replication.proposal_parts.add(body).map_err(|error| NotProposed::Later(error.to_string()))? {
+        Some(op) => propose_for(replication, &op).await,
+        None => Ok(()),
+    }
+}
+
 /// What it holds, and that it asked from its own address, was looked at where it asked.
 async fn join_for(replication: &Replication, body: &[u8]) -> Result<(), String> {
     let (op, newcomer): (Vec<u8>, Newcomer) = postcard::from_bytes(body).map_err(|error| error.to_string())?;
@@ -226,11 +238,21 @@ impl Replication {
             return Err(NotProposed::Later("the leader of the meta group is not connected".to_owned()));
         }
         let op = op.encode();
-        let asked = self.ask(leader.node, ASK_PROPOSE, &op, TRANSFER_WAIT_MAX);
+        if op.len() <= ASK_BYTES_MAX {
+            return self.ask_meta_leader(leader.node, ASK_PROPOSE, &op).await;
+        }
+        for part in proposal_parts::split(random::draw_u64(), &op) {
+            self.ask_meta_leader(leader.node, ASK_PROPOSE_PART, &part).await?;
+        }
+        Ok(())
+    }
+
+    async fn ask_meta_leader(&self, leader: NodeId, kind: u8, body: &[u8]) -> Result<(), NotProposed> {
+        let asked = self.ask(leader, kind, body, TRANSFER_WAIT_MAX);
         let unanswered = |error| NotProposed::Later(format!("the leader of the meta group does not answer: {error}"));
         let answer = tokio::select! {
             answer = asked => answer.map_err(|error| unanswered(error.to_string()))?,
-            () = self.meta_leader_changes(leader.node) => return Err(unanswered("another leads it now".to_owned())),
+            () = self.meta_leader_changes(leader) => return Err(unanswered("another leads it now".to_owned())),
         };
         postcard::from_bytes::<Result<(), NotProposed>>(&answer).map_err(|error| unanswered(error.to_string()))?
     }

@@ -113,6 +113,19 @@ pub struct Figures {
     pub errors: BTreeMap<String, u64>,
     pub latency_percentiles: Vec<f64>,
     pub parked: ParkedFigures,
+    pub scripts: ScriptFigures,
+}
+
+#[derive(Debug, Default)]
+pub struct ScriptFigures {
+    pub script_count: usize,
+    pub script_bytes: u64,
+    pub evicted_count: u64,
+    pub library_count: usize,
+    pub function_count: usize,
+    pub library_bytes: u64,
+    /// The heaps of the idle interpreters, which scripts and functions share.
+    pub lua_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -223,6 +236,7 @@ impl Figures {
             errors: shared.stats.errors.counts(),
             latency_percentiles: tunables.latency_percentiles.clone(),
             parked: ParkedFigures { requests, bytes, wait_ms_max },
+            scripts: scripts(shared),
         }
     }
 
@@ -283,6 +297,20 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
         hz,
         executable: std::env::current_exe().map(|file| path(&file)).unwrap_or_default(),
         config_file: shared.config_file.as_deref().map(path).unwrap_or_default(),
+    }
+}
+
+fn scripts(shared: &Shared) -> ScriptFigures {
+    let (cache, topology) = (shared.scripts.figures(), shared.replication.newest_topology());
+    let libraries = topology.libraries();
+    ScriptFigures {
+        script_count: cache.script_count,
+        script_bytes: cache.script_bytes as u64,
+        evicted_count: cache.evicted_count,
+        library_count: libraries.iter().len(),
+        function_count: libraries.function_count(),
+        library_bytes: libraries.bytes() as u64,
+        lua_bytes: cache.lua_bytes as u64,
     }
 }
 

@@ -6,28 +6,12 @@ use std::fmt::{Display, Write};
 
 use crate::keyspace::DATABASE_COUNT;
 use crate::server::commands::context::REDIS_VERSION;
-use crate::server::commands::info_figures::{Figures, Section, ratio};
+use crate::server::commands::info_figures::{Figures, ScriptFigures, Section, ratio};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Fields that a section ends with whatever the node does.
 const CLIENTS_REST: &[(&str, &str)] = &[("tracking_clients", "0"), ("clients_in_timeout_table", "0")];
-/// There are no scripts and functions.
-const MEMORY_SCRIPTS: &[(&str, &str)] = &[
-    ("used_memory_lua", "0"),
-    ("used_memory_vm_eval", "0"),
-    ("used_memory_lua_human", "0B"),
-    ("used_memory_scripts_eval", "0"),
-    ("number_of_cached_scripts", "0"),
-    ("number_of_functions", "0"),
-    ("number_of_libraries", "0"),
-    ("used_memory_vm_functions", "0"),
-    ("used_memory_vm_total", "0"),
-    ("used_memory_vm_total_human", "0B"),
-    ("used_memory_functions", "0"),
-    ("used_memory_scripts", "0"),
-    ("used_memory_scripts_human", "0B"),
-];
 const MEMORY_REST: &[(&str, &str)] = &[
     // Tools subtract this from `used_memory`, which has no such part.
     ("mem_not_counted_for_evict", "0"),
@@ -246,7 +230,7 @@ fn memory(figures: &Figures, text: &mut Text) {
     text.field("allocator_active", allocated);
     text.field("allocator_resident", resident);
     text.bytes("total_system_memory", figures.process.system_memory_bytes);
-    text.fields(MEMORY_SCRIPTS);
+    script_memory(&figures.scripts, text);
     text.bytes("maxmemory", figures.maxmemory_bytes);
     text.field("maxmemory_policy", &figures.maxmemory_policy);
     // What the allocator holds free is not known apart from what the program does not use.
@@ -264,6 +248,21 @@ fn memory(figures: &Figures, text: &mut Text) {
     text.field("active_defrag_running", 0);
     text.field("lazyfree_pending_objects", 0);
     text.field("lazyfreed_objects", 0);
+}
+
+fn script_memory(scripts: &ScriptFigures, text: &mut Text) {
+    text.field("used_memory_lua", scripts.lua_bytes);
+    text.field("used_memory_vm_eval", scripts.lua_bytes);
+    text.field("used_memory_lua_human", human(scripts.lua_bytes));
+    text.field("used_memory_scripts_eval", scripts.script_bytes);
+    text.field("number_of_cached_scripts", scripts.script_count);
+    text.field("number_of_functions", scripts.function_count);
+    text.field("number_of_libraries", scripts.library_count);
+    // Functions have no interpreters of their own.
+    text.field("used_memory_vm_functions", 0);
+    text.bytes("used_memory_vm_total", scripts.lua_bytes);
+    text.field("used_memory_functions", scripts.library_bytes);
+    text.bytes("used_memory_scripts", scripts.script_bytes + scripts.library_bytes);
 }
 
 fn persistence(figures: &Figures, text: &mut Text) {
@@ -299,6 +298,7 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.field("expired_keys", stats.expired_keys);
     text.fields(STATS_EXPIRY);
     text.field("evicted_keys", stats.evicted_keys);
+    text.field("evicted_scripts", figures.scripts.evicted_count);
     text.fields(STATS_EVICTION);
     text.field("keyspace_hits", stats.keyspace_hits);
     text.field("keyspace_misses", stats.keyspace_misses);

@@ -167,13 +167,8 @@ pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandC
     Flow::Continue
 }
 
-/// There are no function libraries, so all of them are gone.
-pub fn flush_functions(args: &Args<'_>, context: &mut CommandContext<'_>) {
-    if is_flush_mode(&args.behind(2)) { context.reply.ok() } else { WireError::Syntax.reply(context.reply) }
-}
-
 /// Whether the words are SYNC, ASYNC or none.
-fn is_flush_mode(words: &Args<'_>) -> bool {
+pub fn is_flush_mode(words: &Args<'_>) -> bool {
     words.len() <= 1
         && words.iter().all(|word| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async"))
 }

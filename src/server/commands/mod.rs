@@ -13,6 +13,8 @@ mod connection;
 mod context;
 #[cfg(test)]
 mod fixture;
+mod function;
+mod function_reports;
 mod info;
 mod info_figures;
 mod info_text;
@@ -25,6 +27,7 @@ mod observe;
 mod pubsub;
 mod run;
 mod scan;
+mod script;
 mod wait;
 
 pub use context::{CommandContext, REDIS_VERSION};

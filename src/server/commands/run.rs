@@ -5,7 +5,9 @@ use crate::protocol::Args;
 use crate::server::client::Flow;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::pubsub::{self, Setting};
-use crate::server::commands::{client, cluster, config, connection, info, keyspace, memory, observe, scan, wait};
+use crate::server::commands::{
+    client, cluster, config, connection, function, info, keyspace, memory, observe, scan, script, wait,
+};
 
 /// Whether `run` answers the command; otherwise `run_alone` does.
 pub fn runs_in_place(command: NodeCommand) -> bool {
@@ -40,7 +42,8 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Shutdown
         | NodeCommand::Monitor
         | NodeCommand::Pubsub(_)
-        | NodeCommand::FunctionFlush
+        | NodeCommand::Function(_)
+        | NodeCommand::Script(_)
         | NodeCommand::Config(_)
         | NodeCommand::Memory(_)
         | NodeCommand::Command(_)
@@ -83,7 +86,8 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         | NodeCommand::Shutdown
         | NodeCommand::Monitor
         | NodeCommand::Pubsub(_)
-        | NodeCommand::FunctionFlush
+        | NodeCommand::Function(_)
+        | NodeCommand::Script(_)
         | NodeCommand::Config(_)
         | NodeCommand::Memory(_)
         | NodeCommand::Command(_)
@@ -126,7 +130,8 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Dbsize => keyspace::database_size(context).await,
         NodeCommand::Flushall => return keyspace::flush(args, None, context).await,
         NodeCommand::Flushdb => return keyspace::flush(args, Some(context.session.database), context).await,
-        NodeCommand::FunctionFlush => keyspace::flush_functions(args, context),
+        NodeCommand::Function(which) => function::run(which, args, context).await,
+        NodeCommand::Script(which) => script::run(which, args, context).await,
         NodeCommand::Wait => wait::wait(args, context).await,
         NodeCommand::Cluster(which) => cluster::run(which, args, context).await,
         NodeCommand::Info => info::info(args, context),

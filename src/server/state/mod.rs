@@ -5,8 +5,10 @@
 //! have requested or announced. `scan_marks` remembers which groups each SCAN began with.
 //! `large_requests` limits how many large requests are in memory at once.
 //! `mailbox` holds the pushes that wait for a client; `subscriptions` and `monitors` post most of them.
+//! `functions` finds a function by its name, and `running_scripts` lists the scripts that KILL can stop.
 
 mod clients;
+mod functions;
 mod large_requests;
 mod mailbox;
 mod migrations;
@@ -14,18 +16,21 @@ mod monitors;
 mod parking;
 mod pause;
 mod route;
+mod running_scripts;
 mod scan_marks;
 mod shared;
 mod slot_intents;
 mod subscriptions;
 
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
+pub use functions::{flags_of, to_stored};
 pub use large_requests::{LARGE_BYTES_MIN, Reservation};
 pub use mailbox::{Mailbox, Push};
 pub use migrations::{KeySlotRange, Migration, MigrationState};
 pub use monitors::Source;
 pub use pause::Paused;
 pub use route::{Routed, moved, wait_for_route};
+pub use running_scripts::{RunningScript, RunningScripts, ScriptKind};
 pub use scan_marks::{LedGroup, ScanMarks};
 pub use shared::{Meeting, Shared};
 pub use slot_intents::Stay;

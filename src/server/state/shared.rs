@@ -13,12 +13,15 @@ use crate::clock::{Boottime, Timestamp};
 use crate::cluster::Address;
 use crate::config::{Config, ConfigTable};
 use crate::raft::Replication;
+use crate::script::{Program, Scripts};
 use crate::server::state::clients::{Client, ClientFilter, Clients};
+use crate::server::state::functions::Functions;
 use crate::server::state::large_requests::LargeRequests;
 use crate::server::state::migrations::Migrations;
 use crate::server::state::monitors::Monitors;
 use crate::server::state::parking::Parking;
 use crate::server::state::pause::Pause;
+use crate::server::state::running_scripts::RunningScripts;
 use crate::server::state::scan_marks::ScanMarks;
 use crate::server::state::slot_intents::SlotIntents;
 use crate::server::state::subscriptions::Subscriptions;
@@ -51,6 +54,9 @@ pub struct Shared {
     pub parking: Parking,
     pub scan_marks: ScanMarks,
     pub large_requests: LargeRequests,
+    pub scripts: Scripts,
+    pub functions: Functions,
+    pub running_scripts: RunningScripts,
     /// Set by MEMORY PURGE, cleared by `node/resident.rs`.
     pub purge_requested: AtomicBool,
     /// Permits for long computations.
@@ -107,6 +113,9 @@ impl Shared {
             pause: Pause::default(),
             scan_marks: ScanMarks::default(),
             large_requests: LargeRequests::default(),
+            scripts: Scripts::default(),
+            functions: Functions::default(),
+            running_scripts: RunningScripts::default(),
             purge_requested: AtomicBool::new(false),
             notifications: broadcast::Sender::new(NOTIFICATIONS_KEPT),
             slot_intents: SlotIntents::default(),
@@ -133,6 +142,11 @@ impl Shared {
         if threshold_ms > 0 && ms >= threshold_ms {
             self.latency.record(event, ms);
         }
+    }
+
+    /// The function that FCALL means by this name. Blocks while a change of the libraries is on its way to this node.
+    pub fn function(&self, name: &[u8]) -> Option<Program> {
+        self.functions.find(&self.replication.libraries_blocking(), name)
     }
 
     /// Called every second: takes the sample behind INFO's rates.

@@ -1,8 +1,10 @@
-//! DUMP and RESTORE. The format of their payloads is in `rdb/`.
+//! DUMP and RESTORE, and the payload of FUNCTION DUMP. The format of the payloads is in `rdb/`.
 
+mod libraries;
 mod payload;
 mod rdb;
 
+pub use libraries::{dump_libraries, open_libraries};
 #[cfg(fuzzing)]
 pub use rdb::check_round_trip as check_rdb_round_trip;
 

@@ -102,20 +102,30 @@ impl Options {
 }
 
 fn seal(value: AnyValue) -> Result<Vec<u8>, WireError> {
-    let (mut payload, Version(version)) = rdb::write_value(value, REPLY_BYTES_MAX).ok_or(WireError::ReplyTooLarge)?;
-    payload.extend(version.to_le_bytes());
-    payload.extend(rdb::crc64(&payload).to_le_bytes());
-    Ok(payload)
+    let (body, version) = rdb::write_value(value, REPLY_BYTES_MAX).ok_or(WireError::ReplyTooLarge)?;
+    Ok(with_trailer(body, version))
 }
 
-/// The payload's value, without the hash fields that are due at `now`.
-fn open(payload: &[u8], hasher: MemberHasher, now: Timestamp) -> Result<AnyValue, DumpError> {
+pub(super) fn with_trailer(mut body: Vec<u8>, Version(version): Version) -> Vec<u8> {
+    body.extend(version.to_le_bytes());
+    body.extend(rdb::crc64(&body).to_le_bytes());
+    body
+}
+
+/// What comes before the trailer, and its version.
+pub(super) fn check_trailer(payload: &[u8]) -> Result<(&[u8], Version), DumpError> {
     let (summed, checksum) = payload.split_last_chunk().ok_or(DumpError::Trailer)?;
     let (body, version) = summed.split_last_chunk().ok_or(DumpError::Trailer)?;
     let version = Version(u16::from_le_bytes(*version));
     if !version.is_known() || rdb::crc64(summed) != u64::from_le_bytes(*checksum) {
         return Err(DumpError::Trailer);
     }
+    Ok((body, version))
+}
+
+/// The payload's value, without the hash fields that are due at `now`.
+fn open(payload: &[u8], hasher: MemberHasher, now: Timestamp) -> Result<AnyValue, DumpError> {
+    let (body, version) = check_trailer(payload)?;
     let mut input = Input::new(body, EXPANDED_BYTES_MAX);
     let mut value = rdb::read_value(input.byte()?, version, &mut input, hasher)?;
     if !input.is_empty() {

@@ -6,6 +6,7 @@ mod connection;
 mod keyspace;
 mod monitoring;
 mod pubsub;
+mod scripting;
 mod server;
 
 use crate::command::spec::Family;
@@ -19,6 +20,7 @@ pub const FAMILY: Family = Family {
         server::commands,
         monitoring::commands,
         pubsub::commands,
+        scripting::commands,
         cluster::commands,
     ],
 };

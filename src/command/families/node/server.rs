@@ -19,10 +19,6 @@ commands! { []
     "config|rewrite"    2 [Admin Noscript Loading Stale] node(Config(Rewrite));
     "config|help"       2 [Loading Stale] node(Help);
 
-    "function"       -2 [];
-    "function|flush" -2 [Write Noscript] tips(ToAllLeaders AllOk) node(FunctionFlush);
-    "function|help"   2 [Loading Stale] node(Help);
-
     // MEMORY USAGE reads a key, so it is in `generic/object.rs`.
     "memory"              -2 [];
     "memory|stats"         2 [] tips(Varies ToAllLeaders SpecialMerge) node(Memory(Stats));

@@ -30,5 +30,6 @@ pub use crc::crc64;
 pub use fuzzing::check_round_trip;
 pub use input::Input;
 pub use kinds::Version;
+pub use output::Output;
 pub use read::read_value;
 pub use write::write_value;

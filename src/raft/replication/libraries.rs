@@ -1,0 +1,80 @@
+//! Reads and changes the function libraries (`cluster/libraries.rs`).
+//!
+//! Libraries travel only in the meta group's log and snapshots. Nodes learn that there is a change to wait for from the
+//! exchange of cluster-wide parameters (`cluster_config.rs`), whose version rises with it.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::cluster::{CONFIG_LEVEL, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, MetaOp};
+use crate::raft::blocking::rest;
+use crate::raft::replication::cluster_config::{CHANGE_WAIT_MAX, POLL, wait_until};
+use crate::raft::replication::handle::Replication;
+use crate::random;
+
+/// Why a change of the libraries is not known to be in force.
+#[derive(Debug)]
+pub enum LibraryFailure {
+    /// Nothing was changed.
+    Refused(LibraryRefusal),
+    /// The cluster is at this feature level, which has no libraries.
+    Level(u16),
+    /// Nothing was changed, for this reason.
+    NoQuorum(String),
+    /// The change may or may not happen, for this reason.
+    Unknown(String),
+}
+
+impl Replication {
+    /// The libraries. § If a peer has told of a change that is not applied here yet, this waits for it a while, so that
+    /// a node which is slow or has just returned does not answer with the libraries of before.
+    pub async fn libraries(&self) -> Arc<Libraries> {
+        wait_until(CHANGE_WAIT_MAX, || !self.awaits_change()).await;
+        self.newest_topology().libraries().clone()
+    }
+
+    /// Like [`Self::libraries`], for threads that may block.
+    pub fn libraries_blocking(&self) -> Arc<Libraries> {
+        // Counts its rests, because a simulation's time stands still here.
+        for _ in (0..CHANGE_WAIT_MAX.as_millis() / POLL.as_millis()).take_while(|_| self.awaits_change()) {
+            rest(POLL);
+        }
+        self.newest_topology().libraries().clone()
+    }
+
+    /// On success the change is in force on every reachable node.
+    pub async fn change_libraries(&self, edit: LibraryEdit) -> Result<(), LibraryFailure> {
+        self.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
+        let level = self.newest_topology().level();
+        if level < CONFIG_LEVEL {
+            // There are no libraries, so there are none to flush either.
+            return match edit {
+                LibraryEdit::Delete(_) => Err(LibraryFailure::Refused(LibraryRefusal::NotFound)),
+                _ if edit.added().is_empty() => Ok(()),
+                LibraryEdit::Add(_) | LibraryEdit::Replace(_) | LibraryEdit::Reset(_) => {
+                    Err(LibraryFailure::Level(level))
+                }
+            };
+        }
+        self.check_meta_quorum().await.map_err(LibraryFailure::NoQuorum)?;
+        // Just after the rise to level 2 there are no cluster-wide parameters yet whose version could be exchanged.
+        wait_until(CHANGE_WAIT_MAX, || self.newest_topology().config().is_some()).await;
+        let request = random::draw_u64();
+        let op = MetaOp::ChangeLibraries(LibraryChange { request, node: self.node, edit });
+        self.propose_anywhere(&op).await.map_err(LibraryFailure::Unknown)?;
+        let mut topologies = self.newest_topologies();
+        let mut result = None;
+        let applied = topologies.wait_for(|topology| {
+            result = topology.as_ref().and_then(|topology| topology.libraries().result_of(request));
+            result.is_some()
+        });
+        // `result` tells whether the time ran out.
+        drop(tokio::time::timeout(CHANGE_WAIT_MAX, applied).await);
+        let result =
+            result.ok_or_else(|| LibraryFailure::Unknown("it is logged, but has not reached this node".into()))?;
+        // Also after a refusal: a client that is told that a library exists goes on to call it on any node.
+        self.spread_config().await;
+        result.map_err(LibraryFailure::Refused)
+    }
+}

@@ -1,0 +1,75 @@
+//! SCRIPT: this node's cache of scripts. EVAL and EVALSHA are not here; they run on a group's leader.
+
+use std::sync::Arc;
+
+use crate::command::{FunctionError, ScriptCommand, WireError};
+use crate::protocol::{Args, Reply};
+use crate::raft;
+use crate::script::Origin;
+use crate::server::commands::context::CommandContext;
+use crate::server::commands::keyspace::is_flush_mode;
+use crate::server::state::{ScriptKind, Shared};
+
+pub async fn run(command: ScriptCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
+    let (shared, reply) = (context.shared, &mut *context.reply);
+    let result = match command {
+        ScriptCommand::Load => load(&args[2], shared, reply).await,
+        ScriptCommand::Exists => {
+            reply.array(args.len() - 2);
+            args.iter().skip(2).for_each(|sha| reply.integer(shared.scripts.get(sha).is_some().into()));
+            Ok(())
+        }
+        ScriptCommand::Flush if is_flush_mode(&args.behind(2)) => {
+            shared.scripts.flush();
+            reply.ok();
+            Ok(())
+        }
+        ScriptCommand::Flush => Err(FunctionError::ScriptFlushMode.into()),
+        ScriptCommand::Kill => kill(ScriptKind::Script, shared, reply),
+        ScriptCommand::Debug => debug(&args[2], reply),
+    };
+    if let Err(error) = result {
+        error.reply(reply);
+    }
+}
+
+/// SCRIPT KILL and FUNCTION KILL. Unlike Redis they also stop a script that has written, since it keeps nothing.
+pub fn kill(kind: ScriptKind, shared: &Shared, reply: &mut Reply) -> Result<(), WireError> {
+    if !shared.running_scripts.kill(kind) {
+        return Err(FunctionError::NotBusy.into());
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// Runs work that compiles Lua off the workers, as one of the node's few long computations.
+pub async fn compile<T: Send + 'static>(
+    shared: &Arc<Shared>,
+    work: impl FnOnce(&Shared) -> T + Send + 'static,
+) -> Result<T, WireError> {
+    let permit = shared.computing.clone().acquire_owned().await.map_err(|_| FunctionError::Interrupted)?;
+    let shared = shared.clone();
+    let done = raft::blocking(move || {
+        let _permit = permit;
+        work(&shared)
+    });
+    done.await.map_err(|_| FunctionError::Interrupted.into())
+}
+
+async fn load(source: &[u8], shared: &Arc<Shared>, reply: &mut Reply) -> Result<(), WireError> {
+    let source = source.to_vec();
+    match compile(shared, move |shared| shared.scripts.load(&source, Origin::ScriptLoad)).await? {
+        Ok(script) => reply.bulk(script.sha().as_bytes()),
+        Err(error) => error.reply(reply),
+    }
+    Ok(())
+}
+
+fn debug(mode: &[u8], reply: &mut Reply) -> Result<(), WireError> {
+    let is = |name: &[u8]| mode.eq_ignore_ascii_case(name);
+    if !is(b"no") {
+        return Err(if is(b"yes") || is(b"sync") { FunctionError::NoDebugger } else { FunctionError::DebugMode }.into());
+    }
+    reply.ok();
+    Ok(())
+}
