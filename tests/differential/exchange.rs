@@ -88,25 +88,25 @@ const SAMPLES: &[Sample] = &[
 
 #[test]
 fn values_survive_dump_and_restore_between_kvorum_and_the_oracle() {
-    let Some(oracle) = Oracle::start() else {
+    let oracles = Oracle::start_all();
+    if oracles.is_empty() {
         return println!("SKIPPED: exchanging payloads needs valkey-server or redis-server");
-    };
-    let (cluster, version) = (Cluster::start(1, &["--appendfsync", "no"]), oracle.version());
-    let [mut ours, mut also_ours, mut theirs] =
-        [cluster.nodes[0].connect(), cluster.nodes[0].connect(), oracle.connect()];
+    }
+    let cluster = Cluster::start(1, &["--appendfsync", "no"]);
+    let [mut ours, mut also_ours] = [cluster.nodes[0].connect(), cluster.nodes[0].connect()];
     let mut templates = Templates { pools: OWN_POOLS, random: Random::new(1) };
-    let is_among = |oldest: &[Version]| oldest.iter().any(|oldest| version.is_at_least(*oldest));
     for sample in SAMPLES {
-        if !is_among(sample.makers) || !is_among(sample.readers) {
-            println!("SKIPPED: one or both ways of {:?} with {version:?}", sample.writes);
-        }
+        let connect = |since, verb| {
+            Oracle::first_since(&oracles, since, &format!("{verb} {:?}", sample.writes)).map(Oracle::connect)
+        };
+        let (mut maker, mut reader) = (connect(sample.makers, "dumping"), connect(sample.readers, "restoring"));
         for _ in 0..ROUNDS {
             sample.check(&mut templates, &mut ours, &mut also_ours);
-            if is_among(sample.makers) {
-                sample.check(&mut templates, &mut theirs, &mut ours);
+            if let Some(maker) = &mut maker {
+                sample.check(&mut templates, maker, &mut ours);
             }
-            if is_among(sample.readers) {
-                sample.check(&mut templates, &mut ours, &mut theirs);
+            if let Some(reader) = &mut reader {
+                sample.check(&mut templates, &mut ours, reader);
             }
         }
     }

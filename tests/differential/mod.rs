@@ -4,7 +4,7 @@
 //!
 //! | variable | sets |
 //! |---|---|
-//! | `KVORUM_ORACLE` | the oracle's program; by default `valkey-server`, else `redis-server` |
+//! | `KVORUM_ORACLE` | the main oracle's program; by default `valkey-server`, else `redis-server` |
 //! | `KVORUM_DIFFERENTIAL_FAMILY` | the one family to run; by default each in turn |
 //! | `KVORUM_DIFFERENTIAL_SEED` | the seed |
 //! | `KVORUM_DIFFERENTIAL_COMMANDS` | the number of commands per family and protocol |
@@ -57,14 +57,15 @@ fn random_commands_get_the_oracles_replies_in_resp3() {
 }
 
 fn compare_in(protocol: &str) {
-    let Some(oracle) = Oracle::start() else {
+    let oracles = Oracle::start_all();
+    if oracles.is_empty() {
         return println!("SKIPPED: the differential test needs valkey-server or redis-server");
-    };
+    }
     let cluster = Cluster::start(1, &["--appendfsync", "no"]);
     let chosen = std::env::var("KVORUM_DIFFERENTIAL_FAMILY").ok();
     let is_chosen = |family: &&Family| chosen.as_ref().is_none_or(|name| name == family.name);
     assert!(FAMILIES.iter().any(|family| is_chosen(&family)), "no family is named {chosen:?}");
-    for family in FAMILIES.iter().filter(is_chosen) {
+    for (family, oracle) in FAMILIES.iter().filter(is_chosen).flat_map(|family| runs_of(family, &oracles)) {
         let mut connections = [cluster.nodes[0].connect(), oracle.connect()];
         for connection in &mut connections {
             assert_eq!(connection.call(&["FLUSHALL"]).expect("answers").text(), "OK");
@@ -72,7 +73,7 @@ fn compare_in(protocol: &str) {
             assert_ne!(Reply::read(connection.reader()).kind, b'-', "HELLO {protocol}");
         }
         let count = compare_family(family, oracle.version(), connections);
-        println!("{}: {count} commands agree in RESP{protocol}", family.name);
+        println!("{}: {count} commands agree with {:?} in RESP{protocol}", family.name, oracle.version());
     }
 }
 
@@ -111,17 +112,17 @@ fn compare_family(family: &Family, oracle: Version, connections: [Connection; 2]
     count
 }
 
-/// The templates that this oracle can answer. Says which it cannot.
+/// A family runs against each oracle that is the first to know one of its cases.
+fn runs_of<'a>(family: &'a Family, oracles: &'a [Oracle]) -> impl Iterator<Item = (&'a Family, &'a Oracle)> {
+    let first = |cases: &cases::Cases| Oracle::first_since(oracles, cases.since, &format!("{:?}", cases.templates));
+    let ports: Vec<_> = family.cases.iter().filter_map(first).map(Oracle::port).collect();
+    oracles.iter().filter(move |oracle| ports.contains(&oracle.port())).map(move |oracle| (family, oracle))
+}
+
+/// The templates that this oracle can answer.
 fn known_templates(family: &Family, oracle: Version) -> Vec<(&'static str, Compare)> {
-    let mut known = Vec::new();
-    for cases in family.cases {
-        if cases.since.iter().any(|oldest| oracle.is_at_least(*oldest)) {
-            known.extend(cases.templates.iter().map(|template| (*template, cases.compare)));
-        } else {
-            println!("SKIPPED: {:?} need one of {:?}, and the oracle is {oracle:?}", cases.templates, cases.since);
-        }
-    }
-    known
+    let known = family.cases.iter().filter(|cases| oracle.is_at_least_one_of(cases.since));
+    known.flat_map(|cases| cases.templates.iter().map(|template| (*template, cases.compare))).collect()
 }
 
 impl Servers {

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use crate::cluster::harness::{Connection, eventually, free_ports};
 
+/// Redis releases that `.ci/install` provides under these names, for the cases that the main oracle cannot answer.
+const FURTHER_PROGRAMS: [&str; 2] = ["redis-server-7.4", "redis-server-8.8"];
+
 pub struct Oracle {
     child: Child,
     port: u16,
@@ -20,6 +23,10 @@ pub enum Version {
 }
 
 impl Version {
+    pub fn is_at_least_one_of(self, since: &[Self]) -> bool {
+        since.iter().any(|oldest| self.is_at_least(*oldest))
+    }
+
     pub fn is_at_least(self, oldest: Self) -> bool {
         match (self, oldest) {
             (Self::Redis(major, minor), Self::Redis(oldest_major, oldest_minor))
@@ -32,12 +39,24 @@ impl Version {
 }
 
 impl Oracle {
-    /// `None` if no oracle is installed. One that `KVORUM_ORACLE` names must exist.
-    pub fn start() -> Option<Self> {
-        match std::env::var("KVORUM_ORACLE") {
-            Ok(program) => Some(Self::start_program(&program, &[]).expect("KVORUM_ORACLE names a program")),
-            Err(_) => ["valkey-server", "redis-server"].iter().find_map(|program| Self::start_program(program, &[])),
+    /// The installed oracles, the main one first. A main oracle that `KVORUM_ORACLE` names must exist.
+    pub fn start_all() -> Vec<Self> {
+        let start = |program: &str| Self::start_program(program, &[]);
+        let main = match std::env::var("KVORUM_ORACLE") {
+            Ok(program) => Some(start(&program).expect("KVORUM_ORACLE names a program")),
+            Err(_) => ["valkey-server", "redis-server"].into_iter().find_map(start),
+        };
+        main.into_iter().chain(FURTHER_PROGRAMS.into_iter().filter_map(start)).collect()
+    }
+
+    /// The first of `oracles` that is at least one of the versions in `since`. If there is none, says that `subject` is
+    /// skipped.
+    pub fn first_since<'a>(oracles: &'a [Self], since: &[Version], subject: &str) -> Option<&'a Self> {
+        let found = oracles.iter().find(|oracle| oracle.version().is_at_least_one_of(since));
+        if found.is_none() {
+            println!("SKIPPED: {subject}, which needs one of {since:?}");
         }
+        found
     }
 
     /// `None` if the program is not installed.
