@@ -3,7 +3,7 @@
 huge        A hash, a list and a sorted set are filled, read whole, snapshotted, moved while they are written to, and
             deleted, on three nodes. The exit status is 1 if a leader changes or an element is missing.
 throughput  redis-benchmark's default tests with pipelines of 16, in turns on three nodes and on a Valkey Cluster with
-            as many copies.
+            as many copies. Each run lasts at least three seconds.
 bytes       Bytes per element by used_memory, for many small collections and for one large one.
 scaling     The node's processor time per operation on collections of 100,000 and of a million elements.
 """
@@ -33,6 +33,8 @@ TYPES: dict[str, tuple[bytes, Callable[[int], list[bytes]], str, list[str]]] = {
 }
 WRITES = ["set", "incr", "lpush", "rpush", "lpop", "rpop", "sadd", "hset", "spop", "zadd", "zpopmin", "mset", "xadd"]
 READS = ["get", "lrange_100", "lrange_300", "lrange_600"]
+# redis-benchmark notices the end of a run only every 250 ms.
+RUN_SECONDS_MIN = 3
 
 
 def additions(kind: str, key: bytes, numbers: range) -> Iterator[bytes]:
@@ -116,23 +118,39 @@ def valkey(binary: str, port: int, flags: list[str]) -> Iterator[None]:
             process.wait()
 
 
+@contextmanager
+def valkey_cluster(binary: str, ports: range, replicas: int) -> Iterator[None]:
+    def is_ready() -> bool:
+        online = sum(ask(port, "info", "replication").count("state=online") for port in ports)
+        is_up = all("cluster_state:ok" in ask(port, "cluster", "info") for port in ports)
+        return is_up and online == len(ports) * replicas // (replicas + 1)
+
+    with ExitStack() as stack:
+        for port in ports:
+            stack.enter_context(valkey(binary, port, ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]))
+        create = ["redis-cli", "--cluster", "create", *(f"127.0.0.1:{port}" for port in ports)]
+        subprocess.run([*create, "--cluster-replicas", str(replicas), "--cluster-yes"], capture_output=True, check=True)
+        wait_for(is_ready, 60)
+        yield
+
+
 def rate(benchmark: str, port: int, test: str) -> float:
-    requests = "30000" if test.startswith("lrange") else "300000"
-    command = [benchmark, "--cluster", "-p", str(port), "-P", "16", "-n", requests, "-t", test, "--csv"]
-    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-    return float(output.splitlines()[-1].split(",")[1].strip('"'))
+    """Repeats the test with more requests until it lasts RUN_SECONDS_MIN."""
+    requests = 30_000 if test.startswith("lrange") else 300_000
+    # As many pushes come first, so that the pops never find the list empty.
+    tests = f"lpush,{test}" if test in ("lpop", "rpop") else test
+    while True:
+        command = [benchmark, "--cluster", "-p", str(port), "-P", "16", "-n", str(requests), "-t", tests, "--csv"]
+        output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+        per_second = float(output.splitlines()[-1].split(",")[1].strip('"'))
+        if requests >= per_second * RUN_SECONDS_MIN:
+            return per_second
+        requests = int(min(per_second * RUN_SECONDS_MIN * 1.5, requests * 50))
 
 
 def throughput(options: Options, given: argparse.Namespace) -> bool:
     ports = range(options.port + 100, options.port + 109)
-    with ExitStack() as stack:
-        stack.enter_context(cluster(options, 3, []))
-        for port in ports:
-            flags = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]
-            stack.enter_context(valkey(given.valkey, port, flags))
-        create = ["redis-cli", "--cluster", "create", *(f"127.0.0.1:{port}" for port in ports)]
-        subprocess.run([*create, "--cluster-replicas", "2", "--cluster-yes"], capture_output=True, check=True)
-        wait_for(lambda: sum(ask(port, "info", "replication").count("state=online") for port in ports) == 6, 60)
+    with cluster(options, 3, []), valkey_cluster(given.valkey, ports, replicas=2):
         for test in WRITES + READS:
             ours, theirs = (rate(given.benchmark, port, test) for port in (options.port, ports[0]))
             print(f"{test:11} {ours:8.0f} against {theirs:8.0f} requests/s: {ours / theirs:.2f}", flush=True)
