@@ -13,7 +13,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// The numbers of the keys of each node that serves any, by the node's address.
 pub type Owners = BTreeMap<String, Vec<u32>>;
 
-enum Value {
+pub enum Value {
     Text(String),
     Integer(i64),
     List(Vec<Value>),
@@ -76,7 +76,7 @@ fn servers(ranges: &[Value], host: &str) -> Option<Vec<Option<String>>> {
     Some(servers)
 }
 
-fn read_value(stream: &mut impl BufRead) -> io::Result<Value> {
+pub fn read_value(stream: &mut impl BufRead) -> io::Result<Value> {
     let mut line = String::new();
     stream.read_line(&mut line)?;
     let (kind, rest) = line.trim_end().split_at_checked(1).ok_or_else(|| unexpected("nothing"))?;

@@ -77,23 +77,27 @@ impl Connection {
     }
 }
 
-/// Finds the ends of replies to SET and GET, wherever reads cut them; values are skipped, not kept.
+/// Finds the ends of replies, wherever reads cut them; values are skipped, not kept.
 #[derive(Default)]
-struct ReplyScanner {
+pub struct ReplyScanner {
     /// The beginning of a line whose end has not arrived.
     line: Vec<u8>,
     /// Bytes of a value, and the line end after it, that have not arrived.
     value_rest: usize,
+    /// Elements of an array, nested ones included, that have not ended.
+    elements_rest: usize,
+    /// The first error among the elements, which is then the array's outcome.
+    failure: Option<Outcome>,
 }
 
 impl ReplyScanner {
-    fn scan(&mut self, mut bytes: &[u8], mut each: impl FnMut(Outcome) -> io::Result<()>) -> io::Result<()> {
+    pub fn scan(&mut self, mut bytes: &[u8], mut each: impl FnMut(Outcome) -> io::Result<()>) -> io::Result<()> {
         while !bytes.is_empty() {
             if self.value_rest > 0 {
                 let taken = self.value_rest.min(bytes.len());
                 (self.value_rest, bytes) = (self.value_rest - taken, &bytes[taken..]);
                 if self.value_rest == 0 {
-                    each(Outcome::Done)?;
+                    self.end_element(Outcome::Done).map_or(Ok(()), &mut each)?;
                 }
                 continue;
             }
@@ -105,11 +109,24 @@ impl ReplyScanner {
             bytes = rest;
             let joined = std::mem::take(&mut self.line);
             match if joined.is_empty() { first_line(line)? } else { first_line(&[&joined, line].concat())? } {
-                Line::Whole(outcome) => each(outcome)?,
+                Line::Whole(outcome) => self.end_element(outcome).map_or(Ok(()), &mut each)?,
                 Line::Value(size) => self.value_rest = size,
+                Line::Array(count) => self.elements_rest = self.elements_rest.saturating_sub(1).saturating_add(count),
             }
         }
         Ok(())
+    }
+
+    /// Returns the reply's outcome if the reply ends with this element.
+    fn end_element(&mut self, outcome: Outcome) -> Option<Outcome> {
+        if self.elements_rest == 0 {
+            return Some(outcome);
+        }
+        if matches!(outcome, Outcome::Failed(_)) {
+            self.failure.get_or_insert(outcome);
+        }
+        self.elements_rest -= 1;
+        (self.elements_rest == 0).then(|| self.failure.take().unwrap_or(Outcome::Done))
     }
 }
 
@@ -117,16 +134,19 @@ enum Line {
     Whole(Outcome),
     /// So many bytes follow, the line end among them.
     Value(usize),
+    /// So many elements follow, at least one.
+    Array(usize),
 }
 
 fn first_line(line: &[u8]) -> io::Result<Line> {
     let text = || String::from_utf8_lossy(line).trim_end().to_owned();
     Ok(match line {
-        b"$-1\r\n" | b"_\r\n" => Line::Whole(Outcome::Missing),
-        [b'+' | b':', ..] => Line::Whole(Outcome::Done),
+        b"$-1\r\n" | b"*-1\r\n" | b"_\r\n" => Line::Whole(Outcome::Missing),
+        [b'+' | b':', ..] | b"*0\r\n" => Line::Whole(Outcome::Done),
         [b'-', b'M', b'O', b'V', b'E', b'D', ..] => Line::Whole(Outcome::Moved),
         [b'-', ..] => Line::Whole(Outcome::Failed(text())),
-        [b'$', ..] => match text()[1..].parse::<usize>() {
+        [kind @ (b'$' | b'*'), ..] => match text()[1..].parse::<usize>() {
+            Ok(count) if *kind == b'*' => Line::Array(count),
             Ok(size) => Line::Value(size.saturating_add(2)),
             Err(_) => return Err(io::Error::other(format!("unexpected reply {}", text()))),
         },
@@ -140,7 +160,8 @@ mod tests {
 
     #[test]
     fn replies_are_found_wherever_reads_cut_them() {
-        let bytes = b"+OK\r\n$3\r\na\nb\r\n$-1\r\n-MOVED 1 a:1\r\n$0\r\n\r\n-ERR no\r\n+OK\r\n";
+        let bytes = b"+OK\r\n$3\r\na\nb\r\n$-1\r\n-MOVED 1 a:1\r\n$0\r\n\r\n-ERR no\r\n+OK\r\n\
+            *2\r\n-ERR in\r\n:1\r\n*3\r\n*1\r\n$-1\r\n*0\r\n$1\r\na\r\n*-1\r\n";
         let expected = [
             Outcome::Done,
             Outcome::Done,
@@ -149,6 +170,9 @@ mod tests {
             Outcome::Done,
             Outcome::Failed("-ERR no".to_owned()),
             Outcome::Done,
+            Outcome::Failed("-ERR in".to_owned()),
+            Outcome::Done,
+            Outcome::Missing,
         ];
         for cut in 0..bytes.len() {
             let (mut scanner, mut found) = (ReplyScanner::default(), Vec::new());

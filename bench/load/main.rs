@@ -7,6 +7,7 @@ mod cluster;
 mod connection;
 mod histogram;
 mod options;
+mod repeat;
 mod run;
 
 use std::process::ExitCode;
@@ -22,7 +23,8 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    match Run::new(options).and_then(Run::go) {
+    let report = if options.commands.is_empty() { Run::new(options).and_then(Run::go) } else { repeat::run(&options) };
+    match report {
         Ok(report) => {
             println!("{report}");
             ExitCode::SUCCESS

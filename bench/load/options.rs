@@ -17,6 +17,9 @@ pub const USAGE: &str = "usage: kvorum-load [--FLAG VALUE]...
   --value-bytes SIZE    [64]
   --seconds SECONDS     [2]
   --fill yes            instead of all that: each key is set once
+  --command WORDS       instead of SETs and GETs: the clients repeat this command, on the given node only, without a
+                        pipeline or a rate; several such flags make one request, which is sent in one write
+  --subscribers COUNT   with --command 'PUBLISH CHANNEL MESSAGE': connections that receive the messages [0]
 ";
 
 #[derive(Clone)]
@@ -33,6 +36,8 @@ pub struct Options {
     pub value_bytes: usize,
     pub duration: Duration,
     pub is_fill: bool,
+    pub commands: Vec<Vec<String>>,
+    pub subscribers: usize,
 }
 
 /// Shorter keys could not all be different.
@@ -55,6 +60,8 @@ impl Options {
             value_bytes: 64,
             duration: Duration::from_secs(2),
             is_fill: false,
+            commands: Vec::new(),
+            subscribers: 0,
         };
         while let Some(flag) = words.next() {
             let value = words.next().ok_or_else(|| format!("{flag} needs a value"))?;
@@ -75,6 +82,8 @@ impl Options {
                         Duration::try_from_secs_f64(seconds).map_err(|_| format!("--seconds cannot be {value}"))?;
                 }
                 "--fill" => options.is_fill = value == "yes",
+                "--command" => options.commands.push(value.split(' ').map(str::to_owned).collect()),
+                "--subscribers" => options.subscribers = number(&flag, &value)?,
                 _ => return Err(format!("{flag} is no flag")),
             }
         }
@@ -90,6 +99,13 @@ impl Options {
         }
         if !self.rate.is_finite() || self.rate < 0.0 || (self.rate > 0.0 && self.is_fill) {
             return Err("--rate must be 0 or more, and 0 with --fill".to_owned());
+        }
+        if !self.commands.is_empty() && (self.pipeline > 1 || self.rate > 0.0 || self.is_fill) {
+            return Err("--command cannot be combined with --pipeline, --rate or --fill".to_owned());
+        }
+        let is_publish = |words: &[String]| words.len() == 3 && words[0].eq_ignore_ascii_case("publish");
+        if self.subscribers > 0 && !matches!(&self.commands[..], [words] if is_publish(words)) {
+            return Err("--subscribers needs one --command 'PUBLISH CHANNEL MESSAGE'".to_owned());
         }
         Ok(self)
     }
