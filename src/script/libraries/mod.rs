@@ -4,7 +4,7 @@
 //! do not see them, so each one keeps to three rules:
 //!
 //! * It builds strings in an `Output`, which has a limit, and never allocates by a length that it read from its input.
-//! * It reports its work to a `Meter`, which lets the engine's instruction hook stop the script in the middle of a call.
+//! * It reports its work to a `Meter`, which lets the engine stop the script in the middle of a call.
 //! * It does not recurse to a depth that a script chooses, and holds fewer values than mlua has references for.
 //!
 //! `limits.rs` has the numbers, and `export.rs` turns a Rust function into one that a script can call.

@@ -1,6 +1,6 @@
 //! No call takes stack, references, memory or time without bound.
 
-use super::{LIMITS, check, run};
+use super::harness::{LIMITS, check, run};
 use crate::script::{Limits, Scripts, Stop};
 
 /// Runs the cases on an eighth of a thread's usual stack, since a script's own calls may have used the rest.

@@ -1,6 +1,6 @@
 //! Cases with the results that Redis gives, and the cases in which ours differ on purpose.
 
-use super::check;
+use super::harness::check;
 
 fn check_transcript(transcript: &str) {
     let lines: Vec<&str> = transcript.lines().filter(|line| !line.starts_with('#')).collect();
