@@ -5,6 +5,7 @@ use crate::differential::reply::{Reply, exact};
 
 pub const FAMILY: Family = Family {
     pools: POOLS,
+    is_disputed,
     contents: &[("string", "GET $same", exact), ("zset", "ZRANGE $same 0 -1 WITHSCORES", rounded)],
     ..Family::new("geo", CASES)
 };
@@ -62,6 +63,11 @@ const POOLS: &[Pool] = &[
     ("clause", &["FROMMEMBER $name", "FROMLONLAT $point", "$shape", "$shape", "COUNT 2"]),
     ("store", &["STORE $key"]),
 ];
+
+/// Redis's searches miss a place at longitude 180, so such a place goes only into the key that is never searched.
+fn is_disputed(request: &[&[u8]]) -> bool {
+    request.contains(&&b"180"[..]) && request.contains(&&b"85.05112878"[..]) && request.get(1) != Some(&&b"{t}edge"[..])
+}
 
 /// Valkey words these errors in its own way. The transcripts have Redis's.
 fn without_disputed_errors(reply: &mut Reply) {
