@@ -46,6 +46,12 @@ pub enum Bug {
     /// A replica spares a victim that its own access mark shows as used.
     EvictionAsksOwnMark,
     ReadOvertakesWrite,
+    /// A transaction's buckets are not marked busy while it is applied.
+    ReadInsideTransaction,
+    /// Plain writes get in front of transactions and scripts that were evaluated without them.
+    EntryChangedAfterEvaluation,
+    /// A watch still counts when its replica leads again after another one has led.
+    WatchOutlivesLeadership,
     /// A node with an empty directory founds a cluster although its peers have one.
     WipedNodeFounds,
     /// Who is to create a group stays named, whatever becomes of its node.

@@ -33,8 +33,8 @@ mod spec;
 pub mod table;
 
 pub use errors::{
-    DumpError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError, SortError,
-    SortedSetError, StreamError, WireError,
+    DumpError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError,
+    SortError, SortedSetError, StreamError, TransactionError, WireError,
 };
 #[cfg(fuzzing)]
 pub use families::check_rdb_round_trip;
@@ -52,8 +52,8 @@ pub use spec::Job as LcsJob;
 pub use spec::{
     Apply, ApplyFn, Category, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots,
     CommandCommand, ConfigCommand, Db, Flag, Group, Job, KeyRange, LatencyCommand, MemoryCommand, NodeCommand, OpCode,
-    PlanFn, ReadFn, ReadOutcome, Row, Run, SlowlogCommand, ViewFn, Wait, check_reach, check_reply_size, key_positions,
-    key_slot_of, key_slots_of, keys_of,
+    PlanFn, ReadFn, ReadOutcome, Row, Run, ScriptSource, SlowlogCommand, TransactionCommand, ViewFn, Wait, check_reach,
+    check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
 };
 pub use spec::{ChannelKind, PubsubCommand, SubscriptionKind};
 pub use spec::{FunctionCommand, ScriptCommand};

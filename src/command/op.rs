@@ -32,6 +32,14 @@ const EDIT_BYTES_MIN: usize = 32;
 /// From here on, the elements of one op take about a millisecond.
 const LARGE_BODY_BYTES_MIN: usize = 32 << 10;
 
+/// What the ops of one entry share, and what is known of the entry before it has a place in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EntryFacts {
+    pub stamp: Timestamp,
+    /// The proposer's number for the entry.
+    pub seq: u64,
+}
+
 /// A batch that is not a run of ops.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
@@ -92,11 +100,25 @@ pub fn extra_bytes_max(batch: &[u8]) -> usize {
     Outline::all(batch).map(of_op).fold(0, usize::saturating_add)
 }
 
+/// The key slots whose buckets the ops of `batch` may change, ascending and distinct.
+pub fn key_slots_of(batch: &[u8]) -> Vec<KeySlot> {
+    let mut key_slots = Vec::new();
+    for op in Outline::all(batch) {
+        if op.concerns_all_keys() {
+            return KeySlot::all().collect();
+        }
+        key_slots.extend(op.named_key_slots().chain([op.header.key_slot]));
+    }
+    key_slots.sort_unstable();
+    key_slots.dedup();
+    key_slots
+}
+
 /// Applies one op, not a group-wide one, under its buckets' locks, and appends its reply.
 ///
 /// Panics if the op cannot be read: see the top of this file.
 pub fn apply(op: &Op, position: Position, stamp: Timestamp, keyspace: &Keyspace, reply: &mut Reply) -> Applied<()> {
-    apply_or_wait(op, position, stamp, keyspace, reply, &mut None)
+    apply_or_wait(op, position, EntryFacts { stamp, seq: position.index }, keyspace, reply, &mut None)
 }
 
 /// Like [`apply`]. A blocking command that finds nothing sets `wait`.
@@ -104,12 +126,12 @@ pub fn apply(op: &Op, position: Position, stamp: Timestamp, keyspace: &Keyspace,
 pub fn apply_or_wait(
     op: &Op,
     position: Position,
-    stamp: Timestamp,
+    entry: EntryFacts,
     keyspace: &Keyspace,
     reply: &mut Reply,
     wait: &mut Option<Box<Wait>>,
 ) -> Applied<()> {
-    try_apply(op, position, stamp, keyspace, reply, wait)
+    try_apply(op, position, entry, keyspace, reply, wait)
         .expect("the log's checksums held, so the body is what plan wrote")
 }
 
@@ -117,7 +139,7 @@ pub fn apply_or_wait(
 fn try_apply(
     op: &Op,
     position: Position,
-    stamp: Timestamp,
+    EntryFacts { stamp, seq }: EntryFacts,
     keyspace: &Keyspace,
     reply: &mut Reply,
     wait: &mut Option<Box<Wait>>,
@@ -139,7 +161,8 @@ fn try_apply(
                 joint.as_ref().map_or((from_ref(&op.key_slot), &op.body), |(all, body)| (all, body));
             let ranges = argument_ranges(body)?;
             let args = Argv::of_logged(Args::new(body, &ranges), body);
-            let occasion = Occasion { database: op.database, position, stamp, body_bytes: body.len() };
+            let occasion =
+                Occasion { database: op.database, number: (seq, position.op), stamp, body_bytes: body.len() };
             Ok(keyspace.apply_together(key_slots, position, |buckets| {
                 let mut db = DbMut::new(buckets, occasion);
                 reply_or_error(reply, |reply| run(args, &mut db, reply));
@@ -308,7 +331,8 @@ mod tests {
             keyspace.set_state(key_slot().slot(), SlotState::Owned);
             let position = Position { index: keyspace.read(key_slot(), Bucket::position).index + 1, op: 0 };
             let op = Op { code, key_slot: key_slot(), body, database: 0, is_joint: false };
-            let applied = try_apply(&op, position, Timestamp(1), keyspace, &mut Reply::discard(), &mut None);
+            let entry = EntryFacts { stamp: Timestamp(1), seq: 1 };
+            let applied = try_apply(&op, position, entry, keyspace, &mut Reply::discard(), &mut None);
             assert!(matches!(applied, Ok(Applied::Done(())) | Err(DamagedBody)));
         });
     }

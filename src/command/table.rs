@@ -198,7 +198,7 @@ mod tests {
                 Run::Write { .. } | Run::Logged { .. } => {
                     row.has(Flag::Write) && (has_keys || row.check_reach.is_some())
                 }
-                Run::Node(_) => row.has(Flag::Pubsub) || !has_keys,
+                Run::Node(_) => !has_keys || !row.has(Flag::Write),
                 Run::Container => !has_keys && row.is_container(),
             };
             assert!(agrees, "{}", row.name);

@@ -69,6 +69,8 @@ pub struct Bucket {
     pub(super) database: u8,
     /// A snapshot may be reading this database in steps; see `capture.rs`.
     pub(super) is_scanned: AtomicBool,
+    /// A transaction is being applied to it; see `isolation.rs`.
+    pub(super) is_busy: bool,
     /// Most buckets have one, which is then found without another wait for memory.
     pub(super) tables: SmallVec<[TableRef; 1]>,
     pub(super) size: Size,
@@ -130,6 +132,7 @@ impl Bucket {
             key_slot,
             database,
             is_scanned: AtomicBool::new(false),
+            is_busy: false,
             tables: SmallVec::new(),
             size: Size::default(),
             reported: Size::default(),
@@ -146,6 +149,12 @@ impl Bucket {
     /// § To be checked under the same lock as the read it guards.
     pub fn state(&self) -> SlotState {
         self.state
+    }
+
+    /// Whether clients may read it now. § To be checked under the same lock as the read.
+    #[inline]
+    pub(super) fn is_readable(&self) -> bool {
+        self.state == SlotState::Owned && !self.is_busy
     }
 
     /// Number of keys in this database, those past due included.

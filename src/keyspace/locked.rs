@@ -57,7 +57,8 @@ impl Keyspace {
         Applied::Done(result)
     }
 
-    /// Reads one database of the buckets of `key_slots`, which are ascending and distinct; `None` unless all are owned.
+    /// Reads one database of the buckets of `key_slots`, which are ascending and distinct; `None` unless all are
+    /// owned and none is busy.
     pub fn read_together<R>(
         &self,
         key_slots: &[KeySlot],
@@ -65,8 +66,8 @@ impl Keyspace {
         read: impl FnOnce(&ReadBuckets<'_>) -> R,
     ) -> Option<R> {
         let guards: Vec<_> = key_slots.iter().map(|key_slot| self.cells[key_slot.index()].bucket.read()).collect();
-        let are_owned = guards.iter().all(|bucket| bucket.state == SlotState::Owned);
-        are_owned.then(|| read(&ReadBuckets { keyspace: self, key_slots, database, guards }))
+        let are_readable = guards.iter().all(|bucket| bucket.is_readable());
+        are_readable.then(|| read(&ReadBuckets { keyspace: self, key_slots, database, guards }))
     }
 }
 

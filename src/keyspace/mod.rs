@@ -9,6 +9,7 @@
 //! | `bucket*`, `databases`, `table`, `record` | how keys lie in memory, from the outside in |
 //! | `rope`, `tree/`, `collection`, `types/` | long strings; the B+tree; collections as storage and as commands see them |
 //! | `event`, `journal` | what an op has changed, for WATCH, tracking and notifications |
+//! | `scratch`, `isolation` | the copy on which transactions are evaluated; hiding them while they are applied |
 //! | `export`, `import`, `capture` | snapshots |
 //! | `delta`, `stage` | slot moves |
 //! | `splice`, `restore`, `reader` | what snapshots and moves share |
@@ -37,6 +38,7 @@ mod expiry;
 mod export;
 mod graveyard;
 mod import;
+mod isolation;
 mod journal;
 mod locked;
 mod prefetch;
@@ -46,6 +48,7 @@ mod relocation;
 mod restore;
 mod rope;
 mod scan;
+mod scratch;
 mod shape;
 mod size_class;
 mod splice;
@@ -74,6 +77,7 @@ pub use event::{Event, EventClass};
 pub use eviction::{AccessHint, Eviction, Picker, Policy, Ranking, Victim};
 pub use expiry::DueKey;
 pub use export::BucketExport;
+pub use isolation::Isolation;
 pub use journal::{Change, JOURNAL_BYTES_MAX, Listening};
 pub use locked::{LockedBuckets, ReadBuckets};
 pub use reader::ImportError;
@@ -81,6 +85,7 @@ pub use record::SHARE_BYTES_MIN;
 pub use relocation::Relocation;
 pub use rope::{PIECE_BYTES, Patch, SharedValue};
 pub use scan::ScanCursor;
+pub use scratch::{NotOwned, Scratch};
 pub use shape::{Encoding, ValueType};
 pub use store::{Counters, KeyCounts, Keyspace, WARMED_AT_ONCE};
 pub use table::SubTable;

@@ -70,7 +70,11 @@ pub struct KeyCounts {
 
 impl Keyspace {
     pub fn new(secret: HashSecret) -> Self {
-        let context = Arc::new(Context::new(secret));
+        Self::of_context(Context::new(secret))
+    }
+
+    pub(super) fn of_context(context: Context) -> Self {
+        let context = Arc::new(context);
         let cell = |key_slot| Cell {
             bucket: RwLock::new(Bucket::new(context.clone(), key_slot, 0)),
             keys: AtomicUsize::new(0),
@@ -87,12 +91,11 @@ impl Keyspace {
         }
     }
 
-    /// Reads one database of a bucket; `None` if the bucket is not owned. § Ownership is checked under the same lock.
+    /// Reads one database of a bucket; `None` if the bucket is not owned, or is busy with a transaction.
     #[inline]
     pub fn read_owned<R>(&self, key_slot: KeySlot, database: u8, read: impl FnOnce(&Bucket) -> R) -> Option<R> {
-        self.read(key_slot, |bucket| match bucket.state {
-            SlotState::Owned => Some(read(bucket.database(database).unwrap_or(&self.empty))),
-            SlotState::Absent => None,
+        self.read(key_slot, |bucket| {
+            bucket.is_readable().then(|| read(bucket.database(database).unwrap_or(&self.empty)))
         })
     }
 

@@ -4,7 +4,8 @@
 //! level u16 | kind u8 | flags u8 | count u32 | stamp i64 | replica u64 | nonce u64 | seq u64 | ops ...
 //! op:  code u16 | key slot u16 | body length u32 | body                     (see command/op.rs)
 //! ```
-//! All integers are little-endian. `kind` is 1 for ops of a data group and 2 for a meta op (one postcard value).
+//! All integers are little-endian. `kind` is 1 for ops of a data group, 2 for a meta op (one postcard value), and from
+//! feature level 2 on 3 for the ops of transactions and scripts, which readers see all at once.
 //! `flags` bit 0: the log syncs the entry in every mode before it acknowledges it; the other bits are zero.
 //!
 //! § The pending key is (replica, nonce, committed leader id, seq): the first, second and last are here, the leader id is the
@@ -25,12 +26,14 @@ pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 pub const HEADER_BYTES: usize = 40;
 
 const FLAGS_AT: usize = 3;
+const COUNT_AT: usize = 4;
 const DURABLE: u8 = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchKind {
     Ops,
     Meta,
+    Isolated,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +88,7 @@ fn put_header(header: &BatchHeader, bytes: &mut impl BufMut) {
     bytes.put_u8(match header.kind {
         BatchKind::Ops => 1,
         BatchKind::Meta => 2,
+        BatchKind::Isolated => 3,
     });
     bytes.put_u8(if header.durable { DURABLE } else { 0 });
     bytes.put_u32_le(header.count);
@@ -107,6 +111,7 @@ pub fn decode(batch: &Batch) -> Result<(BatchHeader, Bytes), BatchError> {
     let kind = match bytes.get_u8() {
         1 => BatchKind::Ops,
         2 => BatchKind::Meta,
+        3 => BatchKind::Isolated,
         other => return Err(BatchError::Kind(other)),
     };
     let durable = bytes.get_u8() & DURABLE != 0;
@@ -120,6 +125,11 @@ pub fn decode(batch: &Batch) -> Result<(BatchHeader, Bytes), BatchError> {
 /// The entry's feature level, read without checking the rest of the header.
 pub fn level_of(batch: &Batch) -> Option<u16> {
     batch.0.first_chunk().copied().map(u16::from_le_bytes)
+}
+
+/// The number of ops, read without checking the rest of the header.
+pub fn count_of(batch: &Batch) -> u32 {
+    batch.0.get(COUNT_AT..).and_then(<[u8]>::first_chunk).copied().map_or(0, u32::from_le_bytes)
 }
 
 /// Without a look at the rest; false for what is none.

@@ -48,7 +48,7 @@ pub(crate) use disk::{is_full, named, sync_directory};
 pub use failpoints as halts;
 pub use group::{
     ChangeError, Group, Heir, MembershipStatus, NoLeader, OUTCOME_WAIT_MAX, ProposeError, Reads, ReplicaSeed, Timers,
-    TransferError, Waiting,
+    TransferError, Waiting, Watch,
 };
 pub use lease::{LeaseGuard, restart_vote_delay as promise};
 pub use level::{check_level, known_level};
@@ -57,7 +57,7 @@ pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Re
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
 pub use memory::MemoryAccounts;
-pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome};
+pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Evaluation};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
     PeerInbox, Question, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions,

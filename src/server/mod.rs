@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `net` | accepting clients, reading and writing their sockets |
 //! | `pipeline` | routing and answering the requests of one socket read |
+//! | `evaluate` | running transactions and scripts |
 //! | `commands` | the commands that a node answers itself |
 //! | `client` | one client's session, replies and pushes |
 //! | `pubsub` | publishing across the cluster, and the routing of shard channels |
@@ -14,6 +15,7 @@
 
 mod client;
 mod commands;
+mod evaluate;
 mod net;
 mod pipeline;
 mod pubsub;

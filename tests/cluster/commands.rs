@@ -94,69 +94,6 @@ fn pipelines_of_reads_and_writes_are_answered_in_order() {
 }
 
 #[test]
-fn of_a_transaction_that_is_refused_nothing_happens() {
-    let cluster = Cluster::start(1, &[]);
-    let mut connection = cluster.nodes[0].connect();
-    let all = |connection: &mut Connection, requests: &[&[&str]]| -> Vec<String> {
-        requests.iter().for_each(|request| connection.send(request).expect("sends"));
-        requests.iter().map(|_| connection.receive().expect("answers").text()).collect()
-    };
-    let replies = all(&mut connection, &[&["MULTI"], &["INCR", "n"], &["GET", "n"], &["exec"], &["GET", "n"]]);
-    let begins = |reply: &str, text: &str| assert!(reply.starts_with(text), "{reply}");
-    begins(&replies[0], "ERR unknown command 'MULTI'");
-    begins(&replies[1], "ERR not run");
-    begins(&replies[2], "ERR not run");
-    begins(&replies[3], "ERR unknown command 'exec'");
-    assert_eq!(replies[4], "(nil)");
-    begins(&all(&mut connection, &[&["multi"]])[0], "ERR unknown command 'multi'");
-    begins(&all(&mut connection, &[&["INCR", "n"]])[0], "ERR not run");
-    begins(&all(&mut connection, &[&["RESET"]])[0], "RESET");
-    assert_eq!(all(&mut connection, &[&["INCR", "n"]]), ["1"]);
-    begins(&all(&mut connection, &[&["MULTI"]])[0], "ERR unknown command 'MULTI'");
-    // Silent in the middle of a request.
-    connection.send_raw(b"*3\r\n$3\r\nSET\r\n$1\r\nn\r\n$3\r\n10").expect("sends");
-    std::thread::sleep(Duration::from_millis(1200));
-    connection.send_raw(b"0\r\n").expect("sends");
-    begins(&connection.receive().expect("answers").text(), "ERR not run");
-    // The node stands still, not the client.
-    begins(&all(&mut connection, &[&["MULTI"]])[0], "ERR unknown command 'MULTI'");
-    cluster.nodes[0].signal("STOP");
-    cluster.nodes[0].wait_stopped();
-    connection.send(&["INCR", "n"]).expect("sends");
-    std::thread::sleep(Duration::from_millis(1200));
-    cluster.nodes[0].signal("CONT");
-    begins(&connection.receive().expect("answers").text(), "ERR not run");
-    // It has seen the error, and does not end what has not begun.
-    std::thread::sleep(Duration::from_secs(4));
-    assert_eq!(all(&mut connection, &[&["INCR", "n"]]), ["2"]);
-}
-
-#[test]
-fn what_follows_multi_is_refused_only_where_redis_would_begin_a_transaction() {
-    let cluster = Cluster::start(1, &[]);
-    let say = |connection: &mut Connection, line: &str| -> String {
-        connection.call(&line.split(' ').collect::<Vec<_>>()).expect("answers").text()
-    };
-    let mut first = cluster.nodes[0].connect();
-    assert!(say(&mut first, "MULTI x").starts_with("ERR unknown command 'MULTI'"));
-    assert_eq!(say(&mut first, "PING"), "PONG");
-    assert_eq!(say(&mut first, "CONFIG SET requirepass pw"), "OK");
-    for login in ["AUTH pw", "HELLO 2 AUTH default pw"] {
-        let mut stranger = cluster.nodes[0].connect();
-        assert_eq!(say(&mut stranger, "MULTI"), "NOAUTH Authentication required.");
-        assert!(!say(&mut stranger, login).starts_with("ERR"), "{login}");
-        assert_eq!(say(&mut stranger, "PING"), "PONG");
-        assert!(say(&mut stranger, "MULTI").starts_with("ERR unknown command 'MULTI'"));
-        assert!(say(&mut stranger, "MULTI x").starts_with("ERR not run"));
-        assert!(!say(&mut stranger, login).starts_with("ERR"), "{login}");
-        assert!(say(&mut stranger, "PING").starts_with("ERR not run"), "{login} does not end it");
-        assert!(say(&mut stranger, "DISCARD").starts_with("ERR unknown command 'DISCARD'"));
-    }
-    assert!(say(&mut first, "AUTH wrong").starts_with("WRONGPASS"));
-    assert!(say(&mut first, "INFO stats").contains("acl_access_denied_auth:1\r\n"));
-}
-
-#[test]
 fn replies_are_skipped_one_by_one() {
     let cluster = Cluster::start(1, &[]);
     let mut connection = cluster.nodes[0].connect();

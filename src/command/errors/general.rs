@@ -4,8 +4,8 @@
 
 use crate::cluster::NodeId;
 use crate::command::errors::{
-    DumpError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError, SortError,
-    SortedSetError, StreamError,
+    DumpError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError,
+    SortError, SortedSetError, StreamError, TransactionError,
 };
 use crate::protocol::{Args, Reply, byte_char};
 use crate::slot::KeySlot;
@@ -16,6 +16,7 @@ pub enum WireError {
     // Form of a request.
     #[error("ERR unknown command '{name}', with args beginning with: {args}")]
     UnknownCommand { name: String, args: String },
+    /// No longer sent; it is a public item of release 0.1.
     #[error("ERR not run: it follows MULTI, which is not known here")]
     MultiRefused,
     #[error("ERR unknown subcommand '{name}'. Try {container} HELP.")]
@@ -178,6 +179,10 @@ pub enum WireError {
     Dump(#[from] DumpError),
     #[error(transparent)]
     Function(#[from] FunctionError),
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
+    #[error(transparent)]
+    Eval(#[from] EvalError),
 
     // Where a request belongs.
     #[error("MOVED {key_slot} {host}:{port}")]

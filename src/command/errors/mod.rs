@@ -11,6 +11,7 @@ mod pubsub;
 mod set;
 mod sort;
 mod stream;
+mod transaction;
 mod zset;
 
 pub use dump::DumpError;
@@ -24,4 +25,5 @@ pub use pubsub::PubsubError;
 pub use set::SetError;
 pub use sort::SortError;
 pub use stream::StreamError;
+pub use transaction::{EvalError, TransactionError};
 pub use zset::SortedSetError;

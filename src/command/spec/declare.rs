@@ -260,7 +260,7 @@ impl Declaration {
     fn is_in(&self, category: Category) -> bool {
         let has = |flag| self.flags.contains(&flag);
         let is_implied = match category {
-            Category::Read => has(Flag::Readonly),
+            Category::Read => has(Flag::Readonly) && !self.categories.contains(&Category::Scripting),
             Category::Write => has(Flag::Write),
             Category::Admin | Category::Dangerous => has(Flag::Admin),
             Category::Fast => has(Flag::Fast),
@@ -273,6 +273,7 @@ impl Declaration {
             | Category::Connection
             | Category::Set
             | Category::Scripting
+            | Category::Transaction
             | Category::SortedSet
             | Category::List
             | Category::Hash

@@ -52,6 +52,7 @@ pub enum Group {
     Pubsub,
     HyperLogLog,
     Geo,
+    Transactions,
 }
 
 /// One command's line of a `docs.txt`.
@@ -80,6 +81,7 @@ impl Group {
         Self::Geo,
         Self::Pubsub,
         Self::Generic,
+        Self::Transactions,
         Self::Scripting,
         Self::Connection,
         Self::Server,
@@ -103,6 +105,7 @@ impl Group {
             Self::Pubsub => "pubsub",
             Self::HyperLogLog => "hyperloglog",
             Self::Geo => "geo",
+            Self::Transactions => "transactions",
         }
     }
 }

@@ -22,6 +22,7 @@ pub enum Flag {
     MovableKeys,
     /// The command has key specifications, but a request may name no key.
     NoMandatoryKeys,
+    SkipSlowlog,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +47,7 @@ pub enum Category {
     Geo,
     Pubsub,
     Stream,
+    Transaction,
 }
 
 /// Advice to cluster clients and proxies: <https://redis.io/docs/latest/develop/reference/command-tips/>.
@@ -86,6 +88,7 @@ impl Flag {
             Self::Blocking => "blocking",
             Self::Loading => "loading",
             Self::Stale => "stale",
+            Self::SkipSlowlog => "skip_slowlog",
             Self::SkipMonitor => "skip_monitor",
             Self::Asking => "asking",
             Self::Fast => "fast",
@@ -121,6 +124,7 @@ impl Category {
         Self::Blocking,
         Self::Dangerous,
         Self::Connection,
+        Self::Transaction,
         Self::Scripting,
     ];
 
@@ -137,6 +141,7 @@ impl Category {
             Self::Dangerous => "@dangerous",
             Self::Admin => "@admin",
             Self::Connection => "@connection",
+            Self::Transaction => "@transaction",
             Self::Scripting => "@scripting",
             Self::Bitmap => "@bitmap",
             Self::Set => "@set",

@@ -31,7 +31,7 @@ pub use job::{Job, WORK_PER_BODY_BYTE};
 pub use keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
 pub use node_command::{
     ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
-    LatencyCommand, MemoryCommand, NodeCommand, SlowlogCommand,
+    LatencyCommand, MemoryCommand, NodeCommand, ScriptSource, SlowlogCommand, TransactionCommand,
 };
 pub use node_command::{FunctionCommand, ScriptCommand};
 pub use pubsub_command::{ChannelKind, PubsubCommand, SubscriptionKind};

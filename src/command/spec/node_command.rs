@@ -43,6 +43,27 @@ pub enum NodeCommand {
     /// `X HELP` of any container: `help_reply` answers it.
     Help,
     Role,
+    Transaction(TransactionCommand),
+    Watch,
+    Unwatch,
+    /// EVAL, FCALL and their kin.
+    Eval(ScriptSource),
+}
+
+/// The commands that open and close a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TransactionCommand {
+    Multi,
+    Exec,
+    Discard,
+}
+
+/// How a request names the script that it runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScriptSource {
+    Text,
+    Sha,
+    Function,
 }
 
 /// Subcommands of `CLIENT`; its `HELP` is `NodeCommand::Help`.

@@ -14,9 +14,7 @@ use crate::command::spec::codec::STRING_BYTES_MAX;
 use crate::command::spec::job::{LOCKED_BYTES_MAX, WORK_PER_BODY_BYTE};
 use crate::command::spec::read_view::string_of;
 use crate::command::spec::wait::Wait;
-use crate::keyspace::{
-    AnyValue, Collection, CollectionType, Dice, Entry, Event, LockedBuckets, Patch, Position, Value,
-};
+use crate::keyspace::{AnyValue, Collection, CollectionType, Dice, Entry, Event, LockedBuckets, Patch, Value};
 use crate::protocol::Reply;
 
 /// An op's buckets under their write locks, at the entry's stamp. § A key that is due at the stamp counts as absent.
@@ -24,7 +22,7 @@ use crate::protocol::Reply;
 pub struct DbMut<'a, 'lock> {
     buckets: &'a mut LockedBuckets<'lock>,
     database: u8,
-    position: Position,
+    number: (u64, u32),
     stamp: Timestamp,
     /// The work that the op's own size suggests.
     op_bytes: usize,
@@ -41,7 +39,8 @@ pub struct DbMut<'a, 'lock> {
 #[derive(Debug, Clone, Copy)]
 pub struct Occasion {
     pub database: u8,
-    pub position: Position,
+    /// The entry's sequence number, and the op's number in the entry.
+    pub number: (u64, u32),
     pub stamp: Timestamp,
     pub body_bytes: usize,
 }
@@ -68,12 +67,12 @@ pub enum Stored {
 
 impl<'a, 'lock> DbMut<'a, 'lock> {
     pub fn new(buckets: &'a mut LockedBuckets<'lock>, occasion: Occasion) -> Self {
-        let Occasion { database, position, stamp, body_bytes } = occasion;
+        let Occasion { database, number, stamp, body_bytes } = occasion;
         let op_bytes = body_bytes.saturating_mul(WORK_PER_BODY_BYTE);
         Self {
             buckets,
             database,
-            position,
+            number,
             stamp,
             op_bytes,
             has_changed: false,
@@ -278,9 +277,10 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         self.database = database;
     }
 
-    /// § Random numbers that are the same on every replica: their seed is a keyed hash of the op's place in the log.
+    /// § Random numbers that are the same on every replica: their seed is a keyed hash of the op's number and
+    /// stamp. The entry's index has no part in it, because a transaction is evaluated before that is known.
     pub fn dice(&self) -> Dice {
-        let place = [self.position.index, self.position.op.into(), self.stamp.0.cast_unsigned()].map(u64::to_le_bytes);
+        let place = [self.number.0, self.number.1.into(), self.stamp.0.cast_unsigned()].map(u64::to_le_bytes);
         Dice::new(self.buckets.first().member_hasher().hash(place.as_flattened()))
     }
 
@@ -336,7 +336,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::{Applied, HashSecret, Keyspace, SlotState};
+    use crate::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState};
     use crate::slot::KeySlot;
 
     #[test]
@@ -346,7 +346,8 @@ mod tests {
         let look = || keyspace.read(key_slot, |bucket| (bucket.len(), bucket.position()));
         let position = Position { index: 1, op: 0 };
         let applied = keyspace.apply_together(&[key_slot], position, |buckets| {
-            let mut db = DbMut::new(buckets, Occasion { database: 0, position, stamp: Timestamp(1), body_bytes: 0 });
+            let mut db =
+                DbMut::new(buckets, Occasion { database: 0, number: (1, 0), stamp: Timestamp(1), body_bytes: 0 });
             db.compute(LOCKED_BYTES_MAX, || ());
             // Under the lock, this read would never return.
             let seen = db.compute(1, look);

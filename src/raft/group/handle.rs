@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::{DiskSpace, GroupId, ReplicaId};
@@ -295,12 +296,27 @@ impl Group {
     /// Proposes the chunk and waits for its outcome, at most [`OUTCOME_WAIT_MAX`]. Dropping the future abandons the reply,
     /// and of the ops those that were not proposed yet.
     pub async fn submit(&self, chunk: Chunk) -> ChunkOutcome {
-        let give_up = tokio::time::Instant::now() + OUTCOME_WAIT_MAX;
+        let since = Instant::now();
         // What found no room, or no proposer, did not happen.
-        let queued = tokio::time::timeout_at(give_up, self.queue.enqueue(chunk)).await;
-        let Ok(Some(outcome)) = queued else { return ChunkOutcome::Reroute };
-        let outcome = tokio::time::timeout_at(give_up, outcome).await;
-        outcome.ok().and_then(Result::ok).unwrap_or(ChunkOutcome::Unknown)
+        let Some(Some(outcome)) = self.in_time(since, self.queue.enqueue(chunk)).await else {
+            return ChunkOutcome::Reroute;
+        };
+        self.in_time(since, outcome).await.and_then(Result::ok).unwrap_or(ChunkOutcome::Unknown)
+    }
+
+    /// Waits for a step of a proposal until [`OUTCOME_WAIT_MAX`] after `since`. § The wait counts from the end of the
+    /// last evaluation if that is later, so that a slow script does not make the outcome of the writes behind it unknown.
+    pub(super) async fn in_time<T>(&self, mut since: Instant, step: impl Future<Output = T>) -> Option<T> {
+        let mut step = std::pin::pin!(step);
+        loop {
+            if let Ok(result) = tokio::time::timeout_at(since + OUTCOME_WAIT_MAX, &mut step).await {
+                return Some(result);
+            }
+            since = self.state.evaluated_at.lock().unwrap_or_else(Instant::now);
+            if since + OUTCOME_WAIT_MAX <= Instant::now() {
+                return None;
+            }
+        }
     }
 
     /// Logs the group's time: an op without effect. Whatever becomes of it, it does not take long. Whether it was committed for certain.

@@ -4,10 +4,12 @@
 //! replica with the given `settings`. Its tasks are `proposer` (packs writes into entries), `leadership` (opens and
 //! closes the lease and the proposer's intake) and `maintenance` (expiry, snapshots, log purging). `election` reports
 //! who leads, `leader_transfer` picks the next leader, `membership` changes voters and learners, and `retention` frees
-//! log segments and directories. `room` keeps the proposer's entries within the memory limit. `meta` is the group that
-//! holds the topology.
+//! log segments and directories. `room` keeps the proposer's entries within the memory limit, and `evaluating`
+//! forms those of transactions and scripts. `waiting` and `watching` serve blocking commands and WATCH. `meta` is the
+//! group that holds the topology.
 
 mod election;
+mod evaluating;
 mod handle;
 pub mod leader_transfer;
 mod leadership;
@@ -21,6 +23,7 @@ pub mod retention;
 mod room;
 mod settings;
 mod waiting;
+mod watching;
 
 pub use election::LeaderSighting;
 pub use handle::{Group, NoLeader, OUTCOME_WAIT_MAX, TransferError};
@@ -34,3 +37,4 @@ pub use moves::TROUBLE_BYTES_MAX;
 pub use replica::{Founding, MetaReplica, Replica, ReplicaSeed};
 pub use settings::{Reads, Timers};
 pub use waiting::Waiting;
+pub use watching::Watch;

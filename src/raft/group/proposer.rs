@@ -14,12 +14,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::clock::{Boottime, Timestamp};
+use crate::command::op::EntryFacts;
+use crate::keyspace::Scratch;
 use crate::planted::{self, Bug};
 use crate::raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
 use crate::raft::group::room::RoomState;
 use crate::raft::log::Space;
 use crate::raft::memory::Evictor;
-use crate::raft::proposal::{ChunkOutcome, Cohorts, PendingEntry, Submission, Window};
+use crate::raft::proposal::{Cohorts, PendingEntry, Submission, Window, reroute};
 use crate::raft::state_machine::{GroupRaft, GroupState};
 use crate::raft::types::{Batch, Completion, LeaderId};
 
@@ -65,6 +67,8 @@ pub struct Proposer {
     pub intake: watch::Receiver<Intake>,
     pub(super) evictor: Evictor,
     pub(super) room: RoomState,
+    /// Made for the first transaction or script.
+    pub(super) scratch: Option<Box<Scratch>>,
     space: Arc<Space>,
     seq: u64,
     /// The last stamp given out: stamps of one proposer never go back.
@@ -125,7 +129,8 @@ impl Proposer {
         evictor: Evictor,
     ) -> Self {
         let (forming, cohorts, room) = (Forming::default(), Cohorts::default(), RoomState::default());
-        Self { state, raft, queue, intake, evictor, room, space, seq: 0, stamp: Timestamp(i64::MIN), forming, cohorts }
+        let stamp = Timestamp(i64::MIN);
+        Self { state, raft, queue, intake, evictor, room, scratch: None, space, seq: 0, stamp, forming, cohorts }
     }
 
     /// Runs until the group's handle is dropped or the intake's owner is.
@@ -133,6 +138,8 @@ impl Proposer {
         loop {
             tokio::select! {
                 biased;
+                // The last entry has left requests for this one.
+                () = std::future::ready(()), if !self.forming.submissions.is_empty() => (),
                 first = self.queue.recv() => match first {
                     Some(first) => self.take(first),
                     None => break,
@@ -144,25 +151,22 @@ impl Proposer {
             }
             let admitted = self.form().await;
             let mut submissions = self.forming.take();
-            for refused in submissions.extract_if(.., |submission| self.finds_no_space(submission)) {
-                let _ = refused.outcome.send(ChunkOutcome::Reroute);
+            reroute(submissions.extract_if(.., |submission| self.finds_no_space(submission)));
+            let Some((leadership, in_vain)) = admitted else {
+                reroute(submissions);
+                continue;
+            };
+            if submissions.iter().any(|submission| submission.chunk.is_evaluated())
+                && !self.propose_evaluated(&leadership, &mut submissions, in_vain).await
+            {
+                reroute(submissions);
+                continue;
             }
-            if admitted.is_some() && self.state.waiters.is_in_use() {
-                let (state, level) = (&self.state, self.state.level.load(Ordering::Relaxed));
-                state.waiters.add_attempts(&mut submissions, &state.keyspace, state.stamp(), level);
-            }
-            match admitted {
-                Some((leadership, in_vain)) if self.evictor.memory.limit_bytes() > 0 => {
-                    self.propose_within_limit(&leadership, submissions, in_vain).await;
-                }
-                Some((leadership, in_vain)) if !submissions.is_empty() => {
-                    self.propose(&leadership, submissions, in_vain).await;
-                }
-                _ => {
-                    for submission in submissions {
-                        let _ = submission.outcome.send(ChunkOutcome::Reroute);
-                    }
-                }
+            self.add_attempts(&mut submissions);
+            if self.evictor.memory.limit_bytes() > 0 {
+                self.propose_within_limit(&leadership, submissions, in_vain).await;
+            } else if !submissions.is_empty() {
+                self.propose(&leadership, submissions, in_vain).await;
             }
         }
         self.state.pending.unknown_all();
@@ -174,6 +178,19 @@ impl Proposer {
         let bytes = submission.chunk.op_bytes().len();
         let passes = bytes < LARGE_BYTES_MIN || submission.chunk.only_reads();
         !passes && (self.state.is_short_of_space() || !self.space.still_fits(bytes as u64))
+    }
+
+    /// Adds the attempts of the blocked clients that are due, or that these submissions may serve.
+    pub(super) fn add_attempts(&self, submissions: &mut Vec<Submission>) {
+        if self.state.waiters.is_in_use() {
+            let (state, level) = (&self.state, self.state.level.load(Ordering::Relaxed));
+            state.waiters.add_attempts(submissions, &state.keyspace, state.stamp(), level);
+        }
+    }
+
+    /// Keeps a submission for the next entry.
+    pub(super) fn put_back(&mut self, submission: Submission) {
+        self.forming.push(submission);
     }
 
     fn take(&mut self, mut submission: Submission) {
@@ -238,18 +255,33 @@ impl Proposer {
         if deadline <= Instant::now() { Verdict::Now { leadership, in_vain: true } } else { Verdict::At(deadline) }
     }
 
-    pub(super) async fn propose(&mut self, leadership: &Leadership, mut submissions: Vec<Submission>, in_vain: bool) {
+    /// Fixes the next entry's number and stamp.
+    pub(super) fn next_entry(&mut self) -> EntryFacts {
         self.seq += 1;
-        let (seq, leader) = (self.seq, leadership.leader);
-        // Nobody waits for evictions, so they bring no client back.
+        self.stamp = self.stamp.max(self.state.stamp()).max(self.state.clock.now(Boottime::now()));
+        EntryFacts { stamp: self.stamp, seq: self.seq }
+    }
+
+    pub(super) async fn propose(&mut self, leadership: &Leadership, submissions: Vec<Submission>, in_vain: bool) {
+        let entry = self.next_entry();
+        self.propose_as(leadership, (BatchKind::Ops, entry), submissions, in_vain).await;
+    }
+
+    pub(super) async fn propose_as(
+        &mut self,
+        leadership: &Leadership,
+        (kind, EntryFacts { stamp, seq }): (BatchKind, EntryFacts),
+        mut submissions: Vec<Submission>,
+        in_vain: bool,
+    ) {
+        let (leader, origin) = (leadership.leader, self.state.origin);
+        // Nobody waits for the proposer's own chunk, so it brings no client back.
         let evictions = usize::from(submissions.first().is_some_and(Submission::is_abandoned));
         self.cohorts.proposed(seq, submissions.len() - evictions, in_vain);
         let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();
         self.state.metrics.batch_ops.record(f64::from(count));
         self.state.metrics.ops.increment(u64::from(count));
-        self.stamp = self.stamp.max(self.state.stamp()).max(self.state.clock.now(Boottime::now()));
         let durable = submissions.iter().any(|submission| submission.chunk.durable);
-        let (kind, stamp, origin) = (BatchKind::Ops, self.stamp, self.state.origin);
         let level = self.state.level.load(Ordering::Relaxed);
         let header = BatchHeader { level, kind, count, stamp, origin, seq, durable };
         let batch = encode(&header, &mut submissions);

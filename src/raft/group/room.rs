@@ -16,7 +16,7 @@ use crate::command::{growth_bytes, replaced_bytes};
 use crate::raft::batch::CHUNK_BYTES_MAX;
 use crate::raft::group::proposer::{Leadership, Proposer};
 use crate::raft::memory::Evictions;
-use crate::raft::proposal::{ChunkOutcome, Submission};
+use crate::raft::proposal::{Submission, reroute};
 
 /// The longest that an entry waits for room. Its clients give up after `OUTCOME_WAIT_MAX`.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -72,15 +72,11 @@ impl Proposer {
             Room::Exhausted => {
                 // § Nothing of these chunks is logged. Routed again, their writes get OOM and their other commands run.
                 self.evictor.memory.refresh();
-                for refused in submissions.extract_if(.., |submission| growth_of(submission) > 0) {
-                    let _ = refused.outcome.send(ChunkOutcome::Reroute);
-                }
+                reroute(submissions.extract_if(.., |submission| growth_of(submission) > 0));
                 growth = 0;
                 Evictions::default()
             }
-            Room::LeadershipEnded => {
-                return submissions.into_iter().for_each(|ended| drop(ended.outcome.send(ChunkOutcome::Reroute)));
-            }
+            Room::LeadershipEnded => return reroute(submissions),
         };
         // A very large chunk becomes its entry without being copied, but only if it is alone in it.
         if written > 2 * CHUNK_BYTES_MAX as u64 {
@@ -93,6 +89,29 @@ impl Proposer {
         if !submissions.is_empty() {
             self.evictor.proposed(evictions, growth);
             self.propose(leadership, submissions, in_vain).await;
+        }
+    }
+
+    /// The evictions that go in front of transactions and scripts; `None` if the leadership has ended. What those will
+    /// add is not known yet, so the size of the requests stands in for it.
+    pub(super) async fn room_for_evaluation(
+        &mut self,
+        leadership: &Leadership,
+        request_bytes: u64,
+    ) -> Option<Evictions> {
+        if self.evictor.memory.limit_bytes() == 0 {
+            return Some(Evictions::default());
+        }
+        let room = self.make_room(leadership, request_bytes).await;
+        self.evictor.memory.want(&self.evictor.account, 0);
+        match room {
+            Room::Made(evictions) => Some(evictions),
+            Room::Exhausted => {
+                // The evaluation answers OOM to the commands that need memory.
+                self.evictor.memory.refresh();
+                Some(Evictions::default())
+            }
+            Room::LeadershipEnded => None,
         }
     }
 

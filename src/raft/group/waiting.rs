@@ -3,9 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::command::WireError;
-use crate::raft::group::handle::{Group, OUTCOME_WAIT_MAX};
+use crate::raft::group::handle::Group;
 use crate::raft::proposal::{AwaitedKeys, BlockingRequest, Chunk, ChunkOutcome, WaiterId};
 
 /// A client's place among a group's waiters. Dropping it gives the place up.
@@ -30,13 +31,13 @@ impl Group {
         let (id, registered) = self.state.waiters.add(request.clone());
         let mut waiting = Waiting { group: self, id, outcome: None, timeout_ms: None, first_outcome: None };
         let chunk = Chunk::of_attempt(id, &request, self.state.level.load(Ordering::Relaxed), self.time().clock)?;
-        let give_up = tokio::time::Instant::now() + OUTCOME_WAIT_MAX;
-        waiting.outcome = tokio::time::timeout_at(give_up, self.queue.enqueue(chunk)).await.ok().flatten();
+        let since = Instant::now();
+        waiting.outcome = self.in_time(since, self.queue.enqueue(chunk)).await.flatten();
         tokio::select! {
             biased;
             Ok(timeout_ms) = registered => waiting.timeout_ms = Some(timeout_ms),
             outcome = waiting.outcome() => waiting.first_outcome = Some(outcome),
-            () = tokio::time::sleep_until(give_up) => waiting.first_outcome = Some(ChunkOutcome::Unknown),
+            _ = self.in_time(since, std::future::pending::<()>()) => waiting.first_outcome = Some(ChunkOutcome::Unknown),
         }
         Ok(waiting)
     }
@@ -56,7 +57,7 @@ impl Waiting<'_> {
     /// Stops waiting. § An attempt that is under way is waited for, since it may have taken something.
     pub async fn withdraw(&mut self) -> ChunkOutcome {
         self.group.state.waiters.withdraw(self.id);
-        tokio::time::timeout(OUTCOME_WAIT_MAX, self.outcome()).await.unwrap_or(ChunkOutcome::Unknown)
+        self.group.in_time(Instant::now(), self.outcome()).await.unwrap_or(ChunkOutcome::Unknown)
     }
 
     /// The request as it is to be tried elsewhere.

@@ -9,12 +9,16 @@ use crate::command::{Job, OpCode, Row, Target, WireError};
 use crate::keyspace::Marking;
 use crate::protocol::{Args, OwnedArgs, Protocol, Replies};
 use crate::raft::batch;
+use crate::raft::proposal::evaluation::Evaluation;
 use crate::slot::KeySlot;
 
 /// A chunk whose first command is at least this long is made for an entry of its own.
 const ENTRY_BYTES_MIN: usize = 32 << 10;
 /// What an op may have beside what the request had: its header and times. The words' lengths take less than in the request.
 const OP_OVERHEAD_BYTES: usize = 24;
+
+/// § Release 0.1 does not know the kind of entry that transactions and scripts make.
+const EVALUATION_LEVEL: u16 = 2;
 
 /// Names a client that waits in a blocking command. It ascends in the order in which clients began to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,10 +52,21 @@ pub struct Chunk {
     pub(in crate::raft) items: Vec<Item>,
     /// Its entry is synced in every mode.
     pub(in crate::raft) durable: bool,
-    /// Bytes held by ride-along reads.
+    /// Bytes held by ride-along reads, or by `requests`.
     read_bytes: usize,
+    /// Instead of items: transactions and scripts that the proposer has yet to evaluate.
+    requests: Option<Requests>,
     /// The entry that last answered a chunk of the same connection; see `raft/proposal/group_commit.rs`.
     pub follows: Option<u64>,
+}
+
+/// Runs a connection's transactions and scripts, and sends their replies back by a way of its own.
+struct Requests(Box<dyn FnOnce(&mut Evaluation<'_>) + Send + Sync>);
+
+impl std::fmt::Debug for Requests {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Requests(..)")
+    }
 }
 
 /// What became of a chunk. See the rules (a)-(e) in `raft/proposal/pending.rs`.
@@ -95,6 +110,7 @@ impl Chunk {
             items: Vec::new(),
             durable: false,
             read_bytes: 0,
+            requests: None,
             follows: None,
         }
     }
@@ -102,6 +118,30 @@ impl Chunk {
     /// The chunk with another database than 0.
     pub fn in_database(self, database: u8) -> Self {
         Self { database, ..self }
+    }
+
+    /// The chunk as one of transactions and scripts, which hold `bytes`. The proposer calls `evaluate` on a thread that
+    /// may block. § What it has answered is true only if the chunk's outcome is `Replied`.
+    pub fn evaluated_by(
+        self,
+        bytes: usize,
+        evaluate: impl FnOnce(&mut Evaluation<'_>) + Send + Sync + 'static,
+    ) -> Result<Self, WireError> {
+        if self.level < EVALUATION_LEVEL {
+            return Err(WireError::FeatureLevel { needed: EVALUATION_LEVEL, current: self.level });
+        }
+        Ok(Self { read_bytes: bytes, requests: Some(Requests(Box::new(evaluate))), ..self })
+    }
+
+    pub(in crate::raft) fn is_evaluated(&self) -> bool {
+        self.requests.is_some()
+    }
+
+    pub(in crate::raft) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) {
+        if let Some(Requests(evaluate)) = self.requests.take() {
+            evaluate(evaluation);
+            self.read_bytes = 0;
+        }
     }
 
     /// Adds the op of a write; nothing is added when its plan errs.

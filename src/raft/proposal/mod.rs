@@ -2,18 +2,23 @@
 //!
 //! A `chunk` holds one connection's commands for one group. It waits in `submissions` until it is proposed, then in
 //! `pending` until its outcome is known. `inflights` limits the entries in flight, and `group_commit` decides which
-//! clients the next entry waits for. `waiters` holds the clients of blocking commands.
+//! clients the next entry waits for. `waiters` holds the clients of blocking commands. `evaluation` turns transactions
+//! and scripts into ops, and `watches` holds the keys that clients WATCH.
 
 mod chunk;
+mod evaluation;
 mod group_commit;
 mod inflights;
 mod pending;
 pub mod submissions;
 mod waiters;
+mod watches;
 
 pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item, WaiterId};
+pub use evaluation::{Evaluation, Lent};
 pub use group_commit::Cohorts;
 pub use inflights::Window;
 pub use pending::{Pending, PendingEntry};
-pub use submissions::{Submission, Submissions};
+pub use submissions::{Submission, Submissions, reroute};
 pub use waiters::{AwaitedKeys, BlockingRequest, Waiters};
+pub use watches::{Watcher, Watches};

@@ -45,6 +45,11 @@ impl Submission {
     }
 }
 
+/// Tells the submitters that nothing of these chunks has happened.
+pub fn reroute(submissions: impl IntoIterator<Item = Submission>) {
+    submissions.into_iter().for_each(|submission| drop(submission.outcome.send(ChunkOutcome::Reroute)));
+}
+
 /// The submitters' end.
 #[derive(Debug)]
 pub struct Submissions {

@@ -8,8 +8,7 @@ use std::io;
 use bytes::Bytes;
 use openraft::EntryPayload;
 
-use crate::clock::Timestamp;
-use crate::command::op::{self, DecodeError, Op};
+use crate::command::op::{self, DecodeError, EntryFacts, Op};
 use crate::command::{Flag, Job, Outline, ReadOutcome, Target, Wait, WireError};
 use crate::keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
@@ -23,6 +22,8 @@ use crate::raft::types::{Batch, Entry, LogId, StoredMembership};
 
 /// So many bytes count for an op.
 const BYTES_PER_OP: usize = 4096;
+/// Only a transaction or a script makes an entry of more ops.
+const USUAL_OPS_MAX: u32 = 8192;
 /// The most that one chunk's replies may copy. Reads stop long before, but pops cannot be refused for their replies, so
 /// a connection that pops more at once is closed.
 const REPLIES_BYTES_MAX: usize = u32::MAX as usize;
@@ -30,7 +31,10 @@ const REPLIES_BYTES_MAX: usize = u32::MAX as usize;
 /// The most work that the entry may take beyond what its size suggests, in ops.
 pub fn extra_ops_max(entry: &Entry) -> usize {
     match &entry.payload {
-        EntryPayload::Normal(batch) => batch.0.get(batch::HEADER_BYTES..).map_or(0, op::extra_bytes_max) / BYTES_PER_OP,
+        EntryPayload::Normal(batch) => {
+            let extra_bytes = batch.0.get(batch::HEADER_BYTES..).map_or(0, op::extra_bytes_max);
+            extra_bytes / BYTES_PER_OP + batch::count_of(batch).saturating_sub(USUAL_OPS_MAX) as usize
+        }
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
 }
@@ -79,7 +83,7 @@ fn witness(state: &GroupState, entry: &Entry) {
 /// The number of its ops.
 fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u32> {
     let (header, body) = batch::decode(batch).map_err(|error| corrupt(log_id, &error))?;
-    if header.kind != BatchKind::Ops {
+    if header.kind == BatchKind::Meta {
         return Err(corrupt(log_id, &"a meta op in a data group's log"));
     }
     state.note_level(header.level);
@@ -90,14 +94,16 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
         state.pending.discard_older(log_id.leader_id);
         None
     };
-    let (index, seq) = (log_id.index, header.seq);
-    let mut entry_run =
-        EntryRun { state, index, seq, stamp, entry_bytes: body.len(), ops: body, next_op: 0, warm_at: 0, wait: None };
+    let mut isolation = (header.kind == BatchKind::Isolated).then(|| state.keyspace.isolate(op::key_slots_of(&body)));
+    let mut entry_run = EntryRun::new(state, log_id.index, EntryFacts { stamp, seq: header.seq }, body);
+    entry_run.is_own = own.is_some();
     match own {
         Some(entry) => {
             state.metrics.commit_seconds.record(entry.proposed.elapsed().as_secs_f64());
             for submission in entry.submissions {
                 entry_run.answer(submission).map_err(|error| corrupt(log_id, &error))?;
+                // The first chunk holds all evaluated ops. The attempts of blocked clients behind it may be reads.
+                drop(isolation.take());
             }
         }
         None => {
@@ -126,9 +132,9 @@ fn corrupt(log_id: LogId, error: &dyn std::fmt::Display) -> io::Error {
 struct EntryRun<'a> {
     state: &'a GroupState,
     index: u64,
-    /// The proposer's number of it.
-    seq: u64,
-    stamp: Timestamp,
+    facts: EntryFacts,
+    /// It was proposed here.
+    is_own: bool,
     entry_bytes: usize,
     /// What is left of the entry.
     ops: Bytes,
@@ -139,7 +145,11 @@ struct EntryRun<'a> {
     wait: Option<Box<Wait>>,
 }
 
-impl EntryRun<'_> {
+impl<'a> EntryRun<'a> {
+    fn new(state: &'a GroupState, index: u64, facts: EntryFacts, ops: Bytes) -> Self {
+        Self { state, index, facts, is_own: false, entry_bytes: ops.len(), ops, next_op: 0, warm_at: 0, wait: None }
+    }
+
     /// Rule (b): applies a chunk proposed here and answers it.
     fn answer(&mut self, submission: Submission) -> Result<(), DecodeError> {
         let Submission { chunk: Chunk { items, protocol, database, waiter, .. }, outcome, .. } = submission;
@@ -171,13 +181,16 @@ impl EntryRun<'_> {
             (Some(id), Some(wait)) => waiters.keep_waiting(id, outcome, Some((*wait, reply.take()))),
             (Some(id), None)
                 if reply.buffer().starts_with(b"-WRONGTYPE")
-                    && waiters.ignores_wrong_type(id, &self.state.keyspace, self.stamp) =>
+                    && waiters.ignores_wrong_type(id, &self.state.keyspace, self.facts.stamp) =>
             {
                 waiters.keep_waiting(id, outcome, None);
             }
-            (_, _) => {
-                drop(outcome.send(ChunkOutcome::Replied { entry: self.seq, replies: reply.take_replies(), ends, jobs }))
-            }
+            (_, _) => drop(outcome.send(ChunkOutcome::Replied {
+                entry: self.facts.seq,
+                replies: reply.take_replies(),
+                ends,
+                jobs,
+            })),
         }
         Ok(())
     }
@@ -206,9 +219,12 @@ impl EntryRun<'_> {
         if op.code.is_group_wide() {
             group_op::apply(self.state, &op, position, reply).expect("the log's checksums held");
             // § A slot came with a later time: what the rest of the entry does to it must not be earlier. The same on replay, which skips no such op.
-            self.stamp = self.state.stamp();
+            self.facts.stamp = self.state.stamp();
         } else {
             self.apply_to_bucket(&op, position, reply);
+        }
+        if self.state.keyspace.has_changes() {
+            self.publish_changes();
         }
         if self.state.waiters.is_in_use() && self.wait.is_none() {
             self.state.waiters.note_applied(Outline::of(&op));
@@ -216,8 +232,17 @@ impl EntryRun<'_> {
         Ok(())
     }
 
+    /// Watches and the node's clients hear only of what this replica has proposed as the leader.
+    fn publish_changes(&mut self) {
+        let mut changes = Vec::new();
+        self.state.keyspace.take_changes(&mut changes);
+        if self.is_own {
+            self.state.publish_changes(&changes);
+        }
+    }
+
     fn apply_to_bucket(&mut self, op: &Op, position: Position, reply: &mut Reply) {
-        match op::apply_or_wait(op, position, self.stamp, &self.state.keyspace, reply, &mut self.wait) {
+        match op::apply_or_wait(op, position, self.facts, &self.state.keyspace, reply, &mut self.wait) {
             Applied::Done(()) => (),
             // § A bucket restored from a snapshot may already hold this op.
             Applied::Skipped => (),
@@ -240,7 +265,8 @@ impl EntryRun<'_> {
             WireError::ReplyTooLarge.reply(reply);
             return None;
         }
-        let (keyspace, time) = (&self.state.keyspace, Time { marking, ..Time::new(self.stamp, self.stamp) });
+        let (keyspace, time) =
+            (&self.state.keyspace, Time { marking, ..Time::new(self.facts.stamp, self.facts.stamp) });
         // Without an outcome the slot has left, and the empty reply re-routes the read.
         let outcome;
         if target.row.has(Flag::Blocking) {
@@ -259,6 +285,7 @@ impl EntryRun<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock::Timestamp;
     use crate::cluster::{GroupId, MoveId, ReplicaId};
     use crate::keyspace::{HashSecret, Keyspace};
     use crate::protocol::Protocol;
@@ -274,21 +301,10 @@ mod tests {
         chunk.push_move(slot, &MoveOp::Begin { id, attempt, stamp }, b"");
         let (checksum, later) = (checksum_of(0, b""), Timestamp(1700));
         chunk.push_move(slot, &MoveOp::Adopt { id, attempt, number: 0, checksum, stamp: later }, b"");
-        let ops = chunk.ops.freeze();
-        let mut run = EntryRun {
-            state: &state,
-            index: 1,
-            seq: 1,
-            stamp,
-            entry_bytes: ops.len(),
-            ops,
-            next_op: 0,
-            warm_at: 9,
-            wait: None,
-        };
+        let mut run = EntryRun::new(&state, 1, EntryFacts { stamp, seq: 1 }, chunk.ops.freeze());
         for expected in [stamp, later] {
             run.apply_next(&mut Reply::discard()).expect("sound");
-            assert_eq!(run.stamp, expected);
+            assert_eq!(run.facts.stamp, expected);
         }
     }
 }

@@ -11,12 +11,12 @@ use tokio::time::Instant;
 
 use crate::clock::{Boottime, GroupClock, LastStamp, Timestamp};
 use crate::cluster::{DiskSpace, FIRST_LEVEL, GroupId, ReplicaId};
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Change, Keyspace};
 use crate::metrics::GroupMetrics;
 use crate::planted::{self, Bug};
 use crate::raft::batch::Origin;
 use crate::raft::lease::LeaseCell;
-use crate::raft::proposal::{Pending, Waiters};
+use crate::raft::proposal::{Pending, Waiters, Watches};
 use crate::raft::state_machine::slots::SlotTable;
 use crate::raft::types::{LeaderId, LogId, StoredMembership};
 use crate::slot::Slot;
@@ -30,6 +30,9 @@ pub struct GroupState {
     pub lease: Arc<LeaseCell>,
     pub pending: Pending,
     pub waiters: Waiters,
+    pub watches: Watches,
+    /// When the last evaluation of transactions and scripts ended; `None` while one runs.
+    pub evaluated_at: Mutex<Option<Instant>>,
     /// Woken when an entry of a new leader id is applied: a new leader's lease may start.
     pub leader_applied: Notify,
     /// Woken after each applied entry.
@@ -108,6 +111,8 @@ impl GroupState {
             lease: Arc::default(),
             pending: Pending::default(),
             waiters: Waiters::default(),
+            watches: Watches::default(),
+            evaluated_at: Mutex::new(Some(Instant::now())),
             leader_applied: Notify::new(),
             entries_applied: Notify::new(),
             metrics: GroupMetrics::new(id.0),
@@ -128,6 +133,11 @@ impl GroupState {
             #[cfg(test)]
             witnessed: Mutex::default(),
         }
+    }
+
+    /// Tells of what an op has changed that this replica proposed as the leader.
+    pub fn publish_changes(&self, changes: &[Change]) {
+        self.watches.note(changes);
     }
 
     /// An entry or a snapshot of this level proves that the cluster has reached it.

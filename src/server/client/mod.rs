@@ -1,14 +1,17 @@
 //! What the server keeps for one connected client.
 //!
 //! `session` holds the connection's settings, `reply_locations` puts replies in request order, `output` buffers them
-//! until they are written, and `notifications` sends pushes about slots that move.
+//! until they are written, and `notifications` sends pushes about slots that move. `transaction` holds what
+//! MULTI has queued and WATCH has registered.
 
 mod notifications;
 mod output;
 mod reply_locations;
 mod session;
+mod transaction;
 
 pub use notifications::notify_clients;
 pub use output::{Output, whole_reply_bytes_max};
 pub use reply_locations::{Assembled, Place, Rest, assemble, bytes_of};
 pub use session::{Flow, ReplyMode, Session};
+pub use transaction::{Queued, TRANSACTION_BYTES_MAX, Transaction, Watched};

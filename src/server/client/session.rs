@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::sync::broadcast;
 
 use crate::cluster::{Address, GroupId};
 use crate::protocol::Protocol;
+use crate::server::client::transaction::{Transaction, Watched};
 use crate::server::state::{Client, ClientNames, Shared};
 
 /// CLIENT REPLY.
@@ -42,8 +42,9 @@ pub struct Session {
     pub database: u8,
     /// Groups that this connection has written to, for WAIT, and the entry that answered it last in each.
     pub written: Vec<(GroupId, Option<u64>)>,
-    /// Since when a transaction is refused, until EXEC or DISCARD is; see `server/pipeline/request_pipeline.rs`.
-    pub refused: Option<Instant>,
+    /// From MULTI until EXEC or DISCARD.
+    pub transaction: Option<Transaction>,
+    pub watched: Option<Box<Watched>>,
     /// CLIENT MAINT_NOTIFICATIONS ON.
     pub notifications: Option<broadcast::Receiver<Bytes>>,
     /// CLUSTER MEET: this node joins the cluster there when the turn is over.
@@ -60,7 +61,8 @@ impl Session {
             protocol: Protocol::Resp2,
             database: 0,
             written: Vec::new(),
-            refused: None,
+            transaction: None,
+            watched: None,
             notifications: None,
             meets: None,
         }
@@ -70,6 +72,11 @@ impl Session {
     /// mode would keep it out.
     pub fn must_authenticate(&self, shared: &Shared) -> bool {
         !self.authenticated && !shared.is_open_to(self.client.addr.ip())
+    }
+
+    /// § To be called for every refused request: an open transaction must not run without it.
+    pub fn abort_transaction(&mut self) {
+        self.transaction.iter_mut().for_each(Transaction::abort);
     }
 
     pub fn note_write(&mut self, group: GroupId) {
@@ -118,7 +125,7 @@ impl Session {
         if self.reply_mode != ReplyMode::SkipThis {
             self.reply_mode = ReplyMode::On;
         }
-        self.refused = None;
+        (self.transaction, self.watched) = (None, None);
         self.set_protocol(Protocol::Resp2);
         shared.pubsub.forget(&self.client);
         shared.monitors.remove(&self.client);

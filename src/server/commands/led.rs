@@ -126,19 +126,22 @@ async fn led_until(id: GroupId, shared: &Shared, give_up: Instant) -> Result<Opt
 pub async fn read_led<T>(group: &Group, read: impl Fn(&Group) -> T) -> Result<T, NoLeader> {
     for _ in 0..SETTLED_TRIES_MAX {
         let version = group.slot_version();
-        let value = match read_leased(group, &read) {
-            Some(value) => value,
-            None => {
-                group.read_past_lease().await?;
-                read(group)
-            }
-        };
+        let value = read_leading(group, &read).await?;
         if version.is_some() && version == group.slot_version() {
             return Ok(value);
         }
         tokio::time::sleep(SETTLED_POLL).await;
     }
     Err(NoLeader)
+}
+
+/// Like [`read_led`], for a read that checks by itself whether its slots are owned.
+pub async fn read_leading<T>(group: &Group, read: impl Fn(&Group) -> T) -> Result<T, NoLeader> {
+    if let Some(value) = read_leased(group, &read) {
+        return Ok(value);
+    }
+    group.read_past_lease().await?;
+    Ok(read(group))
 }
 
 fn read_leased<T>(group: &Group, read: impl Fn(&Group) -> T) -> Option<T> {

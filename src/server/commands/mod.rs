@@ -29,8 +29,11 @@ mod run;
 mod scan;
 mod script;
 mod wait;
+mod watch;
 
 pub use context::{CommandContext, REDIS_VERSION};
+pub use keyspace::is_flush_mode;
 pub use node_questions::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX};
 pub use pubsub::refusal_to_listener;
 pub use run::{run, run_alone, run_at_top_level, runs_in_place};
+pub use scan::{keys_at, scan_at};

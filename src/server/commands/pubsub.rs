@@ -48,8 +48,11 @@ pub fn refusal_to_listener(row: &'static Row, session: &Session) -> Option<Pubsu
                 | NodeCommand::Reset
         )
     );
-    let touches_data =
-        || row.has(Flag::Write) || row.has(Flag::Readonly) || matches!(row.run, Run::Node(NodeCommand::Publish(_)));
+    let touches_data = || {
+        row.has(Flag::Write)
+            || row.has(Flag::Readonly)
+            || matches!(row.run, Run::Node(NodeCommand::Publish(_) | NodeCommand::Eval(_)))
+    };
     if session.is_in_subscriber_mode() && !is_for_subscribers {
         Some(PubsubError::SubscriberMode(row.name))
     } else if session.client.is_monitor() && touches_data() {

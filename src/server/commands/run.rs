@@ -6,7 +6,7 @@ use crate::server::client::Flow;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::pubsub::{self, Setting};
 use crate::server::commands::{
-    client, cluster, config, connection, function, info, keyspace, memory, observe, scan, script, wait,
+    client, cluster, config, connection, function, info, keyspace, memory, observe, scan, script, wait, watch,
 };
 
 /// Whether `run` answers the command; otherwise `run_alone` does.
@@ -28,6 +28,10 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Reset
         | NodeCommand::Select
         | NodeCommand::Quit
+        | NodeCommand::Transaction(_)
+        | NodeCommand::Watch
+        | NodeCommand::Unwatch
+        | NodeCommand::Eval(_)
         | NodeCommand::Client(_) => false,
         NodeCommand::Keys
         | NodeCommand::Scan
@@ -72,6 +76,10 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         | NodeCommand::Reset
         | NodeCommand::Select
         | NodeCommand::Quit
+        | NodeCommand::Transaction(_)
+        | NodeCommand::Watch
+        | NodeCommand::Unwatch
+        | NodeCommand::Eval(_)
         | NodeCommand::Client(_)
         | NodeCommand::Keys
         | NodeCommand::Scan
@@ -118,6 +126,9 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Monitor => WireError::from(PubsubError::MonitorInTransaction).reply(context.reply),
         NodeCommand::Pubsub(which) => pubsub::run(which, Setting::Transaction, args, context),
         NodeCommand::Select => connection::select(args, context),
+        NodeCommand::Watch => watch::watch(args, context).await,
+        NodeCommand::Unwatch => watch::unwatch(context),
+        NodeCommand::Transaction(_) | NodeCommand::Eval(_) => unreachable!("`pipeline/transaction.rs` answers these"),
         NodeCommand::Quit => {
             context.reply.ok();
             return Flow::Close;

@@ -16,9 +16,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::clock::Timestamp;
 use crate::command::{GLOB_STEPS_MAX, WireError, glob_matches, integer_argument};
-use crate::keyspace::ScanCursor;
-use crate::protocol::{Args, Reply};
+use crate::keyspace::{Keyspace, ScanCursor};
+use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::raft::Group;
 use crate::server::client::whole_reply_bytes_max;
 use crate::server::commands::context::CommandContext;
@@ -69,20 +70,54 @@ pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
         read_all(context.shared, |groups| collect(&options, &context.shared.scan_marks, groups)).await
     };
     match outcome.await {
-        Ok(Slice { keys, next }) => {
-            let mark = context.reply.len();
-            context.reply.array(2);
-            context.reply.bulk(next.to_string().as_bytes());
-            context.reply.array(keys.len());
-            match append_keys(keys, context.reply, mark + whole_reply_bytes_max(context.shared)) {
-                Ok(()) => context.reply.fill_in(),
-                Err(error) => {
-                    context.reply.truncate(mark);
-                    error.reply(context.reply);
-                }
-            }
-        }
+        Ok(Slice { keys, next }) => reply_keys(keys, Some(next), whole_reply_bytes_max(context.shared), context.reply),
         Err(error) => error.reply(context.reply),
+    }
+}
+
+/// SCAN inside a transaction or script, on the one group's keys as of the stamp.
+pub fn scan_at(keyspace: &Keyspace, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
+    let scanned = parse(args).and_then(|ScanOptions { cursor, count, filter }| {
+        let (tag, filter) = (keyspace.cursor_tag(), KeyFilter { database, ..filter });
+        let Slice { keys, next } = read_part(keyspace, stamp, position_of(cursor, tag), count, filter);
+        Ok((matching_now(keys, filter.pattern)?, cursor_of(0, next, tag)))
+    });
+    match scanned {
+        Ok((keys, next)) => reply_keys(keys, Some(next), REPLY_BYTES_MAX, reply),
+        Err(error) => error.reply(reply),
+    }
+}
+
+/// The same for KEYS.
+pub fn keys_at(keyspace: &Keyspace, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
+    let (filter, mut found, mut position) = (KeyFilter { database, ..KeyFilter::default() }, Vec::new(), 0);
+    loop {
+        let Slice { keys, next } = read_part(keyspace, stamp, position, SLICE_KEYS, filter);
+        match matching_now(keys, args.get(1)) {
+            Ok(keys) => found.extend(keys),
+            Err(error) => return error.reply(reply),
+        }
+        position = next;
+        if position == 0 {
+            return reply_keys(found, None, REPLY_BYTES_MAX, reply);
+        }
+    }
+}
+
+/// The keys as an array, behind SCAN's cursor if there is one; or an error if they take more than `bytes_max`.
+fn reply_keys(keys: Vec<Bytes>, cursor: Option<u64>, bytes_max: usize, reply: &mut Reply) {
+    let mark = reply.len();
+    if let Some(cursor) = cursor {
+        reply.array(2);
+        reply.bulk(cursor.to_string().as_bytes());
+    }
+    reply.array(keys.len());
+    match append_keys(keys, reply, mark + bytes_max) {
+        Ok(()) => reply.fill_in(),
+        Err(error) => {
+            reply.truncate(mark);
+            error.reply(reply);
+        }
     }
 }
 
@@ -151,8 +186,9 @@ pub async fn read_slice(
     filter: KeyFilter<'_>,
 ) -> Result<Slice, ReadAllError> {
     let mut parts = Vec::with_capacity(groups.len());
+    let read = |group: &Group| read_part(group.keyspace(), group.time().stamp, position, count, filter);
     for group in groups {
-        let Slice { mut keys, next } = read_led(group, |group| read_part(group, position, count, filter)).await?;
+        let Slice { mut keys, next } = read_led(group, read).await?;
         // § Not under the bucket's lock, nor as often as the group is read: a pattern may be long at work on a long key.
         if let Some(pattern) = filter.pattern {
             keys = matching(keys, pattern).await?;
@@ -178,18 +214,23 @@ async fn matching(keys: Vec<Bytes>, pattern: &[u8]) -> Result<Vec<Bytes>, WireEr
     Ok(matched)
 }
 
-fn read_part(group: &Group, position: u64, count: usize, filter: KeyFilter<'_>) -> Slice {
-    // § Dead are only keys that the log has passed, not those past due by the clock alone.
-    let stamp = group.time().stamp;
+/// Like [`matching`], on a thread that may block.
+fn matching_now(keys: Vec<Bytes>, pattern: Option<&[u8]>) -> Result<Vec<Bytes>, WireError> {
+    let Some(pattern) = pattern else { return Ok(keys) };
+    let matches = |key: Bytes| Ok(glob_matches(pattern, &key, &mut { GLOB_STEPS_MAX })?.then_some(key));
+    keys.into_iter().map(matches).filter_map(Result::transpose).collect()
+}
+
+/// § Dead are only keys that the log has passed at `stamp`, not those past due by the clock alone.
+fn read_part(keyspace: &Keyspace, stamp: Timestamp, position: u64, count: usize, filter: KeyFilter<'_>) -> Slice {
     let mut keys = Vec::new();
-    let next =
-        group.keyspace().scan_database(filter.database, ScanCursor(position), |_| true, count, &mut |_, entry| {
-            let dead = entry.expire_at().is_some_and(|at| at <= stamp);
-            let has_type = |name: &[u8]| name.eq_ignore_ascii_case(entry.value_type().text().as_bytes());
-            if !dead && filter.type_name.is_none_or(has_type) {
-                keys.push(entry.shared_key());
-            }
-        });
+    let next = keyspace.scan_database(filter.database, ScanCursor(position), |_| true, count, &mut |_, entry| {
+        let dead = entry.expire_at().is_some_and(|at| at <= stamp);
+        let has_type = |name: &[u8]| name.eq_ignore_ascii_case(entry.value_type().text().as_bytes());
+        if !dead && filter.type_name.is_none_or(has_type) {
+            keys.push(entry.shared_key());
+        }
+    });
     Slice { keys, next: next.0 }
 }
 

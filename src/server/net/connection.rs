@@ -38,8 +38,6 @@ const UNREAD_BYTES_MAX_UNAUTHENTICATED: usize = 4 << 10;
 const KEPT_BYTES_MAX: usize = 64 << 10;
 /// Beyond this, doubling costs little.
 const BROUGHT_BYTES_MAX: usize = 8 << 20;
-/// How long a client that has sent MULTI may stop between two requests of what follows.
-const TRANSACTION_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// § A connection that a stopping node closes must have been silent for so long: a client never learns what became of a request that is on
 /// its way then. Clients with a slot map notice by their next requests that this node leads nothing any more, and leave by
 /// themselves; one that was not told in time fails at the closed port (redis-rs's synchronous one does not ask for a new map there).
@@ -139,7 +137,6 @@ enum Event {
 
 impl Connection<'_> {
     async fn run(&mut self) -> io::Result<()> {
-        let mut answered = tokio::time::Instant::now();
         loop {
             if !self.session.client.mailbox.is_empty() {
                 self.send_pushes().await?;
@@ -161,19 +158,6 @@ impl Connection<'_> {
                     None if self.has_unread() => continue,
                     None => return self.farewell().await,
                 },
-                Signal::None | Signal::Trim if self.refuses_transaction() => {
-                    // § What is there to be read was sent before the node stood still: that is no silence of the client.
-                    match tokio::time::timeout_at(answered + TRANSACTION_SILENCE_MAX, self.wait()).await {
-                        Ok(event) => event,
-                        Err(_) => {
-                            if !self.has_unread() {
-                                self.session.refused = None;
-                            }
-                            answered = tokio::time::Instant::now();
-                            continue;
-                        }
-                    }
-                }
                 Signal::None | Signal::Trim => self.wait().await,
             };
             match event {
@@ -183,9 +167,6 @@ impl Connection<'_> {
                     self.shared.stats.count_read(count as u64);
                     if self.answer().await? == Flow::Close {
                         return self.farewell().await;
-                    }
-                    if self.session.refused.is_some() {
-                        answered = tokio::time::Instant::now();
                     }
                 }
                 Event::Read(Err(error)) => return Err(error),
@@ -201,11 +182,6 @@ impl Connection<'_> {
                 Event::Signalled => (),
             }
         }
-    }
-
-    /// Between two requests of a client whose transaction is refused.
-    fn refuses_transaction(&self) -> bool {
-        self.session.refused.is_some() && self.buffer.is_empty() && !self.reader.is_discarding()
     }
 
     async fn send_pushes(&mut self) -> io::Result<()> {
@@ -389,6 +365,7 @@ impl Connection<'_> {
     /// Answers a request that does not reach the pipeline. CLIENT REPLY applies as to any other.
     fn refuse(&mut self, error: &str) {
         self.output.take_pushes(&self.session.client.mailbox);
+        self.session.abort_transaction();
         let mark = self.output.reply.len();
         self.output.reply.error(error);
         self.shared.stats.count_error(&self.output.reply.buffer()[mark..]);

@@ -15,8 +15,7 @@ use crate::protocol::{Args, OwnedArgs, Replies, Reply};
 use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
 use crate::server::client::{Output, Session};
 use crate::server::pipeline::completion::compute;
-use crate::server::pipeline::dispatch::refusal_at;
-use crate::server::state::{Routed, Shared, Signal, Unblocked, wait_for_route};
+use crate::server::state::{Routed, Shared, Signal, Unblocked, refusal_at, wait_for_route};
 
 /// How often a waiter checks that its group still has a quorum.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -13,9 +13,8 @@ use crate::command::WireError;
 use crate::protocol::{Replies, Reply};
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
 use crate::server::client::{Place, Session};
-use crate::server::pipeline::dispatch::refusal_at;
 use crate::server::pipeline::request_batch::{Job, Pass, Stretch, Task, Trust, is_of_load};
-use crate::server::state::{Routed, Shared, wait_for_route};
+use crate::server::state::{Routed, Shared, refusal_at, wait_for_route};
 
 /// First wait before a request is routed again while the route has not changed; doubles up to the last.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);

@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use crate::command::{self, Category, Flag, NodeCommand, Row, Run, Target, WireError};
+use crate::command::{self, Category, Flag, NodeCommand, Row, Run, Target, TransactionCommand, WireError};
 use crate::protocol::Args;
 use crate::raft::{Group, Route};
-use crate::server::client::Session;
+use crate::server::client::{Session, Transaction};
 use crate::server::commands;
 use crate::server::pubsub::{ShardRoute, route_shard_command};
-use crate::server::state::{Paused, Shared, moved};
+use crate::server::state::{Paused, Shared, argument_bytes, moved, refusal_at, target_of};
 use crate::slot::KeySlot;
 
 /// The longest blocking command. Its attempts are added to entries of other commands.
@@ -48,19 +48,17 @@ pub enum Dispatch {
     Park(KeySlot),
     /// CLIENT PAUSE holds it back.
     Paused(&'static Row),
-    /// MULTI, or what follows one that was refused: answered with an error, without running.
-    Transaction,
+    /// A script, or a request that opens, joins or closes a transaction.
+    Transactional(&'static Row),
     /// A browser's request, which a web page made: the connection is closed without a word, before what it smuggled in can run.
     CrossProtocol,
 }
 
 pub fn dispatch(args: &Args<'_>, shared: &Shared, session: &Session, paused: Option<Paused>) -> Dispatch {
     let row = match command::table::resolve(args) {
-        Ok(_) if session.refused.is_some() && !is_named(args, &[b"reset", b"quit", b"auth", b"hello"]) => {
-            return Dispatch::Transaction;
-        }
         Ok(row) => row,
-        Err(error) => return dispatch_unresolved(args, error, shared, session),
+        Err(_) if is_named(args, &[b"post", b"host:"]) => return Dispatch::CrossProtocol,
+        Err(error) => return Dispatch::Refused { row: nearest_row(args), error },
     };
     if session.must_authenticate(shared) && !row.flags.contains(&Flag::NoAuth) {
         return Dispatch::Refused { row: Some(row), error: WireError::NoAuth };
@@ -70,12 +68,27 @@ pub fn dispatch(args: &Args<'_>, shared: &Shared, session: &Session, paused: Opt
     {
         return Dispatch::Refused { row: Some(row), error: error.into() };
     }
+    if let Some(transaction) = &session.transaction {
+        return dispatch_in_transaction(row, transaction, paused);
+    }
     if let Some(paused) = paused
         && is_held_back(row, paused)
     {
         return hold_back(row, args, shared, session);
     }
     dispatch_row(row, args, shared, session)
+}
+
+fn dispatch_in_transaction(row: &'static Row, transaction: &Transaction, paused: Option<Paused>) -> Dispatch {
+    let is_exec = matches!(row.run, Run::Node(NodeCommand::Transaction(TransactionCommand::Exec)));
+    let waits =
+        |paused| is_held_back(row, paused) || (is_exec && transaction.rows().any(|row| is_held_back(row, paused)));
+    match row.run {
+        _ if paused.is_some_and(waits) => Dispatch::Paused(row),
+        Run::Node(command @ (NodeCommand::Quit | NodeCommand::Reset)) => Dispatch::Alone { row, command },
+        Run::Container => Dispatch::Refused { row: Some(row), error: WireError::WrongArity(row.name) },
+        Run::Node(_) | Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => Dispatch::Transactional(row),
+    }
 }
 
 fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
@@ -92,6 +105,7 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
                 ShardRoute::Here => Dispatch::Alone { row, command },
             }
         }
+        Run::Node(NodeCommand::Transaction(_) | NodeCommand::Eval(_)) => Dispatch::Transactional(row),
         Run::Node(command) if commands::runs_in_place(command) => Dispatch::InPlace { row, command },
         Run::Node(command) => Dispatch::Alone { row, command },
         Run::Container => Dispatch::Refused { row: Some(row), error: WireError::WrongArity(row.name) },
@@ -104,25 +118,13 @@ fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Sess
     let outcome = dispatch_row(row, args, shared, session);
     let would_run = matches!(
         outcome,
-        Dispatch::InPlace { .. } | Dispatch::Alone { .. } | Dispatch::Keyed(_) | Dispatch::Blocking(_)
+        Dispatch::InPlace { .. }
+            | Dispatch::Alone { .. }
+            | Dispatch::Keyed(_)
+            | Dispatch::Blocking(_)
+            | Dispatch::Transactional(_)
     );
     if would_run { Dispatch::Paused(row) } else { outcome }
-}
-
-/// What is in no row, or has the wrong number of words. MULTI counts where Redis would begin a transaction: not before AUTH, and not
-/// with arguments. Those who send it then know that what follows runs.
-#[cold]
-fn dispatch_unresolved(args: &Args<'_>, error: WireError, shared: &Shared, session: &Session) -> Dispatch {
-    let is_multi = args.len() == 1 && is_named(args, &[b"multi"]);
-    if is_named(args, &[b"post", b"host:"]) {
-        Dispatch::CrossProtocol
-    } else if session.refused.is_some() || (is_multi && !session.must_authenticate(shared)) {
-        Dispatch::Transaction
-    } else if is_multi {
-        Dispatch::Refused { row: None, error: WireError::NoAuth }
-    } else {
-        Dispatch::Refused { row: nearest_row(args), error }
-    }
 }
 
 /// The row that a refused request counts for: none for an unknown subcommand, as in Redis.
@@ -138,43 +140,20 @@ fn is_named(args: &Args<'_>, names: &[&[u8]]) -> bool {
     args.get(0).is_some_and(|name| names.iter().any(|known| name.eq_ignore_ascii_case(known)))
 }
 
-fn is_write(row: &Row) -> bool {
-    row.run.plan().is_some()
-}
-
-fn bytes_of(args: &Args<'_>) -> usize {
-    args.iter().map(<[u8]>::len).sum()
-}
-
-/// Why the group that a request is routed to cannot take it now. § This is decided before anything is proposed, so a
-/// refused write certainly does not happen.
-pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Shared) -> Option<WireError> {
-    if target.is_joint && !shared.has_single_group() {
-        Some(WireError::CrossSlot)
-    } else if finds_no_space(target.row, args, group, shared) {
-        Some(WireError::DiskFull)
-    } else if is_write(target.row) && group.lacks_memory(|| command::needed_bytes(target.row, args)) {
-        Some(WireError::OutOfMemory)
-    } else {
-        None
-    }
-}
-
-/// A write that could not be logged.
-fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, shared: &Shared) -> bool {
-    is_write(row) && (group.refuses_writes() || !shared.replication.space().fits(bytes_of(args) as u64))
-}
-
 fn is_held_back(row: &Row, paused: Paused) -> bool {
     match paused {
         Paused::All => true,
-        Paused::Writes => row.flags.contains(&Flag::Write) || matches!(row.run, Run::Node(NodeCommand::Publish(_))),
+        Paused::Writes => match row.run {
+            Run::Node(NodeCommand::Publish(_)) => true,
+            Run::Node(NodeCommand::Eval(_)) => !row.has(Flag::Readonly),
+            _ => row.has(Flag::Write),
+        },
     }
 }
 
 fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispatch {
     let refused = |error| Dispatch::Refused { row: Some(row), error };
-    if bytes_of(args) > command::op::ARGUMENT_BYTES_MAX {
+    if argument_bytes(args) > command::op::ARGUMENT_BYTES_MAX {
         return refused(WireError::CommandTooLarge);
     }
     let target = match target_of(row, args, shared) {
@@ -185,30 +164,13 @@ fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispat
         Route::Local(group) => match refusal_at(&group, target, args, shared) {
             Some(error) => refused(error),
             None if !may_block(row, args) => Dispatch::Keyed(Keyed { target, group }),
-            None if bytes_of(args) > BLOCKING_BYTES_MAX => refused(WireError::BlockingCommandTooLarge),
+            None if argument_bytes(args) > BLOCKING_BYTES_MAX => refused(WireError::BlockingCommandTooLarge),
             None => Dispatch::Blocking(target),
         },
         Route::Moved(address) => refused(moved(target.key_slot, &address)),
         Route::Park => Dispatch::Park(target.key_slot),
         Route::Down => refused(WireError::ClusterDown),
     }
-}
-
-fn target_of(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Result<Target, WireError> {
-    let refusal = match (command::key_slot_of(row, args), command::check_reach(row, args)) {
-        (Ok(Some(key_slot)), Ok(())) => return Ok(Target { row, key_slot, is_joint: false }),
-        // Every row that reads or writes names a key; `resolve` has counted the words.
-        (Ok(None), Ok(())) => return Err(WireError::WrongArity(row.name)),
-        (Err(error @ WireError::CrossSlot), _) | (Ok(_), Err(error)) => error,
-        (Err(error), _) => return Err(error),
-    };
-    if !shared.has_single_group() {
-        return Err(refusal);
-    }
-    let key_slots = command::key_slots_of(row, args)?;
-    // A redirect names the slot of the first key, which is the one that the client routed by.
-    let key_slot = command::keys_of(row, args).next().map_or(key_slots[0], KeySlot::of_key);
-    Ok(Target { row, key_slot, is_joint: true })
 }
 
 /// Whether the request may wait. XREAD and XREADGROUP do so only with BLOCK.

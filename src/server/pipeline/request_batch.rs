@@ -195,7 +195,7 @@ impl Stretch {
         let mark = pass.reply.total_len();
         let (mut chunk_bytes, mut later_words) = (0, 0);
         let mut ran = 0;
-        let mut marking = marking(pass);
+        let mut marking = marking(pass.shared, pass.session);
         for index in steps {
             let full = pass.reply.total_len() - mark > LOCAL_BYTES_MAX || chunk_bytes > CHUNK_BYTES_MAX;
             if full || later_words >= LATER_WORDS_MAX {
@@ -212,7 +212,7 @@ impl Stretch {
                         CommandContext { shared: pass.shared, session: &mut *pass.session, reply: &mut *pass.reply };
                     commands::run(*command, &args, &mut context);
                     // It may have been CONFIG SET or CLIENT NO-TOUCH.
-                    marking = self::marking(pass);
+                    marking = self::marking(pass.shared, pass.session);
                 }
                 Task::Keyed { target, load } => {
                     let (load_index, load) = (*load, &mut self.loads[*load]);
@@ -308,10 +308,10 @@ impl<'g> Lease<'g> {
     }
 }
 
-fn marking(pass: &Pass<'_>) -> Marking {
+pub fn marking(shared: &Shared, session: &Session) -> Marking {
     Marking {
-        untouched: pass.session.client.switches.no_touch.load(Ordering::Relaxed),
-        by_frequency: pass.shared.parameters.tunables().eviction_policy.counts_uses(),
+        untouched: session.client.switches.no_touch.load(Ordering::Relaxed),
+        by_frequency: shared.parameters.tunables().eviction_policy.counts_uses(),
     }
 }
 

@@ -3,16 +3,12 @@
 //! § While a turn is unanswered its connection parses nothing further. So a later command can never overtake one that waits
 //! for a commit or for a leader, whichever packet it came in, and replies leave strictly in order.
 //!
-//! There are no transactions. § A client that uses one sends it whole, and takes the error for MULTI for that of the transaction: what follows must not
-//! happen, so all is refused up to EXEC or DISCARD. One that sends nothing for a second after a whole request has seen the error, and is answered again (a network that
-//! takes longer between two parts of a transaction would deceive us here); one that goes on and on is cut off.
-//!
 //! A turn is a run of stretches. Commands that look at the node as a whole (SCAN, INFO, CLIENT PAUSE, ..) stand alone between
 //! two stretches: everything before them is complete when they run.
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::clock::Boottime;
 use crate::command::{NodeCommand, Row, Target, WireError};
@@ -51,12 +47,9 @@ enum Stop {
     Blocking(Target),
     Parked(KeySlot),
     Paused(&'static Row),
-    Transaction,
+    Transactional(&'static Row),
     CrossProtocol,
 }
-
-/// How long a transaction that is refused may go on without an end.
-const TRANSACTION_MAX: Duration = Duration::from_secs(10);
 
 impl Turn<'_, '_> {
     /// Leaves the replies in the output. `Close`: the connection must be closed once they are sent.
@@ -100,12 +93,10 @@ impl Turn<'_, '_> {
                         self.wait_for_unpause(row).await;
                         patience = Patience::default();
                     }
-                    Stop::Transaction => {
-                        if self.refuse_transaction(next) == Flow::Close {
-                            return Ok(Flow::Close);
-                        }
-                        next += 1;
-                    }
+                    Stop::Transactional(row) => match Box::pin(self.run_transactions(next, row)).await? {
+                        (_, Flow::Close) => return Ok(Flow::Close),
+                        (count, Flow::Continue) => (next, patience) = (next + count, Patience::default()),
+                    },
                     Stop::CrossProtocol => return Ok(Flow::Close),
                 }
             }
@@ -145,6 +136,7 @@ impl Turn<'_, '_> {
                 // A delete ahead of it may make the room.
                 Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => Stop::Bound,
                 Dispatch::Refused { row, error } => {
+                    self.session.abort_transaction();
                     self.stretch.push(request, Task::Refused { row, error });
                     continue;
                 }
@@ -174,7 +166,7 @@ impl Turn<'_, '_> {
                 Dispatch::Blocking(target) => Stop::Blocking(target),
                 Dispatch::Park(key_slot) => Stop::Parked(key_slot),
                 Dispatch::Paused(row) => Stop::Paused(row),
-                Dispatch::Transaction => Stop::Transaction,
+                Dispatch::Transactional(row) => Stop::Transactional(row),
                 Dispatch::CrossProtocol => Stop::CrossProtocol,
             };
             return (stop, request - from);
@@ -231,7 +223,7 @@ impl Turn<'_, '_> {
     }
 
     /// CLIENT REPLY OFF and SKIP.
-    fn mute(&mut self, mark: usize) {
+    pub(super) fn mute(&mut self, mark: usize) {
         match self.session.reply_mode {
             ReplyMode::On => (),
             ReplyMode::Off => self.output.reply.truncate(mark),
@@ -286,13 +278,13 @@ impl Turn<'_, '_> {
     }
 
     #[cold]
-    fn show_to_monitors(&self, request: usize) {
+    pub(super) fn show_to_monitors(&self, request: usize) {
         let args = self.requests.get(request, self.bytes);
         self.shared.monitors.feed(Source::Client(self.session.client.addr), self.session.database, &args);
     }
 
     /// `ran`: requests that took so long each.
-    fn note_slow(&self, usec: i64, ran: impl Iterator<Item = (usize, &'static Row)> + Clone) {
+    pub(super) fn note_slow(&self, usec: i64, ran: impl Iterator<Item = (usize, &'static Row)> + Clone) {
         // No threshold is below a millisecond, and most commands are.
         if usec >= 1000 {
             let events = ran.clone().map(|(_, row)| LatencyEvent::of_command(row));
@@ -311,26 +303,6 @@ impl Turn<'_, '_> {
         }
     }
 
-    fn refuse_transaction(&mut self, request: usize) -> Flow {
-        let args = self.requests.get(request, self.bytes);
-        let is = |name: &[u8]| args.get(0).is_some_and(|word| word.eq_ignore_ascii_case(name));
-        let error = if is(b"multi") && args.len() == 1 {
-            self.session.refused = Some(Instant::now());
-            WireError::unknown_command(&args)
-        } else if is(b"exec") || is(b"discard") {
-            self.session.refused = None;
-            WireError::unknown_command(&args)
-        } else {
-            WireError::MultiRefused
-        };
-        let mark = self.output.reply.len();
-        error.reply(&mut self.output.reply);
-        self.shared.stats.count_error(&self.output.reply.buffer()[mark..]);
-        self.mute(mark);
-        let endless = self.session.refused.is_some_and(|since| since.elapsed() > TRANSACTION_MAX);
-        if endless { Flow::Close } else { Flow::Continue }
-    }
-
     async fn run_alone(&mut self, request: usize, row: &'static Row, command: NodeCommand) -> Flow {
         let args = self.requests.get(request, self.bytes);
         let began = Boottime::now();
@@ -345,12 +317,7 @@ impl Turn<'_, '_> {
             NodeCommand::Wait => Duration::ZERO,
             _ => Boottime::now().saturating_since(began),
         };
-        let reply = &self.output.reply.buffer()[mark..];
-        let failed = reply.first() == Some(&b'-');
-        if failed {
-            self.shared.stats.count_error(reply);
-        }
-        self.shared.stats.count(row, if failed { Verdict::Failed } else { Verdict::Done }, took);
+        self.shared.stats.count_reply(row, &self.output.reply.buffer()[mark..], took);
         self.note_slow(i64::try_from(took.as_micros()).unwrap_or(i64::MAX), std::iter::once((request, row)));
         // CLIENT REPLY SKIP is about the next one's.
         if self.session.reply_mode != ReplyMode::SkipNext {
@@ -368,11 +335,7 @@ impl Turn<'_, '_> {
         let mut command = BlockingCommand { shared: self.shared, session: self.session, output: self.output };
         // Boxed, because its state would make every connection's task larger.
         let Some(reply) = Box::pin(command.run(target, &args)).await? else { return Ok(Flow::Close) };
-        let failed = reply.first() == Some(&b'-');
-        if failed {
-            self.shared.stats.count_error(&reply);
-        }
-        self.shared.stats.count(target.row, if failed { Verdict::Failed } else { Verdict::Done }, Duration::ZERO);
+        self.shared.stats.count_reply(target.row, &reply, Duration::ZERO);
         self.note_slow(0, std::iter::once((request, target.row)));
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
         self.output.take_pushes(&self.session.client.mailbox);

@@ -5,5 +5,5 @@
 mod messages;
 mod shards;
 
-pub use messages::publish;
+pub use messages::{check_message, publish};
 pub use shards::{ShardRoute, end_moved_subscriptions, route_shard_command};

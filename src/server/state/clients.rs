@@ -85,6 +85,8 @@ impl Drop for Blocked<'_> {
 pub struct ClientSwitches {
     pub no_evict: AtomicBool,
     pub no_touch: AtomicBool,
+    /// One more than the commands that an open transaction has queued; 0 without one.
+    pub queued: AtomicUsize,
     pub readonly: AtomicBool,
     pub resp3: AtomicBool,
     pub database: AtomicU8,
@@ -321,7 +323,9 @@ impl Client {
         let now = now_ms();
         let names = self.names.lock();
         let mut flags = String::new();
-        let states = [(self.is_monitor(), 'O'), (self.is_subscriber(), 'P'), (self.is_blocked(), 'b')];
+        let queued = self.switches.queued.load(Ordering::Relaxed).cast_signed() - 1;
+        let states =
+            [(self.is_monitor(), 'O'), (self.is_subscriber(), 'P'), (queued >= 0, 'x'), (self.is_blocked(), 'b')];
         flags.extend(states.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)));
         for (set, flag) in
             [(&self.switches.readonly, 'r'), (&self.switches.no_evict, 'e'), (&self.switches.no_touch, 'T')]
@@ -350,7 +354,7 @@ impl Client {
         let total = query + query_free + output + std::mem::size_of::<Self>();
         write!(
             rest,
-            " age={age} idle={idle} flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi=-1 qbuf={query} qbuf-free={query_free} \
+            " age={age} idle={idle} flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi={queued} qbuf={query} qbuf-free={query_free} \
              argv-mem=0 multi-mem=0 rbs={output} rbp=0 obl=0 oll=0 omem={output} tot-mem={total} events=r cmd={command} \
              user=default redir=-1 resp={resp} lib-name=",
         )

@@ -6,7 +6,9 @@
 //! `large_requests` limits how many large requests are in memory at once.
 //! `mailbox` holds the pushes that wait for a client; `subscriptions` and `monitors` post most of them.
 //! `functions` finds a function by its name, and `running_scripts` lists the scripts that KILL can stop.
+//! `admission` says whether a group can take a command.
 
+mod admission;
 mod clients;
 mod functions;
 mod large_requests;
@@ -22,6 +24,7 @@ mod shared;
 mod slot_intents;
 mod subscriptions;
 
+pub use admission::{argument_bytes, refusal_at, target_of};
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub use functions::{flags_of, to_stored};
 pub use large_requests::{LARGE_BYTES_MIN, Reservation};

@@ -65,7 +65,14 @@ impl Monitors {
     /// Shows a command to all monitors, unless it is an administrative one: those can carry secrets.
     pub fn feed(&self, source: Source, database: u8, args: &Args<'_>) {
         let is_shown = |row: &command::Row| !row.has(Flag::Admin) && !row.has(Flag::SkipMonitor);
-        if !self.is_in_use() || !command::table::resolve(args).is_ok_and(is_shown) {
+        if self.is_in_use() && command::table::resolve(args).is_ok_and(is_shown) {
+            self.show(source, database, args);
+        }
+    }
+
+    /// Shows any command. The commands that run scripts skip [`Self::feed`], so as to come before those that they call.
+    pub fn show(&self, source: Source, database: u8, args: &Args<'_>) {
+        if !self.is_in_use() {
             return;
         }
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);

@@ -29,6 +29,7 @@ use crate::server::stats::{Latency, LatencyEvent, Rates, SlowLog, Stats, Totals,
 
 /// Long computations at a time on a node, all clients together: each may take half a gigabyte.
 const COMPUTING_MAX: usize = 2;
+const SCRIPTS_WITHOUT_KEYS_MAX: usize = 4;
 /// Slot notifications kept for clients that read slowly. Beyond this many, such a client misses the oldest.
 const NOTIFICATIONS_KEPT: usize = 64;
 
@@ -61,6 +62,8 @@ pub struct Shared {
     pub purge_requested: AtomicBool,
     /// Permits for long computations.
     pub computing: Arc<Semaphore>,
+    /// Permits for scripts without keys. Those with keys run one at a time in each group.
+    pub scripting: Arc<Semaphore>,
     /// Pushes for the clients that asked for them; see `server/client/notifications.rs`.
     pub notifications: broadcast::Sender<Bytes>,
     pub slot_intents: SlotIntents,
@@ -101,6 +104,7 @@ impl Shared {
             computing: Arc::new(Semaphore::new(COMPUTING_MAX)),
             pubsub: Subscriptions::new(parameters.clone()),
             monitors: Monitors::new(parameters.clone()),
+            scripting: Arc::new(Semaphore::new(SCRIPTS_WITHOUT_KEYS_MAX)),
             config,
             parameters,
             config_file,
@@ -130,13 +134,13 @@ impl Shared {
         }
     }
 
-    /// A sample for LATENCY, if it took as long as `latency-monitor-threshold` asks for.
     /// Whether a command may have keys of several key slots. With more groups it may not, even where those slots lie in
     /// one group, so that success never depends on where slots happen to lie.
     pub fn has_single_group(&self) -> bool {
         self.replication.topology().groups().len() == 1
     }
 
+    /// A sample for LATENCY, if it took as long as `latency-monitor-threshold` asks for.
     pub fn note_latency(&self, event: LatencyEvent, ms: u64) {
         let threshold_ms = self.parameters.tunables().latency_monitor_threshold_ms;
         if threshold_ms > 0 && ms >= threshold_ms {

@@ -97,6 +97,15 @@ impl Stats {
         }
     }
 
+    /// Counts a command that has run, as failed if its reply is an error.
+    pub fn count_reply(&self, row: &'static Row, reply: &[u8], duration: Duration) {
+        let has_failed = reply.first() == Some(&b'-');
+        if has_failed {
+            self.count_error(reply);
+        }
+        self.count(row, if has_failed { Verdict::Failed } else { Verdict::Done }, duration);
+    }
+
     /// `reply` is an error reply with its `-` and line end.
     pub fn count_error(&self, reply: &[u8]) {
         self.errors.record(reply.get(1..).unwrap_or_default().trim_ascii_end());

@@ -8,6 +8,7 @@ mod monitoring;
 mod pubsub;
 mod scripting;
 mod server;
+mod transaction;
 
 use crate::command::spec::Family;
 
@@ -16,6 +17,7 @@ pub const FAMILY: Family = Family {
     blocks: &[
         keyspace::commands,
         connection::commands,
+        transaction::commands,
         client::commands,
         server::commands,
         monitoring::commands,

@@ -1,0 +1,240 @@
+//! Evaluating transactions and scripts: they run once, on the leader, and only their writes are logged.
+//!
+//! Their commands run on a scratch copy of the keys, at the stamp of the entry that is being formed. Each write is also
+//! appended to that entry as an ordinary op. `raft/group/evaluating.rs` makes sure that the entry is applied to exactly
+//! the data that the evaluation saw, so the ops have the same effects on every replica, and the replies are true once
+//! the entry is committed.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::clock::{Boottime, Timestamp};
+use crate::command::op::{self, EntryFacts, Op};
+use crate::command::{self, OpCode, Outline, ReadOutcome, Target, WireError};
+use crate::keyspace::{Keyspace, Listening, Lookup, Marking, NotOwned, Position, Scratch, Time};
+use crate::protocol::{Args, Protocol, Reply};
+use crate::raft::proposal::chunk::{Chunk, Item};
+use crate::raft::proposal::watches::Watches;
+use crate::slot::KeySlot;
+
+/// With so many ops or bytes, or after so long, an entry takes no further transaction or script.
+const OPS_MAX: u32 = 4096;
+const BYTES_MAX: usize = 1 << 20;
+const TIME_MAX: Duration = Duration::from_millis(10);
+
+/// The evaluation of one entry.
+#[derive(Debug)]
+pub struct Evaluation<'a> {
+    source: &'a Keyspace,
+    watches: &'a Watches,
+    scratch: &'a mut Scratch,
+    entry: EntryFacts,
+    is_abandoned: &'a AtomicBool,
+    /// The writes so far.
+    chunk: Chunk,
+    /// The number and the bytes of the ops that belong to finished requests.
+    kept: (u32, usize),
+    /// The scratch copy holds writes that will not be logged.
+    is_spoiled: bool,
+    began: Boottime,
+    _listening: Option<Listening>,
+}
+
+/// What a group lends to an evaluation.
+#[derive(Debug)]
+pub struct Lent<'a> {
+    pub source: &'a Keyspace,
+    pub watches: &'a Watches,
+    pub scratch: &'a mut Scratch,
+    /// Set when the result is no longer wanted.
+    pub is_abandoned: &'a AtomicBool,
+}
+
+impl<'a> Evaluation<'a> {
+    /// `chunk` may hold evictions, which then go ahead of all else.
+    pub(in crate::raft) fn new(lent: Lent<'a>, entry: EntryFacts, chunk: Chunk) -> Self {
+        let Lent { source, watches, scratch, is_abandoned } = lent;
+        let mut evictions = Bytes::copy_from_slice(chunk.op_bytes());
+        let mut evaluation = Self {
+            _listening: watches.is_in_use().then(|| scratch.keyspace().listen()),
+            source,
+            watches,
+            scratch,
+            entry,
+            is_abandoned,
+            kept: (chunk.op_count, chunk.ops.len()),
+            chunk,
+            is_spoiled: false,
+            began: Boottime::now(),
+        };
+        for number in 0..evaluation.chunk.op_count {
+            let op = op::decode(&mut evictions).ok().flatten().expect("the chunk holds as many ops as it counts");
+            let key = Outline::of(&op).words().next().expect("an eviction begins with its key");
+            // The eviction of a key whose slot has left does nothing.
+            if evaluation.scratch.load(source, key).is_ok() {
+                evaluation.apply(&op, number, &mut Reply::discard());
+            }
+        }
+        evaluation
+    }
+
+    /// The time at which everything in the entry happens.
+    pub fn stamp(&self) -> Timestamp {
+        self.entry.stamp
+    }
+
+    /// Whether further requests have to wait for another entry.
+    pub fn is_full(&self) -> bool {
+        self.is_spoiled
+            || self.is_abandoned()
+            || self.kept.0 >= OPS_MAX
+            || self.kept.1 >= BYTES_MAX
+            || Boottime::now().saturating_since(self.began) >= TIME_MAX
+    }
+
+    /// Whether the leadership has ended or is being handed over. A script then stops, and is evaluated anew.
+    pub fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Relaxed)
+    }
+
+    /// The bytes of the ops of the request under way.
+    pub fn logged_bytes(&self) -> usize {
+        self.chunk.ops.len() - self.kept.1
+    }
+
+    /// How much the entry's writes add to the data.
+    pub fn growth_bytes(&self) -> u64 {
+        self.scratch.growth_bytes()
+    }
+
+    /// Whether the key exists now.
+    pub fn exists(&mut self, key: &[u8], database: u8) -> Result<bool, NotOwned> {
+        self.scratch.load(self.source, key)?;
+        let time = Time::new(self.stamp(), self.stamp());
+        let exists = self
+            .scratch
+            .keyspace()
+            .read_owned(KeySlot::of_key(key), database, |bucket| matches!(bucket.peek(key, time), Lookup::Hit(_)));
+        exists.ok_or(NotOwned)
+    }
+
+    /// All keys as they are now, for a command that reads the whole keyspace.
+    pub fn whole(&mut self) -> Result<&Keyspace, NotOwned> {
+        self.scratch.load_all(self.source)?;
+        Ok(self.scratch.keyspace())
+    }
+
+    /// Runs a command with keys, and appends its reply. A blocking command does not wait.
+    pub fn run(
+        &mut self,
+        target: Target,
+        args: &Args<'_>,
+        (database, marking): (u8, Marking),
+        reply: &mut Reply,
+    ) -> Result<(), NotOwned> {
+        if target.row.check_reach.is_some() {
+            self.load_reach(target, args)?;
+        }
+        command::keys_of(target.row, args).try_for_each(|key| self.scratch.load(self.source, key))?;
+        match target.code() {
+            Some(code) => self.write(code, target, args, database, reply),
+            None => self.read(target, args, database, marking, reply),
+        }
+        Ok(())
+    }
+
+    /// FLUSHDB, or without a database FLUSHALL.
+    pub fn flush(&mut self, database: Option<u8>) -> Result<(), NotOwned> {
+        self.scratch.load_all(self.source)?;
+        let (position, keyspace) = (self.position(self.chunk.op_count), self.scratch.keyspace());
+        KeySlot::all().for_each(|key_slot| match database {
+            Some(database) => keyspace.flush_database(key_slot, database, position),
+            None => keyspace.flush(key_slot, position),
+        });
+        self.chunk.database = database.unwrap_or(0);
+        let code = if database.is_some() { OpCode::FLUSH } else { OpCode::FLUSH_ALL };
+        self.chunk.push_silent(code, KeySlot::new(0).expect("0 is a key slot"), |_| ());
+        Ok(())
+    }
+
+    /// Ends a request whose writes are to be logged.
+    pub fn keep(&mut self) {
+        self.kept = (self.chunk.op_count, self.chunk.ops.len());
+    }
+
+    /// Ends a request that is to leave nothing behind. § Its writes cannot be taken out of the scratch copy, so if it
+    /// has made any, the entry is full.
+    pub fn discard(&mut self) {
+        self.is_spoiled |= self.chunk.op_count > self.kept.0;
+        self.chunk.op_count = self.kept.0;
+        self.chunk.ops.truncate(self.kept.1);
+    }
+
+    /// The kept writes, as ops that answer nobody, and what they add to the data.
+    pub(in crate::raft) fn finish(mut self) -> (Chunk, u64) {
+        self.discard();
+        let growth_bytes = if self.is_spoiled { self.kept.1 as u64 } else { self.growth_bytes() };
+        self.scratch.clear(self.source);
+        self.chunk.items.clear();
+        self.chunk.items.resize_with(self.chunk.op_count as usize, || Item::Silent);
+        (self.chunk, growth_bytes)
+    }
+
+    /// Loads what a command such as SORT may read beside the keys that it names.
+    #[cold]
+    fn load_reach(&mut self, target: Target, args: &Args<'_>) -> Result<(), NotOwned> {
+        match command::check_reach(target.row, args) {
+            Ok(()) => self.scratch.load_key_slot(self.source, target.key_slot),
+            Err(_) => self.scratch.load_all(self.source),
+        }
+    }
+
+    fn write(&mut self, code: OpCode, target: Target, args: &Args<'_>, database: u8, reply: &mut Reply) {
+        let (start, number, stamp) = (self.chunk.ops.len(), self.chunk.op_count, self.stamp());
+        self.chunk.database = database;
+        let planned: Result<(), WireError> =
+            self.chunk.push_op(code, target.key_slot, 0, |writer| target.plan(args, stamp, writer));
+        if let Err(error) = planned {
+            return error.reply(reply);
+        }
+        let op = op::decode(&mut Bytes::copy_from_slice(&self.chunk.ops[start..]));
+        let mark = reply.len();
+        let found_nothing = self.apply(&op.ok().flatten().expect("it was just encoded"), number, reply);
+        // In RESP2 these two time out with a null array, but answer like LMOVE where they cannot wait.
+        if found_nothing && reply.protocol() == Protocol::Resp2 && matches!(target.row.name, "blmove" | "brpoplpush") {
+            reply.truncate(mark);
+            reply.null();
+        }
+    }
+
+    /// True if the op is a blocking command that has found nothing.
+    fn apply(&mut self, op: &Op, number: u32, reply: &mut Reply) -> bool {
+        let (keyspace, mut wait) = (self.scratch.keyspace(), None);
+        let _ = op::apply_or_wait(op, self.position(number), self.entry, keyspace, reply, &mut wait);
+        // § A watched transaction later in this entry must see that the key has changed. If the write is never logged,
+        // that transaction fails needlessly, which is allowed.
+        if keyspace.has_changes() {
+            let mut changes = Vec::new();
+            keyspace.take_changes(&mut changes);
+            self.watches.note(&changes);
+        }
+        wait.is_some()
+    }
+
+    fn read(&mut self, target: Target, args: &Args<'_>, database: u8, marking: Marking, reply: &mut Reply) {
+        let time = Time { marking, ..Time::new(self.stamp(), self.stamp()) };
+        match target.read(args, self.scratch.keyspace(), database, time, reply) {
+            Some(ReadOutcome::Done) => (),
+            Some(ReadOutcome::Compute(job)) => job.run(reply),
+            Some(ReadOutcome::Due) | None => unreachable!("nothing is due at the stamp, and the copy owns all slots"),
+        }
+        command::keys_of(target.row, args).for_each(|key| self.source.note_read(key, database, time));
+    }
+
+    /// The entry's index is not known yet. Its sequence number ascends as well, which is all that the copy needs.
+    fn position(&self, number: u32) -> Position {
+        Position { index: self.entry.seq, op: number }
+    }
+}

@@ -1,0 +1,124 @@
+//! What a connection has queued since MULTI, and the keys that it watches. `server/pipeline/transaction.rs` runs them.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use crate::command::{Row, TransactionError, WireError};
+use crate::protocol::{Args, OwnedArgs};
+use crate::raft::Watch;
+use crate::server::state::Client;
+use crate::slot::KeySlot;
+
+/// The most that a transaction may queue, and that a transaction or script may write.
+pub const TRANSACTION_BYTES_MAX: usize = 256 << 20;
+const WATCHED_BYTES_MAX: usize = 64 << 20;
+/// What a queued command or a watched key counts for beside its bytes, and what each word of a command does.
+const OVERHEAD_BYTES: usize = 128;
+const WORD_OVERHEAD_BYTES: usize = 8;
+
+/// A command that runs later than its request is in the read buffer.
+#[derive(Debug)]
+pub struct Queued {
+    pub row: &'static Row,
+    pub args: OwnedArgs,
+}
+
+/// An open transaction.
+#[derive(Debug)]
+pub struct Transaction {
+    commands: Vec<Queued>,
+    bytes: usize,
+    /// A command was refused, so EXEC runs nothing.
+    is_aborted: bool,
+    /// CLIENT LIST shows the number of commands.
+    client: Arc<Client>,
+}
+
+#[derive(Debug, Default)]
+pub struct Watched {
+    pub watches: Vec<Watch>,
+    /// The key slot of the first key, and whether others differ from it.
+    pub key_slot: Option<KeySlot>,
+    pub has_several_slots: bool,
+    keys: HashSet<(u8, Bytes)>,
+    bytes: usize,
+}
+
+impl Queued {
+    pub fn new(row: &'static Row, args: &Args<'_>) -> Self {
+        Self { row, args: OwnedArgs::copy(args) }
+    }
+
+    pub fn bytes_of(args: &Args<'_>) -> usize {
+        OVERHEAD_BYTES + args.iter().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>()
+    }
+}
+
+impl Transaction {
+    pub fn open(client: Arc<Client>) -> Self {
+        client.switches.queued.store(1, Ordering::Relaxed);
+        Self { commands: Vec::new(), bytes: 0, is_aborted: false, client }
+    }
+
+    pub fn queue(&mut self, row: &'static Row, args: &Args<'_>) -> Result<(), WireError> {
+        if self.is_aborted {
+            return Ok(());
+        }
+        self.bytes += Queued::bytes_of(args);
+        if self.bytes > TRANSACTION_BYTES_MAX {
+            return Err(TransactionError::TooLarge.into());
+        }
+        self.commands.push(Queued::new(row, args));
+        self.client.switches.queued.store(self.commands.len() + 1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// § To be called for every request that is refused while the transaction is open, so that the others do not run
+    /// without it.
+    pub fn abort(&mut self) {
+        (self.is_aborted, self.commands) = (true, Vec::new());
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = &'static Row> {
+        self.commands.iter().map(|command| command.row)
+    }
+
+    /// The commands to run.
+    pub fn close(mut self) -> Result<Vec<Queued>, WireError> {
+        if self.is_aborted { Err(TransactionError::Aborted.into()) } else { Ok(std::mem::take(&mut self.commands)) }
+    }
+}
+
+impl Drop for Transaction {
+    fn drop(&mut self) {
+        self.client.switches.queued.store(0, Ordering::Relaxed);
+    }
+}
+
+impl Watched {
+    /// Those of the keys that are not watched yet. An error if they are too many.
+    pub fn new_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, database: u8) -> Result<Vec<Bytes>, WireError> {
+        let (mut new, mut bytes) = (Vec::new(), self.bytes);
+        for key in keys.map(|key| (database, Bytes::copy_from_slice(key))).filter(|key| !self.keys.contains(key)) {
+            bytes += OVERHEAD_BYTES + key.1.len();
+            if bytes > WATCHED_BYTES_MAX {
+                return Err(TransactionError::TooManyWatched.into());
+            }
+            new.push(key.1);
+        }
+        Ok(new)
+    }
+
+    pub fn add(&mut self, watch: Watch, keys: Vec<Bytes>, database: u8) {
+        self.watches.push(watch);
+        for key in keys {
+            let key_slot = KeySlot::of_key(&key);
+            self.has_several_slots |= *self.key_slot.get_or_insert(key_slot) != key_slot;
+            self.bytes += OVERHEAD_BYTES + key.len();
+            self.keys.insert((database, key));
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! Running transactions and scripts on an evaluation (`raft/proposal/evaluation.rs`), away from the workers.
+//!
+//! `request` has what a connection hands over and what it gets back. `run` runs one request and its commands, `script`
+//! is the host of a Lua script, and `whole_keyspace` answers the commands that concern all keys.
+//! `server/pipeline/transaction.rs` is the connection's side.
+
+mod request;
+mod run;
+mod script;
+mod whole_keyspace;
+
+pub use request::{Answer, Caller, Piece, Request, Work};
+pub use run::{answer_all, answer_without_keys};

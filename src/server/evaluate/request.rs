@@ -1,0 +1,83 @@
+//! A transaction or a script on its way to be evaluated, and the answer that comes back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::command::{ChannelKind, NodeCommand, Row, Run};
+use crate::keyspace::Marking;
+use crate::protocol::Protocol;
+use crate::server::client::{Queued, Watched};
+use crate::server::state::{Client, Shared};
+use crate::slot::KeySlot;
+
+#[derive(Debug)]
+pub struct Request {
+    /// EXEC, or the command that runs the script.
+    pub row: &'static Row,
+    pub work: Work,
+    /// The slot of its first key, by which it is routed; `None` if it names no key.
+    pub key_slot: Option<KeySlot>,
+    pub bytes: usize,
+}
+
+#[derive(Debug)]
+pub enum Work {
+    Transaction { commands: Vec<Queued>, watched: Option<Box<Watched>> },
+    Script(Queued),
+}
+
+/// The connection that the requests come from, as it was when they came.
+#[derive(Debug, Clone)]
+pub struct Caller {
+    pub shared: Arc<Shared>,
+    pub client: Arc<Client>,
+    pub protocol: Protocol,
+    pub database: u8,
+    pub marking: Marking,
+}
+
+/// § An answer from an evaluation is true, and may be acted on, only once its entry has been committed.
+#[derive(Debug)]
+pub struct Answer {
+    pub pieces: Vec<Piece>,
+    pub took: Duration,
+}
+
+/// What the connection does with an answer, in order.
+#[derive(Debug)]
+pub enum Piece {
+    /// Sends this part of the reply.
+    Reply(BytesMut),
+    /// Runs the transaction's command with this index, which touches no keys, and sends its reply.
+    Command(usize),
+    /// Publishes what a script has published.
+    Message { kind: ChannelKind, channel: Bytes, message: Bytes },
+}
+
+impl Request {
+    pub fn commands(&self) -> &[Queued] {
+        match &self.work {
+            Work::Transaction { commands, .. } => commands,
+            Work::Script(call) => std::slice::from_ref(call),
+        }
+    }
+
+    pub fn watched(&self) -> Option<&Watched> {
+        match &self.work {
+            Work::Transaction { watched, .. } => watched.as_deref().filter(|watched| !watched.watches.is_empty()),
+            Work::Script(_) => None,
+        }
+    }
+
+    /// Whether it may change the connection or the node in a way that later requests have to see.
+    pub fn is_barrier(&self) -> bool {
+        self.commands().iter().any(|command| match command.row.run {
+            Run::Node(command) => {
+                !matches!(command, NodeCommand::Eval(_) | NodeCommand::Ping | NodeCommand::Publish(_))
+            }
+            Run::Read(_) | Run::Write { .. } | Run::Logged { .. } | Run::Container => false,
+        })
+    }
+}

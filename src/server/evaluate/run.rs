@@ -1,0 +1,220 @@
+//! Runs one transaction or script, and each command with keys that it holds.
+//!
+//! § A request is evaluated whole or not at all. Whatever interrupts it discards its writes and its messages.
+
+use std::time::Duration;
+
+use crate::clock::Boottime;
+use crate::command::{NodeCommand, Row, Run, Target, TransactionError, WireError, database_argument};
+use crate::keyspace::NotOwned;
+use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
+use crate::raft::{Evaluation, Group};
+use crate::script::{Origin, Stop};
+use crate::server::client::{Queued, TRANSACTION_BYTES_MAX, Watched};
+use crate::server::evaluate::request::{Answer, Caller, Piece, Request, Work};
+use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
+use crate::server::state::{Source, refusal_at, target_of};
+use crate::slot::KeySlot;
+
+/// With so many bytes of replies, a connection's further requests wait for its next chunk.
+const REPLIES_BYTES_MAX: usize = 1 << 20;
+
+/// The evaluation of one request.
+pub struct Running<'a, 'e> {
+    pub caller: &'a Caller,
+    /// `None` while a script without keys is tried on whichever node the client has asked.
+    pub place: Option<Place<'a, 'e>>,
+    /// SELECT changes it for the rest of the transaction or script.
+    pub database: u8,
+    pub pieces: Vec<Piece>,
+}
+
+/// Where a request with keys runs.
+pub struct Place<'a, 'e> {
+    pub group: &'a Group,
+    pub key_slot: KeySlot,
+    pub evaluation: &'a mut Evaluation<'e>,
+}
+
+/// How one command of a transaction runs.
+enum Step {
+    Keyed(Target),
+    Script,
+    Whole(NodeCommand),
+    /// Its count of keys is wrong, which is an error of this command alone.
+    Malformed(WireError),
+    /// It touches no keys, so the connection runs it.
+    AfterCommit,
+}
+
+/// Why a request has ended without a result.
+#[derive(Debug)]
+pub enum Interruption {
+    /// A script without keys has come to a command with this key slot, and is to be routed by it.
+    NeedsKeys(KeySlot),
+    /// A slot has left the group, or the leadership is ending.
+    Reroute,
+    Stopped(Stop),
+    Refused(WireError),
+}
+
+/// Answers the first requests, as many as the entry has room for. The others have not run.
+pub fn answer_all<'r>(
+    requests: impl Iterator<Item = (&'r Request, KeySlot)>,
+    caller: &Caller,
+    group: &Group,
+    evaluation: &mut Evaluation<'_>,
+) -> Vec<Answer> {
+    let (mut answers, mut reply_bytes) = (Vec::new(), 0);
+    for (request, key_slot) in requests {
+        let Ok(answer) = answer(request, caller, Some(Place { group, key_slot, evaluation })) else { break };
+        let bytes_of = |piece: &Piece| if let Piece::Reply(bytes) = piece { bytes.len() } else { 0 };
+        reply_bytes += answer.pieces.iter().map(bytes_of).sum::<usize>();
+        answers.push(answer);
+        if evaluation.is_full() || reply_bytes >= REPLIES_BYTES_MAX {
+            break;
+        }
+    }
+    answers
+}
+
+/// Answers a request that names no key, or returns the key slot that it has turned out to need.
+pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer, KeySlot> {
+    answer(request, caller, None).map_err(|needed| needed.expect("only a request with a place is routed again"))
+}
+
+fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> Result<Answer, Option<KeySlot>> {
+    let (began, mut reply) = (Boottime::now(), Reply::new(caller.protocol));
+    let mut running = Running { caller, place, database: caller.database, pieces: Vec::new() };
+    let result = match &request.work {
+        Work::Transaction { commands, .. } => running.transaction(commands, request.watched(), &mut reply),
+        Work::Script(call) => running.script(call.row, &call.args.args(), &mut reply),
+    };
+    let Running { place, mut pieces, .. } = running;
+    if let Some(Place { evaluation, .. }) = place {
+        if result.is_ok() { evaluation.keep() } else { evaluation.discard() }
+    }
+    if let Err(interruption) = result {
+        (pieces, reply) = (Vec::new(), Reply::new(caller.protocol));
+        match interruption {
+            Interruption::NeedsKeys(key_slot) => return Err(Some(key_slot)),
+            Interruption::Reroute => return Err(None),
+            Interruption::Stopped(stop) => stop.reply(&mut reply),
+            Interruption::Refused(error) => error.reply(&mut reply),
+        }
+    }
+    pieces.push(Piece::Reply(reply.take()));
+    Ok(Answer { pieces, took: Boottime::now().saturating_since(began) })
+}
+
+impl Running<'_, '_> {
+    fn transaction(
+        &mut self,
+        commands: &[Queued],
+        watched: Option<&Watched>,
+        reply: &mut Reply,
+    ) -> Result<(), Interruption> {
+        let steps: Vec<Step> = commands.iter().map(|command| self.check(command)).collect::<Result<_, _>>()?;
+        if let Some(watched) = watched
+            && !self.holds(watched)?
+        {
+            reply.null_array();
+            return Ok(());
+        }
+        reply.array(commands.len());
+        let mut sent_bytes = 0;
+        for (index, (Queued { row, args }, step)) in commands.iter().zip(steps).enumerate() {
+            let (args, mark) = (args.args(), reply.len());
+            self.caller.shared.monitors.feed(Source::Client(self.caller.client.addr), self.database, &args);
+            match step {
+                Step::Keyed(target) => self.keyed(target, &args, reply)?,
+                Step::Script => self.script(row, &args, reply)?,
+                Step::Whole(command) => self.whole(command, &args, reply)?,
+                Step::Malformed(error) => error.reply(reply),
+                Step::AfterCommit => {
+                    self.prepare_for(row, &args);
+                    sent_bytes += reply.total_len();
+                    self.pieces.extend([Piece::Reply(reply.take()), Piece::Command(index)]);
+                    continue;
+                }
+            }
+            if sent_bytes + reply.total_len() > REPLY_BYTES_MAX {
+                return Err(Interruption::Refused(TransactionError::AbortedBy(WireError::ReplyTooLarge.into()).into()));
+            }
+            // Its time counts for EXEC.
+            self.caller.shared.stats.count_reply(row, &reply.buffer()[mark..], Duration::ZERO);
+        }
+        Ok(())
+    }
+
+    /// § All commands of a transaction are checked before the first one runs.
+    fn check(&self, Queued { row, args }: &Queued) -> Result<Step, Interruption> {
+        let (args, shared) = (args.args(), &self.caller.shared);
+        let abort = |error: WireError| Interruption::Refused(TransactionError::AbortedBy(error.into()).into());
+        let is_script = match row.run {
+            Run::Node(command) if is_whole_keyspace(command) => {
+                return self.check_whole(row).map(|()| Step::Whole(command)).map_err(abort);
+            }
+            Run::Node(NodeCommand::Eval(_)) => true,
+            Run::Node(_) | Run::Container => return Ok(Step::AfterCommit),
+            Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => false,
+        };
+        let target = match target_of(row, &args, shared) {
+            Ok(target) => target,
+            Err(WireError::CrossSlot) => return Err(Interruption::Refused(WireError::CrossSlot)),
+            Err(_) if is_script => return Ok(Step::Script),
+            Err(error) => return Ok(Step::Malformed(error)),
+        };
+        self.check_slot(target).map_err(Interruption::Refused)?;
+        let group = self.place.as_ref().ok_or(Interruption::NeedsKeys(target.key_slot))?.group;
+        match refusal_at(group, target, &args, shared) {
+            Some(error) => Err(abort(error)),
+            None => Ok(if is_script { Step::Script } else { Step::Keyed(target) }),
+        }
+    }
+
+    /// With several groups, all keys of a request must have one key slot.
+    pub fn check_slot(&self, target: Target) -> Result<(), WireError> {
+        let is_own = !target.is_joint && self.place.as_ref().is_none_or(|place| place.key_slot == target.key_slot);
+        if is_own || self.caller.shared.has_single_group() { Ok(()) } else { Err(WireError::CrossSlot) }
+    }
+
+    fn holds(&mut self, watched: &Watched) -> Result<bool, Interruption> {
+        let Place { group, key_slot, evaluation } = self.place.as_mut().expect("a watched key routes the transaction");
+        let is_own = !watched.has_several_slots && watched.key_slot == Some(*key_slot);
+        if !is_own && !self.caller.shared.has_single_group() {
+            return Err(Interruption::Refused(WireError::CrossSlot));
+        }
+        for watch in &watched.watches {
+            if !watch.holds(group, evaluation)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// A command that the connection runs after the commit may matter to the commands behind it already.
+    fn prepare_for(&mut self, row: &Row, args: &Args<'_>) {
+        match row.name {
+            "select" => self.database = database_argument(&args[1]).unwrap_or(self.database),
+            "script|load" => drop(self.caller.shared.scripts.load(&args[2], Origin::ScriptLoad)),
+            _ => (),
+        }
+    }
+
+    /// Runs a command with keys that has passed its checks.
+    pub fn keyed(&mut self, target: Target, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
+        let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(target.key_slot))?;
+        let bytes = if target.code().is_some() { Queued::bytes_of(args) } else { 0 };
+        if bytes > 0 && evaluation.logged_bytes() + bytes > TRANSACTION_BYTES_MAX {
+            return Err(Interruption::Refused(TransactionError::TooLarge.into()));
+        }
+        Ok(evaluation.run(target, args, (self.database, self.caller.marking), reply)?)
+    }
+}
+
+impl From<NotOwned> for Interruption {
+    fn from(NotOwned: NotOwned) -> Self {
+        Self::Reroute
+    }
+}

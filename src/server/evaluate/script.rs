@@ -1,0 +1,261 @@
+//! Starts a script or function, and runs the commands that it calls.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+
+use crate::clock::Boottime;
+use crate::command::{
+    self, ChannelKind, EvalError, Flag, NodeCommand, Row, Run, ScriptSource, Target, WireError, table,
+};
+use crate::protocol::{Args, Reply};
+use crate::script::{Flags, Host, Limits, Origin, Permission, Program, Stop};
+use crate::server::client::Session;
+use crate::server::commands::{self, CommandContext};
+use crate::server::evaluate::request::Piece;
+use crate::server::evaluate::run::{Interruption, Running};
+use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
+use crate::server::pubsub;
+use crate::server::state::{RunningScript, Source, refusal_at, target_of};
+use crate::server::stats::Verdict;
+
+/// What a message that waits for the commit counts for beside its bytes.
+const MESSAGE_OVERHEAD_BYTES: u64 = 128;
+
+/// One run of a script.
+struct ScriptHost<'r, 'a, 'e> {
+    running: &'r mut Running<'a, 'e>,
+    registered: RunningScript,
+    deadline: Boottime,
+    is_read_only: bool,
+    /// Commands are not refused for lack of memory. As in Redis, that holds from the script's first write on.
+    ignores_oom: bool,
+    /// What the script's writes and messages may take, beside the memory of Lua itself.
+    bytes_max: u64,
+    growth_before: u64,
+    message_bytes: u64,
+    /// The reason behind `Stop::Abandoned`.
+    interruption: Option<Interruption>,
+}
+
+/// Why a script's command has not run.
+enum NotRun {
+    /// The script gets the error.
+    Refused(WireError),
+    Interrupted(Interruption),
+}
+
+impl Running<'_, '_> {
+    /// Runs EVAL, FCALL or one of their kin, and appends its reply.
+    pub fn script(&mut self, row: &'static Row, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
+        self.caller.shared.monitors.show(Source::Client(self.caller.client.addr), self.database, args);
+        let Some(program) = self.program(row, args, reply) else { return Ok(()) };
+        let (shared, flags, database) = (&self.caller.shared, program.flags(), self.database);
+        if let Some(error) = self.refusal_of(row, flags) {
+            error.reply(reply);
+            return Ok(());
+        }
+        let (time_limit_ms, memory_bytes) = {
+            let tunables = shared.parameters.tunables();
+            (tunables.script_time_limit_ms, tunables.script_memory_limit)
+        };
+        let keys: Vec<&[u8]> = command::keys_of(row, args).collect();
+        let arguments: Vec<&[u8]> = args.iter().skip(3 + keys.len()).collect();
+        let mut host = ScriptHost {
+            registered: shared.running_scripts.begin(&program, args),
+            deadline: Boottime::now().saturating_add(Duration::from_millis(time_limit_ms)),
+            is_read_only: flags.no_writes || row.has(Flag::Readonly),
+            ignores_oom: flags.is_declared,
+            bytes_max: memory_bytes as u64,
+            growth_before: self.growth_bytes(),
+            message_bytes: 0,
+            interruption: None,
+            running: self,
+        };
+        let result = shared.scripts.run(&program, &keys, &arguments, Limits { memory_bytes }, &mut host, reply);
+        let interruption = host.interruption.take();
+        drop(host);
+        self.database = database;
+        result.map_err(|stop| interruption.unwrap_or(Interruption::Stopped(stop)))
+    }
+
+    /// Finds or compiles what the request names, or appends an error.
+    fn program(&self, row: &Row, args: &Args<'_>, reply: &mut Reply) -> Option<Program> {
+        let Run::Node(NodeCommand::Eval(source)) = row.run else { unreachable!("only these commands run scripts") };
+        let shared = &self.caller.shared;
+        let found = match (command::key_slot_of(row, args), source) {
+            (Err(error), _) if error != WireError::CrossSlot => Err(error),
+            (_, ScriptSource::Text) => {
+                let loaded = shared.scripts.load(&args[1], Origin::Eval);
+                return loaded.map(Program::Script).map_err(|error| error.reply(reply)).ok();
+            }
+            (_, ScriptSource::Sha) => {
+                shared.scripts.get(&args[1]).map(Program::Script).ok_or(EvalError::NoScript.into())
+            }
+            (_, ScriptSource::Function) => shared.function(&args[1]).ok_or(EvalError::NoFunction.into()),
+        };
+        found.map_err(|error| error.reply(reply)).ok()
+    }
+
+    /// A script that declares its flags is checked before it starts, and any other at each of its commands.
+    fn refusal_of(&self, row: &Row, flags: Flags) -> Option<WireError> {
+        let may_write = flags.is_declared && !flags.no_writes;
+        let lacks_memory = || self.place.as_ref().is_some_and(|place| place.group.lacks_memory(|| Some(0)));
+        if flags.no_cluster && !self.caller.shared.has_single_group() {
+            Some(EvalError::NoCluster.into())
+        } else if may_write && row.has(Flag::Readonly) {
+            Some(EvalError::NotReadOnly.into())
+        } else if may_write && !flags.allow_oom && lacks_memory() {
+            Some(EvalError::OutOfMemory.into())
+        } else {
+            None
+        }
+    }
+
+    fn growth_bytes(&self) -> u64 {
+        self.place.as_ref().map_or(0, |place| place.evaluation.growth_bytes())
+    }
+}
+
+impl Host for ScriptHost<'_, '_, '_> {
+    fn call(&mut self, args: &Args<'_>, reply: &mut Reply) -> Result<(), Stop> {
+        let (mark, row) = (reply.len(), table::resolve(args));
+        self.running.caller.shared.monitors.feed(Source::Lua, self.running.database, args);
+        let result = match &row {
+            Ok(row) => self.run(row, args, reply),
+            Err(WireError::WrongArity(_)) => Err(EvalError::WrongArity.into()),
+            Err(_) => Err(EvalError::UnknownCommand.into()),
+        };
+        let stats = &self.running.caller.shared.stats;
+        match result {
+            Ok(()) => row.into_iter().for_each(|row| stats.count_reply(row, &reply.buffer()[mark..], Duration::ZERO)),
+            Err(NotRun::Refused(error)) => {
+                error.reply(reply);
+                stats.count_error(&reply.buffer()[mark..]);
+                row.into_iter().for_each(|row| stats.count(row, Verdict::Rejected, Duration::ZERO));
+            }
+            Err(NotRun::Interrupted(interruption)) => return Err(self.interrupt(interruption)),
+        }
+        let written_bytes = self.running.growth_bytes().saturating_sub(self.growth_before);
+        if written_bytes + self.message_bytes > self.bytes_max { Err(Stop::MemoryLimit) } else { self.poll() }
+    }
+
+    fn permission(&mut self, args: &Args<'_>) -> Permission {
+        if table::lookup(&args[0]).is_some() { Permission::Granted } else { Permission::UnknownCommand }
+    }
+
+    fn poll(&mut self) -> Result<(), Stop> {
+        if self.running.place.as_ref().is_some_and(|place| place.evaluation.is_abandoned()) {
+            Err(self.interrupt(Interruption::Reroute))
+        } else if self.registered.is_killed() {
+            Err(Stop::Killed)
+        } else if Boottime::now() >= self.deadline {
+            Err(Stop::TimeLimit)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl ScriptHost<'_, '_, '_> {
+    fn interrupt(&mut self, interruption: Interruption) -> Stop {
+        self.interruption = Some(interruption);
+        Stop::Abandoned
+    }
+
+    fn run(&mut self, row: &'static Row, args: &Args<'_>, reply: &mut Reply) -> Result<(), NotRun> {
+        if row.has(Flag::Noscript) {
+            return Err(EvalError::NotAllowed.into());
+        }
+        if self.is_read_only && (row.has(Flag::Write) || matches!(row.run, Run::Node(NodeCommand::Publish(_)))) {
+            return Err(EvalError::ReadOnly.into());
+        }
+        match row.run {
+            Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => {
+                let target = self.target_of(row, args)?;
+                self.running.keyed(target, args, reply)?;
+            }
+            Run::Node(command) if is_whole_keyspace(command) => {
+                self.running.check_whole(row)?;
+                self.running.whole(command, args, reply)?;
+            }
+            Run::Node(command) => self.run_on_node(row, command, args, reply)?,
+            Run::Container => return Err(EvalError::WrongArity.into()),
+        }
+        self.ignores_oom |= row.has(Flag::Write);
+        Ok(())
+    }
+
+    fn target_of(&self, row: &'static Row, args: &Args<'_>) -> Result<Target, WireError> {
+        let shared = &self.running.caller.shared;
+        let target = target_of(row, args, shared).and_then(|target| self.running.check_slot(target).map(|()| target));
+        let target =
+            target.map_err(|error| if error == WireError::CrossSlot { EvalError::CrossSlot.into() } else { error })?;
+        match self.running.place.as_ref().and_then(|place| refusal_at(place.group, target, args, shared)) {
+            Some(WireError::OutOfMemory) if self.ignores_oom => Ok(target),
+            Some(error) => Err(error),
+            None => Ok(target),
+        }
+    }
+
+    /// § The message goes out only after the script's writes have been committed, and not at all if it is stopped.
+    fn publish_later(&mut self, kind: ChannelKind, args: &Args<'_>, reply: &mut Reply) -> Result<(), NotRun> {
+        let (channel, message) = (&args[1], &args[2]);
+        pubsub::check_message(channel, message)?;
+        if kind == ChannelKind::Shard {
+            let key_slot = self.target_of(table::resolve(args)?, args)?.key_slot;
+            self.running.place.as_ref().ok_or(Interruption::NeedsKeys(key_slot))?;
+        }
+        reply.integer(self.running.caller.shared.pubsub.receiver_count(kind, channel) as i64);
+        self.message_bytes += MESSAGE_OVERHEAD_BYTES + args.span() as u64;
+        let (channel, message) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message));
+        self.running.pieces.push(Piece::Message { kind, channel, message });
+        Ok(())
+    }
+
+    /// Runs a command that touches no keys, on a session of its own. One that would have to wait is refused.
+    fn run_on_node(
+        &mut self,
+        row: &Row,
+        command: NodeCommand,
+        args: &Args<'_>,
+        reply: &mut Reply,
+    ) -> Result<(), NotRun> {
+        let caller = self.running.caller;
+        match command {
+            NodeCommand::Select => {
+                self.running.database = command::database_argument(&args[1])?;
+                reply.ok();
+            }
+            NodeCommand::Publish(kind) => self.publish_later(kind, args, reply)?,
+            // The script's writes are not replicated yet.
+            NodeCommand::Wait => reply.integer(0),
+            // A script may be evaluated twice or be discarded, so it must not change the cluster.
+            _ if row.has(Flag::Admin) => return Err(EvalError::NotAllowed.into()),
+            _ => {
+                let mut session = Session::new(caller.client.clone(), false);
+                (session.protocol, session.database) = (reply.protocol(), self.running.database);
+                let (mark, mut context) =
+                    (reply.len(), CommandContext { shared: &caller.shared, session: &mut session, reply });
+                if commands::run_alone(command, args, &mut context).now_or_never().is_none() {
+                    reply.truncate(mark);
+                    return Err(EvalError::NotAllowed.into());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<E: Into<WireError>> From<E> for NotRun {
+    fn from(error: E) -> Self {
+        Self::Refused(error.into())
+    }
+}
+
+impl From<Interruption> for NotRun {
+    fn from(interruption: Interruption) -> Self {
+        Self::Interrupted(interruption)
+    }
+}

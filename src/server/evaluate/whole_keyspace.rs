@@ -1,0 +1,49 @@
+//! KEYS, SCAN, RANDOMKEY, DBSIZE and the flushes inside a transaction or script, where they see its earlier writes.
+
+use crate::command::{Flag, NodeCommand, Row, TransactionError, WireError};
+use crate::keyspace::Time;
+use crate::protocol::{Args, Reply};
+use crate::random;
+use crate::server::commands::{is_flush_mode, keys_at, scan_at};
+use crate::server::evaluate::run::{Interruption, Place, Running};
+use crate::slot::KeySlot;
+
+pub fn is_whole_keyspace(command: NodeCommand) -> bool {
+    use NodeCommand::{Dbsize, Flushall, Flushdb, Keys, Randomkey, Scan};
+    matches!(command, Keys | Scan | Randomkey | Dbsize | Flushall | Flushdb)
+}
+
+impl Running<'_, '_> {
+    /// § An entry belongs to one group. With several, these commands would silently miss the keys of the others.
+    pub fn check_whole(&self, row: &'static Row) -> Result<(), WireError> {
+        if !self.caller.shared.has_single_group() {
+            return Err(TransactionError::NeedsSingleGroup(row.name).into());
+        }
+        let is_full = row.has(Flag::Write) && self.place.as_ref().is_some_and(|place| place.group.refuses_writes());
+        if is_full { Err(WireError::DiskFull) } else { Ok(()) }
+    }
+
+    pub fn whole(&mut self, command: NodeCommand, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
+        let any_key_slot = KeySlot::new(0).expect("0 is a key slot");
+        let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(any_key_slot))?;
+        let (database, stamp) = (self.database, evaluation.stamp());
+        if command == NodeCommand::Keys {
+            keys_at(evaluation.whole()?, (database, stamp), args, reply);
+        } else if command == NodeCommand::Scan {
+            scan_at(evaluation.whole()?, (database, stamp), args, reply);
+        } else if command == NodeCommand::Dbsize {
+            reply.integer(evaluation.whole()?.key_counts(database).keys.cast_signed());
+        } else if command == NodeCommand::Randomkey {
+            match evaluation.whole()?.random_key_of(database, random::draw_u64(), Time::new(stamp, stamp)) {
+                Some(key) => reply.bulk(&key),
+                None => reply.null(),
+            }
+        } else if is_flush_mode(&args.behind(1)) {
+            evaluation.flush((command == NodeCommand::Flushdb).then_some(database))?;
+            reply.ok();
+        } else {
+            WireError::Syntax.reply(reply);
+        }
+        Ok(())
+    }
+}

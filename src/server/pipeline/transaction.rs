@@ -1,0 +1,337 @@
+//! A connection's transactions and scripts: queueing, routing, and sending their answers. `server/evaluate/` runs them.
+//!
+//! Consecutive transactions and scripts of a pipeline are proposed together. They stand between two request batches, so
+//! everything before them is complete when they run.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::clock::Boottime;
+use crate::command::{self, Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
+use crate::protocol::{Args, OwnedArgs, Reply};
+use crate::raft::{CHUNK_BYTES_MAX, ChunkOutcome, Group, Route};
+use crate::server::client::{Flow, Queued, ReplyMode, Transaction};
+use crate::server::commands::{self, CommandContext};
+use crate::server::evaluate::{Answer, Caller, Piece, Request, Work, answer_all, answer_without_keys};
+use crate::server::pipeline::completion::compute;
+use crate::server::pipeline::dispatch::{Dispatch, dispatch};
+use crate::server::pipeline::request_batch::{STEP_COUNT_MAX, marking};
+use crate::server::pipeline::request_pipeline::Turn;
+use crate::server::pubsub;
+use crate::server::state::{Routed, moved, refusal_at, target_of, wait_for_route};
+use crate::slot::KeySlot;
+
+/// The pause before a request is routed again, unless the routes change earlier.
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
+
+/// A transaction or script that waits for its answer.
+struct Waiting {
+    /// The replies to the requests in front of it, such as MULTI's.
+    before: BytesMut,
+    /// Its index in the pipeline.
+    index: usize,
+    request: Arc<Request>,
+    /// A script without keys gets one at its first command with keys.
+    key_slot: Option<KeySlot>,
+}
+
+/// What has become of the first waiting requests.
+enum Outcome {
+    Answered(Vec<Answer>),
+    Failed(WireError),
+    Again,
+    /// § The connection is closed without a reply.
+    Unknown,
+}
+
+impl Turn<'_, '_> {
+    /// Answers the requests from `first` on, as long as they are scripts or belong to transactions. Returns how many.
+    pub(super) async fn run_transactions(&mut self, first: usize, row: &'static Row) -> io::Result<(usize, Flow)> {
+        // CLIENT REPLY applies to each request.
+        let count_max = if self.session.reply_mode == ReplyMode::On { STEP_COUNT_MAX } else { 1 };
+        let end = self.requests.len().min(first + count_max);
+        let (mut waiting, mut replies, mut bytes) = (VecDeque::new(), Reply::new(self.session.protocol), 0);
+        let (mut next, mut row) = (first, Some(row));
+        while let Some(current) = row.take() {
+            let (index, mut is_last) = (next, next + 1 == end);
+            next += 1;
+            if let Some(request) = self.admit(index, current, &mut replies) {
+                bytes += request.bytes;
+                is_last |= request.is_barrier() || bytes >= CHUNK_BYTES_MAX;
+                let key_slot = request.key_slot;
+                waiting.push_back(Waiting { before: replies.take(), index, request: Arc::new(request), key_slot });
+            }
+            let following = || {
+                dispatch(&self.requests.get(next, self.bytes), self.shared, self.session, self.shared.pause.paused())
+            };
+            if !is_last && let Dispatch::Transactional(following) = following() {
+                row = Some(following);
+            }
+        }
+        let (mark, was_muted) = (self.output.reply.len(), self.session.reply_mode != ReplyMode::On);
+        let flow = self.answer_waiting(waiting).await?;
+        if flow == Flow::Continue {
+            self.output.reply.append_raw(replies.buffer());
+        }
+        if was_muted {
+            self.mute(mark);
+        }
+        Ok((next - first, flow))
+    }
+
+    /// Answers the request at once, or returns the transaction or script that it starts.
+    fn admit(&mut self, index: usize, row: &'static Row, reply: &mut Reply) -> Option<Request> {
+        let (args, mark) = (self.requests.get(index, self.bytes), reply.len());
+        let is_open = self.session.transaction.is_some();
+        let result = match row.run {
+            Run::Node(NodeCommand::Transaction(command)) => self.open_or_close(command, row, reply),
+            Run::Node(NodeCommand::Watch) => Err(TransactionError::WatchInside.into()),
+            _ if is_open => match self.queue(row, &args) {
+                Ok(()) => {
+                    reply.simple("QUEUED");
+                    return None;
+                }
+                Err(error) => {
+                    self.session.abort_transaction();
+                    Err(error)
+                }
+            },
+            _ => self.script_request(row, &args).map(Some),
+        };
+        self.session.client.mark_active(Boottime::now(), self.shared.stats.number(row));
+        match result {
+            Ok(Some(request)) => return Some(request),
+            Ok(None) => self.show_to_monitors(index),
+            Err(error) => error.reply(reply),
+        }
+        self.shared.stats.count_reply(row, &reply.buffer()[mark..], Duration::ZERO);
+        None
+    }
+
+    fn open_or_close(
+        &mut self,
+        command: TransactionCommand,
+        row: &'static Row,
+        reply: &mut Reply,
+    ) -> Result<Option<Request>, WireError> {
+        let session = &mut *self.session;
+        match command {
+            TransactionCommand::Multi if session.transaction.is_some() => return Err(TransactionError::Nested.into()),
+            TransactionCommand::Multi => session.transaction = Some(Transaction::open(session.client.clone())),
+            TransactionCommand::Discard => {
+                session.transaction.take().ok_or(TransactionError::NotOpen("DISCARD"))?;
+                session.watched = None;
+            }
+            TransactionCommand::Exec => {
+                let transaction = session.transaction.take().ok_or(TransactionError::NotOpen("EXEC"))?;
+                let (watched, commands) = (session.watched.take(), transaction.close()?);
+                let mut keys = commands.iter().filter_map(|Queued { row, args }| first_key_slot(row, &args.args()));
+                let key_slot = keys.next().or(watched.as_ref().and_then(|watched| watched.key_slot));
+                let bytes = commands.iter().map(|command| Queued::bytes_of(&command.args.args())).sum();
+                return Ok(Some(Request { row, work: Work::Transaction { commands, watched }, key_slot, bytes }));
+            }
+        }
+        reply.ok();
+        Ok(None)
+    }
+
+    /// As in Redis, a command that cannot run on this node is refused when it is queued.
+    fn queue(&mut self, row: &'static Row, args: &Args<'_>) -> Result<(), WireError> {
+        if row.has(Flag::NoMulti) {
+            return Err(TransactionError::NotAllowed.into());
+        }
+        match target_of(row, args, self.shared) {
+            Ok(target) => match self.shared.replication.route(target.key_slot) {
+                Route::Local(group) => refusal_at(&group, target, args, self.shared).map_or(Ok(()), Err)?,
+                Route::Moved(address) => return Err(moved(target.key_slot, &address)),
+                Route::Down => return Err(WireError::ClusterDown),
+                // EXEC waits for a leader.
+                Route::Park => (),
+            },
+            Err(WireError::CrossSlot) => return Err(WireError::CrossSlot),
+            // It has no keys, or it will answer with its own error.
+            Err(_) => (),
+        }
+        self.session.transaction.as_mut().expect("the caller has checked").queue(row, args)
+    }
+
+    fn script_request(&self, row: &'static Row, args: &Args<'_>) -> Result<Request, WireError> {
+        let key_slot = match command::key_slot_of(row, args) {
+            Ok(key_slot) => key_slot,
+            Err(_) => Some(target_of(row, args, self.shared)?.key_slot),
+        };
+        let bytes = Queued::bytes_of(args);
+        if bytes > command::op::ARGUMENT_BYTES_MAX {
+            return Err(WireError::CommandTooLarge);
+        }
+        Ok(Request { row, work: Work::Script(Queued::new(row, args)), key_slot, bytes })
+    }
+
+    async fn answer_waiting(&mut self, mut waiting: VecDeque<Waiting>) -> io::Result<Flow> {
+        let mut give_up = None;
+        while !waiting.is_empty() {
+            let mut changes = self.shared.replication.changes();
+            let answers = match self.evaluate(&mut waiting, &mut give_up).await {
+                Outcome::Answered(answers) => answers,
+                Outcome::Failed(error) => vec![self.answer_with(|reply| error.reply(reply))],
+                Outcome::Again => {
+                    let _ = tokio::time::timeout(RETRY_PAUSE, changes.changed()).await;
+                    continue;
+                }
+                Outcome::Unknown => {
+                    self.shared.stats.node.unknown_outcomes.increment(1);
+                    return Ok(Flow::Close);
+                }
+            };
+            for (answered, answer) in waiting.drain(..answers.len()).zip(answers) {
+                if self.deliver(answered, answer).await == Flow::Close {
+                    return Ok(Flow::Close);
+                }
+            }
+            if !waiting.is_empty() {
+                self.output.take_pushes(&self.session.client.mailbox);
+                self.output.make_room(self.shared.parameters.tunables().client_output_limit).await?;
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// Routes the first request, and has it evaluated together with those behind it that go to the same group.
+    async fn evaluate(&mut self, waiting: &mut VecDeque<Waiting>, give_up: &mut Option<Instant>) -> Outcome {
+        let (caller, first) = (self.caller(), &mut waiting[0]);
+        let request = first.request.clone();
+        let Some(key_slot) = first.key_slot else {
+            let answered = compute(&self.shared.scripting, move || answer_without_keys(&request, &caller));
+            return match answered.await {
+                Ok(Ok(answer)) => Outcome::Answered(vec![answer]),
+                Ok(Err(key_slot)) => {
+                    first.key_slot = Some(key_slot);
+                    Outcome::Answered(Vec::new())
+                }
+                Err(_) => Outcome::Unknown,
+            };
+        };
+        let until = *give_up.get_or_insert_with(|| Instant::now() + self.shared.config.park_time_max());
+        let group = match wait_for_route(key_slot, request.bytes, self.shared, until).await {
+            Routed::Local(group) if Instant::now() < until => group,
+            Routed::Local(_) | Routed::Down => return Outcome::Failed(WireError::ClusterDown),
+            // The watched keys may have changed at their new leader. The client tries again, and is redirected then.
+            Routed::Elsewhere(_) if request.watched().is_some() => {
+                return Outcome::Answered(vec![self.answer_with(Reply::null_array)]);
+            }
+            Routed::Elsewhere(error) => return Outcome::Failed(error),
+        };
+        let goes_along = |other: &Waiting| {
+            let is_here = |key_slot: &KeySlot| matches!(self.shared.replication.route(*key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, &group));
+            Some((other.request.clone(), other.key_slot.filter(is_here)?))
+        };
+        let requests = [(request, key_slot)].into_iter().chain(waiting.iter().skip(1).map_while(goes_along)).collect();
+        let outcome = self.propose(&group, requests, caller).await;
+        if matches!(outcome, Outcome::Answered(_)) {
+            *give_up = None;
+        }
+        outcome
+    }
+
+    async fn propose(&mut self, group: &Arc<Group>, requests: Vec<(Arc<Request>, KeySlot)>, caller: Caller) -> Outcome {
+        self.shared.replication.slot_requests().note(requests[0].1.slot(), requests.len());
+        let bytes = requests.iter().map(|(request, _)| request.bytes).sum();
+        // Weak, because a chunk that waits in the group's queue must not keep the group alive.
+        let ((sender, mut answers), weak_group) = (oneshot::channel(), Arc::downgrade(group));
+        let chunk = group.new_chunk(caller.protocol).evaluated_by(bytes, move |evaluation| {
+            let Some(group) = weak_group.upgrade() else { return };
+            let requests = requests.iter().map(|(request, key_slot)| (&**request, *key_slot));
+            let _ = sender.send(answer_all(requests, &caller, &group, evaluation));
+        });
+        let mut chunk = match chunk {
+            Ok(chunk) => chunk,
+            Err(error) => {
+                let deadline = Instant::now() + self.shared.config.park_time_max();
+                self.shared.replication.wait_for_level_rise(deadline).await;
+                let has_risen = group.new_chunk(self.session.protocol).evaluated_by(0, |_| ()).is_ok();
+                return if has_risen { Outcome::Again } else { Outcome::Failed(error) };
+            }
+        };
+        chunk.follows = self.session.answered_by(group.id());
+        match group.submit(chunk).await {
+            ChunkOutcome::Replied { entry, .. } => {
+                self.session.note_answer(group.id(), entry);
+                answers.try_recv().ok().filter(|answers| !answers.is_empty()).map_or(Outcome::Again, Outcome::Answered)
+            }
+            ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Outcome::Again,
+            ChunkOutcome::Unknown => Outcome::Unknown,
+        }
+    }
+
+    /// Sends an answer that is known to be true, and does what had to wait for that.
+    async fn deliver(&mut self, Waiting { before, index, request, .. }: Waiting, answer: Answer) -> Flow {
+        self.output.reply.append_raw(&before);
+        let mark = self.output.reply.len();
+        for piece in answer.pieces {
+            match piece {
+                Piece::Reply(bytes) => self.output.reply.append_raw(&bytes),
+                // The script has had its reply, so a message that cannot be delivered is dropped.
+                Piece::Message { kind, channel, message } => {
+                    drop(pubsub::publish(self.shared, kind, &channel, &message))
+                }
+                Piece::Command(number) => {
+                    if self.run_queued(&request.commands()[number]).await == Flow::Close {
+                        return Flow::Close;
+                    }
+                }
+            }
+        }
+        self.shared.stats.count_reply(
+            request.row,
+            self.output.reply.buffer().get(mark..).unwrap_or_default(),
+            answer.took,
+        );
+        self.show_to_monitors(index);
+        self.note_slow(
+            i64::try_from(answer.took.as_micros()).unwrap_or(i64::MAX),
+            std::iter::once((index, request.row)),
+        );
+        Flow::Continue
+    }
+
+    /// Runs a transaction's command that touches no keys.
+    async fn run_queued(&mut self, Queued { row, args }: &Queued) -> Flow {
+        let Run::Node(command) = row.run else { unreachable!("commands with keys are evaluated") };
+        // Nothing waits inside a transaction.
+        let brief =
+            (command == NodeCommand::Wait).then(|| OwnedArgs::from_words(&[&b"wait"[..], &args.args()[1], b"1"]));
+        let (args, mark) = (brief.as_ref().unwrap_or(args).args(), self.output.reply.len());
+        let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
+        let flow = Box::pin(commands::run_alone(command, &args, &mut context)).await;
+        self.shared.stats.count_reply(row, self.output.reply.buffer().get(mark..).unwrap_or_default(), Duration::ZERO);
+        flow
+    }
+
+    fn caller(&self) -> Caller {
+        Caller {
+            shared: self.shared.clone(),
+            client: self.session.client.clone(),
+            protocol: self.session.protocol,
+            database: self.session.database,
+            marking: marking(self.shared, self.session),
+        }
+    }
+
+    fn answer_with(&self, write: impl FnOnce(&mut Reply)) -> Answer {
+        let mut reply = Reply::new(self.session.protocol);
+        write(&mut reply);
+        Answer { pieces: vec![Piece::Reply(reply.take())], took: Duration::ZERO }
+    }
+}
+
+/// The slot by which a queued command routes its transaction.
+fn first_key_slot(row: &Row, args: &Args<'_>) -> Option<KeySlot> {
+    let has_keys = !matches!(row.run, Run::Node(command) if !matches!(command, NodeCommand::Eval(_)));
+    command::keys_of(row, args).next().filter(|_| has_keys).map(KeySlot::of_key)
+}

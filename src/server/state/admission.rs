@@ -1,0 +1,55 @@
+//! Where a command's keys lie, and whether their group can take the command now. Hot path.
+
+use crate::command::{self, Row, Target, WireError};
+use crate::protocol::Args;
+use crate::raft::Group;
+use crate::server::state::shared::Shared;
+use crate::slot::KeySlot;
+
+/// Errors: no keys, keys of several slots in a cluster of several groups, or a malformed count of keys.
+#[inline]
+pub fn target_of(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Result<Target, WireError> {
+    let refusal = match (command::key_slot_of(row, args), command::check_reach(row, args)) {
+        (Ok(Some(key_slot)), Ok(())) => return Ok(Target { row, key_slot, is_joint: false }),
+        // Every row that reads or writes names a key; `resolve` has counted the words.
+        (Ok(None), Ok(())) => return Err(WireError::WrongArity(row.name)),
+        (Err(error @ WireError::CrossSlot), _) | (Ok(_), Err(error)) => error,
+        (Err(error), _) => return Err(error),
+    };
+    if !shared.has_single_group() {
+        return Err(refusal);
+    }
+    let key_slots = command::key_slots_of(row, args)?;
+    // A redirect names the slot of the first key, which is the one that the client routed by.
+    let key_slot = command::keys_of(row, args).next().map_or(key_slots[0], KeySlot::of_key);
+    Ok(Target { row, key_slot, is_joint: true })
+}
+
+fn is_write(row: &Row) -> bool {
+    row.run.plan().is_some()
+}
+
+#[inline]
+pub fn argument_bytes(args: &Args<'_>) -> usize {
+    args.iter().map(<[u8]>::len).sum()
+}
+
+/// Why the group that a request is routed to cannot take it now. § This is decided before anything is proposed, so a
+/// refused write certainly does not happen.
+#[inline]
+pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Shared) -> Option<WireError> {
+    if target.is_joint && !shared.has_single_group() {
+        Some(WireError::CrossSlot)
+    } else if finds_no_space(target.row, args, group, shared) {
+        Some(WireError::DiskFull)
+    } else if is_write(target.row) && group.lacks_memory(|| command::needed_bytes(target.row, args)) {
+        Some(WireError::OutOfMemory)
+    } else {
+        None
+    }
+}
+
+/// A write that could not be logged.
+fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, shared: &Shared) -> bool {
+    is_write(row) && (group.refuses_writes() || !shared.replication.space().fits(argument_bytes(args) as u64))
+}

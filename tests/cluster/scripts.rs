@@ -1,0 +1,127 @@
+//! Scripts on real nodes: what they leave behind, where they run, and what stops them.
+
+use std::time::Duration;
+
+use super::harness::{Cluster, Connection, Node, encode, eventually};
+use super::transactions::say;
+
+const ENDLESS: &str = "redis.call('set', KEYS[1], 'changed') while true do pcall(function() while true do end end) end";
+
+fn eval(connection: &mut Connection, script: &str, keys: &[&str]) -> String {
+    let count = keys.len().to_string();
+    connection.call(&[&["EVAL", script, &count], keys].concat()).expect("answers").text()
+}
+
+/// Starts [`ENDLESS`] on `k`, and returns when it has written.
+fn start_endless(node: &Node) -> Connection {
+    let mut runner = node.connect();
+    assert_eq!(say(&mut runner, "CONFIG RESETSTAT"), "OK");
+    runner.send(&["EVAL", ENDLESS, "1", "k"]).expect("sends");
+    let statistics = || node.ask(&["INFO", "commandstats"]).text();
+    eventually(Duration::from_secs(30), statistics, || statistics().contains("cmdstat_set:"));
+    runner
+}
+
+#[test]
+fn followers_get_the_effects_of_a_script_that_is_not_deterministic() {
+    let mut cluster = Cluster::start(3, &["--groups", "1"]);
+    let script = "for n = 1, 50 do redis.call('sadd', 'set', n) end \
+        local drawn = redis.call('spop', 'set') .. ' ' .. redis.call('srandmember', 'set') .. ' ' .. redis.call('time')[2] \
+        redis.call('set', 'undeclared', drawn) return drawn";
+    let drawn = cluster.client().call(&["EVAL", script, "0"]).unwrap().text();
+    let leader = cluster.leader_of("set");
+    cluster.nodes[leader].kill();
+    let mut client = cluster.client();
+    eventually(
+        Duration::from_secs(30),
+        || "a new leader".to_owned(),
+        || client.call(&["GET", "undeclared"]).is_ok_and(|reply| reply.text() == drawn),
+    );
+    assert_eq!(client.call(&["SISMEMBER", "set", drawn.split(' ').next().unwrap()]).unwrap().text(), "0");
+}
+
+#[test]
+fn a_script_keeps_its_writes_after_an_error_and_none_after_a_limit() {
+    let cluster = Cluster::start(1, &["--script-time-limit-ms", "300", "--script-memory-limit", "16mb"]);
+    let client = &mut cluster.nodes[0].connect();
+    assert!(eval(client, "redis.call('set', 'k', 'kept') error('oops')", &[]).contains("oops"));
+    for (script, expected) in [
+        (ENDLESS, "script-time-limit"),
+        (
+            "redis.call('del', 'k') local all = {} for n = 1, 1e9 do all[n] = n .. string.rep('x', 1e5) end",
+            "script-memory-limit",
+        ),
+        ("redis.call('del', 'k') for n = 1, 1e9 do redis.pcall('setrange', n, 1e6, 'x') end", "script-memory-limit"),
+    ] {
+        let error = eval(client, script, &["k"]);
+        assert!(error.contains(expected), "{error}");
+        assert_eq!(say(client, "GET k ; DBSIZE"), "kept ; 1", "{script}");
+    }
+    let requests = [
+        &["EVAL", "return redis.call('append', KEYS[1], '+')", "1", "k"][..],
+        &["MULTI"],
+        &["DEL", "k"],
+        &["EVAL", ENDLESS, "1", "k"],
+        &["EXEC"],
+        &["EVAL", "return redis.call('get', KEYS[1])", "1", "k"],
+    ];
+    client.send_raw(&requests.iter().flat_map(|words| encode(words)).collect::<Vec<_>>()).unwrap();
+    let replies = requests.map(|_| client.receive().unwrap().text());
+    assert!(replies[4].contains("script-time-limit"), "{replies:?}");
+    assert_eq!([&replies[0], &replies[5]], ["5", "kept+"], "its neighbours in the pipeline are not affected");
+}
+
+#[test]
+fn reads_go_on_and_writes_wait_until_an_endless_script_is_killed() {
+    let cluster = Cluster::start(1, &["--script-time-limit-ms", "600000"]);
+    let node = &cluster.nodes[0];
+    let (reader, writer) = (&mut node.connect(), &mut node.connect());
+    assert_eq!(say(writer, "SET k old"), "OK");
+    let mut runner = start_endless(node);
+    writer.send(&["APPEND", "k", "er"]).unwrap();
+    // Longer than a write otherwise waits for its outcome.
+    std::thread::sleep(Duration::from_secs(6));
+    assert_eq!(say(reader, "GET k ; SCRIPT KILL"), "old ; OK");
+    assert!(runner.receive().unwrap().text().contains("killed"));
+    assert_eq!(writer.receive().unwrap().text(), "5");
+    assert_eq!(say(reader, "GET k"), "older");
+}
+
+#[test]
+fn a_hand_over_stops_a_script_and_redirects_its_client() {
+    let cluster = Cluster::start(3, &["--groups", "1", "--script-time-limit-ms", "600000"]);
+    let leader = cluster.leader_of("k");
+    let mut runner = start_endless(&cluster.nodes[leader]);
+    assert_eq!(cluster.nodes[(leader + 1) % 3].ask(&["CLUSTER", "FAILOVER"]).text(), "OK");
+    assert!(runner.receive().unwrap().text().starts_with("MOVED "));
+    assert_eq!(cluster.client().call(&["EXISTS", "k"]).unwrap().text(), "0");
+}
+
+#[test]
+fn with_several_groups_a_script_keeps_to_the_slot_of_its_first_key() {
+    let cluster = Cluster::start(3, &[]);
+    let leader = cluster.leader_of("k");
+    let (client, stranger) = (&mut cluster.nodes[leader].connect(), &mut cluster.nodes[(leader + 1) % 3].connect());
+    assert_eq!(eval(stranger, "return redis.call('ping')", &[]), "PONG");
+    for keys in [&["k"][..], &[]] {
+        assert!(eval(stranger, "return redis.call('incr', 'k')", keys).starts_with("MOVED "));
+    }
+    assert_eq!(eval(client, "redis.call('incr', 'k') return redis.call('incr', '{k}undeclared')", &[]), "1");
+    assert!(eval(client, "return 1", &["k", "j"]).starts_with("CROSSSLOT"));
+    assert!(eval(client, "return redis.call('get', 'j')", &["k"]).contains("do not hash to the same slot"));
+    assert!(eval(client, "return redis.call('keys', '*')", &["k"]).contains("single group"));
+}
+
+#[test]
+fn scripts_stay_within_the_memory_limit() {
+    let cluster =
+        Cluster::start(1, &["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru", "--appendfsync", "no"]);
+    let client = &mut cluster.nodes[0].connect();
+    let fill = "return redis.call('set', KEYS[1], string.rep('x', 20000))";
+    (0..1000).for_each(|number| assert_eq!(eval(client, fill, &[&number.to_string()]), "OK"));
+    let keys: usize = say(client, "DBSIZE").parse().unwrap();
+    assert!((100..220).contains(&keys), "{keys} keys of 20 KB");
+    assert_eq!(say(client, "CONFIG SET maxmemory-policy noeviction maxmemory 1mb"), "OK");
+    assert!(eval(client, fill, &["more"]).starts_with("OOM"));
+    assert_eq!(eval(client, "return redis.call('del', KEYS[1])", &["999"]), "1");
+}
