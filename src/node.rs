@@ -33,7 +33,7 @@ use crate::raft::{
     Transport,
 };
 use crate::rebalance;
-use crate::server::{Listener, Shared, end_moved_subscriptions, notify_clients};
+use crate::server::{Listener, Shared, end_moved_subscriptions, notify_clients, relay_messages};
 use crate::workers::Workers;
 
 pub use assembly::{Ground, formation_config, start_replication};
@@ -208,6 +208,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(warn_of_loopback(config.clone(), replication.clone()));
     background.spawn(raft::watch_stalls(replication.clone()));
     background.spawn(raft::report_rollbacks(replication.clone()));
+    background.spawn(relay_messages(shared.clone()));
     background.spawn(end_moved_subscriptions(shared.clone()));
     background.spawn(meeting::answer(shared.clone()));
     background.spawn(notify_clients(shared.clone()));

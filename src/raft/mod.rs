@@ -69,8 +69,8 @@ pub use snapshot::{SnapshotFile, SnapshotTurns};
 pub use state_machine::Witnessed;
 pub use state_machine::{Attempt, Held, MoveOp, Outcome, checksum_of};
 pub use transport::{
-    ASK_BYTES_MAX, AskReply, CallError, GroupNetwork, PeerNetwork, PeerState, RaftPort, Receiver, Refusal,
-    ReplicaPlace, Tcp, Transport, TransportConfig, Wire,
+    ASK_BYTES_MAX, AskReply, CallError, GroupNetwork, PUBLISHED_BYTES_MAX, PeerNetwork, PeerState, RaftPort, Receiver,
+    Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire,
 };
 #[cfg(test)]
 pub use transport::{Copied, Listener, Stream, WrittenFrames};

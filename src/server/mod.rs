@@ -27,7 +27,7 @@ pub use commands::REDIS_VERSION;
 #[cfg(test)]
 pub use net::SimulatedConnection;
 pub use net::{Listener, serve_again};
-pub use pubsub::end_moved_subscriptions;
+pub use pubsub::{end_moved_subscriptions, relay_messages};
 pub use state::{Client, ClientFilter, ClientNames, Clients, Meeting, Shared, Signal};
 pub use state::{Push, Source};
 pub use stats::Stats;

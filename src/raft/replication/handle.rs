@@ -33,7 +33,7 @@ use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::replication::stalls::GroupProgress;
 use crate::raft::state_machine::Held;
-use crate::raft::transport::{PeerState, Transport};
+use crate::raft::transport::{PeerState, Records, Transport};
 use crate::slot::{KeySlot, Slot};
 
 /// A node without a connection for so long is shown as failed: a fifth of Redis's cluster-node-timeout, and longer than a restart's
@@ -160,6 +160,16 @@ impl Replication {
         wait_max: Duration,
     ) -> Result<bytes::Bytes, crate::raft::transport::CallError> {
         self.transport.ask(node, kind, body, wait_max).await
+    }
+
+    /// See [`Transport::publish`].
+    pub fn publish(&self, parts: &[&[u8]], is_for: impl Fn(NodeId) -> bool) {
+        self.transport.publish(parts, is_for);
+    }
+
+    /// See [`Transport::published`].
+    pub async fn published(&self) -> Records {
+        self.transport.published().await
     }
 
     pub fn hints(&self) -> Arc<Hints> {

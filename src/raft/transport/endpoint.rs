@@ -20,6 +20,7 @@ use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind};
 use super::handshake::{BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION, protocol_of};
 use super::inbound::Receiver;
 use super::link::Link;
+use super::messages::{MessageInbox, Records, encode_record};
 use super::network::GroupNetwork;
 use super::peer::{self, Peer};
 use super::registry::{RaftPort, Registry, ReplicaPlace};
@@ -29,6 +30,7 @@ use super::wire::Wire;
 use crate::cluster::{ClusterId, GroupId, NodeId, ReplicaId};
 use crate::config::ConfigTable;
 use crate::keyspace::HashSecret;
+use crate::metrics::PubsubMetrics;
 use crate::raft::batch::level_of;
 use crate::raft::lease::Acks;
 use crate::raft::level::known_level;
@@ -116,6 +118,8 @@ pub struct Shared {
     pub(super) handshakes: Arc<Semaphore>,
     pub(super) hint: Mutex<Option<Bytes>>,
     pub(super) refusals: Mutex<Throttle>,
+    pub(super) messages: MessageInbox,
+    pub(super) messages_dropped: metrics::Counter,
     stop: watch::Sender<bool>,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
 }
@@ -151,6 +155,8 @@ impl Transport {
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             hint: Mutex::default(),
             refusals: Mutex::default(),
+            messages: MessageInbox::default(),
+            messages_dropped: PubsubMetrics::default().messages_dropped,
             stop: watch::Sender::new(false),
             peers: RwLock::default(),
         });
@@ -277,6 +283,28 @@ impl Transport {
             link.send_hint(hint.clone());
         }
         true
+    }
+
+    /// Sends a published message, the concatenation of `parts`, to the peers that `is_for` chooses. A peer without a
+    /// connection or with a full queue misses it.
+    pub fn publish(&self, parts: &[&[u8]], is_for: impl Fn(NodeId) -> bool) {
+        let mut record = None;
+        for peer in self.shared.peers.read().values().filter(|peer| is_for(peer.node)) {
+            let is_lost = match peer.link.load().as_ref() {
+                // § Release 0.1 would take the frame for damage. It has no subscribers, so nothing is lost.
+                Some(link) if link.protocol == PROTOCOL_OLDEST => false,
+                Some(link) => !link.send_message(record.get_or_insert_with(|| encode_record(parts)).clone()),
+                None => true,
+            };
+            if is_lost {
+                self.shared.messages_dropped.increment(1);
+            }
+        }
+    }
+
+    /// The next messages that peers have published. For one task. Cancel-safe.
+    pub async fn published(&self) -> Records {
+        self.shared.messages.next().await
     }
 
     /// A request to another node's layer above, answered by its `Receiver::ask`.

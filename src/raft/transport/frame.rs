@@ -65,6 +65,8 @@ pub enum Kind {
     Ask = 11,
     Ping = 12,
     Pong = 13,
+    /// Since protocol 7.
+    Messages = 14,
 }
 
 impl Kind {
@@ -83,6 +85,7 @@ impl Kind {
             11 => Self::Ask,
             12 => Self::Ping,
             13 => Self::Pong,
+            14 => Self::Messages,
             _ => return None,
         })
     }
@@ -100,6 +103,7 @@ impl Kind {
             | Self::Ask
             | Self::Ping
             | Self::Pong => Lane::Control,
+            Self::Messages => Lane::Messages,
         }
     }
 }
@@ -108,6 +112,7 @@ impl Kind {
 pub enum Lane {
     Control,
     Bulk,
+    Messages,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,7 +144,7 @@ impl Header {
         if kind_byte & MORE == 0 {
             return Ok((header, None));
         }
-        if kind.lane() == Lane::Control {
+        if kind.lane() != Lane::Bulk {
             return Err(LinkError::Damaged("fragment of a control frame"));
         }
         let total = frame.try_get_u32_le().map_err(|_| LinkError::Damaged("fragment without its total"))?;

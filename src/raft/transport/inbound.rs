@@ -19,6 +19,7 @@ use super::errors::{LinkError, Refusal};
 use super::frame::{Frame, FrameReader, Header, Kind};
 use super::lanes::Body;
 use super::link::Link;
+use super::messages::RecordReader;
 use super::peer::Peer;
 use super::receive_snapshot::{Step, Transfer};
 use super::registry::Registered;
@@ -94,11 +95,20 @@ pub struct Inbound<'a> {
     appends: BTreeMap<(GroupId, ReplicaId, Kind), AppendStream>,
     transfers: BTreeMap<(GroupId, ReplicaId), Transfer>,
     calls: Arc<AtomicUsize>,
+    messages: RecordReader,
 }
 
 impl<'a> Inbound<'a> {
     pub fn new(shared: &'a Shared, peer: &'a Peer, link: &'a Arc<Link>) -> Self {
-        Self { shared, peer, link, appends: BTreeMap::new(), transfers: BTreeMap::new(), calls: Arc::default() }
+        Self {
+            shared,
+            peer,
+            link,
+            appends: BTreeMap::new(),
+            transfers: BTreeMap::new(),
+            calls: Arc::default(),
+            messages: RecordReader::default(),
+        }
     }
 
     /// Reads and dispatches until the connection fails.
@@ -125,6 +135,11 @@ impl<'a> Inbound<'a> {
             Kind::Pong => {}
             Kind::Hint => self.shared.receiver.hint(self.peer.node, body),
             Kind::Ask => return self.ask(header.request, body),
+            Kind::Messages => {
+                if let Some(records) = self.messages.read(&body)? {
+                    self.shared.messages_dropped.increment(self.shared.messages.offer(records) as u64);
+                }
+            }
             Kind::Append
             | Kind::Heartbeat
             | Kind::Vote
@@ -185,7 +200,7 @@ impl<'a> Inbound<'a> {
                 self.snapshot_step(header, end.transfer, Step::End(request, end));
                 self.transfers.remove(&(header.group, header.target));
             }
-            Kind::Reply | Kind::Hint | Kind::Ask | Kind::Ping | Kind::Pong => {
+            Kind::Reply | Kind::Hint | Kind::Ask | Kind::Ping | Kind::Pong | Kind::Messages => {
                 unreachable!("dispatch passes on frames for replicas only")
             }
         }

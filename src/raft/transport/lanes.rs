@@ -1,13 +1,15 @@
-//! Hot path. What waits to be written to one peer: two lanes, bounded, and the next write put together from them.
+//! Hot path. What waits to be written to one peer: three lanes, bounded, and the next write put together from them.
 //!
 //! Control frames go first at every write. Bulk is written in pieces of at most `FRAGMENT_BYTES_MAX`, one group after the
-//! other, so that neither a heartbeat nor another group's entries wait behind a 512 MB value.
+//! other, so that neither a heartbeat nor another group's entries wait behind a 512 MB value. Published messages go last
+//! (`messages.rs`).
 
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
 use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind, Lane};
+use super::messages::MessageQueue;
 use crate::cluster::GroupId;
 
 /// A bulk message is refused if it would take the lane above this; one larger message alone is accepted.
@@ -77,6 +79,7 @@ pub struct Lanes {
     bulk: VecDeque<(GroupId, VecDeque<Waiting>)>,
     bulk_bytes: usize,
     bulk_frames: usize,
+    pub messages: MessageQueue,
 }
 
 impl Lanes {
@@ -103,6 +106,7 @@ impl Lanes {
                     None => self.bulk.push_back((header.group, VecDeque::from([waiting]))),
                 }
             }
+            Lane::Messages => unreachable!("their frames are made by `gather`"),
         }
         Ok(())
     }
@@ -112,7 +116,7 @@ impl Lanes {
     }
 
     pub fn bytes(&self) -> usize {
-        self.control_bytes + self.bulk_bytes
+        self.control_bytes + self.bulk_bytes + self.messages.bytes()
     }
 
     pub fn frames(&self) -> usize {
@@ -150,6 +154,11 @@ impl Lanes {
             if out.len() >= WRITE_BYTES_MAX {
                 break;
             }
+        }
+        if let bytes @ 1.. = self.messages.frame_bytes() {
+            Header::of_node(Kind::Messages, 0).encode_whole(bytes, &mut out.copied);
+            self.messages.take_frame(|piece| out.put(piece));
+            frames += 1;
         }
         frames
     }
@@ -245,6 +254,18 @@ mod tests {
         write(&mut lanes);
         lanes.push(header(Kind::Vote, 1), Body::default()).unwrap();
         assert_eq!(write(&mut lanes)[4], Kind::Vote as u8);
+    }
+
+    #[test]
+    fn a_backlog_of_messages_neither_delays_nor_crowds_out_raft() {
+        let (mut lanes, record) = (Lanes::default(), Bytes::from(vec![0; 1 << 20]));
+        while lanes.messages.push(record.clone()) {}
+        for kind in [Kind::Append, Kind::Heartbeat] {
+            lanes.push(header(kind, 1), Body::default()).unwrap();
+            let wire = write(&mut lanes);
+            assert_eq!([wire[4], wire[25 + 4]], [kind as u8, Kind::Messages as u8]);
+            assert!(wire.len() < WRITE_BYTES_MAX / 2);
+        }
     }
 
     #[test]

@@ -167,6 +167,15 @@ impl Link {
         }
     }
 
+    /// Queues the record of a published message. False if it is dropped.
+    pub fn send_message(&self, record: Bytes) -> bool {
+        let mut state = self.state.lock();
+        let is_queued = !state.is_closed && state.lanes.messages.push(record);
+        drop(state);
+        self.wake.notify_one();
+        is_queued
+    }
+
     /// Hands a reply frame to the request that waits for it; nobody waiting is fine, it may have timed out.
     pub fn complete(&self, request: u64, body: Bytes) -> Result<(), LinkError> {
         let pending = self.state.lock().pending.remove(&request);

@@ -12,6 +12,7 @@
 //! | `inbound` | what comes in, to the replica it names or to the node layer |
 //! | `registry` | the replicas that take part |
 //! | `appends` | appends on the receiving side, pipelined |
+//! | `messages` | published messages: their records and queues |
 //! | `throttle` | which messages about strangers are logged |
 //! | `send_snapshot`, `receive_snapshot` | a snapshot as a file, chunk by chunk |
 //!
@@ -30,6 +31,7 @@ mod handshake;
 mod inbound;
 mod lanes;
 mod link;
+mod messages;
 mod network;
 mod pace;
 mod peer;
@@ -47,6 +49,7 @@ pub use endpoint::{ASK_BYTES_MAX, PeerState, Transport, TransportConfig};
 pub use errors::{CallError, Refusal};
 pub use handshake::{inquire, lease_objection};
 pub use inbound::{AskReply, Receiver};
+pub use messages::{PUBLISHED_BYTES_MAX, Records};
 pub use network::{GroupNetwork, PeerNetwork};
 pub use registry::{RaftPort, ReplicaPlace};
 #[cfg(test)]

@@ -1,10 +1,27 @@
-//! Publishing a message. Hot path.
+//! Publishing a message on this node and on its peers, and delivering the peers' messages. Hot path.
+//!
+//! Between nodes a message is the body of one record (`raft/transport/messages.rs`):
+//!
+//! ```text
+//! kind u8 (0 plain, 1 shard) | channel length u32, little-endian | channel | message
+//! ```
+
+use std::sync::Arc;
 
 use crate::command::{ChannelKind, PubsubError};
+use crate::raft::PUBLISHED_BYTES_MAX;
+use crate::server::pubsub::shards::ShardNodes;
 use crate::server::state::{NAME_BYTES_MAX, Shared};
+use crate::slot::KeySlot;
 
 /// The largest message.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
+const PLAIN: u8 = 0;
+const SHARD: u8 = 1;
+/// Peers' messages are delivered on the thread of the peer links, so in bursts this much shorter than a client's.
+const RELAY_BURST_DIVISOR: usize = 16;
+
+const _: () = assert!(1 + 4 + NAME_BYTES_MAX + MESSAGE_BYTES_MAX <= PUBLISHED_BYTES_MAX);
 
 /// Publishes a message, and returns the number of its receivers on this node. After an error nobody has got it.
 ///
@@ -13,6 +30,14 @@ pub fn publish(shared: &Shared, kind: ChannelKind, channel: &[u8], message: &[u8
     check_message(channel, message)?;
     let count = shared.pubsub.deliver(kind, channel, message)?;
     shared.pubsub.metrics.messages_published.increment(1);
+    let length = (channel.len() as u32).to_le_bytes();
+    match kind {
+        ChannelKind::Plain => shared.replication.publish(&[&[PLAIN], &length, channel, message], |_| true),
+        ChannelKind::Shard => {
+            let nodes = ShardNodes::of(KeySlot::of_key(channel), shared);
+            shared.replication.publish(&[&[SHARD], &length, channel, message], |node| nodes.contains(node));
+        }
+    }
     Ok(count)
 }
 
@@ -25,4 +50,49 @@ pub fn check_message(channel: &[u8], message: &[u8]) -> Result<(), PubsubError> 
         return Err(PubsubError::MessageTooLarge(MESSAGE_BYTES_MAX));
     }
     Ok(())
+}
+
+/// Delivers the messages of other nodes to this node's subscribers. Runs until aborted.
+pub async fn relay_messages(shared: Arc<Shared>) {
+    let mut burst = 0;
+    loop {
+        let records = shared.replication.published().await;
+        for body in records.bodies() {
+            let Some((kind, channel, message)) = decode(body) else {
+                shared.pubsub.metrics.messages_dropped.increment(1);
+                continue;
+            };
+            shared.pubsub.deliver_or_drop(kind, channel, message);
+            burst += 1;
+            if burst * RELAY_BURST_DIVISOR > shared.pubsub.burst_max(channel.len()) {
+                burst = 0;
+                tokio::task::yield_now().await;
+            }
+        }
+        tokio::task::consume_budget().await;
+    }
+}
+
+fn decode(body: &[u8]) -> Option<(ChannelKind, &[u8], &[u8])> {
+    let (kind, rest) = match body.split_first()? {
+        (&PLAIN, rest) => (ChannelKind::Plain, rest),
+        (&SHARD, rest) => (ChannelKind::Shard, rest),
+        (_, _) => return None,
+    };
+    let (length, rest) = rest.split_first_chunk()?;
+    let (channel, message) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    Some((kind, channel, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_that_is_cut_or_of_an_unknown_kind_is_no_message() {
+        assert_eq!(decode(b"\x01\x02\0\0\0abc"), Some((ChannelKind::Shard, &b"ab"[..], &b"c"[..])));
+        for body in [&b""[..], b"\0\x02", b"\0\x02\0\0\0a", b"\x02\0\0\0\0"] {
+            assert_eq!(decode(body), None);
+        }
+    }
 }

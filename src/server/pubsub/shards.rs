@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::cluster::{GroupId, NodeId, Topology};
 use crate::command::{self, NodeCommand, PubsubCommand, Row, WireError};
 use crate::protocol::Args;
 use crate::raft::Route;
 use crate::server::state::{Client, Shared, moved};
-use crate::slot::{KeySlot, Slot};
+use crate::slot::KeySlot;
 
 /// Subscriptions are also checked this often, for one that was made just as its slot left.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,6 +24,29 @@ pub enum ShardRoute {
     Refused(WireError),
     /// The slot's group has no known leader.
     Park(KeySlot),
+}
+
+/// The nodes that get the messages of a slot's shard channels.
+pub struct ShardNodes {
+    topology: Arc<Topology>,
+    /// The group that the topology names, and the one that serves the slot here. They differ just after a move.
+    groups: [Option<GroupId>; 2],
+}
+
+impl ShardNodes {
+    pub fn of(key_slot: KeySlot, shared: &Shared) -> Self {
+        let topology = shared.replication.topology();
+        let serving = match shared.replication.route(key_slot) {
+            Route::Local(group) => Some(group.id()),
+            Route::Moved(_) | Route::Park | Route::Down => None,
+        };
+        Self { groups: [Some(topology.group_of(key_slot.slot())), serving], topology }
+    }
+
+    pub fn contains(&self, node: NodeId) -> bool {
+        let mut groups = self.groups.iter().flatten().filter_map(|group| self.topology.group(*group));
+        groups.any(|group| group.replicas.values().chain(group.departing.values()).any(|other| *other == node))
+    }
 }
 
 pub fn route_shard_command(
@@ -40,7 +64,7 @@ pub fn route_shard_command(
     };
     let is_for_replicas = matches!(command, NodeCommand::Pubsub(PubsubCommand::Unsubscribe(_)))
         || (matches!(command, NodeCommand::Pubsub(_)) && client.switches.readonly.load(Ordering::Relaxed));
-    if is_for_replicas && has_replica(shared, key_slot.slot()) {
+    if is_for_replicas && ShardNodes::of(key_slot, shared).contains(shared.replication.node()) {
         return ShardRoute::Here;
     }
     match shared.replication.route(key_slot) {
@@ -56,18 +80,10 @@ pub async fn end_moved_subscriptions(shared: Arc<Shared>) {
     let mut changes = shared.replication.changes();
     while !matches!(tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await, Ok(Err(_))) {
         for slot in shared.pubsub.subscribed_slots() {
-            // A group may own a slot before the topology here says so.
-            let is_led_here = || matches!(shared.replication.route(slot.key_slot_bounds().0), Route::Local(_));
-            if !has_replica(&shared, slot) && !is_led_here() {
+            if !ShardNodes::of(slot.key_slot_bounds().0, &shared).contains(shared.replication.node()) {
                 shared.pubsub.unsubscribe_slot(slot);
                 tokio::task::yield_now().await;
             }
         }
     }
-}
-
-fn has_replica(shared: &Shared, slot: Slot) -> bool {
-    let (topology, own) = (shared.replication.topology(), shared.replication.node());
-    let group = topology.group(topology.group_of(slot));
-    group.is_some_and(|group| group.replicas.values().chain(group.departing.values()).any(|node| *node == own))
 }

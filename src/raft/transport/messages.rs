@@ -1,0 +1,196 @@
+//! Hot path. Published messages between nodes: at most once, in order on each link, and never acknowledged.
+//!
+//! ```text
+//! record    len u32 | body                                                                     little-endian
+//! ```
+//! The records of a link form one byte stream, which is cut into frames of kind `Messages` wherever a frame is full. The
+//! layer above gives the body its meaning.
+//!
+//! § Messages never hold up Raft. They have a queue of their own on either side, a full queue drops them, and a write to
+//! a peer takes at most one frame of them, behind Raft's frames.
+
+use std::collections::VecDeque;
+
+use bytes::{BufMut, Bytes};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::errors::LinkError;
+
+/// The largest body of a record.
+pub const PUBLISHED_BYTES_MAX: usize = 65 << 20;
+/// What may wait to be written to one peer, and what may wait to be delivered from all peers together.
+const QUEUE_BYTES_MAX: usize = 128 << 20;
+/// What an entry of a queue counts for beside its bytes.
+const ENTRY_BYTES: usize = 64;
+const FRAME_BYTES_MAX: usize = 64 << 10;
+const LEN_BYTES: usize = 4;
+
+const _: () = assert!(LEN_BYTES + PUBLISHED_BYTES_MAX + FRAME_BYTES_MAX + ENTRY_BYTES <= QUEUE_BYTES_MAX);
+
+/// Whole records, as they came from one peer.
+#[derive(Debug)]
+pub struct Records(Bytes);
+
+/// Runs of records, bounded.
+#[derive(Debug, Default)]
+pub struct MessageQueue {
+    entries: VecDeque<Bytes>,
+    bytes: usize,
+}
+
+/// Finds the records in one link's frames.
+#[derive(Debug, Default)]
+pub struct RecordReader {
+    /// The start of a record whose end has not come.
+    partial: Vec<u8>,
+}
+
+/// What has come from all peers, until the node layer takes it.
+#[derive(Debug, Default)]
+pub struct MessageInbox {
+    queue: Mutex<MessageQueue>,
+    arrived: Notify,
+}
+
+/// The record whose body is `parts`, one after the other.
+pub fn encode_record(parts: &[&[u8]]) -> Bytes {
+    let len: usize = parts.iter().map(|part| part.len()).sum();
+    assert!(len <= PUBLISHED_BYTES_MAX, "the publisher checks the size");
+    let mut record = Vec::with_capacity(LEN_BYTES + len);
+    record.put_u32_le(len as u32);
+    parts.iter().for_each(|part| record.extend_from_slice(part));
+    record.into()
+}
+
+impl Records {
+    pub fn bodies(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let (len, behind) = rest.split_first_chunk()?;
+            let (body, behind) = behind.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+            rest = behind;
+            Some(body)
+        })
+    }
+}
+
+impl MessageQueue {
+    /// False if the queue is full.
+    #[must_use]
+    pub fn push(&mut self, records: Bytes) -> bool {
+        let fits = self.bytes + records.len() + ENTRY_BYTES * (self.entries.len() + 1) <= QUEUE_BYTES_MAX;
+        if fits {
+            self.bytes += records.len();
+            self.entries.push_back(records);
+        }
+        fits
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The length of the next frame's body; 0 if nothing waits.
+    pub fn frame_bytes(&self) -> usize {
+        self.bytes.min(FRAME_BYTES_MAX)
+    }
+
+    /// Takes the next frame's body, in pieces.
+    pub fn take_frame(&mut self, mut put: impl FnMut(Bytes)) {
+        let mut missing = self.frame_bytes();
+        while missing > 0 {
+            let piece = self.pop(missing).expect("a frame is no longer than the queue");
+            missing -= piece.len();
+            put(piece);
+        }
+    }
+
+    /// Takes the first entry, or its first `bytes_max` bytes.
+    fn pop(&mut self, bytes_max: usize) -> Option<Bytes> {
+        let first = self.entries.front_mut()?;
+        let piece = if first.len() > bytes_max { first.split_to(bytes_max) } else { self.entries.pop_front()? };
+        self.bytes -= piece.len();
+        if self.entries.is_empty() {
+            self.entries.shrink_to(1024);
+        }
+        Some(piece)
+    }
+}
+
+impl RecordReader {
+    /// The records that this frame completes, if any.
+    pub fn read(&mut self, frame: &[u8]) -> Result<Option<Records>, LinkError> {
+        self.partial.extend_from_slice(frame);
+        let mut whole = 0;
+        while let Some(len) = self.partial[whole..].first_chunk() {
+            let len = u32::from_le_bytes(*len) as usize;
+            if len > PUBLISHED_BYTES_MAX {
+                return Err(LinkError::Damaged("published message is too large"));
+            }
+            if self.partial.len() - whole < LEN_BYTES + len {
+                break;
+            }
+            whole += LEN_BYTES + len;
+        }
+        if whole == 0 {
+            return Ok(None);
+        }
+        let rest = self.partial.split_off(whole);
+        Ok(Some(Records(std::mem::replace(&mut self.partial, rest).into_boxed_slice().into())))
+    }
+}
+
+impl MessageInbox {
+    /// Returns how many records were dropped for lack of room.
+    pub fn offer(&self, records: Records) -> usize {
+        if !self.queue.lock().push(records.0.clone()) {
+            return records.bodies().count();
+        }
+        self.arrived.notify_one();
+        0
+    }
+
+    /// For one task. Cancel-safe.
+    pub async fn next(&self) -> Records {
+        loop {
+            if let Some(records) = self.queue.lock().pop(usize::MAX) {
+                return Records(records);
+            }
+            self.arrived.notified().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_of_any_size_arrive_whole_and_in_order() {
+        // The second record's length field is cut by the end of a frame.
+        let sizes = [FRAME_BYTES_MAX - LEN_BYTES - 2, 0, 1, 3 * FRAME_BYTES_MAX, 7];
+        let bodies: Vec<Vec<u8>> = sizes.iter().zip(1..).map(|(size, byte)| vec![byte; *size]).collect();
+        let (mut queue, mut reader, mut arrived) = (MessageQueue::default(), RecordReader::default(), Vec::new());
+        bodies.iter().for_each(|body| assert!(queue.push(encode_record(&[body]))));
+        while let len @ 1.. = queue.frame_bytes() {
+            let mut frame = Vec::new();
+            queue.take_frame(|piece| frame.extend_from_slice(&piece));
+            assert_eq!(frame.len(), len);
+            let records = reader.read(&frame).unwrap();
+            arrived.extend(records.iter().flat_map(Records::bodies).map(<[u8]>::to_vec));
+        }
+        assert!(arrived == bodies && reader.partial.is_empty());
+    }
+
+    #[test]
+    fn a_full_inbox_drops_whole_records_and_counts_them() {
+        let (inbox, record) = (MessageInbox::default(), encode_record(&[&vec![0; QUEUE_BYTES_MAX / 4]]));
+        assert_eq!([(); 5].map(|()| inbox.offer(Records(record.clone()))), [0, 0, 0, 1, 1]);
+    }
+
+    #[test]
+    fn a_record_above_the_limit_ends_the_link() {
+        assert!(RecordReader::default().read(&(PUBLISHED_BYTES_MAX as u32 + 1).to_le_bytes()).is_err());
+    }
+}
