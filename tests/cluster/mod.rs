@@ -23,12 +23,14 @@ pub mod harness;
 mod low_disk;
 #[cfg(target_os = "linux")]
 mod memory;
+mod monitor;
 mod moves;
 mod open_files;
 mod passwords;
 mod portable;
 mod power_loss;
 mod probes;
+mod pubsub;
 mod recovery;
 mod redisraft;
 mod request_limits;
