@@ -23,8 +23,17 @@ const FUNCTION_LINES_MAX: usize = 70;
 const BANNED_NAME_PARTS: &[&str] =
     &["util", "utils", "common", "helper", "helpers", "manager", "partition", "region", "shard", "slave"];
 /// Names that the wire protocol prints or the standard library uses, and that functions may therefore have.
-const WIRE_NAMES: &[&str] =
-    &["myshardid", "shard_id", "my_shard_id", "shards", "cluster_shard", "cluster_shards", "partition_point"];
+const WIRE_NAMES: &[&str] = &[
+    "myshardid",
+    "shard_id",
+    "my_shard_id",
+    "shards",
+    "cluster_shard",
+    "cluster_shards",
+    "partition_point",
+    "shard_route",
+    "route_shard_command",
+];
 const BANNED_NAME_STARTS: &[&str] = &["process_", "handle_"];
 /// Text with a better alternative, anywhere in the source. Split so that this file does not find itself.
 const BANNED_TEXT: &[(&str, &str)] = &[

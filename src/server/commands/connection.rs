@@ -47,7 +47,7 @@ pub fn last_save(context: &mut CommandContext<'_>) {
     context.reply.integer(Timestamp::wall_now().as_ms() / 1000);
 }
 
-/// Accepted so that clients may send it, but reads are answered by leaders alone.
+/// Lets the client subscribe to shard channels at a replica. Reads are answered by leaders alone.
 pub fn set_readonly(context: &mut CommandContext<'_>, readonly: bool) {
     context.session.client.switches.readonly.store(readonly, Ordering::Relaxed);
     context.reply.ok();

@@ -16,17 +16,17 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Echo
         | NodeCommand::Time
         | NodeCommand::Lastsave
-        | NodeCommand::Readonly
-        | NodeCommand::Readwrite
         | NodeCommand::Asking
         | NodeCommand::Migrate
         | NodeCommand::Publish(_)
         | NodeCommand::Help => true,
-        // AUTH, HELLO, RESET, SELECT and CLIENT REPLY change how the requests behind them are treated.
+        // AUTH, HELLO, RESET, SELECT, READONLY and CLIENT REPLY change how the requests behind them are treated.
         NodeCommand::Auth
         | NodeCommand::Hello
         | NodeCommand::Reset
         | NodeCommand::Select
+        | NodeCommand::Readonly
+        | NodeCommand::Readwrite
         | NodeCommand::Quit
         | NodeCommand::Transaction(_)
         | NodeCommand::Watch
@@ -64,8 +64,6 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         NodeCommand::Echo => context.reply.bulk(&args[1]),
         NodeCommand::Time => connection::time(context),
         NodeCommand::Lastsave => connection::last_save(context),
-        NodeCommand::Readonly => connection::set_readonly(context, true),
-        NodeCommand::Readwrite => connection::set_readonly(context, false),
         // Slots move in one step here, so there is never a half-moved one to ask for.
         NodeCommand::Asking => context.reply.ok(),
         NodeCommand::Migrate => WireError::MigrateNotNeeded.reply(context.reply),
@@ -75,6 +73,8 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         | NodeCommand::Hello
         | NodeCommand::Reset
         | NodeCommand::Select
+        | NodeCommand::Readonly
+        | NodeCommand::Readwrite
         | NodeCommand::Quit
         | NodeCommand::Transaction(_)
         | NodeCommand::Watch
@@ -129,6 +129,8 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Watch => watch::watch(args, context).await,
         NodeCommand::Unwatch => watch::unwatch(context),
         NodeCommand::Transaction(_) | NodeCommand::Eval(_) => unreachable!("`pipeline/transaction.rs` answers these"),
+        NodeCommand::Readonly => connection::set_readonly(context, true),
+        NodeCommand::Readwrite => connection::set_readonly(context, false),
         NodeCommand::Quit => {
             context.reply.ok();
             return Flow::Close;
@@ -157,8 +159,6 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         | NodeCommand::Echo
         | NodeCommand::Time
         | NodeCommand::Lastsave
-        | NodeCommand::Readonly
-        | NodeCommand::Readwrite
         | NodeCommand::Asking
         | NodeCommand::Migrate
         | NodeCommand::Publish(_)

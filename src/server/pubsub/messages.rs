@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::command::{ChannelKind, PubsubError};
 use crate::raft::PUBLISHED_BYTES_MAX;
-use crate::server::pubsub::shards::ShardNodes;
+use crate::server::pubsub::shards::ReplicaNodes;
 use crate::server::state::{NAME_BYTES_MAX, Shared};
 use crate::slot::KeySlot;
 
@@ -34,7 +34,7 @@ pub fn publish(shared: &Shared, kind: ChannelKind, channel: &[u8], message: &[u8
     match kind {
         ChannelKind::Plain => shared.replication.publish(&[&[PLAIN], &length, channel, message], |_| true),
         ChannelKind::Shard => {
-            let nodes = ShardNodes::of(KeySlot::of_key(channel), shared);
+            let nodes = ReplicaNodes::of(KeySlot::of_key(channel), shared);
             shared.replication.publish(&[&[SHARD], &length, channel, message], |node| nodes.contains(node));
         }
     }

@@ -27,13 +27,13 @@ pub enum ShardRoute {
 }
 
 /// The nodes that get the messages of a slot's shard channels.
-pub struct ShardNodes {
+pub struct ReplicaNodes {
     topology: Arc<Topology>,
     /// The group that the topology names, and the one that serves the slot here. They differ just after a move.
     groups: [Option<GroupId>; 2],
 }
 
-impl ShardNodes {
+impl ReplicaNodes {
     pub fn of(key_slot: KeySlot, shared: &Shared) -> Self {
         let topology = shared.replication.topology();
         let serving = match shared.replication.route(key_slot) {
@@ -64,7 +64,7 @@ pub fn route_shard_command(
     };
     let is_for_replicas = matches!(command, NodeCommand::Pubsub(PubsubCommand::Unsubscribe(_)))
         || (matches!(command, NodeCommand::Pubsub(_)) && client.switches.readonly.load(Ordering::Relaxed));
-    if is_for_replicas && ShardNodes::of(key_slot, shared).contains(shared.replication.node()) {
+    if is_for_replicas && ReplicaNodes::of(key_slot, shared).contains(shared.replication.node()) {
         return ShardRoute::Here;
     }
     match shared.replication.route(key_slot) {
@@ -80,7 +80,7 @@ pub async fn end_moved_subscriptions(shared: Arc<Shared>) {
     let mut changes = shared.replication.changes();
     while !matches!(tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await, Ok(Err(_))) {
         for slot in shared.pubsub.subscribed_slots() {
-            if !ShardNodes::of(slot.key_slot_bounds().0, &shared).contains(shared.replication.node()) {
+            if !ReplicaNodes::of(slot.key_slot_bounds().0, &shared).contains(shared.replication.node()) {
                 shared.pubsub.unsubscribe_slot(slot);
                 tokio::task::yield_now().await;
             }
