@@ -1,7 +1,8 @@
 //! The `redis` table that scripts and functions share. Hot path.
 //!
 //! These are Rust functions, not Lua wrappers, because `return redis.call(...)` to a Lua function would be a tail
-//! call, and an error would lose the script's line.
+//! call, and an error would lose the script's line. The price is that a command's arguments share Lua's limit of 8000
+//! stack slots per C function with the few slots that mlua needs.
 
 use std::io::Write;
 

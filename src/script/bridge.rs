@@ -115,7 +115,9 @@ impl Bridge {
         let heap_bytes = lua.used_memory();
         // Lua 5.1 does not collect when an allocation fails, so collect whenever half of the remaining room is used.
         if heap_bytes > self.collect_at_bytes.load(Relaxed) {
+            // Only a finalizer can fail, at the stack's limit. The collector then finishes on its own.
             let _ = lua.gc_collect();
+            self.check_heap(lua, 0)?;
             self.collect_at_bytes.store(lua.used_memory().midpoint(self.heap_bytes_max.load(Relaxed)), Relaxed);
         }
         // One instruction can copy or compare the largest string, so a larger heap is polled more often.

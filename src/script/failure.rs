@@ -14,10 +14,14 @@ use crate::script::host::Stop;
 
 /// The chunk name of `sandbox.lua`. Positions in it mean nothing to a script's author and are left out of messages.
 pub const BUILTIN_CHUNK: &str = "builtin";
+/// How the chunk names of scripts and libraries begin.
+const CLIENT_CHUNK: &str = "user_";
 /// Lua's message for a failed allocation, which is all that `pcall` tells of one.
 const OUT_OF_MEMORY: &[u8] = b"not enough memory";
 /// Stack frames searched for the script's own line.
 const FRAMES_MAX: usize = 8;
+/// Bytes of a script's error that reach the client.
+const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// An error of the `redis` API: a complete error reply, which a script sees as the table `{err = ...}`.
 #[derive(Debug, Error)]
@@ -37,7 +41,7 @@ pub fn bad_argument(function: &str, position: usize, problem: &str) -> mlua::Err
 pub struct Failure {
     /// The error reply, without the position.
     pub text: String,
-    /// As `@user_script:3`.
+    /// As `@user_script:3`. Unknown if the script's frame was replaced by a tail call to a Lua function.
     pub position: Option<String>,
 }
 
@@ -63,7 +67,7 @@ impl Failures {
         let frame = (1..=FRAMES_MAX).find_map(|level| {
             lua.inspect_stack(level, |frame| {
                 let source = frame.source();
-                let name = source.short_src.filter(|name| name != BUILTIN_CHUNK)?;
+                let name = source.short_src.filter(|name| name.starts_with(CLIENT_CHUNK))?;
                 let line = frame.current_line()?;
                 Some((format!("{name}:{line}: "), format!("{}:{line}", source.source?)))
             })?
@@ -94,7 +98,7 @@ impl Failures {
         if *message == *OUT_OF_MEMORY {
             return Err(bridge.stop(Stop::MemoryLimit));
         }
-        if message.ends_with(b"stack overflow") {
+        if message.ends_with(b"stack overflow") || *message == *b"error in error handling" {
             self.has_overflowed.store(true, Relaxed);
         }
         match without_builtin_position(&message) {
@@ -104,9 +108,7 @@ impl Failures {
     }
 }
 
-/// Bytes of a script's error that reach the client.
-const ERROR_BYTES_MAX: usize = 1 << 20;
-
+/// The text for [`crate::protocol::Reply::error`], cut off at `ERROR_BYTES_MAX`.
 pub fn bounded_text(bytes: &[u8]) -> String {
     error_text(&bytes[..bytes.len().min(ERROR_BYTES_MAX)])
 }
@@ -137,9 +139,7 @@ fn from_rust(lua: &Lua, bridge: &Bridge, mut error: &mlua::Error) -> mlua::Resul
 /// The innermost position in a script's own code, such as `user_script:3`.
 fn caller_position(traceback: &str) -> Option<&str> {
     let positions = traceback.lines().filter_map(|line| Some(line.trim_start().split_once(": in ")?.0));
-    positions
-        .take(FRAMES_MAX)
-        .find(|position| position.ends_with(|last: char| last.is_ascii_digit()) && !position.starts_with(BUILTIN_CHUNK))
+    positions.take(FRAMES_MAX).find(|position| position.starts_with(CLIENT_CHUNK))
 }
 
 fn without_builtin_position(message: &[u8]) -> Option<&[u8]> {

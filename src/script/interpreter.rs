@@ -69,7 +69,6 @@ impl Interpreter {
     /// Frees compiled scripts if the cache has been flushed since the last call.
     pub fn note_flushes(&mut self, flush_count: u64) {
         if std::mem::replace(&mut self.flush_count, flush_count) != flush_count {
-            self.sweep();
             self.collect();
         }
     }
@@ -148,7 +147,7 @@ impl Interpreter {
         libraries::reset(&self.lua);
         match self.enter(enter, (function, keys, args))? {
             Ok(value) => to_reply::write(&self.context.bridge, &value, reply)?,
-            Err(Failure { text, position: None }) => reply.error(&text),
+            Err(Failure { text, position: None }) => reply.error(&format!("{text} script: {}.", program.name())),
             Err(Failure { text, position: Some(position) }) => {
                 reply.error(&format!("{text} script: {}, on {position}.", program.name()));
             }
@@ -236,6 +235,7 @@ impl Interpreter {
     }
 
     fn collect(&mut self) {
+        self.sweep();
         self.lua.gc_collect().expect("only mlua's own values have finalizers, and no limit applies between runs");
         self.collected_heap_bytes = self.heap_bytes();
     }

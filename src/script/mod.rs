@@ -1,7 +1,8 @@
 //! Lua 5.1 for scripts and functions: the script cache, a pool of sandboxed interpreters, and the `redis` API.
 //!
 //! This module knows no command. A script reaches the data only through the [`Host`] that its caller passes to
-//! [`Scripts::run`], and the host decides when a script has run too long.
+//! [`Scripts::run`], and the host decides when a script has run too long. The engine reads a clock only for
+//! `os.clock` and to limit the compiler, which has no host.
 //!
 //! | Files | Hold |
 //! |---|---|
@@ -30,6 +31,8 @@ mod sandbox;
 mod scripts;
 mod shebang;
 mod strings;
+#[cfg(test)]
+mod tests;
 mod to_lua;
 mod to_reply;
 

@@ -17,7 +17,7 @@ local byte, rep, sub = stock.string.byte, stock.string.rep, stock.string.sub
 local lower, upper, reverse = stock.string.lower, stock.string.upper, stock.string.reverse
 local create, resume = stock.coroutine.create, stock.coroutine.resume
 local caught, uncaught, spend, compile = native.caught, native.uncaught, native.spend, native.compile
-local search, substitute = native.search, native.substitute
+local check_heap, search, substitute = native.check_heap, native.search, native.substitute
 
 local READ_ONLY = "Attempt to modify a readonly table"
 -- Lua's C code keeps indexes in an int, and some of it overflows near the ends of that range.
@@ -218,7 +218,10 @@ local function is_index(value)
 end
 
 function base.unpack(t, first, last)
-  if (first or last) and type(t) == "table" then
+  -- Arguments count against the limit on results, so absent ones are not passed on.
+  if first == nil and last == nil then
+    return unpack(t)
+  elseif type(t) == "table" then
     local count = (tonumber(last or #t) or 0) - (tonumber(first or 1) or 0)
     if count > SHIFT_MAX or not (is_index(first or 1) and is_index(last or 1)) then
       error("too many results to unpack")
@@ -312,10 +315,13 @@ function string.reverse(text)
 end
 
 function string.rep(text, count)
-  if text == "" and tonumber(count) then
+  local times = tonumber(count)
+  if times and text == "" then
     return ""
+  elseif times and type(text) == "string" and #text * times > LONG then
+    check_heap(#text * times)
   end
-  return counted(rep(text, tonumber(count) and tonumber(count) > INDEX_MAX and INDEX_MAX or count))
+  return counted(rep(text, count))
 end
 
 string.find, string.match = native.find, native.match
@@ -330,7 +336,7 @@ function string.gmatch(text, pattern)
     end
   end
   return function()
-    return advance(search(text, pattern, start, false))
+    return advance(search(text, pattern, start, false, false))
   end
 end
 
@@ -352,10 +358,10 @@ function string.gsub(text, pattern, replace, count_max)
   end
   text, pattern = expect("string", text, 1, "gsub"), expect("string", pattern, 2, "gsub")
   count_max = count_max == nil and #text + 1 or expect("number", tonumber(count_max) or count_max, 4, "gsub")
-  local is_anchored = byte(pattern) == byte("^")
+  local is_anchored, is_table = byte(pattern) == byte("^"), type(replace) == "table"
   local parts, count, start, copied = {}, 0, 1, 0
   while count + 1 <= count_max do
-    local first, last, value = replacement_for(replace, search(text, pattern, start, true))
+    local first, last, value = replacement_for(replace, search(text, pattern, start, true, is_table))
     if not first then
       break
     elseif type(value) == "string" or type(value) == "number" then

@@ -86,6 +86,7 @@ fn export_builtins(native: &Exports<'_>, compiler: Compiler) -> mlua::Result<()>
     static CLOCK_START: LazyLock<Instant> = LazyLock::new(Instant::now);
     native.add("clock", |_, _, ()| Ok(CLOCK_START.elapsed().as_secs_f64()))?;
     native.add("spend", |_, context, work: f64| context.bridge.spend(work as usize))?;
+    native.add("check_heap", |lua, context, bytes: f64| context.bridge.check_heap(lua, bytes as usize))?;
     native.add("caught", |lua, context, error: Value| context.failures.caught(lua, &context.bridge, error))?;
     native.add("uncaught", |lua, context, error: Value| {
         if !context.bridge.is_stopped() {

@@ -59,7 +59,7 @@ fn find(lua: &Lua, context: &Context, args: (Value, Value, Value, bool)) -> mlua
     }
     let mut matcher = Matcher::new(&context.bridge, &text, &pattern).with_anchor();
     let Some(whole) = matcher.search(start)? else { return Value::Nil.into_lua_multi(lua) };
-    (whole.start + 1, whole.end, captures(lua, &matcher, &whole, 0)?).into_lua_multi(lua)
+    (whole.start + 1, whole.end, captures(lua, &matcher, &whole, matcher.capture_count())?).into_lua_multi(lua)
 }
 
 fn find_plain(bridge: &Bridge, text: &[u8], needle: &[u8]) -> mlua::Result<Option<usize>> {
@@ -82,27 +82,28 @@ fn match_first(lua: &Lua, context: &Context, args: (Value, Value, Value)) -> mlu
     let (text, pattern) = (string_argument(lua, text, "match", 1)?, string_argument(lua, pattern, "match", 2)?);
     let mut matcher = Matcher::new(&context.bridge, &text, &pattern).with_anchor();
     match matcher.search(start_argument(lua, start, "match", text.len())?)? {
-        Some(whole) => captures(lua, &matcher, &whole, 1),
+        Some(whole) => captures(lua, &matcher, &whole, matcher.capture_count().max(1)),
         None => Value::Nil.into_lua_multi(lua),
     }
 }
 
 /// Returns the first and last position of the next match and its captures, or nothing.
-fn search(lua: &Lua, context: &Context, args: (LuaString, LuaString, usize, bool)) -> mlua::Result<MultiValue> {
-    let (text, pattern, start, may_anchor) = args;
+fn search(lua: &Lua, context: &Context, args: (LuaString, LuaString, usize, bool, bool)) -> mlua::Result<MultiValue> {
+    let (text, pattern, start, may_anchor, wants_one_capture) = args;
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
     let matcher = Matcher::new(&context.bridge, &text, &pattern);
     let mut matcher = if may_anchor { matcher.with_anchor() } else { matcher };
     let Some(whole) = matcher.search(start.saturating_sub(1))? else { return Ok(MultiValue::new()) };
-    (whole.start + 1, whole.end, captures(lua, &matcher, &whole, 1)?).into_lua_multi(lua)
+    let count = if wants_one_capture { 1 } else { matcher.capture_count().max(1) };
+    (whole.start + 1, whole.end, captures(lua, &matcher, &whole, count)?).into_lua_multi(lua)
 }
 
-fn captures(lua: &Lua, matcher: &Matcher<'_>, whole: &Range<usize>, count_min: usize) -> mlua::Result<MultiValue> {
+fn captures(lua: &Lua, matcher: &Matcher<'_>, whole: &Range<usize>, count: usize) -> mlua::Result<MultiValue> {
     let value = |index| match matcher.capture(index, whole)? {
         Capture::Text(text) => lua.create_string(text).map(Value::String),
         Capture::Position(position) => position.into_lua(lua),
     };
-    (0..matcher.capture_count().max(count_min)).map(value).collect()
+    (0..count).map(value).collect()
 }
 
 /// `string.gsub` with a string as the replacement.

@@ -9,6 +9,8 @@ use crate::script::host::Stop;
 
 /// Nesting of a script's reply. A table that lies deeper becomes an error element, as in Redis.
 pub const DEPTH_MAX: usize = 256;
+/// Walking a table takes time for its empty slots too, which cannot be counted, so each table counts as much work.
+const TABLE_WORK: usize = 256;
 
 pub fn write(bridge: &Bridge, value: &Value, reply: &mut Reply) -> mlua::Result<()> {
     Writer { bridge, start: reply.len(), reply }.value(value, 0)
@@ -54,30 +56,27 @@ impl Writer<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+        self.bridge.spend(TABLE_WORK)?;
         if self.scalar(table)? {
             return Ok(());
         }
+        // `for_each` would not do for the entries: it counts against Lua's limit of 200 nested C calls.
         if let Value::Table(map) = table.raw_get("map")? {
-            self.reply.map(self.entry_count(&map)?);
-            return map.for_each(|key, value| self.value(&key, depth).and_then(|()| self.value(&value, depth)));
+            self.reply.map(entry_count(&map)?);
+            return map.pairs().try_for_each(|entry| {
+                let (key, value) = entry?;
+                self.value(&key, depth)?;
+                self.value(&value, depth)
+            });
         }
         if let Value::Table(set) = table.raw_get("set")? {
-            self.reply.set(self.entry_count(&set)?);
-            return set.for_each(|key, _: Value| self.value(&key, depth));
+            self.reply.set(entry_count(&set)?);
+            return set.pairs::<Value, Value>().try_for_each(|entry| self.value(&entry?.0, depth));
         }
         // An array ends at its first nil.
         let count = table.sequence_values::<Value>().count();
         self.reply.array(count);
         (1..=count).try_for_each(|index| self.value(&table.raw_get(index)?, depth))
-    }
-
-    fn entry_count(&self, table: &Table) -> mlua::Result<usize> {
-        let mut count = 0;
-        table.for_each(|_: Value, _: Value| {
-            count += 1;
-            Ok(())
-        })?;
-        Ok(count)
     }
 
     /// Writes a table that stands for a single value, such as `{ok = "OK"}`. False if `table` is none of those.
@@ -123,4 +122,13 @@ impl Writer<'_> {
 
 fn number(value: &Value) -> Option<f64> {
     value.as_number().or_else(|| value.as_integer().map(|integer| integer as f64))
+}
+
+fn entry_count(table: &Table) -> mlua::Result<usize> {
+    let mut count = 0;
+    table.for_each(|_: Value, _: Value| {
+        count += 1;
+        Ok(())
+    })?;
+    Ok(count)
 }
