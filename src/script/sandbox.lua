@@ -17,7 +17,7 @@ local byte, rep, sub = stock.string.byte, stock.string.rep, stock.string.sub
 local lower, upper, reverse = stock.string.lower, stock.string.upper, stock.string.reverse
 local create, resume = stock.coroutine.create, stock.coroutine.resume
 local caught, uncaught, spend, compile = native.caught, native.uncaught, native.spend, native.compile
-local check_heap, search, substitute = native.check_heap, native.search, native.substitute
+local check_heap, enclose, search, substitute = native.check_heap, native.enclose, native.search, native.substitute
 
 local READ_ONLY = "Attempt to modify a readonly table"
 -- Lua's C code keeps indexes in an int, and some of it overflows near the ends of that range.
@@ -114,6 +114,24 @@ end
 
 -- Catching errors. `caught` raises a stop again. ----------------------------------------------------------------------
 
+local function pack(...)
+  return { n = select("#", ...), ... }
+end
+
+local function call_packed(...)
+  return pack((...)(select(2, ...)))
+end
+
+-- Lua's pcall and xpcall push their status without making room for it. After some twenty results that fails an
+-- assertion in debug builds and ends the process, so they never get more than one result here.
+local function protected(...)
+  local is_ok, result = pcall(call_packed, ...)
+  if is_ok then
+    return true, unpack(result, 1, result.n)
+  end
+  return false, result
+end
+
 local function checked(is_ok, ...)
   if is_ok then
     return true, ...
@@ -132,7 +150,7 @@ local function checked_as_text(is_ok, ...)
 end
 
 function base.pcall(...)
-  return checked_as_text(pcall(...))
+  return checked_as_text(protected(...))
 end
 
 -- § The handler runs after the stack has unwound. Lua's own xpcall would run it inside the hook that raised a stop,
@@ -141,12 +159,12 @@ local function handled(handler, is_ok, ...)
   if is_ok then
     return true, ...
   end
-  local _, result = checked(pcall(handler, (caught((...)))))
+  local _, result = checked(protected(handler, (caught((...)))))
   return false, result
 end
 
 function base.xpcall(body, handler)
-  return handled(handler, pcall(body))
+  return handled(handler, protected(body))
 end
 
 -- § Each coroutine counts its instructions from zero, so a tree of short ones would never reach the hook.
@@ -155,8 +173,18 @@ function coroutine.create(body)
   return create(body)
 end
 
+-- § A coroutine runs inside `enclose`; see there.
+local function resume_enclosed(thread, ...)
+  expect("thread", thread, 1, "resume")
+  local values = pack(...)
+  enclose(function()
+    values = pack(resume(thread, unpack(values, 1, values.n)))
+  end)
+  return unpack(values, 1, values.n)
+end
+
 function coroutine.resume(...)
-  return checked(resume(...))
+  return checked(resume_enclosed(...))
 end
 
 local function unwrapped(is_ok, ...)
@@ -169,7 +197,7 @@ end
 function coroutine.wrap(body)
   local thread = coroutine.create(body)
   return function(...)
-    return unwrapped(resume(thread, ...))
+    return unwrapped(resume_enclosed(thread, ...))
   end
 end
 
@@ -184,7 +212,7 @@ function base.load(read, name)
   expect("function", read, 1, "load")
   local pieces = {}
   while true do
-    local is_ok, piece = checked(pcall(read))
+    local is_ok, piece = checked(protected(read))
     if not is_ok then
       return nil, piece
     elseif piece == nil or piece == "" then
@@ -351,7 +379,7 @@ local function replacement_for(replace, first, last, ...)
   return first, last, (replace(...))
 end
 
--- Replacement by a function or table runs the script's code. That loop is here so that Rust never calls a script.
+-- Replacement by a function or table runs the script's code. The loop is in Lua so that errors pass unchanged.
 function string.gsub(text, pattern, replace, count_max)
   if type(replace) ~= "function" and type(replace) ~= "table" then
     return substitute(text, pattern, replace, count_max)
@@ -427,9 +455,14 @@ local library_globals = globals_with({}, setmetatable(library_api, strict))
 
 -- Entry points --------------------------------------------------------------------------------------------------------
 
-local function run(content, body)
+local function run(content, body, keys, args)
   globals_metatable.__index, contents[globals] = content, content
-  local is_ok, result = xpcall(body, uncaught)
+  local is_ok, result = xpcall(function()
+    if keys then
+      return (body(keys, args))
+    end
+    return (body())
+  end, uncaught)
   script_globals.KEYS, script_globals.ARGV = nil, nil
   return is_ok, result
 end
@@ -440,9 +473,7 @@ local function run_script(script, keys, args)
 end
 
 local function run_function(callback, keys, args)
-  return run(function_globals, function()
-    return (callback(keys, args))
-  end)
+  return run(function_globals, callback, keys, args)
 end
 
 local function run_library(chunk)

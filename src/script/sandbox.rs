@@ -87,6 +87,10 @@ fn export_builtins(native: &Exports<'_>, compiler: Compiler) -> mlua::Result<()>
     native.add("clock", |_, _, ()| Ok(CLOCK_START.elapsed().as_secs_f64()))?;
     native.add("spend", |_, context, work: f64| context.bridge.spend(work as usize))?;
     native.add("check_heap", |lua, context, bytes: f64| context.bridge.check_heap(lua, bytes as usize))?;
+    // § mlua notes the current coroutine when a callback begins, and restores the note when it ends. At the stack's
+    // limit a failing finalizer can jump past that end. A callback around each resume restores the note in any case,
+    // so that it never names a coroutine which has been freed.
+    native.add("enclose", |_, _, body: Function| body.call::<()>(()))?;
     native.add("caught", |lua, context, error: Value| context.failures.caught(lua, &context.bridge, error))?;
     native.add("uncaught", |lua, context, error: Value| {
         if !context.bridge.is_stopped() {

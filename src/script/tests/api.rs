@@ -122,7 +122,7 @@ fn scripts_catch_errors_in_the_form_that_redis_gives() {
 }
 
 #[test]
-fn the_helper_functions_check_their_arguments() {
+fn the_other_functions_check_their_arguments() {
     check(&[
         ("return redis.sha1hex('')", "$40 da39a3ee5e6b4b0d3255bfef95601890afd80709"),
         ("redis.sha1hex()", "-ERR wrong number of arguments @1"),

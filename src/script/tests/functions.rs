@@ -106,7 +106,8 @@ fn interpreters_free_replaced_libraries() {
     let scripts = Scripts::default();
     for index in 0..100 {
         let source = format!(
-            "#!lua name=a\nlocal s = ('x'):rep(2e5) .. {index} redis.register_function('f', function() return s:sub(-2) end)"
+            "#!lua name=a\nlocal s = ('x'):rep(2e5) .. {index}
+             redis.register_function('f', function() return s:sub(-2) end)"
         );
         assert!(call(&scripts, &load(&scripts, &source).unwrap(), 0).ends_with(&index.to_string()));
     }

@@ -166,6 +166,38 @@ fn endless_recursion_is_an_error_on_a_small_stack() {
 }
 
 #[test]
+fn many_results_pass_through_every_protected_call() {
+    let many = "local function f() return unpack({7}, 1, 500) end";
+    check(&[
+        (&format!("{many} return f()"), ":7"),
+        (&format!("{many} return select('#', pcall(f))"), ":501"),
+        (&format!("{many} return select('#', xpcall(f, f))"), ":501"),
+        (&format!("{many} return {{xpcall(error, f)}}"), "*2 $-1 :7"),
+        (&format!("{many} return select('#', coroutine.resume(coroutine.create(f)))"), ":501"),
+        (&format!("{many} return select('#', coroutine.wrap(function() coroutine.yield(f()) end)())"), ":500"),
+        ("return type(load(function() return unpack({}, 1, 500) end))", "$8 function"),
+        ("return select('#', string.find(('a'):rep(32), ('(a)'):rep(32)))", ":34"),
+        ("return select(2, pcall(nil))", "$27 attempt to call a nil value"),
+    ]);
+}
+
+#[test]
+fn finalizers_that_fail_at_the_limit_of_the_stack_do_no_harm() {
+    // Each caught error of `redis.call` leaves a value with a finalizer.
+    let source = "local function dive() string.find('abc', '(b)') pcall(dive) end
+        local function churn(depth)
+            if depth > 0 then return (pcall(churn, depth - 1)) end
+            for i = 1, 20 do pcall(redis.call, 'x') dive() end
+        end
+        for depth = 180, 195 do
+            for i = 1, 10 do coroutine.resume(coroutine.create(churn), depth) end
+        end
+        collectgarbage()
+        return {'done'}";
+    check(&[(source, "*1 $4 done"), ("return 1", ":1")]);
+}
+
+#[test]
 fn chunks_compile_while_the_collector_is_busy() {
     let source = "for i = 1, 2000 do
             local pieces = {i, 'return '}
