@@ -4,11 +4,15 @@ use std::io;
 use std::path::PathBuf;
 
 use bytes::BytesMut;
+use openraft::EntryPayload;
 
 use crate::raft::blocking::blocking;
 use crate::raft::log::GroupLog;
 use crate::raft::snapshot::io::{put_block, put_end};
-use crate::raft::types::LogId;
+use crate::raft::types::{Entry, LogId};
+
+/// More than an entry takes in a block beside its ops.
+const ENTRY_HEAD_BYTES_MAX: usize = 128;
 
 /// The `SnapshotData` of both state machines.
 ///
@@ -60,6 +64,8 @@ impl EntriesBehind {
         if entries.is_empty() {
             return Err(io::Error::other("an applied entry is missing from the log"));
         }
+        // Allocated by this thread: each blocking thread would keep megabytes of such buffers for itself.
+        out.reserve(entries.iter().map(encoded_bytes_max).sum());
         self.next += entries.len() as u64;
         self.blocks += 1;
         let log = self.log.clone();
@@ -69,5 +75,13 @@ impl EntriesBehind {
             out
         };
         blocking(encode).await.map(Some)
+    }
+}
+
+/// A membership may take more, for which the buffer grows.
+fn encoded_bytes_max(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(batch) => ENTRY_HEAD_BYTES_MAX + batch.0.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_HEAD_BYTES_MAX,
     }
 }

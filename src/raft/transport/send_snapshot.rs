@@ -187,8 +187,10 @@ fn unreachable(error: CallError) -> SendError {
 }
 
 fn read(file: Arc<dyn DiskFile>, offset: u64, size: usize) -> impl FnOnce() -> io::Result<BytesMut> {
+    // Allocated by the caller's thread: each blocking thread would keep megabytes of such buffers for itself.
+    let mut bytes = BytesMut::with_capacity(size);
     move || {
-        let mut bytes = BytesMut::zeroed(size);
+        bytes.resize(size, 0);
         match file.read_at(&mut bytes, offset)? == size {
             true => Ok(bytes),
             false => Err(io::ErrorKind::UnexpectedEof.into()),
