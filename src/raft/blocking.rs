@@ -25,6 +25,22 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
+/// Like [`blocking`], for work that allocates data which outlives it. The thread has ended when this returns.
+///
+/// The allocator offers the gaps in a page only to the thread that owns it, until that thread ends. A pooled thread
+/// lives as long as the node is busy, so a worker that replaced such data would need memory for it a second time.
+pub async fn blocking_on_new_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    #[cfg(test)]
+    if crate::clock::simulated::clocks().is_some() {
+        return blocking(work).await;
+    }
+    let run = || {
+        let thread = std::thread::Builder::new().name("kvorum-load".to_owned()).spawn(work)?;
+        Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    };
+    blocking(run).await?
+}
+
 /// Like [`blocking`], for work that reads what others change meanwhile. The work may await only [`interleave`].
 pub async fn blocking_interleaved<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> io::Result<T> {
     #[cfg(test)]
@@ -52,4 +68,24 @@ thread_local! {
 #[cfg(test)]
 pub fn set_interleaving(is_on: bool) {
     IS_INTERLEAVING.set(is_on);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::sync::Arc;
+
+    use super::*;
+
+    thread_local! {
+        static KEPT: Cell<Option<Arc<()>>> = const { Cell::new(None) };
+    }
+
+    #[tokio::test]
+    async fn a_new_thread_has_ended_when_its_result_arrives() {
+        let witness = Arc::new(());
+        let kept = witness.clone();
+        blocking_on_new_thread(move || KEPT.set(Some(kept))).await.expect("it does not panic");
+        assert_eq!(Arc::strong_count(&witness), 1);
+    }
 }

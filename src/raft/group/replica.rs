@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
 use crate::keyspace::{HashSecret, Keyspace};
 use crate::planted::{self, Bug};
-use crate::raft::blocking::blocking;
+use crate::raft::blocking::blocking_on_new_thread;
 use crate::raft::disk::SET_ASIDE;
 use crate::raft::group::election::{LeaderSighting, won};
 use crate::raft::group::handle::Group;
@@ -136,7 +136,7 @@ impl Replica {
         let (loading, opening, directory) = (state.clone(), log.clone(), seed.directory(group, replica));
         let (disk, turns) = (seed.disk.clone(), seed.snapshot_turns.clone());
         let open = move || SnapshotStore::open(disk, directory, turns, &loading, &opening);
-        let snapshots = blocking(open).await??;
+        let snapshots = blocking_on_new_thread(open).await??;
         seed.wait_out_lost_leases(log.vote().is_some()).await;
         begin(&log, replica, &founding).await?;
         let received = snapshots.directory().to_owned();

@@ -19,7 +19,7 @@ use crate::clock::Timestamp;
 use crate::keyspace::{Bucket, Keyspace, SlotState};
 use crate::planted::{self, Bug};
 use crate::platform;
-use crate::raft::blocking::{blocking, blocking_interleaved, interleave, rest};
+use crate::raft::blocking::{blocking, blocking_interleaved, blocking_on_new_thread, interleave, rest};
 use crate::raft::disk::{JOIN_ANEW, is_full};
 use crate::raft::log::{Disk, GroupLog, entries_of};
 use crate::raft::snapshot::{
@@ -149,7 +149,7 @@ impl SnapshotStore {
                     platform::release_free_memory();
                     load(files.disk(), &snapshot.snapshot.path, &loaded.keyspace)?.restore(&loaded)
                 };
-                blocking(load_it).await??;
+                blocking_on_new_thread(load_it).await??;
                 tracing::info!(group = %state.id, bytes, "installed a snapshot");
             }
             Err(PublishError::Older(_)) => (),
