@@ -302,6 +302,35 @@ fn a_restarted_node_does_not_evict_its_hottest_keys_first() {
 }
 
 #[test]
+fn a_restarted_node_stays_near_the_limit_while_it_catches_up() {
+    let (limit, value) = (12 << 20, "v".repeat(8000));
+    let mut cluster = start(3, "allkeys-lru", &[]);
+    configure(&cluster, "maxmemory", &limit.to_string());
+    let tag_of = |node| (0..100).map(|number| format!("{{{number}}}")).find(|tag| cluster.leader_of(tag) == node);
+    let tags = [0, 1, 2].map(|node| tag_of(node).expect("each node leads a group"));
+    // Each group in turn takes most of the limit from the others, so their greatest sizes add up to twice the limit.
+    for tag in &tags {
+        assert!(on_keys(&cluster, "SET", tag, 0..2000, &[&value]).iter().all(|reply| reply.text() == "OK"));
+    }
+    let mut node = cluster.nodes.remove(0);
+    node.kill();
+    // The node is to come back as a follower of all groups.
+    tags.iter().for_each(|tag| _ = cluster.leader_of(tag));
+    node.start();
+    let has_figures = || node.ask(&["INFO", "memory"]).text().contains("used_memory_dataset:");
+    eventually(WAIT, || "the node answers INFO".to_owned(), has_figures);
+    let mut used_max = 0;
+    let has_caught_up = || {
+        used_max = used_max.max(used_bytes(&node));
+        node.ask_http("/readyz").ends_with("\r\nready\n")
+    };
+    eventually(WAIT, || "the node catches up".to_owned(), has_caught_up);
+    assert!(used_max < limit * 3 / 2, "{used_max} bytes of {limit}");
+    cluster.nodes.push(node);
+    assert_full(&cluster.nodes, limit);
+}
+
+#[test]
 fn keys_of_every_database_are_evicted() {
     let cluster = start(1, "allkeys-random", &[]);
     let mut other = cluster.nodes[0].connect();

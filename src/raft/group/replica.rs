@@ -133,6 +133,7 @@ impl Replica {
         state.found_term = if planted::leadership_goes_on() { 0 } else { term_of(&log) };
         state.level = seed.level.clone();
         let state = Arc::new(state);
+        let gate = seed.memory.catch_up.join(&state);
         let (loading, opening, directory) = (state.clone(), log.clone(), seed.directory(group, replica));
         let (disk, turns) = (seed.disk.clone(), seed.snapshot_turns.clone());
         let open = move || SnapshotStore::open(disk, directory, turns, &loading, &opening);
@@ -140,7 +141,7 @@ impl Replica {
         seed.wait_out_lost_leases(log.vote().is_some()).await;
         begin(&log, replica, &founding).await?;
         let received = snapshots.directory().to_owned();
-        let machine = GroupMachine { state: state.clone(), log: log.clone(), snapshots };
+        let machine = GroupMachine { state: state.clone(), log: log.clone(), snapshots, gate };
         let (acks, (floor, floor_seen)) = (Arc::new(Acks::new(&seed.raft_config)), watch::channel(0));
         let network = seed.transport.network(group, acks.clone(), floor_seen);
         let (mut config, store) = (seed.raft_config.clone(), log.clone());

@@ -18,7 +18,7 @@ use crate::command::OpCode;
 use crate::config::{ConfigTable, EvictionPolicy};
 use crate::keyspace::{MarkSettings, Policy, Ranking, Turnover};
 use crate::raft::memory::shares::{self, Demand, GroupUse, NodeUse};
-use crate::raft::state_machine::GroupState;
+use crate::raft::state_machine::{CatchUp, GroupState};
 
 /// A peer that has not reported for so long is left out: it is down or cut off.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
@@ -65,6 +65,7 @@ pub struct MemoryAccounts {
     peer_limit_bytes: AtomicU64,
     /// Peers should hear of this node's use before the next periodic report.
     pub report_due: Notify,
+    pub catch_up: Arc<CatchUp>,
 }
 
 #[derive(Debug, Default)]
@@ -83,7 +84,8 @@ impl MemoryAccounts {
     pub fn new(parameters: Arc<ConfigTable>, level: Arc<AtomicU16>) -> Self {
         let (calm_limit_bytes, peer_limit_bytes) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
         let (books, report_due) = (Mutex::default(), Notify::new());
-        Self { parameters, level, books, calm_limit_bytes, peer_limit_bytes, report_due }
+        let catch_up = Arc::new(CatchUp::new(parameters.clone()));
+        Self { parameters, level, books, calm_limit_bytes, peer_limit_bytes, report_due, catch_up }
     }
 
     /// This node's limit; 0 is none.

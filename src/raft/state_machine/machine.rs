@@ -13,6 +13,7 @@ use crate::raft::failpoints;
 use crate::raft::log::GroupLog;
 use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, SnapshotFile};
 use crate::raft::state_machine::apply::{apply_entry, extra_ops_max};
+use crate::raft::state_machine::catch_up::GrowthGate;
 use crate::raft::state_machine::group_state::{Applied, GroupState};
 use crate::raft::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
 use crate::raft::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -27,6 +28,7 @@ pub struct GroupMachine {
     pub state: Arc<GroupState>,
     pub log: GroupLog,
     pub snapshots: SnapshotStore,
+    pub gate: GrowthGate,
 }
 
 impl GroupMachine {
@@ -68,6 +70,8 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             {
                 failpoints::before("joint", self.state.id.0).await;
             }
+            let is_follower = || self.log.vote().is_some_and(|vote| vote.leader_id.node_id != self.state.replica.0);
+            self.gate.pass(&self.state, is_follower).await;
             let extra_ops = extra_ops_max(&entry);
             applied += if extra_ops > APPLIED_AT_ONCE {
                 // § This thread answers heartbeats: seconds of work here would cause an election.

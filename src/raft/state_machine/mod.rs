@@ -2,9 +2,10 @@
 //!
 //! `machine` implements openraft's state machine over `group_state`. `apply` applies an entry's ops; `group_op` and
 //! `move_op` apply those that concern the whole group or a slot move. `slots` records which slots the group holds, and
-//! `snapshot` saves and loads all of this state.
+//! `snapshot` saves and loads all of this state. `catch_up` keeps replicas that are behind within the memory limit.
 
 mod apply;
+mod catch_up;
 mod group_op;
 mod group_state;
 mod machine;
@@ -12,6 +13,7 @@ mod move_op;
 mod slots;
 mod snapshot;
 
+pub use catch_up::CatchUp;
 #[cfg(test)]
 pub use group_state::Witnessed;
 pub use group_state::{Applied, GroupState, Moved};

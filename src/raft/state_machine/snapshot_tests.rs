@@ -122,7 +122,7 @@ async fn a_snapshot_is_sent_with_all_entries_that_its_sender_has_applied() {
     let mut directories = Vec::new();
     let mut machine = |replica: Replica| {
         directories.push((replica.directory, replica._node_log));
-        GroupMachine { state: replica.state, log: replica.log, snapshots: replica.store }
+        GroupMachine { state: replica.state, log: replica.log, snapshots: replica.store, gate: Default::default() }
     };
     let [mut first, mut second, mut third] = ["first", "second", "third"].map(|key| machine(Replica::new(key, 50)));
     first.log.purge(log_id(50)).await.expect("purges");
@@ -383,7 +383,12 @@ async fn a_disk_that_fails_at_any_operation_of_an_install_leaves_a_whole_snapsho
             let replica = Replica::on(Arc::new(disk.clone()), "old", 5);
             tokio::join!(source.snapshot(), replica.snapshot());
             let keys_before = replica.state.keyspace.counters().keys;
-            let mut sender = GroupMachine { state: source.state, log: source.log, snapshots: source.store };
+            let mut sender = GroupMachine {
+                state: source.state,
+                log: source.log,
+                snapshots: source.store,
+                gate: Default::default(),
+            };
             sender.log.purge(log_id(50)).await.expect("purges");
             flush_group(&mut sender, 51).await;
             let GroupSnapshot { meta, snapshot } = transfer(&disk, &mut sender, replica.store.directory()).await;
