@@ -42,7 +42,7 @@ pub fn start_move(cluster: &Cluster, slots: &str, group: &str) {
 }
 
 /// Every node names `group` for the keys, and no move is left.
-fn wait_moved(cluster: &Cluster, keys: &[&str], group: &str) {
+pub fn wait_moved(cluster: &Cluster, keys: &[&str], group: &str) {
     let moved = |node: usize| {
         let named = |key: &&str| place(cluster, node, key).is_some_and(|(_, owner)| owner == group);
         keys.iter().all(named)

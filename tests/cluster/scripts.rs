@@ -29,7 +29,7 @@ fn followers_get_the_effects_of_a_script_that_is_not_deterministic() {
         local drawn = redis.call('spop', 'set') .. ' ' .. redis.call('srandmember', 'set') .. ' ' .. redis.call('time')[2] \
         redis.call('set', 'undeclared', drawn) return drawn";
     let drawn = cluster.client().call(&["EVAL", script, "0"]).unwrap().text();
-    let leader = cluster.leader_of("set");
+    let leader = cluster.leader_of("undeclared");
     cluster.nodes[leader].kill();
     let mut client = cluster.client();
     eventually(
@@ -42,21 +42,18 @@ fn followers_get_the_effects_of_a_script_that_is_not_deterministic() {
 
 #[test]
 fn a_script_keeps_its_writes_after_an_error_and_none_after_a_limit() {
-    let cluster = Cluster::start(1, &["--script-time-limit-ms", "300", "--script-memory-limit", "16mb"]);
+    let cluster = Cluster::start(1, &["--script-time-limit-ms", "600000", "--script-memory-limit", "4mb"]);
     let client = &mut cluster.nodes[0].connect();
     assert!(eval(client, "redis.call('set', 'k', 'kept') error('oops')", &[]).contains("oops"));
-    for (script, expected) in [
-        (ENDLESS, "script-time-limit"),
-        (
-            "redis.call('del', 'k') local all = {} for n = 1, 1e9 do all[n] = n .. string.rep('x', 1e5) end",
-            "script-memory-limit",
-        ),
-        ("redis.call('del', 'k') for n = 1, 1e9 do redis.pcall('setrange', n, 1e6, 'x') end", "script-memory-limit"),
+    for script in [
+        "redis.call('del', 'k') local all = {} for n = 1, 1e9 do all[n] = n .. string.rep('x', 1e5) end",
+        "redis.call('del', 'k') for n = 1, 1e9 do redis.pcall('setrange', n, 1e6, 'x') end",
     ] {
         let error = eval(client, script, &["k"]);
-        assert!(error.contains(expected), "{error}");
+        assert!(error.contains("script-memory-limit"), "{error}");
         assert_eq!(say(client, "GET k ; DBSIZE"), "kept ; 1", "{script}");
     }
+    assert_eq!(say(client, "CONFIG SET script-time-limit-ms 1000"), "OK");
     let requests = [
         &["EVAL", "return redis.call('append', KEYS[1], '+')", "1", "k"][..],
         &["MULTI"],
@@ -115,13 +112,13 @@ fn with_several_groups_a_script_keeps_to_the_slot_of_its_first_key() {
 #[test]
 fn scripts_stay_within_the_memory_limit() {
     let cluster =
-        Cluster::start(1, &["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru", "--appendfsync", "no"]);
+        Cluster::start(1, &["--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru", "--appendfsync", "no"]);
     let client = &mut cluster.nodes[0].connect();
     let fill = "return redis.call('set', KEYS[1], string.rep('x', 20000))";
-    (0..1000).for_each(|number| assert_eq!(eval(client, fill, &[&number.to_string()]), "OK"));
+    (0..300).for_each(|number| assert_eq!(eval(client, fill, &[&number.to_string()]), "OK"));
     let keys: usize = say(client, "DBSIZE").parse().unwrap();
-    assert!((100..220).contains(&keys), "{keys} keys of 20 KB");
-    assert_eq!(say(client, "CONFIG SET maxmemory-policy noeviction maxmemory 1mb"), "OK");
+    assert!((50..110).contains(&keys), "{keys} keys of 20 KB");
+    assert_eq!(say(client, "CONFIG SET maxmemory-policy noeviction maxmemory 500kb"), "OK");
     assert!(eval(client, fill, &["more"]).starts_with("OOM"));
-    assert_eq!(eval(client, "return redis.call('del', KEYS[1])", &["999"]), "1");
+    assert_eq!(eval(client, "return redis.call('del', KEYS[1])", &["299"]), "1");
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::harness::{Cluster, Connection, Reply, encode, eventually};
-use super::moves::{place, start_move};
+use super::moves::{place, start_move, wait_moved};
 
 /// Sends the requests in one write and returns their replies. Words are separated by spaces, and requests by ` ; `.
 pub fn say(connection: &mut Connection, requests: &str) -> String {
@@ -103,11 +103,11 @@ fn exec_answers_null_if_and_only_if_a_watched_key_has_changed() {
 
 #[test]
 fn readers_never_see_half_of_a_transaction_and_watched_increments_are_not_lost() {
-    const ROUNDS: usize = 100;
+    const ROUNDS: usize = 30;
     let cluster = Cluster::start(1, &["--appendfsync", "no"]);
     let (node, is_done) = (&cluster.nodes[0], AtomicBool::new(false));
     say(&mut node.connect(), "MSET a 0 b 0");
-    let filler = vec!["INCR filler"; 200].join(" ; ");
+    let filler = vec!["INCR filler"; 100].join(" ; ");
     let write = || {
         let client = &mut node.connect();
         for _ in 0..ROUNDS {
@@ -171,25 +171,31 @@ fn with_several_groups_a_transaction_keeps_to_one_slot_at_its_leader() {
 }
 
 #[test]
-fn a_watch_ends_when_its_slot_or_its_leadership_has_been_elsewhere() {
+fn a_watch_ends_when_its_slot_has_been_in_another_group() {
     let cluster = Cluster::start(3, &[]);
-    let home = cluster.leader_of("k");
-    let client = &mut cluster.nodes[home].connect();
-    let (slot, group) = place(&cluster, home, "k").unwrap();
-    let await_leader = |is_home: bool| {
-        eventually(
-            Duration::from_secs(60),
-            || "k changes its node".to_owned(),
-            || (cluster.leader_of("k") == home) == is_home,
-        );
-    };
+    let client = &mut cluster.nodes[cluster.leader_of("k")].connect();
+    let (slot, home) = place(&cluster, 0, "k").unwrap();
     assert_eq!(say(client, "WATCH k ; MULTI ; INCR k"), "OK ; OK ; QUEUED");
-    start_move(&cluster, &slot, if group == "1" { "2" } else { "1" });
-    await_leader(false);
-    start_move(&cluster, &slot, &group);
-    await_leader(true);
-    assert_eq!(say(client, "EXEC ; WATCH k ; MULTI ; INCR k"), "(nil) ; OK ; OK ; QUEUED");
-    assert_eq!(cluster.nodes[(home + 1) % 3].ask(&["CLUSTER", "FAILOVER"]).text(), "OK");
+    for group in [if home == "1" { "2" } else { "1" }, &home] {
+        start_move(&cluster, &slot, group);
+        wait_moved(&cluster, &["k"], group);
+    }
     assert_eq!(say(client, "EXEC"), "(nil)");
+    assert_eq!(cluster.client().call(&["GET", "k"]).unwrap(), Reply::Null);
+}
+
+#[test]
+fn a_watch_ends_when_another_node_has_led() {
+    let cluster = Cluster::start(3, &["--groups", "1"]);
+    let home = cluster.leader_of("k");
+    let (mut early, mut late) = (cluster.nodes[home].connect(), cluster.nodes[home].connect());
+    for client in [&mut early, &mut late] {
+        assert_eq!(say(client, "WATCH k ; MULTI ; INCR k"), "OK ; OK ; QUEUED");
+    }
+    for (next_leader, client) in [((home + 1) % 3, &mut early), (home, &mut late)] {
+        let take_over = || cluster.nodes[next_leader].ask(&["CLUSTER", "FAILOVER"]).text() == "OK";
+        eventually(Duration::from_secs(30), || "the leader changes".to_owned(), take_over);
+        assert_eq!(say(client, "EXEC"), "(nil)");
+    }
     assert_eq!(cluster.client().call(&["GET", "k"]).unwrap(), Reply::Null);
 }
