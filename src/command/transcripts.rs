@@ -6,11 +6,11 @@ use bytes::BytesMut;
 
 use self::format::{Runner, print_reply, split_words};
 use crate::clock::Timestamp;
-use crate::keyspace::{Applied, HashSecret, Keyspace, PIECE_BYTES, Position, SlotState, Time};
+use crate::keyspace::{Applied, Change, HashSecret, Keyspace, PIECE_BYTES, Position, SlotState, Time};
 use crate::protocol::{ArgRange, Args, OwnedArgs, Protocol, Reply};
 use crate::slot::{KeySlot, Slot};
 
-use super::{NodeCommand, OpCode, command_reply, help_reply, key_slot_of, table};
+use super::{NodeCommand, OpCode, command_reply, help_reply, key_slot_of, keys_of, table};
 use crate::command::op;
 use crate::command::spec::{ReadOutcome, Run};
 
@@ -87,9 +87,60 @@ impl Executor {
 }
 
 fn check(name: &str) {
+    check_with(name, &mut Executor::new(), call);
+}
+
+fn check_with(name: &str, executor: &mut Executor, call: fn(&mut Executor, &[Vec<u8>]) -> Vec<String>) {
     let (name, text) = format::TRANSCRIPTS.iter().find(|(other, _)| *other == name).expect("the transcript exists");
     let advance = |executor: &mut Executor, ms| executor.now = Timestamp(executor.now.as_ms() + ms as i64);
-    format::check(name, text, Runner::Process, &mut Executor::new(), advance, call);
+    format::check(name, text, Runner::Process, executor, advance, call);
+}
+
+/// The key's value and expire time, as far as reads show them. A long string is known by its length.
+fn contents(executor: &mut Executor, key: &[u8]) -> Vec<String> {
+    let length = executor.keyspace.read(KeySlot::of_key(key), |bucket| bucket.value_len(key, executor.now));
+    [if length > PIECE_BYTES { "STRLEN" } else { "DUMP" }, "PEXPIRETIME"]
+        .iter()
+        .flat_map(|name| call(executor, &[name.as_bytes().to_vec(), key.to_vec()]))
+        .collect()
+}
+
+/// WATCH and client-side caches are only right if the journal names every key that a command changes.
+#[test]
+fn every_change_in_the_transcripts_has_a_modification_event() {
+    let call_and_check = |executor: &mut Executor, words: &[Vec<u8>]| {
+        let args = OwnedArgs::from_words(words);
+        let write = table::resolve(&args.args()).ok().filter(|row| row.run.plan().is_some());
+        let write = write.filter(|row| key_slot_of(row, &args.args()).is_ok());
+        let keys: Vec<&[u8]> = write.iter().flat_map(|row| keys_of(row, &args.args())).collect();
+        let before: Vec<_> = keys.iter().map(|key| contents(executor, key)).collect();
+        let (lines, mut changes) = (call(executor, words), Vec::new());
+        executor.keyspace.take_changes(&mut changes);
+        for (key, before) in keys.iter().zip(before) {
+            let names_key = |change: &Change| matches!(change, Change::Key { event, key: named, .. } if event.is_modification() && named == key);
+            assert!(changes.iter().any(names_key) || contents(executor, key) == before, "{args:?}: {changes:?}");
+        }
+        lines
+    };
+    for name in [
+        "strings",
+        "numbers",
+        "keys",
+        "hashes",
+        "sets",
+        "bitmaps",
+        "sorted_sets",
+        "geo",
+        "conditions",
+        "streams",
+        "lists",
+        "sort",
+        "hyperloglog",
+    ] {
+        let mut executor = Executor::new();
+        let _listening = executor.keyspace.listen();
+        check_with(name, &mut executor, call_and_check);
+    }
 }
 
 fn run_line(executor: &mut Executor, request: &str) -> Vec<String> {

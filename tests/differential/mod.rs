@@ -1,6 +1,6 @@
 //! The differential test: seeded random commands go to a Kvorum node and to a real Valkey or Redis, the *oracle*. The
-//! replies must agree, in RESP2 and in RESP3, and so must the contents of all keys after each pipeline. To cover a new
-//! command, add its template to its family's file in `cases/`.
+//! replies must agree, in RESP2 and in RESP3, and so must the keyspace notifications and the contents of all keys after
+//! each pipeline. To cover a new command, add its template to its family's file in `cases/`.
 //!
 //! | variable | sets |
 //! |---|---|
@@ -11,6 +11,7 @@
 //! | `KVORUM_DIFFERENTIAL_SECONDS` | instead of that number, the time per family and protocol |
 
 mod cases;
+mod events;
 mod exchange;
 pub mod oracle;
 mod reply;
@@ -20,6 +21,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use self::cases::{BACKGROUND, FAMILIES, Family};
+use self::events::Subscribers;
 use self::oracle::{Oracle, Version};
 use self::reply::{Compare, Reply, SHOWN_ITEMS_MAX, exact, show, unordered};
 use self::template::Templates;
@@ -40,6 +42,7 @@ type Request = Vec<Vec<u8>>;
 /// Kvorum and the oracle.
 struct Servers {
     connections: [Connection; 2],
+    subscribers: Option<Subscribers>,
     /// The last requests drawn from templates.
     history: VecDeque<Request>,
     /// The variables that repeat this run.
@@ -72,13 +75,15 @@ fn compare_in(protocol: &str) {
             connection.send(&["HELLO", protocol]).expect("sends");
             assert_ne!(Reply::read(connection.reader()).kind, b'-', "HELLO {protocol}");
         }
-        let count = compare_family(family, oracle.version(), connections);
+        let subscribers = Subscribers::start([cluster.nodes[0].connect(), oracle.connect()], oracle.version());
+        let servers = Servers { connections, subscribers, history: VecDeque::new(), replay: String::new() };
+        let count = compare_family(family, oracle.version(), servers);
         println!("{}: {count} commands agree with {:?} in RESP{protocol}", family.name, oracle.version());
     }
 }
 
 /// Returns the number of commands drawn.
-fn compare_family(family: &Family, oracle: Version, connections: [Connection; 2]) -> u64 {
+fn compare_family(family: &Family, oracle: Version, mut servers: Servers) -> u64 {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seed = number("KVORUM_DIFFERENTIAL_SEED").unwrap_or(SEED);
     let (started, mut count) = (Instant::now(), 0);
@@ -89,7 +94,6 @@ fn compare_family(family: &Family, oracle: Version, connections: [Connection; 2]
     let own = known_templates(family, oracle);
     let background: Vec<_> = BACKGROUND.templates.iter().map(|template| (*template, BACKGROUND.compare)).collect();
     let mut templates = Templates { pools: family.pools, random: Random::new(seed) };
-    let mut servers = Servers { connections, history: VecDeque::new(), replay: String::new() };
     while !own.is_empty() && !is_done(count) {
         let mut pipeline = Vec::new();
         for _ in 0..=templates.random.below(PIPELINE_MAX) {
@@ -106,7 +110,9 @@ fn compare_family(family: &Family, oracle: Version, connections: [Connection; 2]
         servers.replay = [("FAMILY", family.name), ("SEED", &seed.to_string()), ("COMMANDS", &count.to_string())]
             .map(|(name, value)| format!("KVORUM_DIFFERENTIAL_{name}={value}"))
             .join(" ");
+        let requests: Vec<_> = pipeline.iter().map(|(request, _)| request.clone()).collect();
         servers.compare_pipeline(pipeline);
+        servers.compare_events(&requests);
         servers.compare_contents(family, &mut templates);
     }
     count
@@ -135,6 +141,22 @@ impl Servers {
             }
             self.history.push_back(request);
         }
+    }
+
+    fn compare_events(&mut self, requests: &[Request]) {
+        let Some(subscribers) = &mut self.subscribers else { return };
+        self.connections.iter_mut().for_each(|connection| drop(connection.call(&events::END).expect("answers")));
+        let [ours, theirs] = subscribers.receive(requests);
+        let same = ours.iter().zip(&theirs).take_while(|(ours, theirs)| ours == theirs).count();
+        assert!(
+            ours == theirs,
+            "replay with {}; the events differ for\n{}\nboth: {}\nthen Kvorum: {}\nthen the oracle: {}",
+            self.replay,
+            requests.iter().map(show_request).collect::<Vec<_>>().join("\n"),
+            ours[..same].join(", "),
+            ours[same..].join(", "),
+            theirs[same..].join(", "),
+        );
     }
 
     fn compare_contents(&mut self, family: &Family, templates: &mut Templates) {
