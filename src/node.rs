@@ -143,6 +143,7 @@ async fn serve(
     flags.start(&replication, &mut background).await;
     let coordinating = tokio::spawn(coordinator.run(stopped.clone()));
     let shared = Arc::new(Shared::new(replication.clone(), config.clone(), loaded.file, parameters));
+    shared.observe_groups();
     if is_restart {
         replication.catch_up_config().await;
     }

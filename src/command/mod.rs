@@ -34,7 +34,7 @@ pub mod table;
 
 pub use errors::{
     DumpError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError,
-    SortError, SortedSetError, StreamError, TransactionError, WireError,
+    SortError, SortedSetError, StreamError, TrackingError, TransactionError, WireError,
 };
 #[cfg(fuzzing)]
 pub use families::check_rdb_round_trip;

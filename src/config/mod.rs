@@ -7,6 +7,7 @@
 //! Layer 0: nothing here reads a file or a clock; callers bring the text.
 
 mod environment;
+mod keyspace_events;
 mod load;
 mod options;
 mod parameters;
@@ -15,6 +16,7 @@ mod table;
 mod units;
 
 pub use environment::{Environment, setting_in};
+pub use keyspace_events::KeyspaceEvents;
 pub use load::{ConfigError, ConfigFile, LoadedConfig, load, unknown_variables};
 pub(crate) use load::{is_setting_variable, load_unchecked};
 pub use options::Config;

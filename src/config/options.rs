@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 
+use super::keyspace_events::KeyspaceEvents;
 use super::units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, YesNo,
     is_wildcard, normalized_host, percentiles,
@@ -180,6 +181,10 @@ pub struct Config {
     /// Stop a script or function that takes more memory than this. None of its writes are kept.
     #[arg(long, default_value = "256mb", value_name = "SIZE", help_heading = "Limits")]
     pub script_memory_limit: ByteSize,
+    /// Most keys that a node remembers for clients that use CLIENT TRACKING; 0 means no limit on their number.
+    #[arg(long, default_value_t = 1_000_000, value_name = "COUNT", value_parser = value_parser!(i64).range(0..),
+          help_heading = "Limits")]
+    pub tracking_table_max_keys: i64,
     /// Number of worker threads; 0 means one per two cores, up to 16.
     #[arg(long, default_value_t = 0, value_name = "COUNT", value_parser = value_parser!(u32).range(0..=256),
           help_heading = "Limits")]
@@ -189,6 +194,9 @@ pub struct Config {
           help_heading = "Limits")]
     pub shutdown_timeout: u32,
 
+    /// Which keyspace notifications to publish, in Redis's letters, such as KEA or Ex. Cluster-wide.
+    #[arg(long, default_value = "", value_name = "LETTERS", help_heading = "Observability")]
+    pub notify_keyspace_events: KeyspaceEvents,
     /// Lowest severity to log.
     #[arg(long, value_enum, default_value = "info", help_heading = "Observability")]
     pub log_level: LogLevel,

@@ -31,6 +31,8 @@ pub(super) enum Kind {
     /// Up to 16 percentiles from 0 to 100, separated by blanks.
     Percentiles,
     Text,
+    /// The letters of `notify-keyspace-events`.
+    KeyspaceEvents,
     /// Redis's classes of clients with a hard and a soft limit and seconds each.
     OutputLimits,
     /// Exactly this: any other value would promise what Kvorum does not do.
@@ -211,6 +213,9 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     live("maxmemory-policy", POLICIES, |config| config.maxmemory_policy.to_string()).cluster_wide(),
     live("maxmemory-samples", Kind::Integer { min: 1, max: 64 }, |config| config.maxmemory_samples.to_string())
         .cluster_wide(),
+    live("notify-keyspace-events", Kind::KeyspaceEvents, |config| config.notify_keyspace_events.to_string())
+        .cluster_wide(),
+    live("tracking-table-max-keys", COUNT, |config| config.tracking_table_max_keys.to_string()),
     // Settings that a restart changes.
     started_with("port", |config| config.port.to_string()),
     started_with("peer-port", |config| config.peer_port().to_string()),
@@ -279,7 +284,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     row("cluster-allow-reads-when-down", Kind::Only("no"), Initial::Text("no"), Change::Allowed),
     // Each write is on a quorum, whatever this says; a number would promise more.
     row("min-replicas-to-write", Kind::Only("0"), Initial::Text("0"), Change::Allowed).or("min-slaves-to-write"),
-    row("notify-keyspace-events", Kind::Only(""), Initial::Text(""), Change::Allowed),
     // Latencies are always counted: the metrics need them.
     row("latency-tracking", Kind::Only("yes"), Initial::Text("yes"), Change::Allowed),
     // Clients are told addresses, which `announce-host` names.
@@ -355,7 +359,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     remembered("sanitize-dump-payload", Kind::OneOf(&["no", "yes", "clients"]), "no"),
     remembered("close-on-replica-write", Kind::YesNo, "yes"),
     remembered("acllog-max-len", COUNT, "128"),
-    remembered("tracking-table-max-keys", COUNT, "1000000"),
     remembered("busy-reply-threshold", COUNT, "5000").or("lua-time-limit"),
     // Remembered: replication and clustering as Redis does them.
     remembered("masterauth", Kind::Text, ""),

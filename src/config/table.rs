@@ -4,12 +4,14 @@
 //! then swaps the whole set, so no reader sees half a CONFIG SET.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use arc_swap::ArcSwap;
 use clap::ValueEnum;
 use parking_lot::Mutex;
 
+use super::keyspace_events::KeyspaceEvents;
 use super::load::text_flags;
 use super::options::Config;
 use super::parameters::{
@@ -58,6 +60,8 @@ pub struct Tunables {
     /// `maxmemory` on this node, with a percentage resolved. 0 is no limit.
     pub maxmemory_bytes: u64,
     pub maxmemory_samples: usize,
+    /// 0 is no limit.
+    pub tracking_table_max_keys: usize,
 }
 
 /// One class of `client-output-buffer-limit`. A size of 0 is no limit.
@@ -76,6 +80,8 @@ pub struct ConfigTable {
     /// Parameters that CONFIG SET has changed, also those that were changed back: the file may have been rewritten in between.
     changed: Mutex<BTreeSet<&'static str>>,
     tunables: ArcSwap<Tunables>,
+    /// Apart from `tunables`, because it is read for every batch of requests and this load is cheaper.
+    keyspace_events: AtomicU16,
     /// The process may open no more sockets.
     clients_max: u32,
     /// The memory that a percentage in `maxmemory` refers to; 0 if unknown.
@@ -87,7 +93,15 @@ impl ConfigTable {
         let values: Values =
             PARAMETERS.iter().map(|parameter| (parameter.name, parameter.initial_text(config))).collect();
         let tunables = ArcSwap::from_pointee(Tunables::from_values(&values, 0));
-        Self { values: Mutex::new(values), changed: Mutex::default(), tunables, clients_max: u32::MAX, memory_bytes: 0 }
+        let keyspace_events = AtomicU16::new(config.notify_keyspace_events.0);
+        Self {
+            values: Mutex::new(values),
+            changed: Mutex::default(),
+            tunables,
+            keyspace_events,
+            clients_max: u32::MAX,
+            memory_bytes: 0,
+        }
     }
 
     pub fn with_clients_max(self, clients_max: u32) -> Self {
@@ -103,6 +117,11 @@ impl ConfigTable {
     /// Hot path: one atomic load.
     pub fn tunables(&self) -> arc_swap::Guard<Arc<Tunables>> {
         self.tunables.load()
+    }
+
+    #[inline]
+    pub fn keyspace_events(&self) -> KeyspaceEvents {
+        KeyspaceEvents(self.keyspace_events.load(Ordering::Relaxed))
     }
 
     /// Names and values that match a glob pattern, letter case aside, sorted by name; empty when nothing does. An alias
@@ -224,6 +243,8 @@ impl ConfigTable {
 
     fn store(&self, values: &mut Values, next: Values) {
         self.tunables.store(Arc::new(Tunables::from_values(&next, self.memory_bytes)));
+        let events: KeyspaceEvents = next["notify-keyspace-events"].parse().expect("the row takes only these letters");
+        self.keyspace_events.store(events.0, Ordering::Relaxed);
         let changed = next.iter().filter(|(name, value)| values[*name] != **value).map(|(name, _)| *name);
         self.changed.lock().extend(changed);
         *values = next;
@@ -251,7 +272,13 @@ impl Kind {
             Self::Integer { .. } | Self::Clamped { .. } | Self::Memory { .. } | Self::MemoryLimit => {
                 text.parse::<i64>().ok()
             }
-            Self::YesNo | Self::OneOf(_) | Self::Percentiles | Self::Text | Self::OutputLimits | Self::Only(_) => None,
+            Self::YesNo
+            | Self::OneOf(_)
+            | Self::Percentiles
+            | Self::Text
+            | Self::KeyspaceEvents
+            | Self::OutputLimits
+            | Self::Only(_) => None,
         };
         number.map_or_else(|| text.into(), Into::into)
     }
@@ -277,6 +304,7 @@ impl Kind {
             Self::OneOf(words) => one_of(words, text)
                 .ok_or_else(|| format!("argument(s) must be one of the following: {}", words.join(", "))),
             Self::Percentiles => percentiles(text).map(|_| text.to_string()),
+            Self::KeyspaceEvents => text.parse().map(|events: KeyspaceEvents| events.to_string()),
             Self::OutputLimits => output_limits(text, current),
             Self::Text if text.len() > TEXT_LEN_MAX => Err(format!("argument is longer than {TEXT_LEN_MAX} bytes")),
             Self::Text => Ok(text.to_string()),
@@ -382,6 +410,7 @@ impl Tunables {
             eviction_policy: word(values, "maxmemory-policy"),
             maxmemory_bytes: maxmemory.bytes_of(memory_bytes),
             maxmemory_samples: number(values, "maxmemory-samples"),
+            tracking_table_max_keys: values["tracking-table-max-keys"].parse().unwrap_or(usize::MAX),
         }
     }
 }

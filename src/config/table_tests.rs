@@ -341,6 +341,8 @@ fn what_has_an_effect_is_the_same_after_a_rewrite_and_a_restart() {
         ("maxmemory", "100mb"),
         ("maxmemory-policy", "allkeys-lfu"),
         ("maxmemory-samples", "9"),
+        ("notify-keyspace-events", "KEx$"),
+        ("tracking-table-max-keys", "7"),
         ("latency-tracking-info-percentiles", "50 99.99"),
         ("client-output-buffer-limit", "normal 0 0 0"),
         ("requirepass", "a\nb"),

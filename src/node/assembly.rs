@@ -133,6 +133,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let founding = topology.clone();
     let seed = ReplicaSeed {
         data_directory: config.data_dir.clone(),
+        observer: Arc::default(),
         space: Arc::new(Space::new(log.room())),
         memory: Arc::new(MemoryAccounts::new(parameters.clone(), level.clone())),
         log,

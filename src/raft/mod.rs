@@ -57,7 +57,7 @@ pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Re
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
 pub use memory::MemoryAccounts;
-pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Evaluation};
+pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Evaluation};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
     PeerInbox, Question, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions,
@@ -67,7 +67,7 @@ pub use replication::{
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 #[cfg(test)]
 pub use state_machine::Witnessed;
-pub use state_machine::{Attempt, Held, MoveOp, Outcome, checksum_of};
+pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};
 pub use transport::{
     ASK_BYTES_MAX, AskReply, CallError, GroupNetwork, PUBLISHED_BYTES_MAX, PeerNetwork, PeerState, RaftPort, Receiver,
     Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire,

@@ -299,7 +299,9 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
     tasks.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
     let removed = replication.clone();
     tasks.spawn(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
-    *slot.lock() = Some(Arc::new(Shared::new(replication, config, None, parameters)));
+    let shared = Arc::new(Shared::new(replication, config, None, parameters));
+    shared.observe_groups();
+    *slot.lock() = Some(shared);
     let mut running = JoinSet::new();
     running.spawn(coordinator.run(stopped));
     tokio::select! {

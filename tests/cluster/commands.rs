@@ -169,7 +169,6 @@ fn what_is_always_off_here_is_answered_as_by_a_redis_where_it_is_off() {
         ("CLIENT TRACKINGINFO", "flags off redirect -1 prefixes "),
         ("CLIENT GETREDIR", "-1"),
         ("CLIENT TRACKING OFF", "OK"),
-        ("CLIENT TRACKING ON", "ERR CLIENT TRACKING ON is not supported: no client is told of keys that change"),
         (
             "CLIENT CACHING YES",
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \

@@ -3,6 +3,7 @@
 //! `Display` gives the line without its leading `-` and without the line end.
 
 use crate::cluster::NodeId;
+use crate::command::errors::tracking::TrackingError;
 use crate::command::errors::{
     DumpError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError,
     SortError, SortedSetError, StreamError, TransactionError,
@@ -33,9 +34,6 @@ pub enum WireError {
         "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled"
     )]
     CachingWithoutTracking,
-    /// Our own: nobody remembers what a client has read.
-    #[error("ERR CLIENT TRACKING ON is not supported: no client is told of keys that change")]
-    TrackingNotSupported,
     #[error("ERR Unsupported option {0}")]
     UnsupportedOption(String),
     #[error("ERR value is not an integer or out of range")]
@@ -173,6 +171,8 @@ pub enum WireError {
     Sort(#[from] SortError),
     #[error(transparent)]
     Stream(#[from] StreamError),
+    #[error(transparent)]
+    Tracking(#[from] TrackingError),
     #[error(transparent)]
     SortedSet(#[from] SortedSetError),
     #[error(transparent)]

@@ -11,6 +11,7 @@ mod pubsub;
 mod set;
 mod sort;
 mod stream;
+mod tracking;
 mod transaction;
 mod zset;
 
@@ -25,5 +26,6 @@ pub use pubsub::PubsubError;
 pub use set::SetError;
 pub use sort::SortError;
 pub use stream::StreamError;
+pub use tracking::TrackingError;
 pub use transaction::{EvalError, TransactionError};
 pub use zset::SortedSetError;

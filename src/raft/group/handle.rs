@@ -18,7 +18,7 @@ use crate::raft::group::election::won;
 use crate::raft::lease::{Acks, LeaseGuard};
 use crate::raft::log::GroupLog;
 use crate::raft::memory::{Account, MemoryAccounts};
-use crate::raft::proposal::{Chunk, ChunkOutcome, Submissions};
+use crate::raft::proposal::{Chunk, ChunkOutcome, Cue, Submissions};
 #[cfg(test)]
 use crate::raft::state_machine::Witnessed;
 use crate::raft::state_machine::{GroupRaft, GroupState};
@@ -226,6 +226,16 @@ impl Group {
             return Time::new(wall, wall);
         }
         Time::new(stamp, self.state.clock.now(Boottime::now()).max(stamp))
+    }
+
+    /// § For a node whose observer has just become interested: every change from now on is reported.
+    pub fn observe_at_once(&self) {
+        self.state.reporter.listen(self.keyspace());
+    }
+
+    /// Tells the node's observer of a read that is about to be answered without the log.
+    pub fn report_cue(&self, cue: Cue) {
+        self.state.reporter.report_cue(cue, self.keyspace(), self.time());
     }
 
     /// An empty chunk that takes the ops of the cluster's present feature level. The level never falls, so the entry

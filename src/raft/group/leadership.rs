@@ -52,6 +52,8 @@ pub struct LeadershipTask {
     pub clock_warned: Option<Instant>,
     /// The leadership that waits for wall clocks, and since when.
     pub waits_for_walls: Option<(LeaderId, Boottime)>,
+    /// The last quorum ack whose lease is known to have run out.
+    pub lapsed_ack: Option<Boottime>,
 }
 
 impl LeadershipTask {
@@ -84,6 +86,7 @@ impl LeadershipTask {
         self.acks.dissolve_front();
         self.intake.send_replace(Intake::Closed);
         self.leads.send_replace(false);
+        self.state.reporter.report_interruption();
     }
 
     async fn evaluate(&mut self) {
@@ -95,6 +98,7 @@ impl LeadershipTask {
             Some(own) if first_entry_applied && is_voter && self.knows_the_time(own, &applied.membership) => {
                 self.open(own);
                 self.prolong(own, &applied.membership);
+                self.report_lapse(own, &applied.membership);
                 self.acks.form_front(&applied.membership, self.turns(&applied.membership));
                 self.state.take_note_of_space(self.space.of_group(self.state.replica, &applied.membership));
             }
@@ -171,6 +175,17 @@ impl LeadershipTask {
         }
     }
 
+    /// § A leader that is cut off does not hear of its successor, so clients must drop their caches when its lease runs
+    /// out. This goes by the acks, so that it also holds where reads use no lease.
+    fn report_lapse(&mut self, own: LeaderId, membership: &StoredMembership) {
+        let acked = self.acks.quorum(own, self.state.replica, membership);
+        let has_lapsed = |acked: Boottime| acked.saturating_add(lease_of(self.election_timeout_max)) <= Boottime::now();
+        if acked != self.lapsed_ack && acked.is_some_and(has_lapsed) {
+            self.lapsed_ack = acked;
+            self.state.reporter.report_interruption();
+        }
+    }
+
     fn slew(&mut self) {
         if self.current.is_none() {
             return;
@@ -233,6 +248,8 @@ impl LeadershipTask {
         if !planted::is(Bug::LeaseKeptAcrossTransfer) {
             self.state.lease.revoke(current.leader);
         }
+        // § The successor may take writes before this replica hears of it.
+        self.state.reporter.report_interruption();
         self.raft.trigger().transfer_leader(target.0).await.map_err(|_| TransferError::NotLeader)?;
         let raft = self.raft.clone();
         let took_over = async {

@@ -37,7 +37,7 @@ use crate::raft::log::{Disk, GroupLog, NodeLog, Space};
 use crate::raft::memory::{Evictor, MemoryAccounts};
 use crate::raft::proposal::submissions;
 use crate::raft::snapshot::SnapshotTurns;
-use crate::raft::state_machine::{GroupMachine, GroupRaft, GroupState, SnapshotStore};
+use crate::raft::state_machine::{GroupMachine, GroupRaft, GroupState, ObserverCell, Reporter, SnapshotStore};
 use crate::raft::transport::{ReplicaPlace, Transport};
 use crate::raft::types::{Entry, LeaderId, LogId, Member};
 
@@ -67,6 +67,7 @@ pub struct ReplicaSeed {
     pub late: Arc<ArcSwap<Late>>,
     /// The feature level that entries are written with.
     pub level: Arc<AtomicU16>,
+    pub observer: ObserverCell,
     pub reads: Reads,
     pub sightings: mpsc::Sender<LeaderSighting>,
     /// Bumped when what is served here changes.
@@ -132,6 +133,7 @@ impl Replica {
         state.changes = seed.changes.clone();
         state.found_term = if planted::leadership_goes_on() { 0 } else { term_of(&log) };
         state.level = seed.level.clone();
+        state.reporter = Reporter::new(seed.observer.clone());
         let state = Arc::new(state);
         let gate = seed.memory.catch_up.join(&state);
         let (loading, opening, directory) = (state.clone(), log.clone(), seed.directory(group, replica));
@@ -209,6 +211,7 @@ impl Replica {
             last_sighting: None,
             clock_warned: None,
             waits_for_walls: None,
+            lapsed_ack: None,
         };
         tasks.spawn_on(leadership.run(), runtime);
         let upkeep = Upkeep {

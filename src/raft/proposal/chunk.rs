@@ -9,6 +9,7 @@ use crate::command::{Job, OpCode, Row, Target, WireError};
 use crate::keyspace::Marking;
 use crate::protocol::{Args, OwnedArgs, Protocol, Replies};
 use crate::raft::batch;
+use crate::raft::proposal::cue::Cue;
 use crate::raft::proposal::evaluation::Evaluation;
 use crate::slot::KeySlot;
 
@@ -33,6 +34,8 @@ pub enum Item {
     Silent,
     /// A read that rides along unlogged and is answered at apply, after the ops before it.
     Read { target: Target, args: OwnedArgs, marking: Marking },
+    /// Not logged and not answered.
+    Cue(Cue),
 }
 
 #[derive(Debug)]
@@ -211,6 +214,12 @@ impl Chunk {
     pub fn push_targeted_read(&mut self, target: Target, args: OwnedArgs, marking: Marking) {
         self.read_bytes += args.args().iter().map(<[u8]>::len).sum::<usize>();
         self.items.push(Item::Read { target, args, marking });
+    }
+
+    /// Has the node's observer hear of the cue when the items before it have been applied.
+    pub fn push_cue(&mut self, cue: Cue) {
+        self.read_bytes += cue.bytes();
+        self.items.push(Item::Cue(cue));
     }
 
     /// Number of items, silent ones included.

@@ -16,6 +16,7 @@ use crate::command::{self, OpCode, Outline, ReadOutcome, Target, WireError};
 use crate::keyspace::{Keyspace, Listening, Lookup, Marking, NotOwned, Position, Scratch, Time};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::raft::proposal::chunk::{Chunk, Item};
+use crate::raft::proposal::cue::Cue;
 use crate::raft::proposal::watches::Watches;
 use crate::slot::KeySlot;
 
@@ -23,6 +24,8 @@ use crate::slot::KeySlot;
 const OPS_MAX: u32 = 4096;
 const BYTES_MAX: usize = 1 << 20;
 const TIME_MAX: Duration = Duration::from_millis(10);
+/// The most memory of an entry's cues. A script can read any number of keys.
+const CUE_BYTES_MAX: usize = 64 << 20;
 
 /// The evaluation of one entry.
 #[derive(Debug)]
@@ -38,6 +41,9 @@ pub struct Evaluation<'a> {
     kept: (u32, usize),
     /// The scratch copy holds writes that will not be logged.
     is_spoiled: bool,
+    /// Each with the number of the op that it stands ahead of.
+    cues: Vec<(u32, Cue)>,
+    cue_bytes: usize,
     began: Boottime,
     _listening: Option<Listening>,
 }
@@ -67,6 +73,8 @@ impl<'a> Evaluation<'a> {
             kept: (chunk.op_count, chunk.ops.len()),
             chunk,
             is_spoiled: false,
+            cues: Vec::new(),
+            cue_bytes: 0,
             began: Boottime::now(),
         };
         for number in 0..evaluation.chunk.op_count {
@@ -145,6 +153,20 @@ impl<'a> Evaluation<'a> {
         Ok(())
     }
 
+    /// Adds a cue for the command that has just run, and that has logged the ops from `first_op` on. § It is reported
+    /// at that place in the entry, so a read is registered behind the writes that it has seen, and ahead of all others.
+    pub fn add_cue(&mut self, first_op: u32, cue: Cue) {
+        self.cue_bytes += cue.bytes();
+        let lacks_op = matches!(cue, Cue::Author(_)) && first_op == self.op_count();
+        if self.cue_bytes <= CUE_BYTES_MAX && !lacks_op {
+            self.cues.push((first_op, cue));
+        }
+    }
+
+    pub fn op_count(&self) -> u32 {
+        self.chunk.op_count
+    }
+
     /// FLUSHDB, or without a database FLUSHALL.
     pub fn flush(&mut self, database: Option<u8>) -> Result<(), NotOwned> {
         self.scratch.load_all(self.source)?;
@@ -178,7 +200,14 @@ impl<'a> Evaluation<'a> {
         let growth_bytes = if self.is_spoiled { self.kept.1 as u64 } else { self.growth_bytes() };
         self.scratch.clear(self.source);
         self.chunk.items.clear();
-        self.chunk.items.resize_with(self.chunk.op_count as usize, || Item::Silent);
+        let mut placed = 0;
+        // The cues of a discarded request may lie beyond the last op. No op follows them, since the entry was full then.
+        for (first_op, cue) in self.cues.drain(..).filter(|(first_op, _)| *first_op <= self.kept.0) {
+            self.chunk.items.extend((placed..first_op).map(|_| Item::Silent).chain([Item::Cue(cue)]));
+            placed = first_op;
+        }
+        self.chunk.items.extend((placed..self.kept.0).map(|_| Item::Silent));
+        self.chunk.items.extend((self.cue_bytes > CUE_BYTES_MAX).then_some(Item::Cue(Cue::Overflowed)));
         (self.chunk, growth_bytes)
     }
 

@@ -6,6 +6,7 @@
 //! and scripts into ops, and `watches` holds the keys that clients WATCH.
 
 mod chunk;
+mod cue;
 mod evaluation;
 mod group_commit;
 mod inflights;
@@ -15,6 +16,7 @@ mod waiters;
 mod watches;
 
 pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item, WaiterId};
+pub use cue::Cue;
 pub use evaluation::{Evaluation, Lent};
 pub use group_commit::Cohorts;
 pub use inflights::Window;

@@ -168,6 +168,7 @@ impl Coordinator {
             walls: seed.walls.clone(),
             leaderships: seed.leaderships.clone(),
             level: seed.level.clone(),
+            observer: seed.observer.clone(),
             levels: Mutex::default(),
             connected: Mutex::default(),
             slot_requests: SlotRequests::default(),

@@ -3,8 +3,8 @@
 //! One task (`replication/coordinator.rs`) owns what changes; everybody else reads swapped values and never waits.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -32,7 +32,7 @@ use crate::raft::replication::proposal_parts::ProposalParts;
 use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::replication::stalls::GroupProgress;
-use crate::raft::state_machine::Held;
+use crate::raft::state_machine::{Held, Observer, ObserverCell};
 use crate::raft::transport::{PeerState, Records, Transport};
 use crate::slot::{KeySlot, Slot};
 
@@ -88,6 +88,7 @@ pub struct Replication {
     pub(super) leaderships: Arc<ArcSwap<Leaderships>>,
     /// The feature level that this node writes with.
     pub(super) level: Arc<AtomicU16>,
+    pub(super) observer: ObserverCell,
     /// The highest feature levels that the nodes know that are connected.
     pub(super) levels: Mutex<BTreeMap<NodeId, u16>>,
     /// The connections of those that this node has one to, as they told last.
@@ -236,6 +237,11 @@ impl Replication {
 
     pub fn led_groups(&self) -> Vec<Arc<Group>> {
         self.groups.load().values().filter(|group| group.leads()).cloned().collect()
+    }
+
+    /// Has the groups that are led here report to `observer`. Only the first call counts.
+    pub fn set_observer(&self, observer: Weak<dyn Observer>) {
+        self.observer.get_or_init(|| observer);
     }
 
     pub fn slot_requests(&self) -> &SlotRequests {

@@ -18,6 +18,7 @@ use crate::raft::log::READ_BYTES_MAX;
 use crate::raft::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
 use crate::raft::state_machine::group_op;
 use crate::raft::state_machine::group_state::GroupState;
+use crate::raft::state_machine::observer::Report;
 use crate::raft::types::{Batch, Entry, LogId, StoredMembership};
 
 /// So many bytes count for an op.
@@ -97,6 +98,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
     let mut isolation = (header.kind == BatchKind::Isolated).then(|| state.keyspace.isolate(op::key_slots_of(&body)));
     let mut entry_run = EntryRun::new(state, log_id.index, EntryFacts { stamp, seq: header.seq }, body);
     entry_run.is_own = own.is_some();
+    entry_run.report = state.reporter.begin_entry(&state.keyspace, header.origin == state.origin);
     match own {
         Some(entry) => {
             state.metrics.commit_seconds.record(entry.proposed.elapsed().as_secs_f64());
@@ -131,6 +133,7 @@ fn corrupt(log_id: LogId, error: &dyn std::fmt::Display) -> io::Error {
 /// One entry being applied.
 struct EntryRun<'a> {
     state: &'a GroupState,
+    report: Report<'a>,
     index: u64,
     facts: EntryFacts,
     /// It was proposed here.
@@ -147,7 +150,18 @@ struct EntryRun<'a> {
 
 impl<'a> EntryRun<'a> {
     fn new(state: &'a GroupState, index: u64, facts: EntryFacts, ops: Bytes) -> Self {
-        Self { state, index, facts, is_own: false, entry_bytes: ops.len(), ops, next_op: 0, warm_at: 0, wait: None }
+        Self {
+            state,
+            report: Report::default(),
+            index,
+            facts,
+            is_own: false,
+            entry_bytes: ops.len(),
+            ops,
+            next_op: 0,
+            warm_at: 0,
+            wait: None,
+        }
     }
 
     /// Rule (b): applies a chunk proposed here and answers it.
@@ -163,6 +177,11 @@ impl<'a> EntryRun<'a> {
                     self.apply_next(&mut Reply::discard())?;
                     continue;
                 }
+                Item::Cue(cue) => {
+                    let time = Time::new(self.facts.stamp, self.facts.stamp);
+                    self.report.add_cue(cue, self.next_op, &self.state.keyspace, time);
+                    continue;
+                }
                 Item::Read { target, args, marking } => {
                     if let Some(job) = self.read(target, &args, database, marking, &mut reply) {
                         jobs.push(ChunkJob { item: ends.len(), job });
@@ -174,6 +193,7 @@ impl<'a> EntryRun<'a> {
             }
             ends.push(reply.len() as u32);
         }
+        self.report.send();
         let (waiters, wait) = (&self.state.waiters, self.wait.take());
         // The connection may be gone; the ops stand.
         match (waiter, wait) {
@@ -239,6 +259,7 @@ impl<'a> EntryRun<'a> {
         if self.is_own {
             self.state.publish_changes(&changes);
         }
+        self.report.add_changes(changes, self.next_op - 1);
     }
 
     fn apply_to_bucket(&mut self, op: &Op, position: Position, reply: &mut Reply) {

@@ -17,6 +17,7 @@ use crate::planted::{self, Bug};
 use crate::raft::batch::Origin;
 use crate::raft::lease::LeaseCell;
 use crate::raft::proposal::{Pending, Waiters, Watches};
+use crate::raft::state_machine::observer::Reporter;
 use crate::raft::state_machine::slots::SlotTable;
 use crate::raft::types::{LeaderId, LogId, StoredMembership};
 use crate::slot::Slot;
@@ -38,6 +39,7 @@ pub struct GroupState {
     /// Woken after each applied entry.
     pub entries_applied: Notify,
     pub metrics: GroupMetrics,
+    pub reporter: Reporter,
     /// The last entry that a leader has called committed, whether it is here or not.
     pub heard_commit: Arc<Mutex<Option<LogId>>>,
     stamp: AtomicI64,
@@ -116,6 +118,7 @@ impl GroupState {
             leader_applied: Notify::new(),
             entries_applied: Notify::new(),
             metrics: GroupMetrics::new(id.0),
+            reporter: Reporter::default(),
             heard_commit: Arc::default(),
             stamp: AtomicI64::new(i64::MIN),
             stamp_seen: AtomicU64::new(0),

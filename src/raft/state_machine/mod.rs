@@ -3,6 +3,7 @@
 //! `machine` implements openraft's state machine over `group_state`. `apply` applies an entry's ops; `group_op` and
 //! `move_op` apply those that concern the whole group or a slot move. `slots` records which slots the group holds, and
 //! `snapshot` saves and loads all of this state. `catch_up` keeps replicas that are behind within the memory limit.
+//! `observer` tells the node what has changed.
 
 mod apply;
 mod catch_up;
@@ -10,6 +11,7 @@ mod group_op;
 mod group_state;
 mod machine;
 mod move_op;
+mod observer;
 mod slots;
 mod snapshot;
 
@@ -18,6 +20,7 @@ pub use catch_up::CatchUp;
 pub use group_state::Witnessed;
 pub use group_state::{Applied, GroupState, Moved};
 pub use machine::{GroupMachine, GroupRaft};
+pub use observer::{Observation, Observer, ObserverCell, Reporter};
 pub use slots::{Attempt, Held, MoveOp, Outcome, checksum_of};
 pub use snapshot::SnapshotStore;
 #[cfg(fuzzing)]

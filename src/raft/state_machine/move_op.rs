@@ -40,7 +40,10 @@ pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), Dama
     match effect {
         Effect::Nothing => (),
         Effect::Stop if planted::is(Bug::FreezeStopsNothing) => (),
-        Effect::Stop => keyspace.set_state(slot, SlotState::Absent),
+        Effect::Stop => {
+            keyspace.set_state(slot, SlotState::Absent);
+            state.reporter.report_lost_slot();
+        }
         Effect::Serve => keyspace.set_state(slot, SlotState::Owned),
         Effect::Clear => keyspace.clear_slot(slot, position),
         Effect::Take => keyspace.stage(slot, position, page).map_err(|_| DamagedBody)?,

@@ -8,10 +8,12 @@ mod notifications;
 mod output;
 mod reply_locations;
 mod session;
+mod tracking;
 mod transaction;
 
 pub use notifications::notify_clients;
 pub use output::{Output, whole_reply_bytes_max};
 pub use reply_locations::{Assembled, Place, Rest, assemble, bytes_of};
 pub use session::{Flow, ReplyMode, Session};
+pub use tracking::{Cueing, SessionTracking};
 pub use transaction::{Queued, TRANSACTION_BYTES_MAX, Transaction, Watched};

@@ -8,6 +8,7 @@ use tokio::sync::broadcast;
 
 use crate::cluster::{Address, GroupId};
 use crate::protocol::Protocol;
+use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
 use crate::server::state::{Client, ClientNames, Shared};
 
@@ -47,6 +48,8 @@ pub struct Session {
     pub watched: Option<Box<Watched>>,
     /// CLIENT MAINT_NOTIFICATIONS ON.
     pub notifications: Option<broadcast::Receiver<Bytes>>,
+    /// CLIENT TRACKING ON.
+    pub tracking: Option<SessionTracking>,
     /// CLUSTER MEET: this node joins the cluster there when the turn is over.
     pub meets: Option<Address>,
 }
@@ -64,6 +67,7 @@ impl Session {
             transaction: None,
             watched: None,
             notifications: None,
+            tracking: None,
             meets: None,
         }
     }
@@ -129,6 +133,7 @@ impl Session {
         self.set_protocol(Protocol::Resp2);
         shared.pubsub.forget(&self.client);
         shared.monitors.remove(&self.client);
+        self.stop_tracking(shared);
         // § What has arrived while RESET ran would follow its reply, and be taken for the next reply.
         self.client.mailbox.clear();
         self.select(0);

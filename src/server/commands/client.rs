@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::command::{ClientCommand, WireError, parse_integer};
-use crate::protocol::{Args, Protocol, Reply};
+use crate::protocol::{Args, Protocol};
 use crate::server::client::{Flow, ReplyMode};
 use crate::server::commands::connection::is_client_text;
 use crate::server::commands::context::CommandContext;
+use crate::server::commands::tracking;
 use crate::server::commands::wait::timeout_argument;
 use crate::server::state::{ClientFilter, Paused, Signal, Unblocked};
 
@@ -60,12 +61,10 @@ fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<
             client.switches.no_touch.store(on_or_off(&args[2])?, Ordering::Relaxed);
             context.reply.ok();
         }
-        // It is always off.
-        ClientCommand::Tracking if on_or_off(&args[2])? => return Err(WireError::TrackingNotSupported),
-        ClientCommand::Tracking => context.reply.ok(),
-        ClientCommand::Trackinginfo => describe_tracking(context.reply),
-        ClientCommand::Getredir => context.reply.integer(-1),
-        ClientCommand::Caching => return Err(WireError::CachingWithoutTracking),
+        ClientCommand::Tracking => tracking::tracking(args, context)?,
+        ClientCommand::Trackinginfo => tracking::trackinginfo(context),
+        ClientCommand::Getredir => context.reply.integer(client.switches.shown_redirect()),
+        ClientCommand::Caching => tracking::caching(&args[2], context)?,
         ClientCommand::MaintNotifications => set_notifications(args, context)?,
         ClientCommand::Unblock => unblock(args, context)?,
     }
@@ -80,17 +79,6 @@ fn on_or_off(word: &[u8]) -> Result<bool, WireError> {
     } else {
         Err(WireError::Syntax)
     }
-}
-
-fn describe_tracking(reply: &mut Reply) {
-    reply.map(3);
-    reply.bulk(b"flags");
-    reply.set(1);
-    reply.bulk(b"off");
-    reply.bulk(b"redirect");
-    reply.integer(-1);
-    reply.bulk(b"prefixes");
-    reply.array(0);
 }
 
 /// What kind of address the client would like to be told makes no difference: it is the one that CLUSTER SLOTS names.

@@ -78,6 +78,7 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
             shared.replication.configure(cluster_wide).await.map_err(failed)?;
         }
         shared.parameters.set(&own.iter().map(|(name, value)| (&**name, &**value)).collect::<Vec<_>>())?;
+        shared.tracker.trim();
         if own.iter().any(|(name, _)| name.eq_ignore_ascii_case("requirepass")) {
             update_password_record(shared).await;
         }

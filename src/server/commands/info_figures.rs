@@ -7,7 +7,7 @@ use crate::clock::{Boottime, Timestamp};
 use crate::cluster::GroupId;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts};
 use crate::metrics::CommandCounts;
-use crate::server::state::{ClientFilter, Shared, SubscriptionFigures};
+use crate::server::state::{ClientFilter, Shared, SubscriptionFigures, TrackingFigures};
 use crate::server::stats::{PerSecond, UsageFigures};
 
 /// In the order in which they are printed.
@@ -92,6 +92,7 @@ pub struct Figures {
     pub server: ServerFigures,
     pub clients: ClientFigures,
     pub pubsub: SubscriptionFigures,
+    pub tracking: TrackingFigures,
     pub process: UsageFigures,
     pub startup_bytes: u64,
     /// The highest `used_bytes` so far.
@@ -219,6 +220,7 @@ impl Figures {
             server: server(shared, parameter("hz").unwrap_or_default()),
             clients: clients(shared),
             pubsub: shared.pubsub.figures(),
+            tracking: shared.tracker.figures(),
             process: UsageFigures::read(),
             startup_bytes: shared.startup_bytes,
             used_bytes_max: shared.used_bytes_max.fetch_max(used_bytes, Ordering::Relaxed).max(used_bytes),

@@ -11,7 +11,7 @@ use crate::server::commands::info_figures::{Figures, ScriptFigures, Section, rat
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Fields that a section ends with whatever the node does.
-const CLIENTS_REST: &[(&str, &str)] = &[("tracking_clients", "0"), ("clients_in_timeout_table", "0")];
+const CLIENTS_REST: &[(&str, &str)] = &[("clients_in_timeout_table", "0")];
 const MEMORY_REST: &[(&str, &str)] = &[
     // Tools subtract this from `used_memory`, which has no such part.
     ("mem_not_counted_for_evict", "0"),
@@ -75,9 +75,6 @@ const STATS_REST: &[(&str, &str)] = &[
     ("active_defrag_key_misses", "0"),
     ("total_active_defrag_time", "0"),
     ("current_active_defrag_time", "0"),
-    ("tracking_total_keys", "0"),
-    ("tracking_total_items", "0"),
-    ("tracking_total_prefixes", "0"),
     ("unexpected_error_replies", "0"),
     ("dump_payload_sanitizations", "0"),
     ("io_threaded_reads_processed", "0"),
@@ -210,6 +207,7 @@ fn clients(figures: &Figures, text: &mut Text) {
     text.field("client_recent_max_output_buffer", clients.output_bytes_max);
     text.field("blocked_clients", clients.blocked + figures.parked.requests);
     text.field("pubsub_clients", figures.pubsub.clients);
+    text.field("tracking_clients", figures.tracking.clients);
     text.fields(CLIENTS_REST);
     text.field("total_blocking_keys", clients.awaited_keys);
     text.field("total_blocking_keys_on_nokey", clients.needed_keys);
@@ -308,6 +306,9 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.field("pubsubshard_channels", figures.pubsub.shard_channels);
     text.field("client_output_buffer_limit_disconnections", stats.mailbox_overflows);
     text.fields(STATS_REST);
+    text.field("tracking_total_keys", figures.tracking.keys);
+    text.field("tracking_total_items", figures.tracking.items);
+    text.field("tracking_total_prefixes", figures.tracking.prefixes);
     text.field("acl_access_denied_auth", stats.denied_auths);
     // There is one user, who may do all.
     text.fields(&[("acl_access_denied_cmd", "0"), ("acl_access_denied_key", "0"), ("acl_access_denied_channel", "0")]);

@@ -28,6 +28,7 @@ mod pubsub;
 mod run;
 mod scan;
 mod script;
+mod tracking;
 mod wait;
 mod watch;
 

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use crate::command::{ChannelKind, NodeCommand, Row, Run};
 use crate::keyspace::Marking;
 use crate::protocol::Protocol;
-use crate::server::client::{Queued, Watched};
+use crate::server::client::{Cueing, Queued, Watched};
 use crate::server::state::{Client, Shared};
 use crate::slot::KeySlot;
 
@@ -36,6 +36,7 @@ pub struct Caller {
     pub protocol: Protocol,
     pub database: u8,
     pub marking: Marking,
+    pub cueing: Option<Cueing>,
 }
 
 /// § An answer from an evaluation is true, and may be acted on, only once its entry has been committed.

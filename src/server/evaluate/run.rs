@@ -10,7 +10,7 @@ use crate::keyspace::NotOwned;
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::raft::{Evaluation, Group};
 use crate::script::{Origin, Stop};
-use crate::server::client::{Queued, TRANSACTION_BYTES_MAX, Watched};
+use crate::server::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
 use crate::server::evaluate::request::{Answer, Caller, Piece, Request, Work};
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::server::state::{Source, refusal_at, target_of};
@@ -26,6 +26,8 @@ pub struct Running<'a, 'e> {
     pub place: Option<Place<'a, 'e>>,
     /// SELECT changes it for the rest of the transaction or script.
     pub database: u8,
+    /// CLIENT CACHING YES changes it for the rest of the transaction.
+    pub cueing: Option<Cueing>,
     pub pieces: Vec<Piece>,
 }
 
@@ -85,7 +87,7 @@ pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer,
 
 fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> Result<Answer, Option<KeySlot>> {
     let (began, mut reply) = (Boottime::now(), Reply::new(caller.protocol));
-    let mut running = Running { caller, place, database: caller.database, pieces: Vec::new() };
+    let mut running = Running { caller, place, database: caller.database, cueing: caller.cueing, pieces: Vec::new() };
     let result = match &request.work {
         Work::Transaction { commands, .. } => running.transaction(commands, request.watched(), &mut reply),
         Work::Script(call) => running.script(call.row, &call.args.args(), &mut reply),
@@ -197,6 +199,7 @@ impl Running<'_, '_> {
     fn prepare_for(&mut self, row: &Row, args: &Args<'_>) {
         match row.name {
             "select" => self.database = database_argument(&args[1]).unwrap_or(self.database),
+            "client|caching" => self.cueing.iter_mut().for_each(Cueing::opt_in),
             "script|load" => drop(self.caller.shared.scripts.load(&args[2], Origin::ScriptLoad)),
             _ => (),
         }
@@ -209,7 +212,12 @@ impl Running<'_, '_> {
         if bytes > 0 && evaluation.logged_bytes() + bytes > TRANSACTION_BYTES_MAX {
             return Err(Interruption::Refused(TransactionError::TooLarge.into()));
         }
-        Ok(evaluation.run(target, args, (self.database, self.caller.marking), reply)?)
+        let first_op = evaluation.op_count();
+        evaluation.run(target, args, (self.database, self.caller.marking), reply)?;
+        if let Some(cueing) = self.cueing {
+            cueing.cues(target.row, args, self.database).for_each(|cue| evaluation.add_cue(first_op, cue));
+        }
+        Ok(())
     }
 }
 

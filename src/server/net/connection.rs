@@ -93,6 +93,7 @@ impl Drop for Registered {
         self.shared.clients.remove(self.client.id);
         self.shared.pubsub.forget(&self.client);
         self.shared.monitors.remove(&self.client);
+        self.shared.tracker.stop(&self.client);
         if self.client.mailbox.has_overflowed() {
             tracing::info!(client = %self.client.addr, "closed a client that passed client-output-buffer-limit");
             self.shared.stats.mailbox_overflows.fetch_add(1, Ordering::Relaxed);

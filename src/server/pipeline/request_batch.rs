@@ -12,8 +12,8 @@ use crate::config::ReadMode;
 use crate::keyspace::{Marking, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply, Requests};
-use crate::raft::{CHUNK_BYTES_MAX, Chunk, Group, LeaseGuard};
-use crate::server::client::{Place, Session};
+use crate::raft::{CHUNK_BYTES_MAX, Chunk, Cue, Group, LeaseGuard};
+use crate::server::client::{Cueing, Place, Session};
 use crate::server::commands::{self, CommandContext};
 use crate::server::pipeline::dispatch::Keyed;
 use crate::server::state::Shared;
@@ -196,6 +196,7 @@ impl Stretch {
         let (mut chunk_bytes, mut later_words) = (0, 0);
         let mut ran = 0;
         let mut marking = marking(pass.shared, pass.session);
+        let cueing = pass.session.cueing(pass.shared);
         for index in steps {
             let full = pass.reply.total_len() - mark > LOCAL_BYTES_MAX || chunk_bytes > CHUNK_BYTES_MAX;
             if full || later_words >= LATER_WORDS_MAX {
@@ -219,6 +220,9 @@ impl Stretch {
                     let args = pass.requests.get(step.request, pass.bytes);
                     let before = load.chunk.bytes();
                     let words = args.len();
+                    if let Some(cueing) = &cueing {
+                        load.add_cues(cueing, target.row, &args);
+                    }
                     let keyed = KeyedStep { index, target: *target, args, marking };
                     let lease = &mut leases[load_index];
                     let outcome = run_keyed(&keyed, load, &handles[load_index], lease, pass.reply);
@@ -269,6 +273,19 @@ impl Stretch {
 impl Load {
     pub fn new_chunk(&self) -> Chunk {
         self.group.new_chunk(self.protocol).in_database(self.database)
+    }
+
+    /// § A key is registered before it is read. For a read that will ride along, that happens at its turn in the log, or
+    /// the connection's own earlier write would undo it.
+    #[cold]
+    fn add_cues(&mut self, cueing: &Cueing, row: &'static Row, args: &Args<'_>) {
+        let is_local = self.chunk.is_empty();
+        for cue in cueing.cues(row, args, self.database) {
+            match cue {
+                Cue::Read { .. } | Cue::Lookup { .. } if is_local => self.group.report_cue(cue),
+                Cue::Read { .. } | Cue::Lookup { .. } | Cue::Author(_) | Cue::Overflowed => self.chunk.push_cue(cue),
+            }
+        }
     }
 }
 

@@ -57,6 +57,7 @@ impl Turn<'_, '_> {
         let mut patience = Patience::default();
         let mut next = 0;
         while next < self.requests.len() {
+            let excepted = self.session.has_caching_exception().then_some(next);
             let (stop, collected) = self.collect(next);
             // § Pushes that have arrived go ahead of the replies. Those that arrive meanwhile may invalidate what the
             // stretch reads, and so follow its replies.
@@ -100,6 +101,9 @@ impl Turn<'_, '_> {
                     Stop::CrossProtocol => return Ok(Flow::Close),
                 }
             }
+            if let Some(request) = excepted.filter(|request| next > *request) {
+                self.session.end_caching_exception(&self.requests.get(request, self.bytes));
+            }
             if next < self.requests.len() {
                 self.output.make_room(self.shared.parameters.tunables().client_output_limit).await?;
             }
@@ -125,6 +129,7 @@ impl Turn<'_, '_> {
         self.stretch.clear();
         let paused = self.shared.pause.paused();
         let count_max = match self.session.reply_mode {
+            _ if self.session.has_caching_exception() => 1,
             ReplyMode::On | ReplyMode::Off => STEP_COUNT_MAX,
             ReplyMode::SkipNext | ReplyMode::SkipThis => 1,
         };
@@ -332,13 +337,20 @@ impl Turn<'_, '_> {
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
         self.shared.replication.slot_requests().note(target.key_slot.slot(), 1);
         self.show_to_monitors(request);
+        let tracked = self.session.begin_blocking_read(target.row, &args, self.shared);
         let mut command = BlockingCommand { shared: self.shared, session: self.session, output: self.output };
         // Boxed, because its state would make every connection's task larger.
         let Some(reply) = Box::pin(command.run(target, &args)).await? else { return Ok(Flow::Close) };
         self.shared.stats.count_reply(target.row, &reply, Duration::ZERO);
         self.note_slow(0, std::iter::once((request, target.row)));
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
-        self.output.take_pushes(&self.session.client.mailbox);
+        // The invalidations of the command's own writes follow its reply.
+        if self.session.tracking.is_none() {
+            self.output.take_pushes(&self.session.client.mailbox);
+        }
+        if let Some(invalidation_count) = tracked {
+            self.session.end_blocking_read(invalidation_count, target.row, &args, self.shared);
+        }
         let mark = self.output.reply.len();
         self.output.reply.append_raw(&reply);
         self.mute(mark);

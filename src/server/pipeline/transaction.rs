@@ -53,8 +53,12 @@ enum Outcome {
 impl Turn<'_, '_> {
     /// Answers the requests from `first` on, as long as they are scripts or belong to transactions. Returns how many.
     pub(super) async fn run_transactions(&mut self, first: usize, row: &'static Row) -> io::Result<(usize, Flow)> {
-        // CLIENT REPLY applies to each request.
-        let count_max = if self.session.reply_mode == ReplyMode::On { STEP_COUNT_MAX } else { 1 };
+        // CLIENT REPLY applies to each request, and CLIENT CACHING to one.
+        let count_max = if self.session.reply_mode == ReplyMode::On && !self.session.has_caching_exception() {
+            STEP_COUNT_MAX
+        } else {
+            1
+        };
         let end = self.requests.len().min(first + count_max);
         let (mut waiting, mut replies, mut bytes) = (VecDeque::new(), Reply::new(self.session.protocol), 0);
         let (mut next, mut row) = (first, Some(row));
@@ -195,7 +199,10 @@ impl Turn<'_, '_> {
                 }
             }
             if !waiting.is_empty() {
-                self.output.take_pushes(&self.session.client.mailbox);
+                // § An invalidation must follow the reply of the read that it concerns.
+                if self.session.tracking.is_none() {
+                    self.output.take_pushes(&self.session.client.mailbox);
+                }
                 self.output.make_room(self.shared.parameters.tunables().client_output_limit).await?;
             }
         }
@@ -309,6 +316,9 @@ impl Turn<'_, '_> {
         let (args, mark) = (brief.as_ref().unwrap_or(args).args(), self.output.reply.len());
         let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
         let flow = Box::pin(commands::run_alone(command, &args, &mut context)).await;
+        if let NodeCommand::Client(command) = command {
+            self.session.settle_queued(command, self.shared);
+        }
         self.shared.stats.count_reply(row, self.output.reply.buffer().get(mark..).unwrap_or_default(), Duration::ZERO);
         flow
     }
@@ -320,6 +330,7 @@ impl Turn<'_, '_> {
             protocol: self.session.protocol,
             database: self.session.database,
             marking: marking(self.shared, self.session),
+            cueing: self.session.cueing(self.shared),
         }
     }
 

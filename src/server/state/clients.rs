@@ -90,6 +90,18 @@ pub struct ClientSwitches {
     pub readonly: AtomicBool,
     pub resp3: AtomicBool,
     pub database: AtomicU8,
+    /// These four are kept by `tracker.rs`. `redirect` is a client's id, or 0.
+    pub tracking: AtomicBool,
+    pub broadcast: AtomicBool,
+    pub broken_redirect: AtomicBool,
+    pub redirect: AtomicU64,
+}
+
+impl ClientSwitches {
+    /// The answer to CLIENT GETREDIR.
+    pub fn shown_redirect(&self) -> i64 {
+        if self.tracking.load(Ordering::Relaxed) { self.redirect.load(Ordering::Relaxed).cast_signed() } else { -1 }
+    }
 }
 
 /// Bytes a connection holds, as of its last turn.
@@ -327,9 +339,14 @@ impl Client {
         let states =
             [(self.is_monitor(), 'O'), (self.is_subscriber(), 'P'), (queued >= 0, 'x'), (self.is_blocked(), 'b')];
         flags.extend(states.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)));
-        for (set, flag) in
-            [(&self.switches.readonly, 'r'), (&self.switches.no_evict, 'e'), (&self.switches.no_touch, 'T')]
-        {
+        for (set, flag) in [
+            (&self.switches.tracking, 't'),
+            (&self.switches.broken_redirect, 'R'),
+            (&self.switches.broadcast, 'B'),
+            (&self.switches.readonly, 'r'),
+            (&self.switches.no_evict, 'e'),
+            (&self.switches.no_touch, 'T'),
+        ] {
             if set.load(Ordering::Relaxed) {
                 flags.push(flag);
             }
@@ -351,12 +368,13 @@ impl Client {
         let mut rest = String::new();
         let resp = if self.switches.resp3.load(Ordering::Relaxed) { 3 } else { 2 };
         let database = self.switches.database.load(Ordering::Relaxed);
+        let redirect = self.switches.shown_redirect();
         let total = query + query_free + output + std::mem::size_of::<Self>();
         write!(
             rest,
             " age={age} idle={idle} flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi={queued} qbuf={query} qbuf-free={query_free} \
              argv-mem=0 multi-mem=0 rbs={output} rbp=0 obl=0 oll=0 omem={output} tot-mem={total} events=r cmd={command} \
-             user=default redir=-1 resp={resp} lib-name=",
+             user=default redir={redirect} resp={resp} lib-name=",
         )
         .expect("writing to a String cannot fail");
         line.extend_from_slice(rest.as_bytes());

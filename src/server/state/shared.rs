@@ -25,6 +25,7 @@ use crate::server::state::running_scripts::RunningScripts;
 use crate::server::state::scan_marks::ScanMarks;
 use crate::server::state::slot_intents::SlotIntents;
 use crate::server::state::subscriptions::Subscriptions;
+use crate::server::state::tracker::Tracker;
 use crate::server::stats::{Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
 
 /// Long computations at a time on a node, all clients together: each may take half a gigabyte.
@@ -45,6 +46,7 @@ pub struct Shared {
     /// Held while the file is being rewritten.
     pub rewriting: Mutex<()>,
     pub clients: Clients,
+    pub tracker: Tracker,
     pub pubsub: Subscriptions,
     pub monitors: Monitors,
     pub stats: Stats,
@@ -105,6 +107,7 @@ impl Shared {
             pubsub: Subscriptions::new(parameters.clone()),
             monitors: Monitors::new(parameters.clone()),
             scripting: Arc::new(Semaphore::new(SCRIPTS_WITHOUT_KEYS_MAX)),
+            tracker: Tracker::new(parameters.clone()),
             config,
             parameters,
             config_file,

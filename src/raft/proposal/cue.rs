@@ -1,0 +1,26 @@
+//! Notes that travel with a chunk, unlogged, so that the node's observer hears of them in log order.
+
+use bytes::Bytes;
+
+#[derive(Debug)]
+pub enum Cue {
+    /// A tracking client is about to read these keys.
+    Read { client: u64, keys: Vec<Bytes> },
+    /// Somebody is about to read these keys, and those that are missing get a `keymiss` event.
+    Lookup { database: u8, keys: Vec<Bytes> },
+    /// The next op is this client's, which does not want to hear of its own writes.
+    Author(u64),
+    /// Cues were left out for their size, so tracking clients must drop all keys.
+    Overflowed,
+}
+
+impl Cue {
+    /// About how much memory it takes.
+    pub fn bytes(&self) -> usize {
+        let keys = match self {
+            Self::Read { keys, .. } | Self::Lookup { keys, .. } => &keys[..],
+            Self::Author(_) | Self::Overflowed => &[],
+        };
+        size_of::<Self>() + keys.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>()
+    }
+}
