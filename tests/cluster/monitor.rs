@@ -46,6 +46,14 @@ fn a_monitor_sees_commands_in_order_without_secrets_refusals_or_administration()
 }
 
 #[test]
+fn a_monitor_sees_the_end_of_an_aborted_transaction() {
+    let cluster = Cluster::start(1, &[]);
+    let (mut monitor, mut client) = (monitor(&cluster.nodes[0]), cluster.nodes[0].connect());
+    send(&mut client, "MULTI ; SET k v ; NOSUCH ; EXEC");
+    assert_eq!([next_line(&mut monitor), next_line(&mut monitor)], [r#"0 "MULTI""#, r#"0 "EXEC""#]);
+}
+
+#[test]
 fn a_monitor_that_does_not_read_is_closed() {
     let cluster = Cluster::start(1, &[]);
     let (node, text) = (&cluster.nodes[0], "m".repeat(100_000));

@@ -70,7 +70,7 @@ fn start_linked(flags: &[&str]) -> Cluster {
 
 /// Publishes at whichever node leads the shard channel's group.
 fn publish_to_shard(cluster: &Cluster, channel: &str, message: &str) {
-    let reply = cluster.client().call(&["SPUBLISH", channel, message]).unwrap();
+    let reply = cluster.client().call(&["SPUBLISH", channel, message]).expect("answers");
     assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
 }
 

@@ -112,7 +112,13 @@ impl Turn<'_, '_> {
         match result {
             Ok(Some(request)) => return Some(request),
             Ok(None) => self.show_to_monitors(index),
-            Err(error) => error.reply(reply),
+            Err(error) => {
+                error.reply(reply);
+                // A monitor must see the end of a transaction that was aborted.
+                if matches!(row.run, Run::Node(NodeCommand::Transaction(_))) {
+                    self.show_to_monitors(index);
+                }
+            }
         }
         self.shared.stats.count_reply(row, &reply.buffer()[mark..], Duration::ZERO);
         None
