@@ -96,13 +96,22 @@ fn check_with(name: &str, executor: &mut Executor, call: fn(&mut Executor, &[Vec
     format::check(name, text, Runner::Process, executor, advance, call);
 }
 
-/// The key's value and expire time, as far as reads show them. A long string is known by its length.
+/// The key's value and expire time, as far as reads show them. A long string is known by its length, and the time at
+/// which a stream's consumer was last seen does not count.
 fn contents(executor: &mut Executor, key: &[u8]) -> Vec<String> {
     let length = executor.keyspace.read(KeySlot::of_key(key), |bucket| bucket.value_len(key, executor.now));
-    [if length > PIECE_BYTES { "STRLEN" } else { "DUMP" }, "PEXPIRETIME"]
-        .iter()
-        .flat_map(|name| call(executor, &[name.as_bytes().to_vec(), key.to_vec()]))
-        .collect()
+    let mut read = |template: &str| {
+        let words: Vec<_> =
+            template.split(' ').map(|word| if word == "KEY" { key.to_vec() } else { word.into() }).collect();
+        call(executor, &words)
+    };
+    let mut lines = match read("TYPE KEY").concat().contains("stream") {
+        true => read("XINFO STREAM KEY FULL COUNT 0"),
+        false => read(if length > PIECE_BYTES { "STRLEN KEY" } else { "DUMP KEY" }),
+    };
+    let mut is_time = false;
+    lines.retain(|line| !std::mem::replace(&mut is_time, line.ends_with("\"seen-time\"")));
+    [lines, read("PEXPIRETIME KEY")].concat()
 }
 
 /// WATCH and client-side caches are only right if the journal names every key that a command changes.
@@ -118,7 +127,11 @@ fn every_change_in_the_transcripts_has_a_modification_event() {
         executor.keyspace.take_changes(&mut changes);
         for (key, before) in keys.iter().zip(before) {
             let names_key = |change: &Change| matches!(change, Change::Key { event, key: named, .. } if event.is_modification() && named == key);
-            assert!(changes.iter().any(names_key) || contents(executor, key) == before, "{args:?}: {changes:?}");
+            assert!(
+                changes.iter().any(names_key) || contents(executor, key) == before,
+                "{:?}: {changes:?}",
+                words.join(&b' ').escape_ascii().to_string()
+            );
         }
         lines
     };

@@ -194,9 +194,6 @@ pub struct Config {
           help_heading = "Limits")]
     pub shutdown_timeout: u32,
 
-    /// Which keyspace notifications to publish, in Redis's letters, such as KEA or Ex. Cluster-wide.
-    #[arg(long, default_value = "", value_name = "LETTERS", help_heading = "Observability")]
-    pub notify_keyspace_events: KeyspaceEvents,
     /// Lowest severity to log.
     #[arg(long, value_enum, default_value = "info", help_heading = "Observability")]
     pub log_level: LogLevel,
@@ -218,6 +215,9 @@ pub struct Config {
     #[arg(long, default_value = "50 99 99.9", value_name = "PERCENT ...", value_parser = parse_percentiles,
           help_heading = "Observability")]
     pub latency_tracking_info_percentiles: String,
+    /// Which keyspace notifications to publish, in Redis's letters, such as KEA or Ex. Cluster-wide.
+    #[arg(long, default_value = "", value_name = "LETTERS", help_heading = "Observability")]
+    pub notify_keyspace_events: KeyspaceEvents,
 
     /// Stop as if by SIGTERM when standard input ends: `kvorum local` must not leave nodes behind.
     #[arg(long, hide = true)]

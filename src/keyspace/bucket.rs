@@ -268,6 +268,15 @@ impl Bucket {
         true
     }
 
+    /// Sets the key to a value that is due at `stamp` already. Nothing is stored, but the events are those of a key that
+    /// is set and then expires: a short time to live may have passed while the op waited for its entry.
+    pub fn set_expired(&mut self, key: &[u8], stamp: Timestamp) {
+        if !self.remove(key, stamp) {
+            self.notify(Event::New, key);
+        }
+        [Event::Set, Event::Expire, Event::Expired].into_iter().for_each(|event| self.notify(event, key));
+    }
+
     /// Writes into the key's string, which is created and padded with zeros as needed and keeps its expiry. Returns the
     /// new length. The caller has checked the type.
     pub fn write(&mut self, key: &[u8], stamp: Timestamp, patch: Patch<'_>) -> usize {

@@ -87,6 +87,7 @@ fn expiry_and_eviction_are_published_without_a_command() {
         events.iter().for_each(|expected| assert_eq!(event(listener), format!("__keyevent@0__:{expected}")));
     };
     expect("SET k v PX 500", &["OK"], &["expire k", "expired k"]);
+    expect("SET k v PXAT 1", &["OK"], &["expire k", "expired k"]);
     expect("HSET h f v ; HPEXPIRE h 500 FIELDS 1 f", &["1", "1"], &["hset h", "hexpire h", "hexpired h", "del h"]);
     expect("SET k v ; CONFIG SET maxmemory 1 maxmemory-policy allkeys-lru", &["OK", "OK"], &["evicted k"]);
 }

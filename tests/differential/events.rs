@@ -51,8 +51,7 @@ impl Subscribers {
     }
 }
 
-/// Whether this oracle publishes other events for the request than Kvorum means to. Kvorum follows Redis 7.4, but never
-/// stores a value that has expired already.
+/// Whether this oracle publishes other events for the request than Kvorum means to. Kvorum follows Redis 7.4.
 fn is_disputed(request: &Request, oracle: Version) -> bool {
     let is_past = |word: &Vec<u8>| matches!(&word[..], b"-1" | b"0" | b"1");
     let has_past_option =
@@ -61,7 +60,7 @@ fn is_disputed(request: &Request, oracle: Version) -> bool {
     match (&request[0][..], oracle) {
         // Redis publishes `expire` ahead of `set`.
         (b"MSETEX", Redis(..)) => true,
-        (b"SET" | b"HSETEX", Redis(..)) => has_past_option,
+        (b"SET" | b"HSETEX", Redis(8.., _)) => has_past_option,
         (_, Redis(..)) => false,
         // Valkey publishes `expired` and `hexpired` where Redis has `del` and `hdel`.
         (_, Valkey(..)) => {

@@ -118,7 +118,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             Expiry::Keep => self.entry(key).and_then(|entry| entry.expire_at()),
         };
         if expire_at.is_some_and(|at| at <= self.stamp) {
-            self.delete(key);
+            self.buckets.of(key, self.database).set_expired(key, self.stamp);
         } else {
             self.buckets.of(key, self.database).replace(key, value, expire_at, self.stamp);
         }

@@ -109,7 +109,7 @@ fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) ->
         }
         // § Due at the stamp already (EXAT in the past): absent for every later op and read, so do not store it.
         if expire_at.is_some_and(|at| at <= apply.stamp) {
-            apply.delete(key);
+            apply.bucket.set_expired(key, stamp);
         } else {
             apply.bucket.insert(key, value, expire_at);
             notify_set(apply.bucket, key, new_expire_at);
