@@ -1,7 +1,10 @@
 //! 2,000 mixed operations each through redis-rs's synchronous and asynchronous cluster connections.
 //! Usage: redis-rs-check PORT. Panics, and so exits non-zero, at the first error or wrong answer.
 //! Usage: redis-rs-check load PORT... See `load.rs`.
+//! Usage: redis-rs-check features PORT... See `features.rs`.
 
+mod bank;
+mod features;
 mod load;
 
 use std::collections::HashMap;
@@ -168,16 +171,19 @@ async fn asynchronous(client: &ClusterClient) {
 
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    let is_load = words.first().is_some_and(|word| word == "load");
-    let ports = &words[usize::from(is_load)..];
-    assert!(!ports.is_empty(), "usage: redis-rs-check [load] PORT...");
-    let nodes = ports.iter().map(|port| format!("redis://127.0.0.1:{port}/"));
+    let mode = words.first().map(String::as_str).filter(|word| ["load", "features"].contains(word));
+    let ports = &words[usize::from(mode.is_some())..];
+    assert!(!ports.is_empty(), "usage: redis-rs-check [load | features] PORT...");
+    let nodes: Vec<_> = ports.iter().map(|port| format!("redis://127.0.0.1:{port}/")).collect();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    if mode == Some("features") {
+        return runtime.block_on(features::run(&nodes));
+    }
     let client = ClusterClient::new(nodes).expect("a client");
-    if is_load {
+    if mode == Some("load") {
         return load::run(&client);
     }
     sync(&client);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(asynchronous(&client));
     println!("redis-rs: {OPERATIONS} operations synchronous and asynchronous");
 }
