@@ -16,6 +16,7 @@ mod exchange;
 pub mod oracle;
 mod reply;
 mod template;
+mod wrapping;
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -93,6 +94,7 @@ fn compare_family(family: &Family, oracle: Version, mut servers: Servers) -> u64
     };
     let own = known_templates(family, oracle);
     let background: Vec<_> = BACKGROUND.templates.iter().map(|template| (*template, BACKGROUND.compare)).collect();
+    let mut wrappings = Random::new(!seed);
     let mut templates = Templates { pools: family.pools, random: Random::new(seed) };
     while !own.is_empty() && !is_done(count) {
         let mut pipeline = Vec::new();
@@ -111,7 +113,7 @@ fn compare_family(family: &Family, oracle: Version, mut servers: Servers) -> u64
             .map(|(name, value)| format!("KVORUM_DIFFERENTIAL_{name}={value}"))
             .join(" ");
         let requests: Vec<_> = pipeline.iter().map(|(request, _)| request.clone()).collect();
-        servers.compare_pipeline(pipeline);
+        servers.compare_in_any_wrapping(pipeline, &mut wrappings);
         servers.compare_events(&requests);
         servers.compare_contents(family, &mut templates);
     }
@@ -132,7 +134,7 @@ fn known_templates(family: &Family, oracle: Version) -> Vec<(&'static str, Compa
 }
 
 impl Servers {
-    fn compare_pipeline(&mut self, pipeline: Vec<(Request, Compare)>) {
+    fn compare_pipeline(&mut self, pipeline: Vec<(Request, impl Fn(&mut Reply))>) {
         self.send(&pipeline.iter().flat_map(|(request, _)| encode(request)).collect::<Vec<_>>());
         for (request, compare) in pipeline {
             self.receive(&request, compare);
@@ -160,7 +162,7 @@ impl Servers {
     }
 
     fn compare_contents(&mut self, family: &Family, templates: &mut Templates) {
-        let mut call = |template, key: &[u8], compare| {
+        let mut call = |template, key: &[u8], compare: Compare| {
             let request = templates.expand(template, key);
             self.send(&encode(&request));
             self.receive(&request, compare)
@@ -179,7 +181,7 @@ impl Servers {
     }
 
     /// Reads both replies to `request`, which must agree.
-    fn receive(&mut self, request: &Request, compare: Compare) -> Reply {
+    fn receive(&mut self, request: &Request, compare: impl Fn(&mut Reply)) -> Reply {
         let mut replies = self.connections.each_mut().map(|connection| Reply::read(connection.reader()));
         replies.iter_mut().for_each(compare);
         let [ours, theirs] = replies;

@@ -1,0 +1,55 @@
+//! Sends some pipelines as one transaction, and others through a script, command by command. A command must give the
+//! same reply and have the same effect there as on the oracle.
+
+use super::reply::{Compare, Reply, exact};
+use super::{Request, Servers};
+use crate::cluster::harness::encode;
+use crate::faults::random::Random;
+
+/// One pipeline in so many is a transaction, and as many go through [`SCRIPT`].
+const WRAPPED_ONE_IN: usize = 6;
+const SCRIPT: [&str; 3] = ["EVAL", "return redis.pcall(unpack(ARGV))", "0"];
+
+impl Servers {
+    pub(super) fn compare_in_any_wrapping(&mut self, pipeline: Vec<(Request, Compare)>, random: &mut Random) {
+        match random.below(WRAPPED_ONE_IN) {
+            0 => self.compare_transaction(pipeline),
+            1 => self.compare_scripts(pipeline),
+            _ => self.compare_pipeline(pipeline),
+        }
+    }
+
+    /// A request that is refused instead of queued aborts the transaction on both servers.
+    fn compare_transaction(&mut self, pipeline: Vec<(Request, Compare)>) {
+        let (requests, compares): (Vec<_>, Vec<_>) = pipeline.into_iter().unzip();
+        let queued = [words(&["MULTI"])].into_iter().chain(requests);
+        self.compare_pipeline(queued.map(|request| (request, exact)).collect());
+        let exec = words(&["EXEC"]);
+        self.send(&encode(&exec));
+        self.receive(&exec, |reply| reply.items.iter_mut().zip(&compares).for_each(|(item, compare)| compare(item)));
+    }
+
+    fn compare_scripts(&mut self, pipeline: Vec<(Request, Compare)>) {
+        let wrap = |(request, compare): (Request, Compare)| {
+            let compare = move |reply: &mut Reply| {
+                in_common_words(reply);
+                compare(reply);
+            };
+            ([words(&SCRIPT), request].concat(), compare)
+        };
+        self.compare_pipeline(pipeline.into_iter().map(wrap).collect());
+    }
+}
+
+fn words(words: &[&str]) -> Request {
+    words.iter().map(|word| word.as_bytes().to_vec()).collect()
+}
+
+/// Where Redis says "Redis command", Valkey says "command". Valkey alone names an unknown subcommand.
+fn in_common_words(reply: &mut Reply) {
+    if reply.kind == b'-' && reply.text.starts_with(b"ERR unknown subcommand '") {
+        reply.text = b"ERR Unknown command called from script".to_vec();
+    } else if reply.kind == b'-' && reply.text.ends_with(b" from script") {
+        reply.text = String::from_utf8_lossy(&reply.text).replace("Redis ", "").into_bytes();
+    }
+}
