@@ -262,6 +262,15 @@ fn a_value_that_does_not_fit_is_refused_and_holds_up_nobody() {
     drop(disks);
 }
 
+#[test]
+fn a_script_that_runs_out_of_space_keeps_none_of_its_writes() {
+    let Some((cluster, _disks)) = start(1, "4mb") else { return };
+    let script = "redis.call('SET', KEYS[1], 'v') redis.call('SET', KEYS[2], string.rep(ARGV[1], 3000))";
+    let reply = cluster.nodes[0].ask(&["EVAL", script, "2", "{a}small", "{a}large", &"x".repeat(10_000)]);
+    assert!(reply.text().starts_with(REFUSED), "{reply:?}");
+    assert_eq!(cluster.nodes[0].ask(&["EXISTS", "{a}small", "{a}large"]), Reply::Integer(0));
+}
+
 /// § What the disk gives back when a node ends is little, and is what its groups need to have leaders again.
 #[test]
 fn nodes_that_are_restarted_while_every_disk_is_full_serve_reads() {

@@ -130,6 +130,12 @@ impl Host for ScriptHost<'_, '_, '_> {
         let stats = &self.running.caller.shared.stats;
         match result {
             Ok(()) => row.into_iter().for_each(|row| stats.count_reply(row, &reply.buffer()[mark..], Duration::ZERO)),
+            // § The disk can fill up between any two writes, and that must not leave half of a script behind.
+            Err(NotRun::Refused(error @ WireError::DiskFull))
+                if self.running.place.as_ref().is_some_and(|place| place.evaluation.logged_bytes() > 0) =>
+            {
+                return Err(self.interrupt(Interruption::Refused(error)));
+            }
             Err(NotRun::Refused(error)) => {
                 error.reply(reply);
                 stats.count_error(&reply.buffer()[mark..]);
