@@ -186,6 +186,12 @@ impl<'a> Output<'a> {
         self.waiting_bytes
     }
 
+    /// All that the socket has not taken, in order.
+    #[cfg(test)]
+    pub fn unsent(&self) -> impl Iterator<Item = &BytesMut> {
+        self.waiting.iter().chain([self.reply.buffer()])
+    }
+
     /// True if more replies may be made before the client has read some.
     pub fn has_room(&self, bytes_max: usize) -> bool {
         let small = self.waiting_bytes < SMALL_BYTES;

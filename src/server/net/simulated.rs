@@ -27,7 +27,7 @@ impl SimulatedConnection {
         let peer = TcpStream::connect(listener.local_addr().expect("bound")).expect("connects");
         let (socket, _) = listener.accept().expect("accepts");
         socket.set_nonblocking(true).expect("sockets can");
-        peer.set_nonblocking(true).expect("sockets can");
+        socket.set_nodelay(true).expect("sockets can");
         // Closed without a trace: a simulation opens more connections than there are ports.
         for end in [socket2::SockRef::from(&socket), socket2::SockRef::from(&peer)] {
             end.set_linger(Some(std::time::Duration::ZERO)).expect("sockets can");
@@ -58,11 +58,9 @@ impl SimulatedConnection {
         if !matches!(turn.run().await, Ok(Flow::Continue)) {
             return None;
         }
-        let (mut replies, mut read) = (BytesMut::new(), [0; 4096]);
-        while let Ok(count @ 1..) = self.peer.read(&mut read) {
-            replies.extend_from_slice(&read[..count]);
-        }
-        replies.extend_from_slice(output.reply.buffer());
+        let mut replies = BytesMut::zeroed(output.written_bytes as usize);
+        self.peer.read_exact(&mut replies).expect("the socket has taken them");
+        output.unsent().for_each(|part| replies.extend_from_slice(part));
         Some(replies)
     }
 }
