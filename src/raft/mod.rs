@@ -65,9 +65,9 @@ pub use replication::{
     watch_membership, watch_stalls,
 };
 pub use snapshot::{SnapshotFile, SnapshotTurns};
-#[cfg(test)]
-pub use state_machine::Witnessed;
 pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};
+#[cfg(test)]
+pub use state_machine::{Witnessed, set_probe};
 pub use transport::{
     ASK_BYTES_MAX, AskReply, CallError, GroupNetwork, PUBLISHED_BYTES_MAX, PeerNetwork, PeerState, RaftPort, Receiver,
     Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire,

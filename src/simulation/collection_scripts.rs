@@ -5,7 +5,7 @@
 
 use crate::cluster::GroupId;
 use crate::raft::set_interleaving;
-use crate::simulation::faults;
+use crate::simulation::faults::{self, FAULT_MS_MAX};
 use crate::simulation::queue_calls::{Call, Effect, pick};
 use crate::simulation::queue_clients::QueueClients;
 use crate::simulation::queues::{KINDS, Kind, Place, Queue};
@@ -25,8 +25,6 @@ const LOAD_MS: u64 = 19_000;
 /// The load's last part has no new faults, so that some clients are blocked at its end.
 const FAULTS_MS: u64 = 15_000;
 const FAULT_GAP_MS_MAX: u64 = 3000;
-/// No fault that `faults::begin` draws lasts longer.
-const FAULT_MS_MAX: u64 = 7100;
 const MOVE_GAP_MS: u64 = 300;
 const SETTLE_MS_MAX: u64 = 60_000;
 const WAKE_MS_MAX: u64 = 3000;

@@ -3,6 +3,8 @@
 use crate::raft::Fsync;
 use crate::simulation::world::{Later, World};
 
+/// No fault that [`begin`] draws lasts longer.
+pub const FAULT_MS_MAX: u64 = 7100;
 /// Between the starts of two faults.
 const GAP_MS_MAX: u64 = 2500;
 /// Half of what lies between the starts of two moves of slots, on average.

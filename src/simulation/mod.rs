@@ -7,6 +7,9 @@
 //! bugs leave out (`planted.rs`). What it does not reach: the sockets' loops, forming and joining over sockets, real fsync, threads, and `node.kvn`,
 //! which is on the real disk; see `tests/`.
 
+mod bank;
+mod bank_clients;
+mod bank_scripts;
 mod client;
 mod collection_scripts;
 mod eviction_scripts;

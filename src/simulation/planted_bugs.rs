@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::planted::{Bug, plant};
+use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
 use crate::simulation::collection_scripts::JOINT_COLLECTIONS;
 use crate::simulation::eviction_scripts::EVICTIONS;
 use crate::simulation::founder_scripts::LOST_FOUNDER;
@@ -34,6 +35,11 @@ const HAPPENED: &str = ": was told that it did not happen, but it did: ";
 const TWICE: &str = " was applied twice";
 const OVERTOOK: &str = ": a read overtook its connection's write: ";
 const STALE: &str = ": stale: ";
+/// Of transactions and scripts.
+const HALF_SEEN: &str = "a read between two ops: the accounts sum to ";
+const COUNTED_TWICE: &str = ": the counter repeats itself: ";
+const DELIVERED_TWICE: &str = ": delivered twice: ";
+const UNBALANCED: &str = ": the accounts sum to ";
 /// Of replicas.
 const OTHER_ENTRY: &str = " where (LogId";
 const OTHER_STATE: &str = " holds (";
@@ -98,6 +104,9 @@ const BUGS: &[Row] = &[
     row(Bug::EachReplicaChooses, DRAWN, 1, &[OTHER_STATE]),
     row(Bug::EvictionAsksOwnMark, EVICTIONS, 1, &[OTHER_STATE]),
     row(Bug::ReadOvertakesWrite, DRAWN, 1, &[OVERTOOK]),
+    row(Bug::ReadInsideTransaction, JOINT_BANK, 1, &[HALF_SEEN]),
+    row(Bug::EntryChangedAfterEvaluation, MOVING_BANK, 1, &[COUNTED_TWICE, DELIVERED_TWICE]),
+    row(Bug::WatchOutlivesLeadership, RETURNING_WATCH, 1, &[UNBALANCED]),
     row(Bug::WipedNodeFounds, WIPE, 1, &[OTHER_TOPOLOGY]),
     row(Bug::LostInitializerStays, LOST_FOUNDER, 1, &[NOT_LED]),
     row(Bug::VoterDoesNotBegin, LOST_FOUNDER, 22, &[NOT_LED]),

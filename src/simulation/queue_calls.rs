@@ -8,6 +8,8 @@ const TIMEOUTS: [f64; 6] = [0.005, 0.02, 0.05, 0.3, 2.0, 0.0];
 /// A burst makes a tree of any collection.
 const BURST_ELEMENTS: usize = 30;
 const LONG_BYTES: usize = 150;
+/// Some pushes come from a script, and must wake blocked clients all the same.
+const SCRIPTED_ONE_IN: u64 = 32;
 const EDITED_DATABASES: [u64; 3] = [0, 1, 5];
 
 /// Commands on keys that belong to no queue; only the comparison of replicas checks their effects. `@name` is one of
@@ -92,7 +94,12 @@ impl Role {
                     _ => (1, 0),
                 };
                 let count = if place.queue.kind == Kind::Stream { 1 } else { count };
-                Call::push(place, (0..count).map(|_| ledger.create(place.queue, padding_bytes, now_ms)).collect())
+                let elements = (0..count).map(|_| ledger.create(place.queue, padding_bytes, now_ms)).collect();
+                let mut call = Call::push(place, elements);
+                if chance.below(SCRIPTED_ONE_IN) == 0 {
+                    call.command = format!("EVAL return(redis.call(unpack(ARGV))) 1 {} {}", place.key(), call.command);
+                }
+                call
             }
             Self::Consumer => consume(place, chance),
             Self::Mover => shift(place, chance),

@@ -228,7 +228,7 @@ fn encode(command: &str) -> Vec<u8> {
     bytes
 }
 
-fn flatten(frame: Frame, values: &mut Vec<String>) {
+pub fn flatten(frame: Frame, values: &mut Vec<String>) {
     match frame {
         Frame::Array(frames) => frames.into_iter().for_each(|frame| flatten(frame, values)),
         Frame::Simple(bytes) | Frame::Bulk(bytes) => values.push(String::from_utf8_lossy(&bytes).into_owned()),

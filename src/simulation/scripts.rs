@@ -4,6 +4,7 @@ use crate::clock::simulated;
 use crate::cluster::GroupId;
 use crate::config::ReadMode;
 use crate::raft::Fsync;
+use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
 use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
 use crate::simulation::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
 use crate::simulation::founder_scripts::LOST_FOUNDER;
@@ -16,7 +17,7 @@ use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 31] = [
+pub const SCRIPTS: [Scenario; 34] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -48,6 +49,9 @@ pub const SCRIPTS: [Scenario; 31] = [
     VOLATILE_EVICTIONS,
     JOINT_COLLECTIONS,
     MOVING_COLLECTIONS,
+    JOINT_BANK,
+    MOVING_BANK,
+    RETURNING_WATCH,
 ];
 
 pub const FIRST: GroupId = GroupId(1);

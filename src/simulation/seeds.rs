@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::admin;
 use crate::config::Config;
+use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
 use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
 #[cfg(tokio_unstable)]
 use crate::simulation::founder_scripts::LOST_FOUNDER;
@@ -26,6 +27,10 @@ const FIXED_SEEDS: u64 = if cfg!(tokio_unstable) { 10 } else { 1 };
 
 #[cfg(tokio_unstable)]
 const FOUNDINGS: u64 = 20;
+
+/// The scripts of transactions, and how many seeds each of them gets.
+const BANKS: [Scenario; 3] = [JOINT_BANK, MOVING_BANK, RETURNING_WATCH];
+const BANK_SEEDS: u64 = if cfg!(tokio_unstable) { 4 } else { 1 };
 
 /// Before a run's report as JSON, for the process that has started it.
 const REPORT: &str = "report ";
@@ -139,8 +144,8 @@ fn no_fresh_seed_breaks_an_invariant() {
 #[cfg(tokio_unstable)]
 fn no_script_breaks_an_invariant() {
     // These have tests of their own, beside this one.
-    let apart = [GROWTH, MEMBER_CRASHES, LOST_FOUNDER, JOINT_COLLECTIONS, MOVING_COLLECTIONS].map(|script| script.name);
-    let here = |script: &Scenario| !apart.contains(&script.name);
+    let apart = [GROWTH, MEMBER_CRASHES, LOST_FOUNDER, JOINT_COLLECTIONS, MOVING_COLLECTIONS];
+    let here = |script: &Scenario| apart.iter().chain(&BANKS).all(|other| other.name != script.name);
     SCRIPTS.into_iter().filter(here).for_each(|script| run_seed(1, script.name));
     print();
 }
@@ -171,6 +176,12 @@ fn nodes_come_and_go_while_others_fail() {
 #[test]
 fn no_element_of_a_collection_is_lost_or_delivered_twice() {
     [JOINT_COLLECTIONS, MOVING_COLLECTIONS].into_iter().for_each(|script| run_seed(1, script.name));
+    print();
+}
+
+#[test]
+fn transactions_and_scripts_are_atomic_isolated_and_durable() {
+    (1..=BANK_SEEDS).for_each(|seed| BANKS.iter().for_each(|script| run_seed(seed, script.name)));
     print();
 }
 

@@ -249,6 +249,10 @@ impl<'a> EntryRun<'a> {
         if self.state.waiters.is_in_use() && self.wait.is_none() {
             self.state.waiters.note_applied(Outline::of(&op));
         }
+        #[cfg(test)]
+        if self.is_own {
+            crate::raft::state_machine::probe::call(&self.state.keyspace, self.facts.stamp);
+        }
         Ok(())
     }
 

@@ -12,6 +12,8 @@ mod group_state;
 mod machine;
 mod move_op;
 mod observer;
+#[cfg(test)]
+mod probe;
 mod slots;
 mod snapshot;
 
@@ -21,6 +23,8 @@ pub use group_state::Witnessed;
 pub use group_state::{Applied, GroupState, Moved};
 pub use machine::{GroupMachine, GroupRaft};
 pub use observer::{Observation, Observer, ObserverCell, Reporter};
+#[cfg(test)]
+pub use probe::set_probe;
 pub use slots::{Attempt, Held, MoveOp, Outcome, checksum_of};
 pub use snapshot::SnapshotStore;
 #[cfg(fuzzing)]
