@@ -23,6 +23,11 @@ pub fn troubles(nodes: &Nodes, keys: &BTreeSet<Arc<str>>) -> Vec<String> {
     checks.into_iter().filter_map(wait).collect()
 }
 
+/// How the replicas differ, if they do not become equal in time.
+pub fn unequal_replicas(nodes: &Nodes) -> Option<String> {
+    wait(&|| same_everywhere(nodes))
+}
+
 /// A move that is neither finished nor undone in time.
 pub fn unfinished_move(nodes: &Nodes) -> Option<String> {
     wait(&|| {

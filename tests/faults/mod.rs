@@ -1,6 +1,8 @@
 //! Real nodes, real sockets, real faults: what the clients were told is checked for linearizability, key by key.
 
 mod aftermath;
+#[path = "../../src/simulation/bank/mod.rs"]
+mod bank;
 mod clients;
 mod failover;
 mod history;
@@ -16,3 +18,4 @@ mod report;
 mod run;
 mod schedule;
 mod split;
+mod transactions;

@@ -40,15 +40,19 @@ pub struct Nodes {
 
 impl Nodes {
     pub fn kvorum() -> Self {
-        Self::kvorum_in(FOUNDERS)
+        Self::kvorum_in(FOUNDERS, &[])
+    }
+
+    pub fn kvorum_with_one_group() -> Self {
+        Self::kvorum_in(FOUNDERS, &["--groups", "1"])
     }
 
     pub fn kvorum_with_spare() -> Self {
-        Self::kvorum_in(FOUNDERS + 1)
+        Self::kvorum_in(FOUNDERS + 1, &[])
     }
 
     /// Small logs, so that a run sees snapshots.
-    fn kvorum_in(places: usize) -> Self {
+    fn kvorum_in(places: usize, more_flags: &[&str]) -> Self {
         let flags = |address: SocketAddr, list: &[String]| {
             let list = &list[..FOUNDERS].join(",");
             let (host, port) = (address.ip().to_string(), address.port().to_string());
@@ -57,7 +61,7 @@ impl Nodes {
             let noted = ["--latency-monitor-threshold", NOTED_MS];
             let wanted = std::env::var("KVORUM_FAULT_FLAGS").unwrap_or_default();
             let wanted: Vec<&str> = wanted.split_whitespace().collect();
-            [&flags[..], &small, &noted, &wanted].concat().into_iter().map(str::to_owned).collect()
+            [&flags[..], &small, &noted, more_flags, &wanted].concat().into_iter().map(str::to_owned).collect()
         };
         let mut nodes = Self::place(places, "--data-dir", flags);
         for (index, node) in nodes.nodes.iter_mut().enumerate() {

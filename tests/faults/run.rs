@@ -291,7 +291,7 @@ pub fn from_environment(name: &str) -> Option<u64> {
 }
 
 /// Says what is left out and why. A run that somebody asked for as root is to leave out nothing.
-fn possible_kinds(nodes: &Nodes) -> Vec<Fault> {
+pub fn possible_kinds(nodes: &Nodes) -> Vec<Fault> {
     let (kinds, left_out): (Vec<Fault>, Vec<Fault>) =
         chosen_kinds().into_iter().partition(|kind| kind.lacks(nodes).is_none());
     for kind in &left_out {

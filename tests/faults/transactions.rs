@@ -1,0 +1,203 @@
+//! Transactions, scripts and blocking consumers on real nodes, through faults. The workloads and their checks are the
+//! simulation's, from `src/simulation/bank/`.
+//!
+//! `KVORUM_TRANSACTION_SECONDS` is how long faults go on. The seed, kinds and flags are set as for `run.rs`.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use super::aftermath;
+use super::bank::{Answer, Bank, CLIENT_ROLES, Request, Role};
+use super::clients::HotKeys;
+use super::moves::Mover;
+use super::nodes::Nodes;
+use super::random::Random;
+use super::run::{from_environment, possible_kinds, seed};
+use super::schedule::{Fault, Schedule};
+use crate::cluster::harness::{Connection, Reply, encode, eventually};
+use crate::host::VIOLATION;
+
+const DEFAULT_SECONDS: u64 = 12;
+/// Every run begins with these. Drawn faults follow: at least one, and more while there is time.
+const FIRST_FAULTS: [Fault; 3] = [Fault::KillLeader, Fault::LeaderAlone, Fault::Transfers];
+/// These wait for a slot move.
+const MOVE_FAULTS: [Fault; 5] =
+    [Fault::KillSource, Fault::KillTarget, Fault::KillMeta, Fault::KillMovers, Fault::PauseMovers];
+/// For every workload to succeed again, once nothing is broken any more.
+const HEAL_WAIT: Duration = Duration::from_secs(60);
+const PAUSE_MS_MAX: usize = 12;
+/// Now and then a client waits between WATCH and EXEC, so that elections and moves fall in between.
+const LINGER_ONE_IN: usize = 16;
+const LINGER_MS_MAX: usize = 800;
+/// Some clients give up early and make outcomes unknown; the others wait for the answer.
+const TIMEOUTS: [Duration; 2] = [Duration::from_millis(1_500), Duration::from_millis(7_000)];
+const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
+
+struct Shared {
+    nodes: Vec<SocketAddr>,
+    stop: AtomicBool,
+    bank: Mutex<Bank>,
+    violation: Mutex<Option<String>>,
+}
+
+/// Ends the clients when it is dropped, also by a panic.
+struct Stop<'a>(&'a AtomicBool);
+
+#[test]
+fn transactions_over_several_slots_hold_through_faults() {
+    let mut nodes = Nodes::kvorum_with_one_group();
+    let kinds = possible_kinds(&nodes).into_iter().filter(|kind| !MOVE_FAULTS.contains(kind)).collect();
+    run(&mut nodes, "", kinds, seed());
+    check_replicas(&nodes);
+}
+
+#[test]
+fn transactions_in_a_moving_slot_hold_through_faults() {
+    let (mut nodes, seed, tag) = (Nodes::kvorum(), seed(), "{bank}");
+    let mover = Mover::start(nodes.addresses(), seed, &HotKeys { texts: vec![Arc::from(tag)], counters: Vec::new() });
+    let kinds = possible_kinds(&nodes);
+    run(&mut nodes, tag, kinds, seed);
+    let unmoved = mover.unmoved();
+    mover.finish();
+    assert_eq!(unmoved, 0, "the slot has never moved");
+    check_replicas(&nodes);
+}
+
+fn run(nodes: &mut Nodes, tag: &'static str, kinds: Vec<Fault>, seed: u64) {
+    println!("replay: KVORUM_FAULT_SEED={seed}");
+    let seconds = from_environment("KVORUM_TRANSACTION_SECONDS").unwrap_or(DEFAULT_SECONDS);
+    let (stop, bank, violation) = (AtomicBool::new(false), Mutex::new(Bank::new(tag)), Mutex::new(None));
+    let shared = &Shared { nodes: nodes.addresses(), stop, bank, violation };
+    std::thread::scope(|scope| {
+        let _stop = Stop(&shared.stop);
+        for (number, role) in CLIENT_ROLES.into_iter().enumerate() {
+            let random = Random::new(seed ^ (number as u64 + 1) << 32);
+            scope.spawn(move || shared.run_client(role, TIMEOUTS[number % TIMEOUTS.len()], random));
+        }
+        shared.await_successes(nodes, Fault::Nothing);
+        let first: Vec<Fault> = FIRST_FAULTS.into_iter().filter(|kind| kinds.contains(kind)).collect();
+        let (mut schedule, mut order) = (Schedule::new(kinds), Random::new(seed));
+        let until = Instant::now() + Duration::from_secs(seconds);
+        for round in (0..).take_while(|round| *round <= first.len() || Instant::now() < until) {
+            let fault = first.get(round).copied().unwrap_or_else(|| schedule.next(&mut order));
+            let leader = nodes.leader_of(&format!("{tag}counter"));
+            println!("{fault:?} of node {leader}");
+            fault.strike(nodes, leader, &mut Random::new(order.next()));
+            nodes.wait_ready();
+            shared.await_successes(nodes, fault);
+        }
+    });
+    shared.audit();
+}
+
+fn check_replicas(nodes: &Nodes) {
+    assert_eq!(aftermath::unfinished_move(nodes).or_else(|| aftermath::unequal_replicas(nodes)), None, "{VIOLATION}");
+}
+
+impl Shared {
+    fn bank(&self) -> MutexGuard<'_, Bank> {
+        self.bank.lock().expect("no panic under the lock")
+    }
+
+    fn violation(&self) -> MutexGuard<'_, Option<String>> {
+        self.violation.lock().expect("no panic under the lock")
+    }
+
+    fn await_successes(&self, nodes: &mut Nodes, fault: Fault) {
+        let broken = nodes.broken();
+        assert!(broken.is_empty(), "{VIOLATION}{fault:?}: {}", broken.join("\n"));
+        self.bank().forget_successes();
+        eventually(
+            HEAL_WAIT,
+            || format!("after {fault:?} these succeed: {:?}", self.bank().lacking()),
+            || self.violation().is_some() || self.bank().lacking().is_empty(),
+        );
+        let violation = self.violation().clone();
+        assert_eq!(violation, None, "{VIOLATION}{fault:?}");
+    }
+
+    fn audit(&self) {
+        let (request, mut found) = (self.bank().audit(), None);
+        let read = |node: &SocketAddr| {
+            exchange(&mut Connection::open_at(*node).ok()?, &request).into_iter().nth(request.commands.len() - 1)?.ok()
+        };
+        eventually(
+            HEAL_WAIT,
+            || "all keys are read".to_owned(),
+            || {
+                found = self.nodes.iter().find_map(read);
+                found.is_some()
+            },
+        );
+        let violation = self.violation().take().or(self.bank().check(&found.expect("found")).err());
+        assert_eq!(violation, None, "{VIOLATION}");
+    }
+
+    /// After any error the client connects anew: to the node that a redirect names, or else to any.
+    fn run_client(&self, role: Role, timeout: Duration, mut random: Random) {
+        let mut named = None;
+        while !self.stop.load(Ordering::Relaxed) {
+            let node = named.take().unwrap_or_else(|| {
+                std::thread::sleep(RECONNECT_PAUSE);
+                self.nodes[random.below(self.nodes.len())]
+            });
+            if let Ok(mut connection) = Connection::open_at(node) {
+                connection.set_timeout(timeout);
+                named = self.use_connection(role, &mut connection, &mut random);
+            }
+        }
+    }
+
+    /// Sends requests until one fails. Returns the node that a redirect names.
+    fn use_connection(&self, role: Role, connection: &mut Connection, random: &mut Random) -> Option<SocketAddr> {
+        let mut watched = None;
+        while !self.stop.load(Ordering::Relaxed) {
+            let lingers = watched.is_some() && random.below(LINGER_ONE_IN) == 0;
+            let pause_ms = random.below(if lingers { LINGER_MS_MAX } else { PAUSE_MS_MAX });
+            std::thread::sleep(Duration::from_millis(pause_ms as u64));
+            let request = watched.take().unwrap_or_else(|| self.bank().draw(role, &mut |limit| random.below(limit)));
+            let answers = exchange(connection, &request);
+            let is_complete = answers.len() == request.commands.len();
+            let entered = self.bank().enter(request, &answers);
+            match entered {
+                Ok(next) => watched = next,
+                Err(violation) => drop(self.violation().get_or_insert(violation)),
+            }
+            let error = answers.iter().find_map(|answer| answer.as_ref().err());
+            if error.is_some() || !is_complete {
+                return error?.strip_prefix("MOVED ")?.split(' ').nth(1)?.parse().ok();
+            }
+        }
+        None
+    }
+}
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The answers that arrive before the connection fails.
+fn exchange(connection: &mut Connection, request: &Request) -> Vec<Answer> {
+    let bytes: Vec<u8> = request.commands.iter().flat_map(|words| encode(words)).collect();
+    if connection.send_raw(&bytes).is_err() {
+        return Vec::new();
+    }
+    let answer = |reply| match reply {
+        Reply::Error(error) => Err(error),
+        Reply::Null => Ok(Vec::new()),
+        Reply::Simple(_) | Reply::Integer(_) | Reply::Bulk(_) | Reply::Array(_) => Ok(words_of(&reply)),
+    };
+    request.commands.iter().map_while(|_| connection.receive().ok()).map(answer).collect()
+}
+
+fn words_of(reply: &Reply) -> Vec<String> {
+    match reply {
+        Reply::Array(items) => items.iter().flat_map(words_of).collect(),
+        Reply::Null => vec![String::new()],
+        Reply::Simple(_) | Reply::Error(_) | Reply::Integer(_) | Reply::Bulk(_) => vec![reply.text()],
+    }
+}
