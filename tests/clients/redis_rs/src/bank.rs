@@ -1,8 +1,8 @@
-//! The load of `features.rs`: transfers between accounts by WATCH, by script and by function, and a reader of their sum.
+//! The load of `features.rs`: transfers between accounts by WATCH, by script and by function, and a check of their sum.
 //!
 //! Each transfer also raises one counter and returns the counter's value. The library sends a request again after a
-//! lost connection, and a transaction then without its WATCH. So transfers add and subtract instead of storing what they
-//! read, and the counter may exceed the number of acknowledged transfers.
+//! lost connection, and a transaction then without its WATCH. So transfers add and subtract instead of storing what
+//! they read, and the counter may exceed the number of acknowledged transfers.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
