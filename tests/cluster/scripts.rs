@@ -120,5 +120,7 @@ fn scripts_stay_within_the_memory_limit() {
     assert!((50..110).contains(&keys), "{keys} keys of 20 KB");
     assert_eq!(say(client, "CONFIG SET maxmemory-policy noeviction maxmemory 500kb"), "OK");
     assert!(eval(client, fill, &["more"]).starts_with("OOM"));
+    assert!(eval(client, "#!lua\nreturn 1", &[]).starts_with("OOM"), "it has declared that it may write");
+    assert!(say(client, "INFO errorstats").contains("errorstat_OOM:count=2\r"));
     assert_eq!(eval(client, "return redis.call('del', KEYS[1])", &["299"]), "1");
 }

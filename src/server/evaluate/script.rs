@@ -10,6 +10,7 @@ use crate::command::{
     self, ChannelKind, EvalError, Flag, NodeCommand, Row, Run, ScriptSource, Target, WireError, table,
 };
 use crate::protocol::{Args, Reply};
+use crate::raft::Group;
 use crate::script::{Flags, Host, Limits, Origin, Permission, Program, Stop};
 use crate::server::client::Session;
 use crate::server::commands::{self, CommandContext};
@@ -35,6 +36,8 @@ struct ScriptHost<'r, 'a, 'e> {
     bytes_max: u64,
     growth_before: u64,
     message_bytes: u64,
+    /// The last error reply to one of its commands, which is not counted yet.
+    last_error: Option<Vec<u8>>,
     /// The reason behind `Stop::Abandoned`.
     interruption: Option<Interruption>,
 }
@@ -70,10 +73,16 @@ impl Running<'_, '_> {
             bytes_max: memory_bytes as u64,
             growth_before: self.growth_bytes(),
             message_bytes: 0,
+            last_error: None,
             interruption: None,
             running: self,
         };
+        let mark = reply.len();
         let result = shared.scripts.run(&program, &keys, &arguments, Limits { memory_bytes }, &mut host, reply);
+        // An error that the script passes on is counted once, as its reply.
+        if let Some(error) = host.last_error.take().filter(|error| !reply.buffer()[mark..].starts_with(error)) {
+            shared.stats.count_error(&error);
+        }
         let interruption = host.interruption.take();
         drop(host);
         self.database = database;
@@ -101,7 +110,11 @@ impl Running<'_, '_> {
     /// A script that declares its flags is checked before it starts, and any other at each of its commands.
     fn refusal_of(&self, row: &Row, flags: Flags) -> Option<WireError> {
         let may_write = flags.is_declared && !flags.no_writes;
-        let lacks_memory = || self.place.as_ref().is_some_and(|place| place.group.lacks_memory(|| Some(0)));
+        let is_full = |group: &Group| group.leads() && group.lacks_memory(|| Some(0));
+        let lacks_memory = || match &self.place {
+            Some(place) => is_full(place.group),
+            None => self.caller.shared.replication.groups().iter().any(|group| is_full(group)),
+        };
         if flags.no_cluster && !self.caller.shared.has_single_group() {
             Some(EvalError::NoCluster.into())
         } else if may_write && row.has(Flag::Readonly) {
@@ -127,9 +140,9 @@ impl Host for ScriptHost<'_, '_, '_> {
             Err(WireError::WrongArity(_)) => Err(EvalError::WrongArity.into()),
             Err(_) => Err(EvalError::UnknownCommand.into()),
         };
-        let stats = &self.running.caller.shared.stats;
-        match result {
-            Ok(()) => row.into_iter().for_each(|row| stats.count_reply(row, &reply.buffer()[mark..], Duration::ZERO)),
+        let verdict = match result {
+            Ok(()) if reply.is_error_since(mark) => Verdict::Failed,
+            Ok(()) => Verdict::Done,
             // § The disk can fill up between any two writes, and that must not leave half of a script behind.
             Err(NotRun::Refused(error @ WireError::DiskFull))
                 if self.running.place.as_ref().is_some_and(|place| place.evaluation.logged_bytes() > 0) =>
@@ -138,10 +151,16 @@ impl Host for ScriptHost<'_, '_, '_> {
             }
             Err(NotRun::Refused(error)) => {
                 error.reply(reply);
-                stats.count_error(&reply.buffer()[mark..]);
-                row.into_iter().for_each(|row| stats.count(row, Verdict::Rejected, Duration::ZERO));
+                Verdict::Rejected
             }
             Err(NotRun::Interrupted(interruption)) => return Err(self.interrupt(interruption)),
+        };
+        let stats = &self.running.caller.shared.stats;
+        row.into_iter().for_each(|row| stats.count(row, verdict, Duration::ZERO));
+        if reply.is_error_since(mark)
+            && let Some(earlier) = self.last_error.replace(reply.buffer()[mark..].trim_ascii_end().to_vec())
+        {
+            stats.count_error(&earlier);
         }
         let written_bytes = self.running.growth_bytes().saturating_sub(self.growth_before);
         if written_bytes + self.message_bytes > self.bytes_max { Err(Stop::MemoryLimit) } else { self.poll() }
@@ -230,10 +249,13 @@ impl ScriptHost<'_, '_, '_> {
     ) -> Result<(), NotRun> {
         let caller = self.running.caller;
         match command {
-            NodeCommand::Select => {
-                self.running.database = command::database_argument(&args[1])?;
-                reply.ok();
-            }
+            NodeCommand::Select => match command::database_argument(&args[1]) {
+                Ok(database) => {
+                    self.running.database = database;
+                    reply.ok();
+                }
+                Err(error) => error.reply(reply),
+            },
             NodeCommand::Publish(kind) => self.publish_later(kind, args, reply)?,
             // The script's writes are not replicated yet.
             NodeCommand::Wait => reply.integer(0),
