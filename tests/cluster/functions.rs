@@ -171,6 +171,18 @@ fn libraries_are_limited_in_size_and_in_the_time_and_memory_that_loading_takes()
 }
 
 #[test]
+fn without_room_for_any_write_neither_a_library_is_loaded_nor_a_writing_function_started() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    assert_eq!(load(node, &library("f", "return redis.call('set', keys[1], 1)")), "f");
+    assert_eq!(call(node, &["CONFIG", "SET", "maxmemory", "1"]), "OK");
+    for reply in [load(node, &library("g", "return 1")), call(node, &["FCALL", "f", "1", "key"])] {
+        assert!(reply.starts_with("OOM "), "{reply}");
+    }
+    assert_eq!(call(node, &["FUNCTION", "DELETE", "f"]), "OK");
+}
+
+#[test]
 fn without_a_quorum_nothing_changes_and_the_error_says_so() {
     let mut cluster = Cluster::start(3, &AT_EASE);
     cluster.nodes[1..].iter_mut().for_each(Node::kill);

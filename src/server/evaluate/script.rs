@@ -55,7 +55,7 @@ impl Running<'_, '_> {
         self.caller.shared.monitors.show(Source::Client(self.caller.client.addr), self.database, args);
         let Some(program) = self.program(row, args, reply) else { return Ok(()) };
         let (shared, flags, database) = (&self.caller.shared, program.flags(), self.database);
-        if let Some(error) = self.refusal_of(row, flags) {
+        if let Some(error) = self.refusal_of(row, args, flags) {
             error.reply(reply);
             return Ok(());
         }
@@ -108,9 +108,10 @@ impl Running<'_, '_> {
     }
 
     /// A script that declares its flags is checked before it starts, and any other at each of its commands.
-    fn refusal_of(&self, row: &Row, flags: Flags) -> Option<WireError> {
+    fn refusal_of(&self, row: &Row, args: &Args<'_>, flags: Flags) -> Option<WireError> {
         let may_write = flags.is_declared && !flags.no_writes;
-        let is_full = |group: &Group| group.leads() && group.lacks_memory(|| Some(0));
+        // What the script will write is unknown. The size of its request stands in for that.
+        let is_full = |group: &Group| group.leads() && group.lacks_memory(|| Some(args.span() as u64));
         let lacks_memory = || match &self.place {
             Some(place) => is_full(place.group),
             None => self.caller.shared.replication.groups().iter().any(|group| is_full(group)),
