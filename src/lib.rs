@@ -7,7 +7,7 @@
 //! # What belongs where
 //!
 //! A module imports only from lower layers, which `tests/tidy/layers.rs` checks. Layers 0 to 2 are pure: apart from
-//! `clock` and `workers`, they use no clock, task, socket or file.
+//! `clock`, `workers` and two timers of `script`, they use no clock, task, socket or file.
 //!
 //! | Layer | Module | Holds |
 //! |---|---|---|

@@ -31,16 +31,18 @@ fn load(node: &Node, source: &str) -> String {
 }
 
 fn dump(node: &Node) -> Vec<u8> {
-    let Reply::Bulk(payload) = connect(node).call(&["FUNCTION", "DUMP"]).unwrap() else { panic!("no payload") };
+    let Reply::Bulk(payload) = connect(node).call(&["FUNCTION", "DUMP"]).expect("answers") else {
+        panic!("no payload")
+    };
     payload
 }
 
 fn restore(node: &Node, payload: &[u8], policy: &str) -> String {
-    connect(node).call(&[b"FUNCTION", &b"RESTORE"[..], payload, policy.as_bytes()]).unwrap().text()
+    connect(node).call(&[b"FUNCTION", &b"RESTORE"[..], payload, policy.as_bytes()]).expect("answers").text()
 }
 
 fn names(node: &Node) -> Vec<String> {
-    let list = connect(node).call(&["FUNCTION", "LIST"]).unwrap();
+    let list = connect(node).call(&["FUNCTION", "LIST"]).expect("answers");
     list.items().iter().map(|library| library.items()[1].text()).collect()
 }
 

@@ -179,7 +179,18 @@ impl Coordinator {
             election_timeout: seed.timers.election_max,
         });
         let file = Arc::new(Mutex::new(file));
-        Ok(Self {
+        let rest = StartRest { file, seed, runtimes, sightings, hint_messages: hints, connections };
+        Ok(Self::new(replication, meta, plan, leaderless, rest))
+    }
+
+    fn new(
+        replication: Arc<Replication>,
+        meta: MetaReplica,
+        plan: Option<FoundingPlan>,
+        leaderless: BTreeMap<GroupId, Instant>,
+        start: StartRest,
+    ) -> Self {
+        Self {
             replication,
             meta,
             plan,
@@ -191,7 +202,7 @@ impl Coordinator {
             leaderless,
             leaderless_told: BTreeSet::new(),
             parting: BTreeMap::new(),
-            start: StartRest { file, seed, runtimes, sightings, hint_messages: hints, connections },
+            start,
             starting: BTreeSet::new(),
             stopped: BTreeMap::new(),
             early: BTreeMap::new(),
@@ -200,7 +211,7 @@ impl Coordinator {
             untaken: false,
             unwritten: false,
             started: mpsc::channel(STARTING_MAX),
-        })
+        }
     }
 
     pub fn replication(&self) -> Arc<Replication> {
