@@ -50,7 +50,7 @@ impl Target {
     ) -> Option<ReadOutcome> {
         match self.row.run {
             Run::Read(read) if !self.is_joint => {
-                keyspace.read_owned(self.key_slot, database, |bucket| read(args, bucket, time, reply))
+                keyspace.read_isolated(self.key_slot, database, |bucket| read(args, bucket, time, reply))
             }
             _ => self.read_or_wait(args, keyspace, database, time, reply).map(|(outcome, _)| outcome),
         }
@@ -74,7 +74,7 @@ impl Target {
             let key_slots = key_slots_of(self.row, args).expect("routing has checked the keys");
             keyspace.read_together(&key_slots, database, |buckets| answer(Db::of_several(buckets, time)))
         } else {
-            keyspace.read_owned(self.key_slot, database, |bucket| answer(Db::new(bucket, time)))
+            keyspace.read_isolated(self.key_slot, database, |bucket| answer(Db::new(bucket, time)))
         }
     }
 }

@@ -49,7 +49,7 @@ mod tests {
         key_slots.sort();
         key_slots.iter().for_each(|key_slot| keyspace.set_state(key_slot.slot(), SlotState::Owned));
         let readable = || {
-            let [first, second] = key_slots.map(|key_slot| keyspace.read_owned(key_slot, 0, |_| ()).is_some());
+            let [first, second] = key_slots.map(|key_slot| keyspace.read_isolated(key_slot, 0, |_| ()).is_some());
             [first, second, keyspace.read_together(&key_slots, 0, |_| ()).is_some()]
         };
         let isolation = keyspace.isolate(vec![key_slots[1]]);

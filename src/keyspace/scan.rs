@@ -165,7 +165,7 @@ impl Keyspace {
         let is_alone = self.key_counts(database).keys == self.counters().keys;
         let keys_in = |key_slot| match self.keys_in_slot(key_slot) {
             keys if is_alone || keys == 0 => keys,
-            _ => self.read(key_slot, |bucket| bucket.database(database).map_or(0, Bucket::len)),
+            _ => self.read_owned(key_slot, database, Bucket::len).unwrap_or(0),
         };
         let (counts, mut dice) = (KeySlot::all().map(keys_in).collect::<Vec<_>>(), Dice::new(seed));
         let total = Some(counts.iter().sum()).filter(|total| *total > 0)?;
@@ -173,9 +173,7 @@ impl Keyspace {
             let mut index = dice.below(total);
             let mut holds_it = |keys: usize| index.checked_sub(keys).map(|rest| index = rest).is_none();
             let (key_slot, _) = KeySlot::all().zip(&counts).find(|(_, keys)| holds_it(**keys))?;
-            self.read(key_slot, |bucket| {
-                draw_key(bucket.database(database).filter(|_| bucket.state == SlotState::Owned)?, &mut dice, time)
-            })
+            self.read_owned(key_slot, database, |bucket| draw_key(bucket, &mut dice, time))?
         })
     }
 }

@@ -91,9 +91,16 @@ impl Keyspace {
         }
     }
 
-    /// Reads one database of a bucket; `None` if the bucket is not owned, or is busy with a transaction.
-    #[inline]
+    /// Reads one database of a bucket; `None` if the bucket is not owned. § Ownership is checked under the same lock.
     pub fn read_owned<R>(&self, key_slot: KeySlot, database: u8, read: impl FnOnce(&Bucket) -> R) -> Option<R> {
+        self.read(key_slot, |bucket| {
+            (bucket.state == SlotState::Owned).then(|| read(bucket.database(database).unwrap_or(&self.empty)))
+        })
+    }
+
+    /// Like [`Self::read_owned`], for a client's read of keys: also `None` while the bucket is busy with a transaction.
+    #[inline]
+    pub fn read_isolated<R>(&self, key_slot: KeySlot, database: u8, read: impl FnOnce(&Bucket) -> R) -> Option<R> {
         self.read(key_slot, |bucket| {
             bucket.is_readable().then(|| read(bucket.database(database).unwrap_or(&self.empty)))
         })

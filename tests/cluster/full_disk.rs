@@ -268,6 +268,9 @@ fn a_script_that_runs_out_of_space_keeps_none_of_its_writes() {
     let script = "redis.call('SET', KEYS[1], 'v') redis.call('SET', KEYS[2], string.rep(ARGV[1], 3000))";
     let reply = cluster.nodes[0].ask(&["EVAL", script, "2", "{a}small", "{a}large", &"x".repeat(10_000)]);
     assert!(reply.text().starts_with(REFUSED), "{reply:?}");
+    let many = "for n = 1, 300 do redis.call('SET', KEYS[1], string.rep(ARGV[1], 10)) end";
+    let reply = cluster.nodes[0].ask(&["EVAL", many, "1", "{a}small", &"x".repeat(10_000)]);
+    assert!(reply.text().starts_with(REFUSED), "each write would fit alone: {reply:?}");
     assert_eq!(cluster.nodes[0].ask(&["EXISTS", "{a}small", "{a}large"]), Reply::Integer(0));
 }
 

@@ -64,7 +64,7 @@ fn a_script_keeps_its_writes_after_an_error_and_none_after_a_limit() {
     ];
     client.send_raw(&requests.iter().flat_map(|words| encode(words)).collect::<Vec<_>>()).unwrap();
     let replies = requests.map(|_| client.receive().unwrap().text());
-    assert!(replies[4].contains("script-time-limit"), "{replies:?}");
+    assert!(replies[4].starts_with("EXECABORT") && replies[4].contains("script-time-limit"), "{replies:?}");
     assert_eq!([&replies[0], &replies[5]], ["5", "kept+"], "its neighbours in the pipeline are not affected");
 }
 
@@ -123,4 +123,26 @@ fn scripts_stay_within_the_memory_limit() {
     assert!(eval(client, "#!lua\nreturn 1", &[]).starts_with("OOM"), "it has declared that it may write");
     assert!(say(client, "INFO errorstats").contains("errorstat_OOM:count=2\r"));
     assert_eq!(eval(client, "return redis.call('del', KEYS[1])", &["299"]), "1");
+}
+
+#[test]
+fn messages_leave_in_the_order_of_their_writes_and_not_from_a_stopped_script() {
+    const ROUNDS: usize = 30;
+    let cluster = Cluster::start(1, &["--threads", "4", "--script-memory-limit", "4mb"]);
+    let (node, subscriber) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
+    assert_eq!(say(subscriber, "SUBSCRIBE news"), "subscribe news 1");
+    let stopped = "redis.call('publish', 'news', 'never') return string.rep('x', 1e8)";
+    assert!(eval(&mut node.connect(), stopped, &["n"]).contains("script-memory-limit"));
+    let announce = "return redis.call('publish', 'news', redis.call('incr', KEYS[1]))";
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            let mut client = node.connect();
+            scope.spawn(move || (0..ROUNDS).for_each(|_| assert_eq!(eval(&mut client, announce, &["n"]), "1")));
+        }
+    });
+    for number in 1..=8 * ROUNDS {
+        assert_eq!(subscriber.receive().unwrap().text(), format!("message news {number}"));
+    }
+    assert!(say(&mut node.connect(), "MULTI ; PUBLISH news last ; INCR n ; EXEC").ends_with(" ; 1 241"));
+    assert_eq!(subscriber.receive().unwrap().text(), "message news last");
 }

@@ -107,6 +107,7 @@ fn readers_never_see_half_of_a_transaction_and_watched_increments_are_not_lost()
     let cluster = Cluster::start(1, &["--appendfsync", "no"]);
     let (node, is_done) = (&cluster.nodes[0], AtomicBool::new(false));
     say(&mut node.connect(), "MSET a 0 b 0");
+    let count_keys = format!("CLUSTER COUNTKEYSINSLOT {}", node.ask(&["CLUSTER", "KEYSLOT", "a"]).text());
     let filler = vec!["INCR filler"; 100].join(" ; ");
     let write = || {
         let client = &mut node.connect();
@@ -126,6 +127,7 @@ fn readers_never_see_half_of_a_transaction_and_watched_increments_are_not_lost()
                 while !is_done.load(Ordering::Relaxed) {
                     let both = client.call(&["MGET", "a", "b"]).unwrap();
                     assert_eq!(both.items()[0], both.items()[1]);
+                    assert_eq!(say(client, &count_keys), "1", "the slot of a");
                 }
             });
         }

@@ -12,6 +12,16 @@ pub enum Cue {
     Author(u64),
     /// Cues were left out for their size, so tracking clients must drop all keys.
     Overflowed,
+    /// Something that must happen only once the ops ahead of it are committed, and in the order of the log.
+    Action(Action),
+}
+
+pub struct Action(pub Box<dyn FnOnce() + Send + Sync>);
+
+impl std::fmt::Debug for Action {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Action(..)")
+    }
 }
 
 impl Cue {
@@ -19,7 +29,7 @@ impl Cue {
     pub fn bytes(&self) -> usize {
         let keys = match self {
             Self::Read { keys, .. } | Self::Lookup { keys, .. } => &keys[..],
-            Self::Author(_) | Self::Overflowed => &[],
+            Self::Author(_) | Self::Overflowed | Self::Action(_) => &[],
         };
         size_of::<Self>() + keys.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>()
     }

@@ -16,7 +16,7 @@ use crate::command::{self, OpCode, Outline, ReadOutcome, Target, WireError};
 use crate::keyspace::{Keyspace, Listening, Lookup, Marking, NotOwned, Position, Scratch, Time};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::raft::proposal::chunk::{Chunk, Item};
-use crate::raft::proposal::cue::Cue;
+use crate::raft::proposal::cue::{Action, Cue};
 use crate::raft::proposal::watches::Watches;
 use crate::slot::KeySlot;
 
@@ -161,6 +161,11 @@ impl<'a> Evaluation<'a> {
         if self.cue_bytes <= CUE_BYTES_MAX && !lacks_op {
             self.cues.push((first_op, cue));
         }
+    }
+
+    /// Has `action` run on this node when the ops so far are applied. § Only for a request that is kept. It must not wait.
+    pub fn at_apply(&mut self, action: impl FnOnce() + Send + Sync + 'static) {
+        self.cues.push((self.op_count(), Cue::Action(Action(Box::new(action)))));
     }
 
     pub fn op_count(&self) -> u32 {

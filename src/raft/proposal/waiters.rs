@@ -19,7 +19,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::clock::Timestamp;
 use crate::command::{Outline, Target, Wait, WireError};
-use crate::keyspace::{Keyspace, Lookup, SlotState, Time, ValueType};
+use crate::keyspace::{Keyspace, Lookup, Time, ValueType};
 use crate::protocol::{OwnedArgs, Protocol};
 use crate::raft::proposal::chunk::{Chunk, ChunkOutcome, WaiterId};
 use crate::raft::proposal::submissions::Submission;
@@ -341,19 +341,14 @@ impl Kind {
 
     /// How many waiters the key can serve at most; `None` unless it holds the awaited type.
     fn elements(self, key: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> Option<usize> {
-        // § Also while the bucket is busy with a transaction, or a wake-up would be lost.
-        keyspace.read(KeySlot::of_key(key), |bucket| {
-            match bucket
-                .database(self.database)
-                .filter(|_| bucket.state() == SlotState::Owned)?
-                .peek(key, Time::new(stamp, stamp))
-            {
+        keyspace.read_owned(KeySlot::of_key(key), self.database, |bucket| {
+            match bucket.peek(key, Time::new(stamp, stamp)) {
                 Lookup::Hit(entry) if entry.value_type() == self.value_type => {
                     Some(entry.collection()?.part(0).len().max(1))
                 }
                 Lookup::Hit(_) | Lookup::Miss | Lookup::Due => None,
             }
-        })
+        })?
     }
 }
 

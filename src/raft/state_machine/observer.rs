@@ -120,6 +120,10 @@ impl Report<'_> {
         match cue {
             Cue::Author(client) => self.author = Some((next_op, client)),
             Cue::Read { client, keys } => self.observations.push(Observation::Read { client, keys }),
+            Cue::Action(action) => {
+                self.send();
+                (action.0)();
+            }
             Cue::Overflowed => self.observations.push(Observation::Interrupted),
             Cue::Lookup { database, keys } => {
                 let is_missing = |key: &Bytes| {

@@ -1,9 +1,10 @@
 //! Running transactions and scripts on an evaluation (`raft/proposal/evaluation.rs`), away from the workers.
 //!
 //! `request` has what a connection hands over and what it gets back. `run` runs one request and its commands, `script`
-//! is the host of a Lua script, and `whole_keyspace` answers the commands that concern all keys.
+//! is the host of a Lua script, `whole_keyspace` answers the commands that concern all keys, and `messages` PUBLISH.
 //! `server/pipeline/transaction.rs` is the connection's side.
 
+mod messages;
 mod request;
 mod run;
 mod script;

@@ -43,6 +43,8 @@ pub struct Caller {
 #[derive(Debug)]
 pub struct Answer {
     pub pieces: Vec<Piece>,
+    /// Those that the connection has to publish; see `messages.rs`.
+    pub messages: Vec<Message>,
     pub took: Duration,
 }
 
@@ -53,8 +55,13 @@ pub enum Piece {
     Reply(BytesMut),
     /// Runs the transaction's command with this index, which touches no keys, and sends its reply.
     Command(usize),
-    /// Publishes what a script has published.
-    Message { kind: ChannelKind, channel: Bytes, message: Bytes },
+}
+
+#[derive(Debug)]
+pub struct Message {
+    pub kind: ChannelKind,
+    pub channel: Bytes,
+    pub body: Bytes,
 }
 
 impl Request {

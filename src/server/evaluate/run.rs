@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use crate::clock::Boottime;
-use crate::command::{NodeCommand, Row, Run, Target, TransactionError, WireError, database_argument};
+use crate::command::{ChannelKind, NodeCommand, Row, Run, Target, TransactionError, WireError, database_argument};
 use crate::keyspace::NotOwned;
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::raft::{Evaluation, Group};
 use crate::script::{Origin, Stop};
 use crate::server::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
-use crate::server::evaluate::request::{Answer, Caller, Piece, Request, Work};
+use crate::server::evaluate::request::{Answer, Caller, Message, Piece, Request, Work};
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::server::state::{Source, refusal_at, target_of};
 use crate::slot::KeySlot;
@@ -29,6 +29,7 @@ pub struct Running<'a, 'e> {
     /// CLIENT CACHING YES changes it for the rest of the transaction.
     pub cueing: Option<Cueing>,
     pub pieces: Vec<Piece>,
+    pub messages: Vec<Message>,
 }
 
 /// Where a request with keys runs.
@@ -43,6 +44,7 @@ enum Step {
     Keyed(Target),
     Script,
     Whole(NodeCommand),
+    Publish(ChannelKind),
     /// Its count of keys is wrong, which is an error of this command alone.
     Malformed(WireError),
     /// It touches no keys, so the connection runs it.
@@ -72,8 +74,10 @@ pub fn answer_all<'r>(
         let Ok(answer) = answer(request, caller, Some(Place { group, key_slot, evaluation })) else { break };
         let bytes_of = |piece: &Piece| if let Piece::Reply(bytes) = piece { bytes.len() } else { 0 };
         reply_bytes += answer.pieces.iter().map(bytes_of).sum::<usize>();
+        // § The messages of later requests must not overtake those that are left to the connection.
+        let has_messages = !answer.messages.is_empty();
         answers.push(answer);
-        if evaluation.is_full() || reply_bytes >= REPLIES_BYTES_MAX {
+        if has_messages || evaluation.is_full() || reply_bytes >= REPLIES_BYTES_MAX {
             break;
         }
     }
@@ -87,11 +91,19 @@ pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer,
 
 fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> Result<Answer, Option<KeySlot>> {
     let (began, mut reply) = (Boottime::now(), Reply::new(caller.protocol));
-    let mut running = Running { caller, place, database: caller.database, cueing: caller.cueing, pieces: Vec::new() };
+    let mut running = Running {
+        caller,
+        place,
+        database: caller.database,
+        cueing: caller.cueing,
+        pieces: Vec::new(),
+        messages: Vec::new(),
+    };
     let result = match &request.work {
         Work::Transaction { commands, .. } => running.transaction(commands, request.watched(), &mut reply),
         Work::Script(call) => running.script(call.row, &call.args.args(), &mut reply),
     };
+    let messages = if result.is_ok() { running.hand_over_messages() } else { Vec::new() };
     let Running { place, mut pieces, .. } = running;
     if let Some(Place { evaluation, .. }) = place {
         if result.is_ok() { evaluation.keep() } else { evaluation.discard() }
@@ -101,12 +113,13 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         match interruption {
             Interruption::NeedsKeys(key_slot) => return Err(Some(key_slot)),
             Interruption::Reroute => return Err(None),
-            Interruption::Stopped(stop) => stop.reply(&mut reply),
+            Interruption::Stopped(stop) if matches!(request.work, Work::Script(_)) => stop.reply(&mut reply),
+            Interruption::Stopped(stop) => reply.error(&format!("EXECABORT Transaction discarded because of: {stop}")),
             Interruption::Refused(error) => error.reply(&mut reply),
         }
     }
     pieces.push(Piece::Reply(reply.take()));
-    Ok(Answer { pieces, took: Boottime::now().saturating_since(began) })
+    Ok(Answer { pieces, messages, took: Boottime::now().saturating_since(began) })
 }
 
 impl Running<'_, '_> {
@@ -132,6 +145,7 @@ impl Running<'_, '_> {
                 Step::Keyed(target) => self.keyed(target, &args, reply)?,
                 Step::Script => self.script(row, &args, reply)?,
                 Step::Whole(command) => self.whole(command, &args, reply)?,
+                Step::Publish(kind) => self.publish_later(kind, &args, reply),
                 Step::Malformed(error) => error.reply(reply),
                 Step::AfterCommit => {
                     self.prepare_for(row, &args);
@@ -158,6 +172,7 @@ impl Running<'_, '_> {
                 return self.check_whole(row).map(|()| Step::Whole(command)).map_err(abort);
             }
             Run::Node(NodeCommand::Eval(_)) => true,
+            Run::Node(NodeCommand::Publish(kind)) if self.place.is_some() => return Ok(Step::Publish(kind)),
             Run::Node(_) | Run::Container => return Ok(Step::AfterCommit),
             Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => false,
         };
@@ -211,6 +226,10 @@ impl Running<'_, '_> {
         let bytes = if target.code().is_some() { Queued::bytes_of(args) } else { 0 };
         if bytes > 0 && evaluation.logged_bytes() + bytes > TRANSACTION_BYTES_MAX {
             return Err(Interruption::Refused(TransactionError::TooLarge.into()));
+        }
+        // § The writes are logged as one entry, so they must fit the disk together.
+        if bytes > 0 && !self.caller.shared.replication.space().fits((evaluation.logged_bytes() + bytes) as u64) {
+            return Err(Interruption::Refused(WireError::DiskFull));
         }
         let first_op = evaluation.op_count();
         evaluation.run(target, args, (self.database, self.caller.marking), reply)?;

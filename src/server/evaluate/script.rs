@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt;
 
 use crate::clock::Boottime;
@@ -14,10 +13,8 @@ use crate::raft::Group;
 use crate::script::{Flags, Host, Limits, Origin, Permission, Program, Stop};
 use crate::server::client::Session;
 use crate::server::commands::{self, CommandContext};
-use crate::server::evaluate::request::Piece;
 use crate::server::evaluate::run::{Interruption, Running};
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
-use crate::server::pubsub;
 use crate::server::state::{RunningScript, Source, refusal_at, target_of};
 use crate::server::stats::Verdict;
 
@@ -225,18 +222,13 @@ impl ScriptHost<'_, '_, '_> {
         }
     }
 
-    /// § The message goes out only after the script's writes have been committed, and not at all if it is stopped.
-    fn publish_later(&mut self, kind: ChannelKind, args: &Args<'_>, reply: &mut Reply) -> Result<(), NotRun> {
-        let (channel, message) = (&args[1], &args[2]);
-        pubsub::check_message(channel, message)?;
+    fn publish(&mut self, kind: ChannelKind, args: &Args<'_>, reply: &mut Reply) -> Result<(), NotRun> {
         if kind == ChannelKind::Shard {
             let key_slot = self.target_of(table::resolve(args)?, args)?.key_slot;
             self.running.place.as_ref().ok_or(Interruption::NeedsKeys(key_slot))?;
         }
-        reply.integer(self.running.caller.shared.pubsub.receiver_count(kind, channel) as i64);
         self.message_bytes += MESSAGE_OVERHEAD_BYTES + args.span() as u64;
-        let (channel, message) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message));
-        self.running.pieces.push(Piece::Message { kind, channel, message });
+        self.running.publish_later(kind, args, reply);
         Ok(())
     }
 
@@ -257,7 +249,7 @@ impl ScriptHost<'_, '_, '_> {
                 }
                 Err(error) => error.reply(reply),
             },
-            NodeCommand::Publish(kind) => self.publish_later(kind, args, reply)?,
+            NodeCommand::Publish(kind) => self.publish(kind, args, reply)?,
             // The script's writes are not replicated yet.
             NodeCommand::Wait => reply.integer(0),
             // A script may be evaluated twice or be discarded, so it must not change the cluster.

@@ -283,7 +283,9 @@ impl Load {
         for cue in cueing.cues(row, args, self.database) {
             match cue {
                 Cue::Read { .. } | Cue::Lookup { .. } if is_local => self.group.report_cue(cue),
-                Cue::Read { .. } | Cue::Lookup { .. } | Cue::Author(_) | Cue::Overflowed => self.chunk.push_cue(cue),
+                Cue::Read { .. } | Cue::Lookup { .. } | Cue::Author(_) | Cue::Overflowed | Cue::Action(_) => {
+                    self.chunk.push_cue(cue)
+                }
             }
         }
     }

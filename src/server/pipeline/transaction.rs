@@ -23,7 +23,6 @@ use crate::server::pipeline::completion::compute;
 use crate::server::pipeline::dispatch::{Dispatch, dispatch};
 use crate::server::pipeline::request_batch::{STEP_COUNT_MAX, marking};
 use crate::server::pipeline::request_pipeline::Turn;
-use crate::server::pubsub;
 use crate::server::state::{Routed, moved, refusal_at, target_of, wait_for_route};
 use crate::slot::KeySlot;
 
@@ -286,13 +285,10 @@ impl Turn<'_, '_> {
     async fn deliver(&mut self, Waiting { before, index, request, .. }: Waiting, answer: Answer) -> Flow {
         self.output.reply.append_raw(&before);
         let mark = self.output.reply.len();
+        answer.messages.iter().for_each(|message| message.publish(self.shared));
         for piece in answer.pieces {
             match piece {
                 Piece::Reply(bytes) => self.output.reply.append_raw(&bytes),
-                // The script has had its reply, so a message that cannot be delivered is dropped.
-                Piece::Message { kind, channel, message } => {
-                    drop(pubsub::publish(self.shared, kind, &channel, &message))
-                }
                 Piece::Command(number) => {
                     if self.run_queued(&request.commands()[number]).await == Flow::Close {
                         return Flow::Close;
@@ -343,7 +339,7 @@ impl Turn<'_, '_> {
     fn answer_with(&self, write: impl FnOnce(&mut Reply)) -> Answer {
         let mut reply = Reply::new(self.session.protocol);
         write(&mut reply);
-        Answer { pieces: vec![Piece::Reply(reply.take())], took: Duration::ZERO }
+        Answer { pieces: vec![Piece::Reply(reply.take())], messages: Vec::new(), took: Duration::ZERO }
     }
 }
 

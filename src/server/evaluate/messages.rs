@@ -1,0 +1,59 @@
+//! PUBLISH and SPUBLISH inside a transaction or script.
+//!
+//! § A message goes out only after the request's writes have been committed, and not at all if the request is discarded.
+//! The leader publishes it when it applies the entry, so messages leave in the order of the writes that they announce.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::{ChannelKind, WireError};
+use crate::protocol::{Args, Reply};
+use crate::server::evaluate::request::Message;
+use crate::server::evaluate::run::Running;
+use crate::server::pubsub;
+use crate::server::state::Shared;
+
+/// Applying an entry must not take long, so a request with more messages leaves them to its connection.
+const MESSAGES_AT_APPLY_MAX: usize = 1024;
+
+impl Running<'_, '_> {
+    /// Keeps the message, and answers with the number of receivers that it has now.
+    pub fn publish_later(&mut self, kind: ChannelKind, args: &Args<'_>, reply: &mut Reply) {
+        let (channel, body) = (&args[1], &args[2]);
+        if let Err(error) = pubsub::check_message(channel, body) {
+            return WireError::from(error).reply(reply);
+        }
+        reply.integer(self.caller.shared.pubsub.receiver_count(kind, channel) as i64);
+        self.messages.push(Message {
+            kind,
+            channel: Bytes::copy_from_slice(channel),
+            body: Bytes::copy_from_slice(body),
+        });
+    }
+
+    /// Hands the messages of a finished request to its entry. Returns those that the connection has to publish.
+    pub fn hand_over_messages(&mut self) -> Vec<Message> {
+        let messages = std::mem::take(&mut self.messages);
+        let Some(place) = self.place.as_mut().filter(|_| (1..=MESSAGES_AT_APPLY_MAX).contains(&messages.len())) else {
+            return messages;
+        };
+        // Weak, because an entry that is never applied must not keep the node's state alive.
+        let shared = Arc::downgrade(&self.caller.shared);
+        place.evaluation.at_apply(move || {
+            if let Some(shared) = shared.upgrade() {
+                messages.iter().for_each(|message| message.publish(&shared));
+            }
+        });
+        Vec::new()
+    }
+}
+
+impl Message {
+    /// The publisher has its reply already, so a message that cannot be delivered is dropped.
+    pub fn publish(&self, shared: &Shared) {
+        if pubsub::publish(shared, self.kind, &self.channel, &self.body).is_err() {
+            shared.pubsub.metrics.messages_dropped.increment(1);
+        }
+    }
+}
