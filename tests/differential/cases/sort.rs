@@ -6,7 +6,7 @@
 use super::{Cases, Family, Pool};
 use crate::differential::oracle::Version::{Redis, Valkey};
 
-pub const FAMILY: Family = Family { pools: POOLS, ..Family::new("sort", CASES) };
+pub const FAMILY: Family = Family { pools: POOLS, is_disputed, ..Family::new("sort", CASES) };
 
 const CASES: &[Cases] = &[
     Cases::new(&[
@@ -51,3 +51,9 @@ const POOLS: &[Pool] = &[
     ("pattern", &["{t}w_*", "{t}w_*", "{t}h_*->f", "{t}h_*->f", "{t}h_*", "{t}w_*->f", "{t}h_*->", "{t}h_*->g"]),
     ("get", &["GET $pattern", "GET #", "GET {t}constant"]),
 ];
+
+/// Only `{t}o`, which is never sorted, may get the empty strings of a GET that finds nothing. A spoiled request could
+/// store them under the key that other spoiled requests sort.
+fn is_disputed(words: &[&[u8]]) -> bool {
+    words.contains(&&b"GET"[..]) && words.windows(2).any(|pair| matches!(pair, [b"STORE", b"{t}junk"]))
+}

@@ -12,7 +12,7 @@ use redis::{
     AsyncCommands, ErrorKind, ProtocolVersion, PushInfo, PushKind, RedisError, RedisResult, Script, ServerErrorKind,
     cmd, from_redis_value_ref, pipe,
 };
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::mpsc::{Receiver, channel};
 
 use super::bank::Bank;
 
@@ -20,6 +20,8 @@ pub const PREFIX: &str = "{failover}rs:";
 const DEADLINE: Duration = Duration::from_secs(60);
 /// A message that has not come by then counts as lost, which pub/sub allows, and the attempt is repeated.
 const MESSAGE_WAIT: Duration = Duration::from_secs(3);
+/// Far more than arrive between two looks at them.
+const PUSH_COUNT_MAX: usize = 1 << 20;
 
 /// Whether a failover may cause this error.
 pub fn is_outage(error: &RedisError) -> bool {
@@ -63,7 +65,7 @@ struct Checks {
     plain: ClusterConnection,
     caching: ClusterConnection,
     subscriber: ClusterConnection,
-    pushes: UnboundedReceiver<PushInfo>,
+    pushes: Receiver<PushInfo>,
 }
 
 impl Checks {
@@ -167,13 +169,13 @@ impl Checks {
 pub async fn run(nodes: &[String]) {
     let builder = || ClusterClientBuilder::new(nodes.to_vec());
     let resp3 = || builder().use_protocol(ProtocolVersion::RESP3);
-    let (sender, pushes) = unbounded_channel();
+    let (sender, pushes) = channel(PUSH_COUNT_MAX);
     // Without a time limit of the client's own, only an invalidation removes a value.
     let cache = CacheConfig::new().set_default_client_ttl(Duration::from_secs(3600));
     let mut checks = Checks {
         plain: connect(builder()).await,
         caching: connect(resp3().cache_config(cache)).await,
-        subscriber: connect(resp3().push_sender(sender)).await,
+        subscriber: connect(resp3().push_sender(move |push| sender.try_send(push))).await,
         pushes,
     };
     let mut notify = cmd("CONFIG");
