@@ -15,7 +15,7 @@ use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
 use super::settings::{arguments_as_text, client_password, load_settings, settings_without_flags};
 use super::{client, local, moving, status};
-use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat};
+use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo};
 use crate::raft::power_loss;
 
 const HEALTH_TIME_MAX: Duration = Duration::from_secs(3);
@@ -122,6 +122,9 @@ pub struct LocalFlags {
     /// Directory for data and logs. Run again with the same --nodes and --port to reuse the data.
     #[arg(long, default_value = "./kvorum-local")]
     pub dir: PathBuf,
+    /// With no, every node presents itself as one Redis server, so clients need no cluster support [default: yes].
+    #[arg(long, value_enum, value_name = "YES|NO", hide_possible_values = true, ignore_case = true)]
+    pub cluster_enabled: Option<YesNo>,
     /// Flags to pass to every node, as in: kvorum local -- --appendfsync everysec
     #[arg(last = true, value_name = "SERVER FLAGS")]
     pub server_flags: Vec<String>,

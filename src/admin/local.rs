@@ -101,7 +101,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
         let (child, log) = spawn_node(plan)?;
         nodes.spawn(run_node(plan.clone(), child, log, stop_seen.clone()));
     }
-    announce(&plans, &dir);
+    announce(&plans, &dir, given.cluster_enabled);
     let outcome = tokio::select! {
         outcome = watch_nodes(&plans, &mut nodes, &password, || removed().unwrap_or_default()) => outcome,
         signal = shutdown_signal(false) => signal.map_err(LocalError::Signals).map(|_| say("\nStopping ...")),
@@ -121,6 +121,7 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
     let plan = |index: u16| {
         let name = node_directory_name(index + 1);
         let mut words = flags.server_flags.clone();
+        words.extend(flags.cluster_enabled.map(|value| format!("--cluster-enabled={value}")));
         words.extend([
             format!("--port={}", flags.port + index),
             format!("--data-dir={}", dir.join(&name).display()),
@@ -230,11 +231,11 @@ fn is_routine(line: &str) -> bool {
     text_level || head.contains("\"level\":\"INFO\"") || head.contains("\"level\":\"DEBUG\"")
 }
 
-fn announce(plans: &[NodePlan], dir: &Path) {
+fn announce(plans: &[NodePlan], dir: &Path, cluster_enabled: bool) {
     let first = &plans[0].address;
     let ports = plans.iter().map(|plan| plan.address.port.to_string()).collect::<Vec<_>>().join(" ");
     say(&format!("Kvorum: {} nodes on 127.0.0.1, ports {ports}; data and logs in {}", plans.len(), dir.display()));
-    say(&format!("  connect   redis-cli -c -p {}", first.port));
+    say(&format!("  connect   redis-cli {}-p {}", if cluster_enabled { "-c " } else { "" }, first.port));
     say(&format!("  look      kvorum cluster status --node {first}"));
 }
 
@@ -315,7 +316,7 @@ mod tests {
 
     fn flags(nodes: u16, more: &[&str]) -> LocalFlags {
         let server_flags = more.iter().map(|flag| (*flag).to_string()).collect();
-        LocalFlags { nodes, port: 7001, dir: PathBuf::from("/d"), server_flags }
+        LocalFlags { nodes, port: 7001, dir: PathBuf::from("/d"), cluster_enabled: None, server_flags }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::{Args, ValueEnum, value_parser};
 
 use super::keyspace_events::KeyspaceEvents;
 use super::units::{
@@ -104,6 +104,11 @@ pub struct Config {
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Storage")]
     pub disk_free_min: ByteSize,
 
+    /// With yes, the node is a Redis Cluster node and redirects clients with MOVED. With no, it presents itself as one
+    /// Redis server and forwards commands to the leader, so clients need no cluster support.
+    #[arg(long, default_value = "yes", value_name = "YES|NO", action = clap::ArgAction::Set,
+          value_parser = parse_yes_no, help_heading = "Cluster")]
+    pub cluster_enabled: bool,
     /// Client addresses of all founding nodes, including this one. Give every node the same list and start them in any
     /// order. Without this or --join, a new node forms a cluster of one.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', action = clap::ArgAction::Set,
@@ -132,6 +137,10 @@ pub struct Config {
     /// How a leader confirms that it is still the leader before it answers a read.
     #[arg(long, value_enum, default_value = "lease", help_heading = "Cluster")]
     pub read_mode: ReadMode,
+    /// How far a replica's answer to a READONLY client may lag behind the leader; 0 makes these reads linearizable.
+    #[arg(long, default_value_t = 0, value_name = "MS", value_parser = value_parser!(u64).range(0..=3_600_000),
+          help_heading = "Cluster")]
+    pub replica_read_staleness_max: u64,
     /// Interval between a leader's heartbeats.
     #[arg(long, default_value_t = 60, value_name = "MS", value_parser = value_parser!(u64).range(5..=60_000),
           help_heading = "Cluster")]
@@ -222,6 +231,10 @@ pub struct Config {
     /// Stop as if by SIGTERM when standard input ends: `kvorum local` must not leave nodes behind.
     #[arg(long, hide = true)]
     pub exit_with_parent: bool,
+}
+
+fn parse_yes_no(text: &str) -> Result<bool, String> {
+    YesNo::from_str(text, true).map(YesNo::is_yes).map_err(|_| "give yes or no".to_owned())
 }
 
 fn parse_bind(text: &str) -> Result<IpAddr, String> {

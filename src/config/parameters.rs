@@ -244,6 +244,8 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("replicas", |config| config.replica_count().to_string()),
     started_with("groups", |config| config.group_count().to_string()),
     started_with("read-mode", |config| config.read_mode.to_string()),
+    started_with("cluster-enabled", |config| if config.cluster_enabled { "yes" } else { "no" }.to_owned()),
+    started_with("replica-read-staleness-max", |config| config.replica_read_staleness_max.to_string()),
     started_with("heartbeat-ms", |config| config.heartbeat_ms.to_string()),
     started_with("election-timeout-min-ms", |config| config.election_timeout_min_ms.to_string()),
     started_with("election-timeout-max-ms", |config| config.election_timeout_max_ms.to_string()),
@@ -251,7 +253,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     // How Kvorum works, in Redis's words.
     row("tcp-backlog", Kind::Text, Initial::Setting(|_| TCP_BACKLOG.to_string()), Change::Immutable),
     fixed("databases", "16"),
-    fixed("cluster-enabled", "yes"),
     fixed("daemonize", "no"),
     fixed("supervised", "no"),
     fixed("logfile", ""),
