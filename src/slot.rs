@@ -34,6 +34,10 @@ pub struct Slot(u16);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Slots(pub BTreeSet<Slot>);
 
+/// A set of slots, with one bit for each.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotSet([u64; SLOT_COUNT / 64]);
+
 static CRC16: [u16; 256] = crc16_table();
 static SLOT_OF_BLOCK: LazyLock<[u16; SLOT_COUNT]> = LazyLock::new(slot_of_block);
 static BLOCK_OF_SLOT: LazyLock<[u16; SLOT_COUNT]> = LazyLock::new(|| {
@@ -129,6 +133,43 @@ impl Slots {
     }
 }
 
+impl SlotSet {
+    pub const ALL: Self = Self([u64::MAX; SLOT_COUNT / 64]);
+
+    pub fn contains(&self, slot: Slot) -> bool {
+        self.0[slot.index() / 64] & 1 << (slot.index() % 64) != 0
+    }
+
+    pub fn contains_key(&self, key: &[u8]) -> bool {
+        self.contains(KeySlot::of_key(key).slot())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub fn insert(&mut self, slot: Slot) {
+        self.0[slot.index() / 64] |= 1 << (slot.index() % 64);
+    }
+
+    pub fn without(&self, other: &Self) -> Self {
+        Self(std::array::from_fn(|word| self.0[word] & !other.0[word]))
+    }
+
+    /// In ascending order.
+    pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
+        Slot::all().filter(|slot| self.contains(*slot))
+    }
+}
+
+impl FromIterator<Slot> for SlotSet {
+    fn from_iter<I: IntoIterator<Item = Slot>>(slots: I) -> Self {
+        let mut set = Self::default();
+        slots.into_iter().for_each(|slot| set.insert(slot));
+        set
+    }
+}
+
 impl std::fmt::Display for KeySlot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.fmt(f)
@@ -196,6 +237,15 @@ mod tests {
         for wrong in ["", "1024", "0-1024", "5-4", "a", "1,", "-1", "0-65536"] {
             assert_eq!(parse(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_slot_set_holds_what_was_put_into_it() {
+        let slots = [0, 63, 64, 1023].map(Slot);
+        let set: SlotSet = slots.into_iter().collect();
+        assert_eq!(set.iter().collect::<Vec<_>>(), slots);
+        assert_eq!(SlotSet::ALL.without(&set).iter().count(), SLOT_COUNT - 4);
+        assert!(!set.is_empty() && set.without(&SlotSet::ALL).is_empty());
     }
 
     #[test]

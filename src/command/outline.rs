@@ -43,7 +43,8 @@ impl<'a> Outline<'a> {
     /// Whether the op may change keys that it does not name.
     pub fn concerns_all_keys(self) -> bool {
         let OpHeader { code, is_joint, .. } = self.header;
-        (is_joint && self.split().0.is_empty()) || code == OpCode::FLUSH || code == OpCode::FLUSH_ALL
+        (is_joint && self.split().0.is_empty())
+            || matches!(code, OpCode::FLUSH | OpCode::FLUSH_ALL | OpCode::FLUSH_SLOTS)
     }
 
     /// Whether the op can give a key new elements, or a consumer group new entries to read.

@@ -62,7 +62,7 @@ pub struct Counters {
 }
 
 /// How many keys one database has.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct KeyCounts {
     pub keys: u64,
     pub keys_with_ttl: u64,
@@ -248,6 +248,21 @@ impl Keyspace {
     pub fn key_counts(&self, database: u8) -> KeyCounts {
         let totals = &self.totals[usize::from(database)];
         KeyCounts { keys: count_of(&totals.keys), keys_with_ttl: count_of(&totals.keys_with_ttl) }
+    }
+
+    /// The counts of each database, in these slots only. Unlike [`Self::key_counts`] it locks the buckets.
+    pub fn key_counts_in(&self, slots: impl Iterator<Item = Slot>) -> [KeyCounts; DATABASE_COUNT] {
+        let mut counts = [KeyCounts::default(); DATABASE_COUNT];
+        for key_slot in slots.flat_map(Slot::key_slots).filter(|key_slot| self.keys_in_slot(*key_slot) > 0) {
+            self.read(key_slot, |outer| {
+                for bucket in outer.databases() {
+                    let counts = &mut counts[usize::from(bucket.database)];
+                    counts.keys += u64::from(bucket.size.keys);
+                    counts.keys_with_ttl += u64::from(bucket.size.keys_with_ttl);
+                }
+            });
+        }
+        counts
     }
 
     /// Reads that found their key and reads that did not, since the process started.

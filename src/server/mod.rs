@@ -8,6 +8,8 @@
 //! | `pipeline` | routing and answering the requests of one socket read |
 //! | `evaluate` | running transactions and scripts |
 //! | `commands` | the commands that a node answers itself |
+//! | `forward` | asking a group's leader, which may be another node |
+//! | `per_group` | one group's part of a command over several groups |
 //! | `client` | one client's session, replies and pushes |
 //! | `pubsub` | publishing across the cluster, and the routing of shard channels |
 //! | `state` | what all connections share |
@@ -16,7 +18,9 @@
 mod client;
 mod commands;
 mod evaluate;
+mod forward;
 mod net;
+mod per_group;
 mod pipeline;
 mod pubsub;
 mod state;

@@ -59,7 +59,10 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
         "command",
         &["errors", "parse", "spec", "families", "table", "introspection", "outline", "request", "op", "growth"],
     ),
-    ("server", &["stats", "state", "pubsub", "client", "commands", "evaluate", "pipeline", "net"]),
+    (
+        "server",
+        &["stats", "state", "pubsub", "client", "per_group", "forward", "commands", "evaluate", "pipeline", "net"],
+    ),
 ];
 /// Layers 0 to 2 know neither tasks nor sockets nor files; these crates would bring them in.
 const PURE_LAYER_MAX: u32 = 2;

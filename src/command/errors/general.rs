@@ -283,6 +283,15 @@ pub enum WireError {
     /// Our own: a command over all keys of the groups led here lost one of them on the way.
     #[error("ERR the groups led by this node changed meanwhile, start again")]
     LeadershipMoved,
+    /// Our own: a write over several groups has happened in some of them. `reason` is the error of another one.
+    #[error("ERR '{command}' was applied to only some of its keys; the others were refused: {reason}")]
+    PartlyDone { command: &'static str, reason: Box<WireError> },
+    /// The error reply of a group's leader, which may be another node.
+    #[error("{0}")]
+    Relayed(String),
+    /// Our own.
+    #[error("ERR a group's leader and this node do not understand each other; run the same release on all nodes")]
+    Misunderstood,
     /// Our own: some node still runs a release that could not apply the command's op.
     #[error(
         "ERR this command needs feature level {needed}, but the cluster is at level {current}: upgrade every node, and \

@@ -47,6 +47,7 @@ pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[
     (OpCode::EVICT_VOLATILE, Applier::Planned(generic::apply_evict::<true>)),
     (OpCode::FLUSH, Applier::Group),
     (OpCode::FLUSH_ALL, Applier::Group),
+    (OpCode::FLUSH_SLOTS, Applier::Group),
     (OpCode::FOUND, Applier::Group),
     (OpCode::MOVE, Applier::Group),
     (string::SET_IF_EQUAL, Applier::Logged { run: string::set_if_equal, duration: Duration::Short }),

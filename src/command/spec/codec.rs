@@ -85,6 +85,8 @@ impl OpCode {
     pub const MOVE: Self = Self(30);
     /// Empties all databases. Group-wide.
     pub const FLUSH_ALL: Self = Self(40);
+    /// Empties some of the group's slots, in one database or in all. Group-wide.
+    pub const FLUSH_SLOTS: Self = Self(50);
     /// Evicts a key; see `families/generic/evict.rs`.
     pub const EVICT: Self = Self(37);
     /// Evicts a key if it has an expiry.
@@ -99,7 +101,7 @@ impl OpCode {
 
     /// Ops that the group carries out itself, over all its buckets.
     pub fn is_group_wide(self) -> bool {
-        matches!(self, Self::FLUSH | Self::FLUSH_ALL | Self::FOUND | Self::MOVE)
+        matches!(self, Self::FLUSH | Self::FLUSH_ALL | Self::FLUSH_SLOTS | Self::FOUND | Self::MOVE)
     }
 }
 

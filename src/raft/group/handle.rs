@@ -331,11 +331,16 @@ impl Group {
 
     /// Logs the group's time: an op without effect. Whatever becomes of it, it does not take long. Whether it was committed for certain.
     pub(in crate::raft) async fn stamp(&self) -> bool {
-        let mut chunk = Chunk::new(Protocol::Resp2);
-        let key_slot = KeySlot::new(0).expect("0 is a key slot");
-        chunk.push_silent(OpCode::EXPIRE_DUE, key_slot, |op| plan_expire_due(std::iter::empty::<&[u8]>(), op));
-        let outcome = tokio::time::timeout(STAMP_WAIT_MAX, self.submit(chunk)).await;
+        let outcome = tokio::time::timeout(STAMP_WAIT_MAX, self.submit(chunk_without_effect())).await;
         matches!(outcome, Ok(ChunkOutcome::Replied { .. }))
+    }
+
+    /// Commits an entry that is synced in every fsync mode. A replica that has acknowledged it has all earlier entries on
+    /// its disk.
+    pub async fn sync_log(&self) -> Result<(), NoLeader> {
+        let mut chunk = chunk_without_effect();
+        chunk.durable = true;
+        if matches!(self.submit(chunk).await, ChunkOutcome::Replied { .. }) { Ok(()) } else { Err(NoLeader) }
     }
 
     /// Hands leadership to `target`; returns when the target leads or the transfer has failed.
@@ -346,4 +351,11 @@ impl Group {
         self.transfers.send(TransferRequest { target, done }).await.map_err(|_| TransferError::NotLeader)?;
         receiver.await.unwrap_or(Err(TransferError::NotLeader))
     }
+}
+
+fn chunk_without_effect() -> Chunk {
+    let mut chunk = Chunk::new(Protocol::Resp2);
+    let key_slot = KeySlot::new(0).expect("0 is a key slot");
+    chunk.push_silent(OpCode::EXPIRE_DUE, key_slot, |op| plan_expire_due(std::iter::empty::<&[u8]>(), op));
+    chunk
 }

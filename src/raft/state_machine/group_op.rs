@@ -10,16 +10,16 @@ use crate::protocol::Reply;
 use crate::raft::proposal::Chunk;
 use crate::raft::state_machine::group_state::GroupState;
 use crate::raft::state_machine::move_op;
-use crate::slot::{KeySlot, SLOT_COUNT, Slot};
+use crate::slot::{KeySlot, SLOT_COUNT, Slot, SlotSet};
 
-/// Body of FOUND: one bit per slot.
+/// A set of slots in an op has one bit per slot. The body of FOUND is such a bitmap. The body of FLUSH_SLOTS is a bitmap
+/// and one byte: 1 for all databases, 0 for the op's database.
 const BITMAP_BYTES: usize = SLOT_COUNT / 8;
 
 impl Chunk {
     /// The group owns `slots` from here on. Proposed by the group's first leader; again is a no-op.
     pub(in crate::raft) fn push_found(&mut self, slots: impl Iterator<Item = Slot>) {
-        let mut bitmap = [0u8; BITMAP_BYTES];
-        slots.for_each(|slot| bitmap[slot.index() / 8] |= 1 << (slot.index() % 8));
+        let bitmap = bitmap_of(slots);
         self.push_silent(OpCode::FOUND, any_key_slot(), |writer: &mut OpWriter<'_>| writer.bytes(&bitmap));
     }
 
@@ -35,6 +35,30 @@ impl Chunk {
     pub fn push_flush_database(&mut self) -> Result<(), WireError> {
         self.push_op(OpCode::FLUSH, any_key_slot(), 0, |_| Ok(()))
     }
+
+    /// Empties exactly these slots, in one database or in all. If the group does not own all of them when the op is
+    /// applied, nothing happens and the reply is empty.
+    pub fn push_flush_slots(&mut self, slots: &SlotSet, database: Option<u8>) -> Result<(), WireError> {
+        self.database = database.unwrap_or(0);
+        self.push_op(OpCode::FLUSH_SLOTS, any_key_slot(), BITMAP_BYTES, |writer| {
+            writer.bytes(&bitmap_of(slots.iter()));
+            writer.u8(u8::from(database.is_none()));
+            Ok(())
+        })
+    }
+}
+
+fn bitmap_of(slots: impl Iterator<Item = Slot>) -> [u8; BITMAP_BYTES] {
+    let mut bitmap = [0; BITMAP_BYTES];
+    slots.for_each(|slot| bitmap[slot.index() / 8] |= 1 << (slot.index() % 8));
+    bitmap
+}
+
+fn slots_in(bitmap: &[u8]) -> Result<SlotSet, DamagedBody> {
+    if bitmap.len() != BITMAP_BYTES {
+        return Err(DamagedBody);
+    }
+    Ok(Slot::all().filter(|slot| bitmap[slot.index() / 8] & (1 << (slot.index() % 8)) != 0).collect())
 }
 
 /// Group-wide ops name a key slot only because the layout has a place for one.
@@ -57,19 +81,36 @@ pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply)
             KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position));
             state.keyspace.record_flush(None);
         }
+        OpCode::FLUSH_SLOTS => return flush_slots(state, op, position, reply),
         other => unreachable!("{other:?} is no group-wide op"),
     }
     reply.ok();
     Ok(())
 }
 
-fn found(state: &GroupState, bitmap: &[u8]) -> Result<(), DamagedBody> {
-    if bitmap.len() != BITMAP_BYTES {
-        return Err(DamagedBody);
+fn flush_slots(state: &GroupState, op: &Op, position: Position, reply: &mut Reply) -> Result<(), DamagedBody> {
+    let mut body = OpReader::new(&op.body);
+    let named = slots_in(body.bytes()?)?;
+    let database = (body.u8()? == 0).then_some(op.database);
+    // § All or nothing, so that the proposer knows which slots are empty.
+    if !state.read_slots(|slots| named.iter().all(|slot| slots.owns(slot))) {
+        return Ok(());
     }
+    for key_slot in named.iter().flat_map(Slot::key_slots) {
+        match database {
+            Some(database) => state.keyspace.flush_database(key_slot, database, position),
+            None => state.keyspace.flush(key_slot, position),
+        }
+    }
+    state.keyspace.record_flush(database);
+    reply.ok();
+    Ok(())
+}
+
+fn found(state: &GroupState, bitmap: &[u8]) -> Result<(), DamagedBody> {
+    let named = slots_in(bitmap)?;
     if !state.applied().founded {
-        let named = Slot::all().filter(|slot| bitmap[slot.index() / 8] & (1 << (slot.index() % 8)) != 0);
-        let given = state.update_slots(|slots| slots.found(named));
+        let given = state.update_slots(|slots| slots.found(named.iter()));
         given.into_iter().for_each(|slot| state.keyspace.set_state(slot, SlotState::Owned));
         state.note_slots();
         state.update_applied(|applied| applied.founded = true);

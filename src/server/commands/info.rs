@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::protocol::Args;
+use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::info_figures::{Figures, Section};
 use crate::server::commands::info_text;
@@ -27,11 +28,14 @@ fn wanted<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> BTreeSet<Sectio
     wanted
 }
 
-pub fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
+pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let mut words = args.iter();
     words.next();
     let sections = wanted(words);
-    let figures = Figures::gather(&sections, context.shared);
+    let mut figures = Figures::gather(&sections, context.shared);
+    if !context.shared.config.cluster_enabled && sections.contains(&Section::Keyspace) {
+        figures.cluster_keys = Some(across::key_counts_for_info(context.shared, context.session).await);
+    }
     context.reply.verbatim("txt", info_text::render(&sections, &figures).as_bytes());
 }
 

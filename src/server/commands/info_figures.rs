@@ -109,6 +109,8 @@ pub struct Figures {
     pub disk_full: bool,
     /// This node's replicas, in the order of their groups.
     pub groups: Vec<GroupFigures>,
+    /// The keys of the whole cluster, with `--cluster-enabled no`.
+    pub cluster_keys: Option<[KeyCounts; DATABASE_COUNT]>,
     /// Empty unless a section wants them: adding the threads' counters up takes a while.
     pub commands: Vec<(&'static str, CommandCounts)>,
     pub errors: BTreeMap<String, u64>,
@@ -234,6 +236,7 @@ impl Figures {
             leads_meta: shared.replication.leads_meta() && shared.replication.is_led(GroupId::META),
             disk_full: shared.replication.space().is_short(),
             groups,
+            cluster_keys: None,
             commands: if wants_commands { shared.stats.commands.used().collect() } else { Vec::new() },
             errors: shared.stats.errors.counts(),
             latency_percentiles: tunables.latency_percentiles.clone(),

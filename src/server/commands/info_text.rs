@@ -369,11 +369,13 @@ fn latency_stats(figures: &Figures, text: &mut Text) {
     }
 }
 
-/// The keys of the groups that this node leads, so that the cluster's nodes add up; absent when there are none.
+/// In cluster mode, the keys of the groups that this node leads, so that the nodes add up. Empty databases are left out.
 fn keyspace(figures: &Figures, text: &mut Text) {
+    let led: Vec<_> = figures.led().map(|group| group.databases).collect();
+    let parts = figures.cluster_keys.as_ref().map_or(&led[..], std::slice::from_ref);
     for database in 0..DATABASE_COUNT {
-        let keys: u64 = figures.led().map(|group| group.databases[database].keys).sum();
-        let expires: u64 = figures.led().map(|group| group.databases[database].keys_with_ttl).sum();
+        let keys: u64 = parts.iter().map(|counts| counts[database].keys).sum();
+        let expires: u64 = parts.iter().map(|counts| counts[database].keys_with_ttl).sum();
         if keys > 0 {
             text.line(format_args!("db{database}:keys={keys},expires={expires},avg_ttl=0"));
         }

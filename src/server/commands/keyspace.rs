@@ -1,6 +1,9 @@
-//! KEYS, RANDOMKEY, DBSIZE, FLUSHALL, FLUSHDB: commands over all keys of the groups that this node leads.
+//! KEYS, RANDOMKEY, DBSIZE, FLUSHALL and FLUSHDB.
 //!
-//! § None of them says "expired" by a clock: a key past due is shown until the log has deleted it.
+//! In cluster mode they cover the groups that this node leads, which is the work of this file. With
+//! `--cluster-enabled no` they cover the whole cluster; see `across/`.
+//!
+//! § The clock alone expires no key here: a key that is due is shown until the log has deleted it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,21 +14,26 @@ use tokio::time::Instant;
 
 use crate::cluster::GroupId;
 use crate::command::WireError;
-use crate::keyspace::Time;
 use crate::protocol::{Args, Protocol, Reply};
 use crate::raft::{ChunkOutcome, Group};
 use crate::random;
 use crate::server::client::{Flow, whole_reply_bytes_max};
+use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::led::{ReadAllError, read_all, read_led, settled_groups};
-use crate::server::commands::scan::{KeyFilter, SLICE_KEYS, append_keys, read_slice};
+use crate::server::commands::led::{read_all, settled_groups};
+use crate::server::commands::scan::append_keys;
+use crate::server::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
 use crate::server::state::Shared;
 
-/// Not a picture of one instant: keys written meanwhile may or may not be there, all others are.
+/// The reply is no snapshot: a key that is written or deleted meanwhile may or may not be in it.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let protocol = context.reply.protocol();
     let filter = KeyFilter { database: context.session.database, pattern: Some(&args[1]), type_name: None };
-    let found = read_whole(context.shared, |groups| find_keys(filter, groups, protocol, context.shared)).await;
+    let found = if context.shared.config.cluster_enabled {
+        read_whole(context.shared, |groups| find_keys(filter, groups, protocol, context.shared)).await
+    } else {
+        across::find_keys(context.shared, context.session, filter).await
+    };
     match found {
         Ok((count, mut found)) => {
             context.reply.array(count);
@@ -36,10 +44,10 @@ pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
 }
 
-/// Runs `read` on the groups that this node leads, again if a slot has left one of them meanwhile, within bounds.
+/// Runs `read` on the groups that this node leads, and repeats it, within bounds, if a slot has left one of them.
 ///
-/// § A slot that goes from one of them to another may be found in both, or in none. Where it went it may be served, and found, before it is known to have
-/// left, so that is asked as keys are read: by `read_led`, which waits for the outcome of moves.
+/// § A slot that moves between two of these groups may be found in both or in neither. Its new group may serve it before
+/// the old one has counted the departure, so the count is taken by `read_led`, which waits for the outcome of moves.
 async fn read_whole<T, F>(shared: &Shared, read: impl Fn(Vec<Arc<Group>>) -> F) -> Result<T, WireError>
 where
     F: Future<Output = Result<T, ReadAllError>>,
@@ -66,7 +74,7 @@ where
     }
 }
 
-/// The keys, and how many they are.
+/// Returns the number of matching keys, and the keys as bulk strings.
 async fn find_keys(
     filter: KeyFilter<'_>,
     groups: Vec<Arc<Group>>,
@@ -90,7 +98,12 @@ async fn find_keys(
 
 pub async fn database_size(context: &mut CommandContext<'_>) {
     let database = context.session.database;
-    match read_whole(context.shared, |groups| count_keys(groups, database)).await {
+    let counted = if context.shared.config.cluster_enabled {
+        read_whole(context.shared, |groups| count_keys(groups, database)).await
+    } else {
+        across::count_keys(context.shared, context.session).await.map(|counts| counts[usize::from(database)].keys)
+    };
+    match counted {
         Ok(count) => context.reply.integer(i64::try_from(count).unwrap_or(i64::MAX)),
         Err(error) => error.reply(context.reply),
     }
@@ -106,11 +119,15 @@ async fn count_keys(groups: Vec<Arc<Group>>, database: u8) -> Result<u64, ReadAl
 
 pub async fn random_key(context: &mut CommandContext<'_>) {
     let (database, seed) = (context.session.database, random::draw_u64());
-    let draw = |groups| draw_key(groups, database, seed);
-    let drawn = match read_all(context.shared, draw).await {
-        // A slot on its way from one group to another may have been in neither.
-        Ok(None) => read_whole(context.shared, draw).await,
-        drawn => drawn,
+    let draw = |groups| draw_from(groups, database, seed);
+    let drawn = if context.shared.config.cluster_enabled {
+        match read_all(context.shared, draw).await {
+            // A slot on its way from one group to another may have been in neither.
+            Ok(None) => read_whole(context.shared, draw).await,
+            drawn => drawn,
+        }
+    } else {
+        across::random_key(context.shared, context.session).await
     };
     match drawn {
         Ok(Some(key)) => context.reply.bulk(&key),
@@ -119,21 +136,21 @@ pub async fn random_key(context: &mut CommandContext<'_>) {
     }
 }
 
-/// Groups are drawn by their number of keys.
-async fn draw_key(groups: Vec<Arc<Group>>, database: u8, seed: u64) -> Result<Option<Bytes>, ReadAllError> {
+/// Chooses a group, weighted by its number of keys, and draws a key from it.
+async fn draw_from(groups: Vec<Arc<Group>>, database: u8, seed: u64) -> Result<Option<Bytes>, ReadAllError> {
     let counts: Vec<u64> = groups.iter().map(|group| group.keyspace().key_counts(database).keys).collect();
     let (before, from) = groups.split_at(drawn_index(&counts, seed));
-    // The others only if the drawn one had no key left.
+    // The other groups are tried only if the chosen one has no key left.
     for group in from.iter().chain(before) {
-        if let Some(key) = read_led(group, |group| draw_from(group, database, seed)).await? {
+        if let Some(key) = read_led(group, |group| draw_key(group, database, seed)).await? {
             return Ok(Some(key));
         }
     }
     Ok(None)
 }
 
-/// The index of one of `counts`, each as likely as its count.
-fn drawn_index(counts: &[u64], seed: u64) -> usize {
+/// A random index into `counts`, weighted by the counts.
+pub fn drawn_index(counts: &[u64], seed: u64) -> usize {
     let total: u64 = counts.iter().sum();
     let mut left = seed.checked_rem(total).unwrap_or(0);
     for (index, count) in counts.iter().enumerate() {
@@ -145,18 +162,14 @@ fn drawn_index(counts: &[u64], seed: u64) -> usize {
     0
 }
 
-/// § Keys past due are passed over while there are others, but if there is nothing else one is given rather than claimed gone.
-fn draw_from(group: &Group, database: u8, seed: u64) -> Option<Bytes> {
-    let time = group.time();
-    let drawn = group.keyspace().random_key_of(database, seed, time);
-    drawn.or_else(|| group.keyspace().random_key_of(database, seed, Time { clock: time.stamp, ..time }))
-}
-
 /// FLUSHDB, or without a database FLUSHALL. ASYNC and SYNC are the same: memory is given back in the background.
 pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandContext<'_>) -> Flow {
     if !is_flush_mode(&args.behind(1)) {
         WireError::Syntax.reply(context.reply);
         return Flow::Continue;
+    }
+    if !context.shared.config.cluster_enabled {
+        return across::flush(database, context).await;
     }
     match flush_led(context.shared, database, context.session.protocol).await {
         Flush::Done => context.reply.ok(),
@@ -180,35 +193,34 @@ enum Flush {
     Unknown,
 }
 
-/// Empties every group led here, each of them once: those whose op did nothing get another.
+/// Empties every group that this node leads, exactly once. Only an op that did nothing is submitted again.
 ///
-/// § A group that is emptied is written to again at once, and a second op would take with it what was acknowledged since: per key there is one moment at
-/// which it goes. So whether a slot has changed its group must be known before an op is submitted, and is: with nothing unsettled and
-/// no departure, one that moves is frozen, and adopted by a group of this node, by ops that are queued behind.
+/// § A second flush of a key would delete writes that were acknowledged after the first. So no slot may change its group
+/// unnoticed between two ops. While no slot is unsettled and none has departed, any move is frozen and adopted by ops
+/// that are queued behind the flushes.
 async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) -> Flush {
     let give_up = Instant::now() + shared.config.park_time_max();
-    // Of each group, how many slots had left it when the first was to be emptied.
+    // Each group's count of departed slots when the first ops were submitted.
     let mut departed: BTreeMap<GroupId, u64> = BTreeMap::new();
     let mut emptied: BTreeSet<GroupId> = BTreeSet::new();
     loop {
-        // § An error says that nothing happened: once a group is emptied there can be none.
+        // § An error tells the client that nothing happened, so none may be sent once a group has been emptied.
         let refused = |error| if emptied.is_empty() { Flush::Refused(error) } else { Flush::Unknown };
         let groups = match settled_groups(shared, give_up).await {
             Ok(groups) => groups,
             Err(error) => return refused(error),
         };
-        // A group that is led elsewhere by now may hold what was not emptied, and OK would claim it.
+        // A group that is led elsewhere by now may not have been emptied, so OK would be untrue.
         let is_led = |id: &GroupId| groups.iter().any(|group| group.id() == *id);
         if !departed.keys().all(is_led) {
             return refused(WireError::LeadershipMoved);
         }
         let stayed = |group: &Group| departed.get(&group.id()).is_none_or(|departed| *departed == group.departures());
-        // § A slot that was not emptied where it was may be in a group that was emptied without it, or on another node; one that was may
-        // be in a group that is to be emptied.
+        // § A slot that has moved may have missed its flush, or may be about to get a second one.
         if !emptied.is_empty() && !groups.iter().all(|group| stayed(group)) {
             return Flush::Unknown;
         }
-        // § As any write is; see `server/pipeline/dispatch.rs`.
+        // § Like any write, a flush is refused while the disks are full.
         if groups.iter().any(|group| group.refuses_writes()) {
             return refused(WireError::DiskFull);
         }
@@ -236,9 +248,9 @@ async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) ->
     }
 }
 
-/// What an op that was to empty a group came to.
+/// The outcome of the op that empties one group.
 enum Emptied {
-    /// `departures`: of slots, until about then.
+    /// `departures` counts the slots that had left the group by then.
     Now {
         departures: u64,
     },

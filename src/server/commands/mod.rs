@@ -3,6 +3,7 @@
 //! Those that read nothing replicated and change nothing that the requests around them depend on run in place, between reads and writes of
 //! the same stretch. All others run alone, when everything before them is complete.
 
+mod across;
 mod client;
 mod cluster;
 mod cluster_change;

@@ -10,6 +10,7 @@ use crate::metrics::LatencyCounts;
 use crate::protocol::{Args, Reply};
 use crate::raft::{self, Group};
 use crate::server::client::Flow;
+use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::latency_graph;
 use crate::server::stats::{LatencyEvent, LatencySeries};
@@ -182,12 +183,20 @@ pub async fn debug(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
 }
 
-/// Of all that is stored here, led or not: nodes with replicas of the same groups that have applied the same entries say the same.
+/// Covers every replica on this node, led or not, so nodes that have applied the same entries of the same groups agree.
+/// With `--cluster-enabled no` it covers the other groups too.
 async fn digest(context: &mut CommandContext<'_>) {
+    let mut elsewhere = 0;
+    if !context.shared.config.cluster_enabled {
+        match across::digest_elsewhere(context.shared, context.session).await {
+            Ok(digest) => elsewhere = digest,
+            Err(error) => return error.reply(context.reply),
+        }
+    }
     let groups = context.shared.replication.groups();
     // Turned, so that a key in another group makes a difference.
     let of_group = |group: &Arc<Group>| group.keyspace().digest().rotate_left(group.id().0);
-    let sum = move || groups.iter().map(of_group).fold(0u64, u64::wrapping_add);
+    let sum = move || groups.iter().map(of_group).fold(elsewhere, u64::wrapping_add);
     match raft::blocking(sum).await {
         // As many digits as Redis's SHA-1 has.
         Ok(digest) => context.reply.simple(&format!("{digest:040x}")),

@@ -147,7 +147,7 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Script(which) => script::run(which, args, context).await,
         NodeCommand::Wait => wait::wait(args, context).await,
         NodeCommand::Cluster(which) => cluster::run(which, args, context).await,
-        NodeCommand::Info => info::info(args, context),
+        NodeCommand::Info => info::info(args, context).await,
         NodeCommand::Role => info::role(context),
         NodeCommand::Config(which) => config::run(which, args, context).await,
         NodeCommand::Slowlog(which) => observe::slowlog(which, args, context),

@@ -1,52 +1,45 @@
-//! SCAN over the groups that this node leads, and the slices that KEYS is made of too.
+//! SCAN: its arguments, its cursor, and in cluster mode the scan of the groups that this node leads.
 //!
-//! All groups are passed side by side in the order of key slots, so one cursor serves them all. Positions are valid on
-//! every replica of a group (see `keyspace/scan.rs`), so a scan survives leadership that leaves and comes back.
+//! A cursor holds a position, which is valid on every replica of every group (see `keyspace/scan.rs`):
 //!
 //! ```text
-//! 0 (11 bits) | mark of the groups led at the start (18 bits) | key slot (14 bits) | place in the key slot (21 bits)
+//! 0 (11 bits) | mark (18 bits) | key slot (14 bits) | place in the key slot (21 bits)
 //! ```
 //!
 //! § Every cursor is below 2^53, because clients in JavaScript and Lua keep it in a double.
 //!
-//! § A scan never ends early: the cursor names the groups led when the scan began, and if one of them is led elsewhere by now,
-//! so that its keys would be missing, or a slot of one has left, the answer is an error. Groups that have joined since are passed from the cursor on.
+//! § In cluster mode the mark names the groups that this node led when the scan began. If one of them is led elsewhere
+//! by now, or has given a slot away, keys would be missing, so the answer is an error. Groups that this node has taken
+//! over since are scanned from the cursor on.
+//!
+//! § With `--cluster-enabled no` a scan covers all groups, and its cursor may be taken to any node. The mark is then the
+//! cursor tag of the leader that chose the place, so that a leader that hashes differently starts the key slot again.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::command::{GLOB_STEPS_MAX, WireError, glob_matches, integer_argument};
-use crate::keyspace::{Keyspace, ScanCursor};
+use crate::command::{WireError, integer_argument};
+use crate::keyspace::Keyspace;
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::raft::Group;
 use crate::server::client::whole_reply_bytes_max;
+use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::led::{ReadAllError, read_all, read_led};
+use crate::server::commands::led::read_all;
+use crate::server::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, Slice, matching_now, read_part, read_slice};
 use crate::server::state::{LedGroup, ScanMarks};
-use crate::slot::KeySlot;
+use crate::slot::SlotSet;
 
-/// Keys looked at without letting other tasks run.
-pub const SLICE_KEYS: usize = 1_000;
-/// Keys looked at per SCAN, whatever COUNT says: it is a hint, and one call must not hold a worker and memory at will.
+/// The most keys that one SCAN visits. COUNT is only a hint, and one call must not take unbounded time and memory.
 const SCAN_KEYS_MAX: usize = 100_000;
 const COUNT_DEFAULT: usize = 10;
-/// Of matching, before others on the same thread get a turn: about a millisecond.
-const STEPS_AT_ONCE: usize = 1 << 20;
 
 const PLACE_BITS: u32 = 21;
 const MARK_SHIFT: u32 = PLACE_BITS + 14;
 /// The low bits of a hash at which the keyspace stops are its cursor tag, and are left out of a client's cursor.
 const TAG_BITS: u32 = 12;
-
-/// A run of keys, in the order of key slots.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Slice {
-    pub keys: Vec<Bytes>,
-    /// Zero at the end.
-    pub next: u64,
-}
 
 #[derive(Debug, PartialEq, Eq)]
 struct ScanOptions<'a> {
@@ -55,19 +48,22 @@ struct ScanOptions<'a> {
     filter: KeyFilter<'a>,
 }
 
-/// Which keys a scan returns.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct KeyFilter<'a> {
-    pub database: u8,
-    pub pattern: Option<&'a [u8]>,
-    pub type_name: Option<&'a [u8]>,
+impl ScanOptions<'_> {
+    /// No node gives out such a cursor. Redis ends the scan at -1.
+    fn is_past_the_end(&self) -> bool {
+        self.cursor.cast_signed() < 0
+    }
 }
 
 pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let outcome = async {
         let mut options = parse(args)?;
         options.filter.database = context.session.database;
-        read_all(context.shared, |groups| collect(&options, &context.shared.scan_marks, groups)).await
+        if context.shared.config.cluster_enabled {
+            read_all(context.shared, |groups| collect(&options, &context.shared.scan_marks, groups)).await
+        } else {
+            scan_cluster(&options, context).await
+        }
     };
     match outcome.await {
         Ok(Slice { keys, next }) => reply_keys(keys, Some(next), whole_reply_bytes_max(context.shared), context.reply),
@@ -75,11 +71,22 @@ pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
 }
 
+async fn scan_cluster(options: &ScanOptions<'_>, context: &mut CommandContext<'_>) -> Result<Slice, WireError> {
+    if options.is_past_the_end() {
+        return Ok(Slice { keys: Vec::new(), next: 0 });
+    }
+    let tag_in = |bits: u64| (bits % (1 << TAG_BITS)) as u32;
+    let position = position_of(options.cursor, tag_in(options.cursor >> MARK_SHIFT));
+    let Slice { keys, next } =
+        across::scan_slice(context.shared, context.session, position, options.count, options.filter).await?;
+    Ok(Slice { keys, next: cursor_of(tag_in(next).into(), next, tag_in(next)) })
+}
+
 /// SCAN inside a transaction or script, on the one group's keys as of the stamp.
 pub fn scan_at(keyspace: &Keyspace, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
     let scanned = parse(args).and_then(|ScanOptions { cursor, count, filter }| {
         let (tag, filter) = (keyspace.cursor_tag(), KeyFilter { database, ..filter });
-        let Slice { keys, next } = read_part(keyspace, stamp, position_of(cursor, tag), count, filter);
+        let Slice { keys, next } = read_part(keyspace, stamp, &SlotSet::ALL, position_of(cursor, tag), count, filter);
         Ok((matching_now(keys, filter.pattern)?, cursor_of(0, next, tag)))
     });
     match scanned {
@@ -88,11 +95,11 @@ pub fn scan_at(keyspace: &Keyspace, (database, stamp): (u8, Timestamp), args: &A
     }
 }
 
-/// The same for KEYS.
+/// KEYS inside a transaction or script.
 pub fn keys_at(keyspace: &Keyspace, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
     let (filter, mut found, mut position) = (KeyFilter { database, ..KeyFilter::default() }, Vec::new(), 0);
     loop {
-        let Slice { keys, next } = read_part(keyspace, stamp, position, SLICE_KEYS, filter);
+        let Slice { keys, next } = read_part(keyspace, stamp, &SlotSet::ALL, position, SLICE_KEYS, filter);
         match matching_now(keys, args.get(1)) {
             Ok(keys) => found.extend(keys),
             Err(error) => return error.reply(reply),
@@ -122,8 +129,7 @@ fn reply_keys(keys: Vec<Bytes>, cursor: Option<u64>, bytes_max: usize, reply: &m
 }
 
 async fn collect(options: &ScanOptions<'_>, marks: &ScanMarks, groups: Vec<Arc<Group>>) -> Result<Slice, ReadAllError> {
-    // As Redis does at -1.
-    if options.cursor.cast_signed() < 0 {
+    if options.is_past_the_end() {
         return Ok(Slice { keys: Vec::new(), next: 0 });
     }
     // All groups of a cluster hash alike.
@@ -134,7 +140,7 @@ async fn collect(options: &ScanOptions<'_>, marks: &ScanMarks, groups: Vec<Arc<G
         _ => return Err(WireError::LeadershipMoved.into()),
     };
     let mut all = collect_from(position_of(options.cursor, tag), options, &groups).await?;
-    // § A slot that has left meanwhile may be in none of the slices: not in its group's any more, and not yet in that of where it went.
+    // § A slot that has moved meanwhile may be in no slice: its new group may have been read before its old one.
     if led != led_now(&groups) {
         return Err(WireError::LeadershipMoved.into());
     }
@@ -178,75 +184,6 @@ pub fn append_keys(keys: Vec<Bytes>, reply: &mut Reply, bytes_max: usize) -> Res
     Ok(())
 }
 
-/// Looks at about `count` keys from a position on, each group under its lease, keeping those that match.
-pub async fn read_slice(
-    groups: &[Arc<Group>],
-    position: u64,
-    count: usize,
-    filter: KeyFilter<'_>,
-) -> Result<Slice, ReadAllError> {
-    let mut parts = Vec::with_capacity(groups.len());
-    let read = |group: &Group| read_part(group.keyspace(), group.time().stamp, position, count, filter);
-    for group in groups {
-        let Slice { mut keys, next } = read_led(group, read).await?;
-        // § Not under the bucket's lock, nor as often as the group is read: a pattern may be long at work on a long key.
-        if let Some(pattern) = filter.pattern {
-            keys = matching(keys, pattern).await?;
-        }
-        parts.push(Slice { keys, next });
-    }
-    Ok(merge(parts))
-}
-
-async fn matching(keys: Vec<Bytes>, pattern: &[u8]) -> Result<Vec<Bytes>, WireError> {
-    let (mut matched, mut steps_since) = (Vec::new(), 0);
-    for key in keys {
-        let mut steps = GLOB_STEPS_MAX;
-        if glob_matches(pattern, &key, &mut steps)? {
-            matched.push(key);
-        }
-        steps_since += GLOB_STEPS_MAX - steps;
-        if steps_since > STEPS_AT_ONCE {
-            steps_since = 0;
-            tokio::task::yield_now().await;
-        }
-    }
-    Ok(matched)
-}
-
-/// Like [`matching`], on a thread that may block.
-fn matching_now(keys: Vec<Bytes>, pattern: Option<&[u8]>) -> Result<Vec<Bytes>, WireError> {
-    let Some(pattern) = pattern else { return Ok(keys) };
-    let matches = |key: Bytes| Ok(glob_matches(pattern, &key, &mut { GLOB_STEPS_MAX })?.then_some(key));
-    keys.into_iter().map(matches).filter_map(Result::transpose).collect()
-}
-
-/// § Dead are only keys that the log has passed at `stamp`, not those past due by the clock alone.
-fn read_part(keyspace: &Keyspace, stamp: Timestamp, position: u64, count: usize, filter: KeyFilter<'_>) -> Slice {
-    let mut keys = Vec::new();
-    let next = keyspace.scan_database(filter.database, ScanCursor(position), |_| true, count, &mut |_, entry| {
-        let dead = entry.expire_at().is_some_and(|at| at <= stamp);
-        let has_type = |name: &[u8]| name.eq_ignore_ascii_case(entry.value_type().text().as_bytes());
-        if !dead && filter.type_name.is_none_or(has_type) {
-            keys.push(entry.shared_key());
-        }
-    });
-    Slice { keys, next: next.0 }
-}
-
-/// Ends where the first of the groups' runs ends; what others found behind that is found again by the next slice. A key slot
-/// belongs to one group, so key slots decide.
-fn merge(parts: Vec<Slice>) -> Slice {
-    let end = |next: u64| if next == 0 { u64::MAX } else { next };
-    let first = parts.iter().map(|part| end(part.next)).min().unwrap_or(u64::MAX);
-    let mut keys = Vec::new();
-    for part in parts {
-        let whole = end(part.next) == first;
-        keys.extend(part.keys.into_iter().filter(|key| whole || u64::from(KeySlot::of_key(key).get()) < first >> 32));
-    }
-    Slice { keys, next: if first == u64::MAX { 0 } else { first } }
-}
-
 /// A client's cursor for a position of the keyspace. Place 0 is the start of the key slot, and place n its nth tagged
 /// hash.
 fn cursor_of(mark: u64, position: u64, tag: u32) -> u64 {
@@ -265,7 +202,7 @@ fn position_of(cursor: u64, tag: u32) -> u64 {
 }
 
 fn parse<'a>(args: &Args<'a>) -> Result<ScanOptions<'a>, WireError> {
-    // As C's strtoul has it, no digits are 0 and negative ones wrap.
+    // As with C's strtoul, an empty word is 0 and a negative number wraps.
     let word = if args[1].is_empty() { &b"0"[..] } else { &args[1] };
     let parse = |text: &str| text.parse().or_else(|_| text.parse::<i64>().map(i64::cast_unsigned)).ok();
     let cursor: u64 = std::str::from_utf8(word).ok().and_then(parse).ok_or(WireError::InvalidCursor)?;

@@ -4,6 +4,7 @@ use futures_util::FutureExt;
 
 use super::*;
 use crate::protocol::{ArgRange, Protocol};
+use crate::server::per_group::merge;
 
 /// A request made of words without spaces.
 fn with_args<T>(text: &str, check: impl FnOnce(&Args<'_>) -> T) -> T {

@@ -1,8 +1,8 @@
-//! WAIT: how many other replicas truly hold what this connection wrote.
+//! WAIT and WAITAOF: how many other replicas hold this connection's writes.
 //!
-//! An acknowledged write is on a majority already; WAIT tells of the rest. It runs when everything before it on its connection
-//! is answered, so what a ReadIndex covers in the groups that the connection has written to covers its writes. Of a group that is led
-//! elsewhere by now only that majority is known. A connection that has written nothing asks for all groups led here.
+//! An acknowledged write is on a majority already, so these commands tell about the other replicas. They run after all
+//! earlier requests of the connection have been answered, so a log index that a group's leader chooses now covers the
+//! connection's writes to that group. A connection that has not written asks about all groups that the node answers for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,40 +11,78 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::clock::Timestamp;
-use crate::cluster::ReplicaId;
+use crate::cluster::GroupId;
 use crate::command::{WireError, integer_argument, parse_integer};
 use crate::protocol::Args;
-use crate::raft::{Group, MembershipStatus};
+use crate::raft::MembershipStatus;
 use crate::server::client::Session;
+use crate::server::commands::across::ask_once;
 use crate::server::commands::context::CommandContext;
+use crate::server::per_group::{Durability, Progress, Question, progress_of};
 use crate::server::state::{Shared, Signal, Unblocked};
 
-/// Between two looks at how far the replicas are; nobody announces it.
+/// The pause between two looks at the replicas' progress, which is not announced.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+/// How long one look waits for another node. It may make WAIT overrun its timeout by this much.
+const LOOK_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// What one group's replicas must hold to count.
-struct Target {
-    group: Arc<Group>,
-    /// `None` if this node has ceased to lead.
+/// The copies of a write that there are, or that the client asks for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Copies {
+    /// 1 if the group's leader has it.
+    local: i64,
+    replicas: i64,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Request {
+    wanted: Copies,
+    durability: Durability,
+    /// Zero means no limit.
+    timeout: Duration,
+}
+
+/// What is known about one group.
+struct Watched {
+    group: GroupId,
     index: Option<u64>,
+    copies: Copies,
+    /// This node will learn no more, because it is in cluster mode and does not lead the group.
+    is_final: bool,
 }
 
 pub async fn wait(args: &Args<'_>, context: &mut CommandContext<'_>) {
-    match parse(args) {
-        Ok((wanted, timeout)) => match wait_for(wanted, timeout, context.shared, context.session).await {
-            Ok(count) => context.reply.integer(count),
-            Err(error) => error.reply(context.reply),
-        },
-        Err(error) => error.reply(context.reply),
+    let request = match parse(args) {
+        Ok(request) => request,
+        Err(error) => return error.reply(context.reply),
+    };
+    match (wait_for(&request, context.shared, context.session).await, request.durability) {
+        (Ok(copies), Durability::Acknowledged) => context.reply.integer(copies.replicas),
+        (Ok(copies), Durability::Synced) => {
+            context.reply.array(2);
+            context.reply.integer(copies.local);
+            context.reply.integer(copies.replicas);
+        }
+        (Err(error), _) => error.reply(context.reply),
     }
 }
 
-fn parse(args: &Args<'_>) -> Result<(i64, Duration), WireError> {
-    let wanted = integer_argument(&args[1])?;
-    Ok((wanted, timeout_argument(&args[2])?))
+/// `WAIT replicas timeout`, or `WAITAOF local replicas timeout`.
+fn parse(args: &Args<'_>) -> Result<Request, WireError> {
+    if args.len() == 3 {
+        let wanted = Copies { local: 0, replicas: integer_argument(&args[1])? };
+        return Ok(Request { wanted, durability: Durability::Acknowledged, timeout: timeout_argument(&args[2])? });
+    }
+    let local = integer_argument(&args[1])?;
+    if !(0..=1).contains(&local) {
+        return Err(WireError::OutOfRange { min: 0, max: 1 });
+    }
+    let replicas = parse_integer(&args[2]).filter(|count| *count >= 0).ok_or(WireError::NotPositive)?;
+    let wanted = Copies { local, replicas };
+    Ok(Request { wanted, durability: Durability::Synced, timeout: timeout_argument(&args[3])? })
 }
 
-/// Milliseconds from now on, whose end must be a time that can be told.
+/// A timeout in milliseconds. Its end must be a time that fits a timestamp.
 pub fn timeout_argument(word: &[u8]) -> Result<Duration, WireError> {
     let timeout_ms = parse_integer(word).ok_or(WireError::TimeoutNotAnInteger)?;
     if timeout_ms > i64::MAX.saturating_sub(Timestamp::wall_now().as_ms()) {
@@ -53,29 +91,30 @@ pub fn timeout_argument(word: &[u8]) -> Result<Duration, WireError> {
     u64::try_from(timeout_ms).map(Duration::from_millis).map_err(|_| WireError::TimeoutNegative)
 }
 
-/// A zero timeout waits as long as the client and the leadership last. An error only if CLIENT UNBLOCK asks for one.
-async fn wait_for(wanted: i64, timeout: Duration, shared: &Shared, session: &Session) -> Result<i64, WireError> {
-    let blocked = session.client.block();
+/// Returns the fewest copies that any of the groups has. It fails only if CLIENT UNBLOCK asks for an error.
+async fn wait_for(request: &Request, shared: &Arc<Shared>, session: &mut Session) -> Result<Copies, WireError> {
+    let Request { wanted, durability, timeout } = *request;
+    let client = session.client.clone();
+    let blocked = client.block();
     let deadline = if timeout.is_zero() { None } else { Instant::now().checked_add(timeout) };
-    let Some(groups) = groups_of(session, shared) else { return Ok(0) };
-    let targets = join_all(groups.into_iter().map(target)).await;
+    let new = |group| Watched { group, index: None, copies: Copies::default(), is_final: false };
+    let mut groups: Vec<Watched> = groups_of(session, shared).into_iter().map(new).collect();
     loop {
-        let (mut count, mut wanted) = (i64::MAX, wanted);
-        for Target { group, index } in &targets {
-            let status = shared.replication.membership(group);
-            if let Some(index) = index.filter(|_| group.leads()) {
-                count = count.min(count_holding(&status, group.replica(), index));
-            } else {
-                // No waiting brings word of more.
-                let vouched = count_vouched(&status);
-                (count, wanted) = (count.min(vouched), wanted.min(vouched));
+        if shared.config.cluster_enabled {
+            join_all(groups.iter_mut().map(|watched| watched.look_here(durability, shared))).await;
+        } else {
+            for watched in &mut groups {
+                watched.ask_leader(durability, shared, session).await;
             }
         }
-        let over =
-            deadline.is_some_and(|deadline| Instant::now() >= deadline) || session.client.signal() >= Signal::Drain;
+        let copies = groups.iter().map(|watched| watched.copies).reduce(Copies::least).unwrap_or_default();
+        // Waiting for more copies than a final count is of no use.
+        let finals = groups.iter().filter(|watched| watched.is_final).map(|watched| watched.copies);
+        let wanted = finals.fold(wanted, Copies::least);
+        let is_over = deadline.is_some_and(|deadline| Instant::now() >= deadline) || client.signal() >= Signal::Drain;
         match blocked.unblocked() {
-            _ if count >= wanted || over => return Ok(count),
-            Some(Unblocked::TimedOut) => return Ok(count),
+            _ if copies.least(wanted) == wanted || is_over || groups.is_empty() => return Ok(copies),
+            Some(Unblocked::TimedOut) => return Ok(copies),
             Some(Unblocked::Refused) => return Err(WireError::Unblocked),
             None => (),
         }
@@ -84,74 +123,78 @@ async fn wait_for(wanted: i64, timeout: Duration, shared: &Shared, session: &Ses
     }
 }
 
-/// At least one. `None` if there is none to tell of, or one has no replica here any more.
-fn groups_of(session: &Session, shared: &Shared) -> Option<Vec<Arc<Group>>> {
-    let groups = if session.written.is_empty() {
-        shared.replication.led_groups()
-    } else {
-        // What was written to a group that was dissolved since went to others with its slots.
-        let topology = shared.replication.topology();
-        let written = session.written.iter().map(|(group, _)| *group).filter(|group| topology.group(*group).is_some());
-        written.map(|group| shared.replication.group(group)).collect::<Option<_>>()?
-    };
-    (!groups.is_empty()).then_some(groups)
+fn groups_of(session: &Session, shared: &Shared) -> Vec<GroupId> {
+    let topology = shared.replication.topology();
+    // The keys of a group that was dissolved have moved to other groups.
+    let written = session.written.iter().map(|(group, _)| *group).filter(|group| topology.group(*group).is_some());
+    let written: Vec<GroupId> = written.collect();
+    match shared.config.cluster_enabled {
+        true if session.written.is_empty() => shared.replication.led_groups().iter().map(|group| group.id()).collect(),
+        false if written.is_empty() => topology.groups_in_use().collect(),
+        true | false => written,
+    }
 }
 
-/// § The applied index alone is not enough: a chunk is answered before its entry counts as applied. After a ReadIndex it
-/// covers everything acknowledged before.
-async fn target(group: Arc<Group>) -> Target {
-    let leads = group.leads() && group.read_index().await.is_ok();
-    Target { index: leads.then(|| group.applied_index()), group }
+impl Copies {
+    fn least(self, other: Self) -> Self {
+        Self { local: self.local.min(other.local), replicas: self.replicas.min(other.replicas) }
+    }
 }
 
-/// A majority less one. Rounded down where the voters are an even number, as those of a joint membership are together.
-fn count_vouched(status: &MembershipStatus) -> i64 {
+impl Watched {
+    async fn look_here(&mut self, durability: Durability, shared: &Shared) {
+        let Some(group) = shared.replication.group(self.group).filter(|_| !self.is_final) else {
+            self.is_final = true;
+            return;
+        };
+        match progress_of(shared, &group, self.index, durability).await {
+            Ok(progress) => self.note(progress),
+            Err(_) => {
+                self.is_final = true;
+                if durability == Durability::Acknowledged {
+                    self.copies.replicas = count_implied_by_quorum(&shared.replication.membership(&group));
+                }
+            }
+        }
+    }
+
+    /// While the group has no leader, the last answer stands. The next leader is asked about the same index.
+    async fn ask_leader(&mut self, durability: Durability, shared: &Arc<Shared>, session: &mut Session) {
+        let question = Question::Progress(self.index, durability);
+        if let Some(progress) = ask_once(shared, session, self.group, question, LOOK_WAIT_MAX).await {
+            self.note(progress);
+        }
+    }
+
+    fn note(&mut self, Progress { index, is_at_leader, replicas }: Progress) {
+        (self.index, self.copies) = (Some(index), Copies { local: i64::from(is_at_leader), replicas });
+    }
+}
+
+/// A majority of the voters, less the leader. It is rounded down for an even number, such as a joint membership may have.
+fn count_implied_by_quorum(status: &MembershipStatus) -> i64 {
     i64::try_from(status.voters.len().saturating_sub(1) / 2).expect("few replicas")
-}
-
-/// Members other than `own` whose log reaches `index`.
-fn count_holding(status: &MembershipStatus, own: ReplicaId, index: u64) -> i64 {
-    let holds = |member: &&ReplicaId| **member != own && status.matched.get(member).is_some_and(|at| *at >= index);
-    i64::try_from(status.members.keys().filter(holds).count()).expect("few replicas")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::NodeId;
-    use crate::protocol::ArgRange;
+    use crate::protocol::OwnedArgs;
 
-    fn parsed(words: [&[u8]; 3]) -> Result<(i64, Duration), WireError> {
-        let bytes = words.concat();
-        let mut start = 0;
-        let ranges = words.map(|word| {
-            let range = ArgRange { start, end: start + word.len() as u32 };
-            start = range.end;
-            range
-        });
-        parse(&Args::new(&bytes, &ranges))
+    fn parsed(line: &str) -> Result<Request, WireError> {
+        parse(&OwnedArgs::from_words(&line.split(' ').collect::<Vec<_>>()).args())
     }
 
     #[test]
     fn arguments_are_refused_as_redis_refuses_them() {
-        assert_eq!(parsed([b"WAIT", b"2", b"100"]), Ok((2, Duration::from_millis(100))));
-        assert_eq!(parsed([b"WAIT", b"x", b"100"]), Err(WireError::NotAnInteger));
-        assert_eq!(parsed([b"WAIT", b"1", b"x"]), Err(WireError::TimeoutNotAnInteger));
-        assert_eq!(parsed([b"WAIT", b"1", b"-1"]), Err(WireError::TimeoutNegative));
-        assert_eq!(parsed([b"WAIT", b"1", b"9223372036854775807"]), Err(WireError::TimeoutOutOfRange));
-    }
-
-    #[test]
-    fn only_other_members_whose_log_reaches_the_write_count() {
-        let node = NodeId::default();
-        let status = MembershipStatus {
-            members: [(ReplicaId(1), node), (ReplicaId(2), node), (ReplicaId(3), node)].into(),
-            // Replica 4 is no member any more.
-            matched: [(ReplicaId(1), 9), (ReplicaId(2), 9), (ReplicaId(3), 8), (ReplicaId(4), 9)].into(),
-            ..MembershipStatus::default()
-        };
-        assert_eq!(count_holding(&status, ReplicaId(1), 9), 1);
-        assert_eq!(count_holding(&status, ReplicaId(1), 8), 2);
-        assert_eq!(count_holding(&status, ReplicaId(1), 10), 0);
+        let (wanted, timeout) = (Copies { local: 0, replicas: 2 }, Duration::from_millis(100));
+        assert_eq!(parsed("WAIT 2 100"), Ok(Request { wanted, durability: Durability::Acknowledged, timeout }));
+        assert_eq!(parsed("WAITAOF 0 2 100"), Ok(Request { wanted, durability: Durability::Synced, timeout }));
+        assert_eq!(parsed("WAITAOF 2 0 100"), Err(WireError::OutOfRange { min: 0, max: 1 }));
+        assert_eq!(parsed("WAITAOF 1 -1 100"), Err(WireError::NotPositive));
+        assert_eq!(parsed("WAIT x 100"), Err(WireError::NotAnInteger));
+        assert_eq!(parsed("WAIT 1 x"), Err(WireError::TimeoutNotAnInteger));
+        assert_eq!(parsed("WAIT 1 -1"), Err(WireError::TimeoutNegative));
+        assert_eq!(parsed("WAIT 1 9223372036854775807"), Err(WireError::TimeoutOutOfRange));
     }
 }

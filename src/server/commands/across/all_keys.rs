@@ -1,0 +1,122 @@
+//! SCAN, KEYS, DBSIZE, RANDOMKEY, the flushes and INFO's key counts, over all groups of the cluster.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+
+use crate::command::WireError;
+use crate::protocol::Reply;
+use crate::random;
+use crate::server::client::{Flow, Session, whole_reply_bytes_max};
+use crate::server::commands::across::gather::{WriteError, read_slots, write_slots};
+use crate::server::commands::context::CommandContext;
+use crate::server::commands::keyspace::drawn_index;
+use crate::server::commands::scan::append_keys;
+use crate::server::per_group::{Covered, DatabaseCounts, Drawn, KeyFilter, Question, Slice, Task, merge};
+use crate::server::state::Shared;
+use crate::slot::{KeySlot, SlotSet};
+
+/// The number of keys that KEYS has the groups visit in one round.
+const KEYS_AT_ONCE: usize = 20_000;
+/// How long INFO waits for the leaders. Monitoring needs an answer most when the cluster is in trouble.
+const INFO_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// Visits about `count` keys from `position` on.
+pub async fn scan_slice(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    position: u64,
+    count: usize,
+    filter: KeyFilter<'_>,
+) -> Result<Slice, WireError> {
+    let count = count.div_ceil(shared.replication.topology().groups().len().max(1));
+    Ok(merge(read_all(shared, session, Task::Scan { position, count, filter }).await?))
+}
+
+/// Returns the number of matching keys, and the keys as bulk strings.
+pub async fn find_keys(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    filter: KeyFilter<'_>,
+) -> Result<(usize, Reply), WireError> {
+    let (mut count, mut found, mut position) = (0, Reply::new(session.protocol), 0);
+    // § A new leader whose build hashes differently starts the unfinished key slot again, and would repeat these keys.
+    let mut unfinished = BTreeSet::<Bytes>::new();
+    loop {
+        let Slice { mut keys, next } = scan_slice(shared, session, position, KEYS_AT_ONCE, filter).await?;
+        keys.retain(|key| !unfinished.contains(key));
+        if next >> 32 != position >> 32 {
+            unfinished.clear();
+        }
+        if next != 0 {
+            unfinished.extend(keys.iter().filter(|key| u64::from(KeySlot::of_key(key).get()) == next >> 32).cloned());
+        }
+        count += keys.len();
+        append_keys(keys, &mut found, whole_reply_bytes_max(shared))?;
+        if next == 0 {
+            return Ok((count, found));
+        }
+        position = next;
+        tokio::task::yield_now().await;
+    }
+}
+
+pub async fn count_keys(shared: &Arc<Shared>, session: &mut Session) -> Result<DatabaseCounts, WireError> {
+    Ok(sum(read_all(shared, session, Task::Count).await?))
+}
+
+/// Like [`count_keys`], but if a leader does not answer soon, returns what this node's own replicas hold.
+pub async fn key_counts_for_info(shared: &Arc<Shared>, session: &mut Session) -> DatabaseCounts {
+    let replication = &shared.replication;
+    let have_leaders = replication.topology().groups_in_use().all(|group| replication.is_led(group));
+    if have_leaders && let Ok(Ok(counts)) = tokio::time::timeout(INFO_WAIT_MAX, count_keys(shared, session)).await {
+        return counts;
+    }
+    let groups = replication.groups();
+    sum(groups.iter().map(|group| std::array::from_fn(|database| group.keyspace().key_counts(database as u8))))
+}
+
+fn sum(parts: impl IntoIterator<Item = DatabaseCounts>) -> DatabaseCounts {
+    let mut sums = DatabaseCounts::default();
+    for part in parts {
+        for (sum, counts) in sums.iter_mut().zip(part) {
+            sum.keys += counts.keys;
+            sum.keys_with_ttl += counts.keys_with_ttl;
+        }
+    }
+    sums
+}
+
+/// Every group draws a key. One of those is chosen, weighted by the groups' numbers of keys.
+pub async fn random_key(shared: &Arc<Shared>, session: &mut Session) -> Result<Option<Bytes>, WireError> {
+    let mut drawn: Vec<Drawn> = read_all(shared, session, Task::Draw { seed: random::draw_u64() }).await?;
+    drawn.retain(|drawn| drawn.key.is_some());
+    let counts: Vec<u64> = drawn.iter().map(|drawn| drawn.key_count).collect();
+    Ok(drawn.into_iter().nth(drawn_index(&counts, random::draw_u64())).and_then(|drawn| drawn.key))
+}
+
+/// FLUSHDB, or without a database FLUSHALL.
+///
+/// § Each slot is emptied once. A second time would delete writes that were acknowledged after the first.
+pub async fn flush(database: Option<u8>, context: &mut CommandContext<'_>) -> Flow {
+    let command = if database.is_some() { "flushdb" } else { "flushall" };
+    let words = |slots| Question::Slots(slots, Task::Flush { database }).words(&[]);
+    match write_slots::<()>(context.shared, context.session, command, SlotSet::ALL, words).await {
+        Ok(_) => context.reply.ok(),
+        Err(WriteError::Refused(error)) => error.reply(context.reply),
+        Err(WriteError::Unknown) => return Flow::Close,
+    }
+    Flow::Continue
+}
+
+async fn read_all<T: DeserializeOwned>(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    task: Task<'_>,
+) -> Result<Vec<T>, WireError> {
+    let parts = read_slots(shared, session, SlotSet::ALL, |slots| Question::Slots(slots, task).words(&[])).await?;
+    Ok(parts.into_iter().map(|Covered { value, .. }| value).collect())
+}

@@ -1,0 +1,136 @@
+//! Runs a task on a set of slots, wherever they lie, and on each slot exactly once.
+//!
+//! § The slots are divided among the groups by this node's topology, which may be out of date. Each leader answers with
+//! the slots that it has really covered, and only the others are divided again. So no slot is missed or covered twice,
+//! however slots and leaderships move, and finished parts are never repeated.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::cluster::GroupId;
+use crate::command::WireError;
+use crate::protocol::OwnedArgs;
+use crate::server::client::Session;
+use crate::server::forward::{AtLeader, ask_leader};
+use crate::server::per_group::{Covered, Question, decode_answer};
+use crate::server::state::Shared;
+use crate::slot::SlotSet;
+
+/// The first pause before the slots that are left are tried again, unless the routes change earlier. It doubles.
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
+const BACKOFF_MAX: Duration = Duration::from_millis(50);
+
+/// Why a write has not covered all its slots.
+#[derive(Debug)]
+pub enum WriteError {
+    /// The error says whether a part of the write has happened.
+    Refused(WireError),
+    /// § The client's connection is closed without a reply, because neither OK nor an error would be true.
+    Unknown,
+}
+
+/// `words` makes the question for one group's share of the slots.
+pub async fn read_slots<T: DeserializeOwned>(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    slots: SlotSet,
+    words: impl Fn(SlotSet) -> OwnedArgs,
+) -> Result<Vec<Covered<T>>, WireError> {
+    let mut parts = Vec::new();
+    match gather(shared, session, slots, words, false, &mut parts).await {
+        Ok(()) => Ok(parts),
+        Err(WriteError::Refused(error)) => Err(error),
+        Err(WriteError::Unknown) => unreachable!("a lost read is tried again"),
+    }
+}
+
+/// Like [`read_slots`]. `command` is the name for the error of a write that has happened in part.
+pub async fn write_slots<T: DeserializeOwned>(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    command: &'static str,
+    slots: SlotSet,
+    words: impl Fn(SlotSet) -> OwnedArgs,
+) -> Result<Vec<Covered<T>>, WriteError> {
+    let mut parts = Vec::new();
+    match gather(shared, session, slots, words, true, &mut parts).await {
+        Ok(()) => Ok(parts),
+        // § Clients take OOM or CLUSTERDOWN to mean that nothing has happened.
+        Err(WriteError::Refused(reason)) if !parts.is_empty() => {
+            Err(WriteError::Refused(WireError::PartlyDone { command, reason: reason.into() }))
+        }
+        Err(WriteError::Refused(error)) => Err(WriteError::Refused(error)),
+        Err(WriteError::Unknown) => {
+            shared.stats.node.unknown_outcomes.increment(1);
+            Err(WriteError::Unknown)
+        }
+    }
+}
+
+/// Asks one group a question that changes no key. `None` if no answer has come within `wait`.
+pub async fn ask_once<T: DeserializeOwned>(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    group: GroupId,
+    question: Question<'_>,
+    wait: Duration,
+) -> Option<T> {
+    let (words, give_up) = (question.words(&[]), Instant::now() + wait);
+    match tokio::time::timeout_at(give_up, ask_leader(shared, session, group, &words.args(), false, give_up)).await {
+        Ok(AtLeader::Done(reply)) => decode_answer(&reply).ok(),
+        Ok(AtLeader::NotDone | AtLeader::Unknown) | Err(_) => None,
+    }
+}
+
+/// Gives up with CLUSTERDOWN when no slot has been covered for as long as a request may be parked.
+async fn gather<T: DeserializeOwned>(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    mut left: SlotSet,
+    words: impl Fn(SlotSet) -> OwnedArgs,
+    is_write: bool,
+    parts: &mut Vec<Covered<T>>,
+) -> Result<(), WriteError> {
+    let (mut give_up, mut backoff) = (Instant::now() + shared.config.park_time_max(), BACKOFF_MIN);
+    loop {
+        let (mut changes, before) = (shared.replication.changes(), left);
+        for (group, slots) in by_group(&left, shared) {
+            let part: Covered<T> =
+                match ask_leader(shared, session, group, &words(slots).args(), is_write, give_up).await {
+                    AtLeader::Done(reply) => match decode_answer(&reply) {
+                        Ok(part) => part,
+                        Err(WireError::Misunderstood) if is_write => return Err(WriteError::Unknown),
+                        Err(error) => return Err(WriteError::Refused(error)),
+                    },
+                    AtLeader::Unknown if is_write => return Err(WriteError::Unknown),
+                    AtLeader::NotDone | AtLeader::Unknown => continue,
+                };
+            if is_write {
+                session.note_write(group);
+            }
+            if !part.slots.is_empty() {
+                left = left.without(&part.slots);
+                parts.push(part);
+            }
+        }
+        if left.is_empty() {
+            return Ok(());
+        } else if left != before {
+            give_up = Instant::now() + shared.config.park_time_max();
+        } else if Instant::now() >= give_up {
+            return Err(WriteError::Refused(WireError::ClusterDown));
+        }
+        let _ = tokio::time::timeout(backoff, changes.changed()).await;
+        backoff = (backoff * 2).min(BACKOFF_MAX);
+    }
+}
+
+fn by_group(slots: &SlotSet, shared: &Shared) -> BTreeMap<GroupId, SlotSet> {
+    let (topology, mut groups) = (shared.replication.topology(), BTreeMap::<GroupId, SlotSet>::new());
+    slots.iter().for_each(|slot| groups.entry(topology.group_of(slot)).or_default().insert(slot));
+    groups
+}

@@ -1,0 +1,11 @@
+//! Commands that cover the whole cluster, for a node with `--cluster-enabled no`.
+//!
+//! The client's node asks the leader of each group for its part (`server/per_group/`), and merges the answers.
+
+mod all_keys;
+mod digest;
+mod gather;
+
+pub use all_keys::{count_keys, find_keys, flush, key_counts_for_info, random_key, scan_slice};
+pub use digest::digest_elsewhere;
+pub use gather::ask_once;

@@ -1,0 +1,110 @@
+//! Answers a question at the group's leader.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::command::WireError;
+use crate::keyspace::DATABASE_COUNT;
+use crate::protocol::Args;
+use crate::raft::{self, Group, NoLeader};
+use crate::server::client::Session;
+use crate::server::per_group::keyed::{Failure, run_command, submit};
+use crate::server::per_group::progress::progress_of;
+use crate::server::per_group::question::{
+    AtLeader, Covered, DatabaseCounts, Drawn, Question, Task, encode_answer, owned_among,
+};
+use crate::server::per_group::reads::{draw_key, read_leading, read_led};
+use crate::server::per_group::slices::read_slots;
+use crate::server::state::Shared;
+use crate::slot::SlotSet;
+
+/// `args` are the words of a [`Question`]. `session` has the client's database, protocol and tracking.
+pub async fn answer_for_group(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    group: &Arc<Group>,
+    args: &Args<'_>,
+) -> AtLeader {
+    let is_database = |database: u8| usize::from(database) < DATABASE_COUNT;
+    match args.get(0).and_then(|word| postcard::from_bytes(word).ok()) {
+        Some(Question::Slots(slots, Task::Count)) => {
+            let read = |group: &Group| count_keys(group, &slots);
+            outcome_of(read_led(group, read).await)
+        }
+        Some(Question::Slots(slots, Task::Scan { position, count, filter })) if is_database(filter.database) => {
+            outcome_of(read_slots(group, slots, position, count, filter).await)
+        }
+        Some(Question::Slots(slots, Task::Draw { seed })) => {
+            let database = session.database;
+            let read = |group: &Group| {
+                let Covered { slots, value: counts } = count_keys(group, &slots);
+                let key_count = counts[usize::from(database)].keys;
+                Covered { slots, value: Drawn { key: draw_key(group, database, seed), key_count } }
+            };
+            outcome_of(read_led(group, read).await)
+        }
+        Some(Question::Slots(slots, Task::Flush { database })) if database.is_none_or(is_database) => {
+            outcome_of(flush(shared, session, group, &slots, database).await)
+        }
+        Some(Question::Slots(slots, Task::Command)) => {
+            outcome_of(run_command(shared, session, group, &slots, &args.behind(1)).await)
+        }
+        Some(Question::Progress(index, durability)) => outcome_of(progress_of(shared, group, index, durability).await),
+        Some(Question::Digest) => outcome_of(digest(group.clone()).await),
+        Some(Question::Slots(_, Task::Scan { .. } | Task::Flush { .. })) | None => {
+            outcome_of(Err::<(), _>(WireError::Misunderstood))
+        }
+    }
+}
+
+fn outcome_of(result: Result<impl Serialize, impl Into<Failure>>) -> AtLeader {
+    match result.map_err(Into::into) {
+        Ok(value) => AtLeader::Done(encode_answer(Ok(value))),
+        Err(Failure::Refused(error)) => AtLeader::Done(encode_answer(Err::<(), _>(error))),
+        Err(Failure::NotDone) => AtLeader::NotDone,
+        Err(Failure::Unknown) => AtLeader::Unknown,
+    }
+}
+
+/// Uses the group's totals, unless it owns other slots than the wanted ones too.
+fn count_keys(group: &Group, wanted: &SlotSet) -> Covered<DatabaseCounts> {
+    let (keyspace, slots) = (group.keyspace(), owned_among(wanted, group));
+    let value = if slots == owned_among(&SlotSet::ALL, group) {
+        std::array::from_fn(|database| keyspace.key_counts(database as u8))
+    } else {
+        keyspace.key_counts_in(slots.iter())
+    };
+    Covered { slots, value }
+}
+
+async fn flush(
+    shared: &Shared,
+    session: &mut Session,
+    group: &Group,
+    wanted: &SlotSet,
+    database: Option<u8>,
+) -> Result<Covered<()>, Failure> {
+    let slots = owned_among(wanted, group);
+    if slots.is_empty() {
+        return Err(Failure::NotDone);
+    }
+    if group.refuses_writes() {
+        return Err(WireError::DiskFull.into());
+    }
+    let mut chunk = group.new_chunk(session.protocol);
+    if chunk.push_flush_slots(&slots, database).is_err() {
+        shared.replication.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
+        chunk = group.new_chunk(session.protocol);
+        chunk.push_flush_slots(&slots, database)?;
+    }
+    submit(session, group, chunk).await?;
+    Ok(Covered { slots, value: () })
+}
+
+async fn digest(group: Arc<Group>) -> Result<u64, NoLeader> {
+    read_leading(&group, |_| ()).await?;
+    // The work is dropped only when the node stops.
+    raft::blocking(move || group.keyspace().digest()).await.map_err(|_| NoLeader)
+}

@@ -1,0 +1,198 @@
+//! One group's part of MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
+//!
+//! The part is the same command with only this group's keys. It runs as one joint op or one joint read, so it is atomic.
+
+use std::sync::atomic::Ordering;
+
+use bytes::{Bytes, BytesMut};
+use tokio::time::Instant;
+
+use crate::command::op::OpWriter;
+use crate::command::{self, OpCode, ReadOutcome, Row, Run, Target, WireError};
+use crate::keyspace::{Marking, Time};
+use crate::protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Reply};
+use crate::raft::{Chunk, ChunkOutcome, Group, NoLeader};
+use crate::server::client::Session;
+use crate::server::per_group::question::{Covered, check_reply, owned_among};
+use crate::server::per_group::reads::{ReadAllError, read_leading};
+use crate::server::state::{Shared, refusal_at};
+use crate::slot::{KeySlot, SlotSet};
+
+/// How the replies of a command's parts are merged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Merge {
+    /// An array with one value for each key.
+    Values,
+    Sum,
+    Ok,
+}
+
+/// Why a question has no answer.
+#[derive(Debug)]
+pub(super) enum Failure {
+    Refused(WireError),
+    NotDone,
+    Unknown,
+}
+
+impl From<WireError> for Failure {
+    fn from(error: WireError) -> Self {
+        Self::Refused(error)
+    }
+}
+
+impl From<NoLeader> for Failure {
+    fn from(NoLeader: NoLeader) -> Self {
+        Self::NotDone
+    }
+}
+
+impl From<ReadAllError> for Failure {
+    fn from(error: ReadAllError) -> Self {
+        match error {
+            ReadAllError::NoLeader => Self::NotDone,
+            ReadAllError::Refused(error) => Self::Refused(error),
+        }
+    }
+}
+
+impl Merge {
+    /// `None` for a command that cannot be split. Those that can treat each key independently of the others.
+    pub fn of(row: &Row) -> Option<Self> {
+        match row.name {
+            "mget" => Some(Self::Values),
+            "del" | "unlink" | "exists" | "touch" => Some(Self::Sum),
+            "mset" => Some(Self::Ok),
+            _ => None,
+        }
+    }
+
+    /// The number of words that belong to each key, the key included.
+    pub fn words_per_key(self) -> usize {
+        match self {
+            Self::Values | Self::Sum => 1,
+            Self::Ok => 2,
+        }
+    }
+
+    /// The words of the same command with only the keys of these slots.
+    pub fn part<'a>(self, args: &Args<'a>, slots: &SlotSet) -> Vec<&'a [u8]> {
+        let words: Vec<&[u8]> = args.iter().collect();
+        let kept = words[1..].chunks(self.words_per_key()).filter(|words| slots.contains_key(words[0]));
+        words[..1].iter().chain(kept.flatten()).copied().collect()
+    }
+}
+
+/// Runs the command on its keys in the slots that the group owns now. Keys of a slot that is being handed to another
+/// group are left out, so that a long run of moves cannot hold up a command with many keys.
+pub(super) async fn run_command(
+    shared: &Shared,
+    session: &mut Session,
+    group: &Group,
+    wanted: &SlotSet,
+    args: &Args<'_>,
+) -> Result<Covered<Bytes>, Failure> {
+    let row = command::table::resolve(args)?;
+    let slots = owned_among(wanted, group);
+    let part = OwnedArgs::from_words(&Merge::of(row).ok_or(WireError::Misunderstood)?.part(args, &slots));
+    let args = part.args();
+    let key_slots = command::key_slots_of(row, &args)?;
+    let key_slot = *key_slots.first().ok_or(Failure::NotDone)?;
+    // The rule against joint ops in a cluster of several groups does not hold for a part.
+    if let Some(error) = refusal_at(group, Target { row, key_slot, is_joint: false }, &args, shared) {
+        return Err(error.into());
+    }
+    shared.replication.slot_requests().note(key_slot.slot(), 1);
+    let target = Target { row, key_slot, is_joint: key_slots.len() > 1 };
+    let reply = if matches!(row.run, Run::Read(_)) {
+        read(shared, session, group, target, &args).await?
+    } else {
+        write(shared, session, group, target, &args).await?
+    };
+    check_reply(&reply)?;
+    Ok(Covered { slots, value: reply.freeze() })
+}
+
+async fn write(
+    shared: &Shared,
+    session: &mut Session,
+    group: &Group,
+    target: Target,
+    args: &Args<'_>,
+) -> Result<BytesMut, Failure> {
+    let plan = || {
+        let mut chunk = group.new_chunk(session.protocol).in_database(session.database);
+        let cues =
+            session.cueing(shared).into_iter().flat_map(|cueing| cueing.cues(target.row, args, session.database));
+        cues.for_each(|cue| chunk.push_cue(cue));
+        chunk.push_write(target, args, group.time().clock).map(|()| chunk)
+    };
+    let chunk = match plan() {
+        Err(WireError::FeatureLevel { .. }) => {
+            shared.replication.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
+            plan()?
+        }
+        planned => planned?,
+    };
+    submit(session, group, chunk).await
+}
+
+async fn read(
+    shared: &Shared,
+    session: &mut Session,
+    group: &Group,
+    target: Target,
+    args: &Args<'_>,
+) -> Result<BytesMut, Failure> {
+    let (protocol, database) = (session.protocol, session.database);
+    let marking = Marking {
+        untouched: session.client.switches.no_touch.load(Ordering::Relaxed),
+        by_frequency: shared.parameters.tunables().eviction_policy.counts_uses(),
+    };
+    let cueing = session.cueing(shared);
+    let read = |group: &Group| {
+        // § A tracked key is registered before it is read.
+        cueing.iter().flat_map(|cueing| cueing.cues(target.row, args, database)).for_each(|cue| group.report_cue(cue));
+        let mut reply = Reply::new(protocol);
+        let outcome = target.read(args, group.keyspace(), database, Time { marking, ..group.time() }, &mut reply);
+        (outcome, reply)
+    };
+    let mut chunk = group.new_chunk(protocol).in_database(database);
+    match read_leading(group, read).await? {
+        (Some(ReadOutcome::Done), reply) if reply.total_len() > REPLY_BYTES_MAX => {
+            return Err(WireError::ReplyTooLarge.into());
+        }
+        (Some(ReadOutcome::Done), mut reply) => return Ok(reply.take()),
+        (Some(ReadOutcome::Compute(_)), _) => unreachable!("no command that is split computes"),
+        (Some(ReadOutcome::Due), _) if group.refuses_expiry() => return Err(WireError::DiskFull.into()),
+        // § The clock alone expires no key. The log deletes the keys that are due, and the read is answered behind that.
+        (Some(ReadOutcome::Due), _) => {
+            for key in command::keys_of(target.row, args) {
+                let body = |writer: &mut OpWriter<'_>| command::plan_expire_due([key], writer);
+                chunk.push_silent(OpCode::EXPIRE_DUE, KeySlot::of_key(key), body);
+            }
+        }
+        // A transaction is being applied to one of the buckets, or a slot has just left. The log's order decides.
+        (None, _) => (),
+    }
+    chunk.push_targeted_read(target, OwnedArgs::copy(args), marking);
+    // A read has no effect, so it may be repeated whatever became of it.
+    submit(session, group, chunk).await.map_err(|_| Failure::NotDone)
+}
+
+/// Proposes a chunk that has one answered item, and returns that item's reply.
+pub(super) async fn submit(session: &mut Session, group: &Group, mut chunk: Chunk) -> Result<BytesMut, Failure> {
+    chunk.follows = session.answered_by(group.id());
+    match group.submit(chunk).await {
+        // An empty reply means that a slot had left the group, and nothing happened.
+        ChunkOutcome::Replied { replies, .. } if replies.is_empty() => Err(Failure::NotDone),
+        ChunkOutcome::Replied { entry, replies, .. } => {
+            session.note_answer(group.id(), entry);
+            let mut reply = BytesMut::new();
+            replies.append_to(&mut reply, 0..replies.bytes().len());
+            Ok(reply)
+        }
+        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Err(Failure::NotDone),
+        ChunkOutcome::Unknown => Err(Failure::Unknown),
+    }
+}

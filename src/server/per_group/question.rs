@@ -1,0 +1,128 @@
+//! The questions that a node asks a group's leader, and their answers.
+//!
+//! ```text
+//! question:  one word with a postcard `Question`, then for `Task::Command` the command's words
+//! answer:    a bulk string with a postcard value, or an error reply
+//! ```
+//!
+//! § An error reply means that the question has changed nothing.
+
+use bytes::{Bytes, BytesMut};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::command::WireError;
+use crate::keyspace::{DATABASE_COUNT, KeyCounts};
+use crate::protocol::{OwnedArgs, Protocol, Reply};
+use crate::raft::Group;
+use crate::server::per_group::progress::Durability;
+use crate::server::per_group::slices::KeyFilter;
+use crate::slot::SlotSet;
+
+/// The outcome of one attempt to ask a group's leader.
+#[derive(Debug)]
+pub enum AtLeader {
+    /// One reply.
+    Done(BytesMut),
+    /// It certainly did not happen, and may be tried again.
+    NotDone,
+    /// A write may or may not have happened. The client's connection must be closed.
+    Unknown,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum Question<'a> {
+    /// Runs the task on those of the slots that the group owns. The answer is a [`Covered`].
+    Slots(SlotSet, #[serde(borrow)] Task<'a>),
+    /// The answer is the `Progress` of the replicas towards this log index, or towards the log's present end.
+    Progress(Option<u64>, Durability),
+    /// The answer is the `u64` digest of the group's data.
+    Digest,
+}
+
+/// What to do with some slots. Each variant names the value of its answer.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum Task<'a> {
+    /// [`DatabaseCounts`].
+    Count,
+    /// A `Slice`.
+    Scan {
+        position: u64,
+        count: usize,
+        #[serde(borrow)]
+        filter: KeyFilter<'a>,
+    },
+    /// [`Drawn`].
+    Draw { seed: u64 },
+    /// `()`. Without a database, all are emptied.
+    Flush { database: Option<u8> },
+    /// The `Bytes` of the command's reply for its keys in the covered slots.
+    Command,
+}
+
+/// The result of a task, and exactly the slots that it was run on.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Covered<T> {
+    pub slots: SlotSet,
+    pub value: T,
+}
+
+pub type DatabaseCounts = [KeyCounts; DATABASE_COUNT];
+
+/// A random key, and the number of keys that it was drawn from.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Drawn {
+    pub key: Option<Bytes>,
+    pub key_count: u64,
+}
+
+impl Question<'_> {
+    /// The words to send. `command` is empty except for [`Task::Command`].
+    pub fn words(&self, command: &[&[u8]]) -> OwnedArgs {
+        let question = postcard::to_stdvec(self).expect("plain data encodes");
+        OwnedArgs::from_words(&[&[&question[..]], command].concat())
+    }
+}
+
+pub(super) fn owned_among(slots: &SlotSet, group: &Group) -> SlotSet {
+    slots.iter().filter(|slot| group.keyspace().owns(*slot)).collect()
+}
+
+pub(super) fn encode_answer(answer: Result<impl Serialize, WireError>) -> BytesMut {
+    let mut reply = Reply::new(Protocol::Resp2);
+    match answer {
+        Ok(value) => reply.bulk(&postcard::to_stdvec(&value).expect("plain data encodes")),
+        Err(error) => error.reply(&mut reply),
+    }
+    reply.take()
+}
+
+pub fn decode_answer<T: DeserializeOwned>(reply: &[u8]) -> Result<T, WireError> {
+    check_reply(reply)?;
+    let line_end = reply.iter().position(|byte| *byte == b'\n').ok_or(WireError::Misunderstood)?;
+    postcard::from_bytes(&reply[line_end + 1..]).map_err(|_| WireError::Misunderstood)
+}
+
+/// Turns an error reply back into an error.
+pub(super) fn check_reply(reply: &[u8]) -> Result<(), WireError> {
+    match reply.strip_prefix(b"-") {
+        Some(text) => Err(WireError::Relayed(String::from_utf8_lossy(text.trim_ascii_end()).into_owned())),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_or_a_refusal_arrives_as_it_was_sent() {
+        let value = (7u64, Bytes::from(vec![b'\n'; 100_000]));
+        assert_eq!(decode_answer(&encode_answer(Ok(&value))), Ok(value));
+        let refusal = decode_answer::<u64>(&encode_answer(Err::<u64, _>(WireError::OutOfMemory)));
+        assert_eq!(refusal.unwrap_err().to_string(), WireError::OutOfMemory.to_string());
+        for damaged in [&b""[..], b"$0\r\n", b"$1\r\n\xff"] {
+            assert_eq!(decode_answer::<u64>(damaged), Err(WireError::Misunderstood));
+        }
+    }
+}
