@@ -348,6 +348,10 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
         )
         .into());
     }
+    if let Some(path) = &config.unixsocket {
+        // Like the ports, before anything is founded or joined. The socket may lie in the directory, which exists now.
+        platform::listen_unix(path, config.unixsocketperm, 1)?;
+    }
     let file = NodeFile::open(directory)?;
     tracing::info!(node = %file.record.node, directory = %directory.display(), "starting");
     Ok((log, file, recovered))

@@ -18,7 +18,7 @@ use super::options::Config;
 /// Settings that only make sense as flags.
 const FLAG_ONLY: [&str; 4] = ["config", "exit-with-parent", "help", "version"];
 /// Settings whose value is free text, so that `0x10` and `16` are different values.
-const FREE_TEXT: [&str; 3] = ["requirepass", "data-dir", "announce-host"];
+const FREE_TEXT: [&str; 5] = ["requirepass", "data-dir", "announce-host", "unixsocket", "unixsocketperm"];
 /// A key further than this from what was written is no likely typing error.
 const EDITS_MAX: usize = 3;
 
@@ -104,6 +104,7 @@ pub(crate) fn load_unchecked(
     layered.extend(strongest.filter(|_| !flags.iter().any(is_bind)));
     let mut config = ServerFlags::try_parse_from(words(&layered, flags))?.config;
     config.announce_host.take_if(|host| host.is_empty());
+    config.unixsocket.take_if(|path| path.as_os_str().is_empty());
     // An empty flag beside a password from elsewhere is more likely an unset variable in a script than a decision.
     let is_password = |flag: &String| flag.strip_prefix("--requirepass=").is_some_and(|password| !password.is_empty());
     let removes_password = given_in(&[], flags)?.contains("requirepass")

@@ -51,8 +51,14 @@ pub struct Config {
     )]
     pub protected_mode: YesNo,
     /// Port for clients.
-    #[arg(long, default_value_t = 6379, value_parser = value_parser!(u16).range(1..), help_heading = "Network")]
+    #[arg(long, default_value_t = 6379, value_parser = parse_port, help_heading = "Network")]
     pub port: u16,
+    /// Also accept clients on a Unix socket at this path.
+    #[arg(long, value_name = "PATH", value_parser = parse_optional_path, help_heading = "Network")]
+    pub unixsocket: Option<PathBuf>,
+    /// Permissions of the Unix socket, in octal, such as 770; with 0 the umask decides.
+    #[arg(long, default_value = "0", value_name = "MODE", value_parser = parse_mode, help_heading = "Network")]
+    pub unixsocketperm: u32,
     /// Port for traffic between nodes [default: port + 10000].
     #[arg(long, value_parser = value_parser!(u16).range(1..), help_heading = "Network")]
     pub peer_port: Option<u16>,
@@ -235,6 +241,26 @@ pub struct Config {
 
 fn parse_yes_no(text: &str) -> Result<bool, String> {
     YesNo::from_str(text, true).map(YesNo::is_yes).map_err(|_| "give yes or no".to_owned())
+}
+
+fn parse_port(text: &str) -> Result<u16, &'static str> {
+    match text.parse() {
+        Ok(0) => {
+            Err("a node always needs a TCP port, by which nodes and tools find it; to keep it private, bind it to \
+                      127.0.0.1 and set requirepass")
+        }
+        Ok(port) => Ok(port),
+        Err(_) => Err("a port is a number from 1 to 65535"),
+    }
+}
+
+/// Accepts an empty path, which `load` takes as none.
+fn parse_optional_path(text: &str) -> Result<PathBuf, std::convert::Infallible> {
+    text.parse()
+}
+
+fn parse_mode(text: &str) -> Result<u32, &'static str> {
+    u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777).ok_or("give an octal number up to 777")
 }
 
 fn parse_bind(text: &str) -> Result<IpAddr, String> {

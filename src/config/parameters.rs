@@ -4,6 +4,8 @@
 //! works in Redis's words, and refuse what would promise otherwise; *remembered* ones, which steer encodings and background work that Kvorum does otherwise:
 //! test suites and tools set them and read them back, so they are validated and kept, without effect.
 
+use std::path::Path;
+
 use super::options::Config;
 use super::units::LogLevel;
 
@@ -155,6 +157,10 @@ fn addresses(config: &Config) -> String {
     config.bind.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
+fn path_text(path: Option<&Path>) -> String {
+    path.map(|path| path.display().to_string()).unwrap_or_default()
+}
+
 fn redis_log_level(config: &Config) -> String {
     let word = match config.log_level {
         LogLevel::Error => "nothing",
@@ -221,6 +227,8 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("peer-port", |config| config.peer_port().to_string()),
     started_with("http-port", |config| config.http_port().unwrap_or(0).to_string()),
     started_with("bind", addresses),
+    started_with("unixsocket", |config| path_text(config.unixsocket.as_deref())),
+    started_with("unixsocketperm", |config| format!("{:o}", config.unixsocketperm)),
     started_with("dir", |config| config.data_dir.display().to_string()).or("data-dir"),
     started_with("appendfsync", |config| config.appendfsync.to_string()),
     started_with("cluster-announce-ip", |config| config.announce_host.clone().unwrap_or_default()).or("announce-host"),
@@ -257,8 +265,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     fixed("supervised", "no"),
     fixed("logfile", ""),
     fixed("pidfile", ""),
-    fixed("unixsocket", ""),
-    fixed("unixsocketperm", "0"),
     fixed("appenddirname", "log"),
     fixed("cluster-config-file", "node.kvn"),
     fixed("aclfile", ""),

@@ -2,12 +2,13 @@
 //!
 //! `session` holds the connection's settings, `reply_locations` puts replies in request order, `output` buffers them
 //! until they are written, and `notifications` sends pushes about slots that move. `transaction` holds what
-//! MULTI has queued and WATCH has registered.
+//! MULTI has queued and WATCH has registered. `stream` is the socket.
 
 mod notifications;
 mod output;
 mod reply_locations;
 mod session;
+mod stream;
 mod tracking;
 mod transaction;
 
@@ -15,5 +16,6 @@ pub use notifications::notify_clients;
 pub use output::{Output, whole_reply_bytes_max};
 pub use reply_locations::{Assembled, Place, Rest, assemble, bytes_of};
 pub use session::{Flow, ReplyMode, Session};
+pub use stream::{Accepted, ReadHalf, Stream};
 pub use tracking::{Cueing, SessionTracking};
 pub use transaction::{Queued, TRANSACTION_BYTES_MAX, Transaction, Watched};

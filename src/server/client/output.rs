@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, BytesMut};
 use tokio::io::Interest;
-use tokio::net::tcp::WriteHalf;
 
 use crate::protocol::{Protocol, Reply};
 use crate::server::client::reply_locations::Rest;
+use crate::server::client::stream::WriteHalf;
 use crate::server::state::{Client, Mailbox, Shared};
 
 /// Reply bytes that wait on this node, all connections together, before each is held to [`SMALL_BYTES`].
@@ -43,10 +43,10 @@ pub struct Output<'a> {
 }
 
 impl<'a> Output<'a> {
-    pub fn new(stream: WriteHalf<'a>, node_bytes: &'a AtomicUsize, client_bytes: &'a AtomicUsize) -> Self {
+    pub fn new(stream: impl Into<WriteHalf<'a>>, node_bytes: &'a AtomicUsize, client_bytes: &'a AtomicUsize) -> Self {
         let reply = Reply::new(Protocol::Resp2);
         Self {
-            stream,
+            stream: stream.into(),
             reply,
             waiting: VecDeque::new(),
             waiting_bytes: 0,

@@ -15,12 +15,10 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
-use tokio::net::tcp::ReadHalf;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
-use crate::server::client::{Flow, Output, ReplyMode, Session};
+use crate::server::client::{Accepted, Flow, Output, ReadHalf, ReplyMode, Session, Stream};
 use crate::server::net::size_limits;
 use crate::server::pipeline::{Stretch, Turn};
 use crate::server::state::{Client, LARGE_BYTES_MIN, Meeting, Reservation, Shared, Signal};
@@ -50,9 +48,10 @@ const LAST_LOOKS: usize = 20;
 const FAREWELL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Serves one client until either side ends it.
-pub async fn serve(stream: std::net::TcpStream, client: Arc<Client>, shared: Arc<Shared>, password_needed: bool) {
+pub async fn serve(accepted: Accepted, client: Arc<Client>, shared: Arc<Shared>, password_needed: bool) {
     let registered = Registered { client: client.clone(), shared: shared.clone() };
-    let Ok(mut stream) = TcpStream::from_std(stream) else { return };
+    let Ok(mut stream) = Stream::new(accepted) else { return };
+    let may_be_kept = stream.is_tcp() && !shared.config.exit_with_parent;
     let (read_half, write_half) = stream.split();
     let output = Output::new(write_half, &shared.output_bytes, &registered.client.memory.output_bytes);
     let session = Session::new(client, password_needed);
@@ -69,6 +68,7 @@ pub async fn serve(stream: std::net::TcpStream, client: Arc<Client>, shared: Arc
         reader: RequestReader::new(ReadLimits::default()),
         requests: Requests::default(),
         stretch: Stretch::default(),
+        may_be_kept,
         is_kept: false,
         quiet_at: None,
     };
@@ -77,7 +77,7 @@ pub async fn serve(stream: std::net::TcpStream, client: Arc<Client>, shared: Arc
     let (meets, is_kept) = (connection.session.meets.take(), connection.is_kept);
     drop(connection);
     if let Some(address) = meets {
-        let asker = stream.into_std().ok().filter(|_| is_kept);
+        let asker = stream.into_tcp().filter(|_| is_kept);
         shared.meeting.send_replace(Some(Meeting { address, asker }));
     }
 }
@@ -120,6 +120,8 @@ struct Connection<'a> {
     reader: RequestReader,
     requests: Requests,
     stretch: Stretch,
+    /// The socket can outlive a restart of the node as its standard input.
+    may_be_kept: bool,
     /// Its CLUSTER MEET is answered when the node has started again.
     is_kept: bool,
     /// While the node stops: when the client will have been silent for [`QUIET`]. Pushes do not put that off.
@@ -147,7 +149,7 @@ impl Connection<'_> {
                 Signal::Drain => {
                     for _ in 0..LAST_LOOKS {
                         // § Where a turn says that the connection is to end, what it ran is still in the buffer.
-                        if self.answer_arrived().await? == Flow::Close || !self.has_unread() {
+                        if self.answer_arrived().await? == Flow::Close || !self.read_half.has_unread() {
                             break;
                         }
                     }
@@ -156,7 +158,7 @@ impl Connection<'_> {
                 Signal::Leave => match self.wait_until_quiet().await {
                     Some(event) => event,
                     // The timer may be noticed before what has arrived.
-                    None if self.has_unread() => continue,
+                    None if self.read_half.has_unread() => continue,
                     None => return self.farewell().await,
                 },
                 Signal::None | Signal::Trim => self.wait().await,
@@ -205,10 +207,6 @@ impl Connection<'_> {
         let event = tokio::time::timeout_at(quiet_at, self.wait()).await.ok();
         self.quiet_at = matches!(event, Some(Event::Signalled)).then_some(quiet_at);
         event
-    }
-
-    fn has_unread(&self) -> bool {
-        rustix::io::ioctl_fionread(self.read_half.as_ref()).is_ok_and(|bytes| bytes > 0)
     }
 
     async fn wait(&mut self) -> Event {
@@ -261,7 +259,7 @@ impl Connection<'_> {
             if self.session.meets.is_some() {
                 // Nothing but the socket lasts, as the next program's standard input, if that is free.
                 let is_plain = self.buffer.is_empty() && self.session.protocol == Protocol::Resp2;
-                self.is_kept = is_plain && !self.shared.config.exit_with_parent && self.output.withhold(b"+OK\r\n");
+                self.is_kept = is_plain && self.may_be_kept && self.output.withhold(b"+OK\r\n");
                 return Ok(Flow::Close);
             }
             let discards = last && self.refuse_oversized();

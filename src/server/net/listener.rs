@@ -1,14 +1,14 @@
 //! Accepts clients: one loop per bound address, one task per client, spread over the runtimes in turn.
 
-use std::io::{self, Write};
-use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -16,7 +16,8 @@ use tokio::task::JoinSet;
 use crate::command::WireError;
 use crate::config::TCP_BACKLOG;
 use crate::metrics::NodeMetrics;
-use crate::platform;
+use crate::platform::{self, SocketFile};
+use crate::server::client::Accepted;
 use crate::server::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
 use crate::server::net::connection;
 use crate::server::state::{Shared, Signal};
@@ -24,24 +25,35 @@ use crate::server::state::{Shared, Signal};
 /// Pause after accept failed, usually for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The address of every client of the Unix socket. § It is a loopback address, so protected mode lets them in.
+const UNIX_CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 #[derive(Debug)]
 pub struct Listener {
     sockets: Vec<std::net::TcpListener>,
+    unix_socket: Option<(SocketFile, std::os::unix::net::UnixListener)>,
     shared: Arc<Shared>,
     runtimes: Vec<Handle>,
+}
+
+enum ListeningSocket {
+    Tcp(TcpListener),
+    Unix { _file: SocketFile, listener: UnixListener },
 }
 
 impl Listener {
     /// Binds all addresses of the configuration; clients can connect from here on and are served once `run` is.
     pub fn bind(shared: Arc<Shared>, runtimes: Vec<Handle>) -> io::Result<Self> {
         assert!(!runtimes.is_empty(), "connections need a runtime");
-        let sockets = shared.config.listen_addresses(shared.config.port).into_iter().map(bind_one);
+        let config = &shared.config;
+        let sockets = config.listen_addresses(config.port).into_iter().map(bind_one);
         let sockets = sockets.collect::<io::Result<Vec<_>>>()?;
-        Ok(Self { sockets, shared, runtimes })
+        let listen_unix = |path| platform::listen_unix(path, config.unixsocketperm, TCP_BACKLOG);
+        let unix_socket = config.unixsocket.as_deref().map(listen_unix).transpose()?;
+        Ok(Self { sockets, unix_socket, shared, runtimes })
     }
 
-    /// The addresses bound; of use when port 0 was asked for.
+    /// The TCP addresses bound; of use when port 0 was asked for.
     pub fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
         self.sockets.iter().map(std::net::TcpListener::local_addr).collect()
     }
@@ -56,7 +68,11 @@ impl Listener {
         });
         let mut loops = JoinSet::new();
         for socket in self.sockets {
-            let listener = TcpListener::from_std(socket)?;
+            let listener = ListeningSocket::Tcp(TcpListener::from_std(socket)?);
+            loops.spawn(accept(listener, self.shared.clone(), connections.clone(), stop.clone()));
+        }
+        if let Some((file, socket)) = self.unix_socket {
+            let listener = ListeningSocket::Unix { _file: file, listener: UnixListener::from_std(socket)? };
             loops.spawn(accept(listener, self.shared.clone(), connections.clone(), stop.clone()));
         }
         let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
@@ -99,6 +115,32 @@ fn bind_one(address: SocketAddr) -> io::Result<std::net::TcpListener> {
         .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))
 }
 
+impl ListeningSocket {
+    /// The next connection and its client's address. Cancel-safe.
+    async fn accept(&self) -> io::Result<(Accepted, SocketAddr)> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, addr) = listener.accept().await?;
+                Ok((Accepted::Tcp(stream.into_std()?), addr))
+            }
+            Self::Unix { listener, .. } => Ok((Accepted::Unix(listener.accept().await?.0.into_std()?), UNIX_CLIENT)),
+        }
+    }
+
+    /// A connection that is waiting now. This asks the kernel, because tokio may not know of it yet.
+    fn accept_waiting(&self) -> Option<(Accepted, SocketAddr)> {
+        let accept =
+            |listener: SockRef<'_>| listener.accept().ok().filter(|(socket, _)| socket.set_nonblocking(true).is_ok());
+        match self {
+            Self::Tcp(listener) => {
+                let (socket, address) = accept(listener.into())?;
+                Some((Accepted::Tcp(socket.into()), address.as_socket()?))
+            }
+            Self::Unix { listener, .. } => Some((Accepted::Unix(accept(listener.into())?.0.into()), UNIX_CLIENT)),
+        }
+    }
+}
+
 /// Which runtime the next connection goes to.
 struct AcceptedBy {
     next_runtime: AtomicUsize,
@@ -109,7 +151,7 @@ struct AcceptedBy {
 
 /// Accepts until `stop`; returns the tasks of the connections that are still open.
 async fn accept(
-    listener: TcpListener,
+    listener: ListeningSocket,
     shared: Arc<Shared>,
     accepted_by: Arc<AcceptedBy>,
     mut stop: watch::Receiver<bool>,
@@ -120,11 +162,7 @@ async fn accept(
             () = stopped(&mut stop) => break,
             Some(_) = tasks.join_next() => (),
             accepted = listener.accept() => match accepted {
-                Ok((stream, addr)) => {
-                    if let Ok(stream) = stream.into_std() {
-                        accepted_by.welcome(stream, addr, &shared, &stop, &mut tasks);
-                    }
-                }
+                Ok((stream, addr)) => accepted_by.welcome(stream, addr, &shared, &stop, &mut tasks),
                 Err(error) => {
                     tracing::warn!(%error, "accepting a connection failed");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -132,13 +170,10 @@ async fn accept(
             }
         }
     }
-    // The kernel has told these that they are connected, so they may have sent something. It is asked itself: tokio knows of them only in its turn.
-    let Ok(listener) = listener.into_std() else { return tasks };
+    // Clients in the backlog are connected and may have sent requests.
     for _ in 0..TCP_BACKLOG {
-        let Ok((stream, addr)) = listener.accept() else { break };
-        if stream.set_nonblocking(true).is_ok() {
-            accepted_by.welcome(stream, addr, &shared, &stop, &mut tasks);
-        }
+        let Some((stream, addr)) = listener.accept_waiting() else { break };
+        accepted_by.welcome(stream, addr, &shared, &stop, &mut tasks);
     }
     tasks
 }
@@ -147,7 +182,7 @@ impl AcceptedBy {
     /// Starts a connection's task, or says why not.
     fn welcome(
         &self,
-        stream: std::net::TcpStream,
+        stream: Accepted,
         addr: SocketAddr,
         shared: &Arc<Shared>,
         stop: &watch::Receiver<bool>,
@@ -155,22 +190,24 @@ impl AcceptedBy {
     ) {
         let next = self.next_runtime.fetch_add(1, Ordering::Relaxed);
         let runtime = &self.runtimes[next % self.runtimes.len()];
-        match self.admit(&stream, addr, shared) {
-            Admission::Client(client) => {
+        match (self.admit(&stream, addr, shared), stream) {
+            (Admission::Client(client), stream) => {
                 tasks.spawn_on(connection::serve(stream, client, shared.clone(), shared.has_password()), runtime);
             }
-            Admission::PerhapsNode(place) => {
+            (Admission::PerhapsNode(place), Accepted::Tcp(stream)) => {
                 tasks.spawn_on(node_questions::serve(stream, shared.clone(), stop.clone(), place), runtime);
             }
-            Admission::Refused(text) => {
+            // Only if a password was set while the client was admitted. The client has to connect again.
+            (Admission::PerhapsNode(_), Accepted::Unix(_)) => (),
+            (Admission::Refused(text), stream) => {
                 NodeMetrics::limit_reached("maxclients").increment(u64::from(text != PROTECTED_MODE_TEXT));
                 // Courtesy only: the socket's buffer is empty, so this fits or the peer is gone.
-                let _ = (&stream).write(format!("-{text}\r\n").as_bytes());
+                let _ = SockRef::from(&stream).send(format!("-{text}\r\n").as_bytes());
             }
         }
     }
 
-    fn admit(&self, stream: &std::net::TcpStream, addr: SocketAddr, shared: &Shared) -> Admission {
+    fn admit(&self, stream: &Accepted, addr: SocketAddr, shared: &Shared) -> Admission {
         if !shared.has_password() && !shared.is_open_to(addr.ip()) {
             return match self.questioners.clone().try_acquire_owned() {
                 Ok(place) => Admission::PerhapsNode(place),
@@ -186,9 +223,9 @@ impl AcceptedBy {
 
 /// Serves a client that was let in before the node started again.
 pub async fn serve_again(stream: std::net::TcpStream, shared: Arc<Shared>) {
-    if let Ok(addr) = stream.peer_addr()
-        && let Admission::Client(client) = admit_client(&stream, addr, &shared)
-    {
+    let Ok(addr) = stream.peer_addr() else { return };
+    let stream = Accepted::Tcp(stream);
+    if let Admission::Client(client) = admit_client(&stream, addr, &shared) {
         connection::serve(stream, client, shared, false).await;
     }
 }
@@ -201,19 +238,20 @@ enum Admission {
     Refused(String),
 }
 
-fn admit_client(stream: &std::net::TcpStream, addr: SocketAddr, shared: &Shared) -> Admission {
-    let tunables = shared.parameters.tunables();
-    // A socket that is gone already is noticed by its first read.
-    let _ = stream.set_nodelay(true);
-    if tunables.tcp_keepalive_s > 0 {
-        let time = Duration::from_secs(u64::from(tunables.tcp_keepalive_s));
-        let interval = (time / 3).max(Duration::from_secs(1));
-        let keepalive = TcpKeepalive::new().with_time(time).with_interval(interval).with_retries(3);
-        let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
-    }
-    let laddr = stream.local_addr().unwrap_or(addr);
-    match shared.clients.register(addr, laddr, stream.as_raw_fd(), tunables.maxclients) {
+fn admit_client(stream: &Accepted, addr: SocketAddr, shared: &Shared) -> Admission {
+    let (config, tunables) = (&shared.config, shared.parameters.tunables());
+    let (laddr, socket_path) = match stream {
+        Accepted::Tcp(stream) => {
+            tune(stream, tunables.tcp_keepalive_s);
+            (stream.local_addr().unwrap_or(addr), None)
+        }
+        Accepted::Unix(_) => (SocketAddr::new(config.local_host(), config.port), config.unixsocket.as_deref()),
+    };
+    match shared.clients.register(addr, laddr, stream.as_fd().as_raw_fd(), tunables.maxclients) {
         Some(client) => {
+            if let Some(path) = socket_path {
+                client.socket_path.get_or_init(|| path.into());
+            }
             shared.stats.node.connections.increment(1.0);
             shared.stats.node.connections_total.increment(1);
             Admission::Client(client)
@@ -222,5 +260,16 @@ fn admit_client(stream: &std::net::TcpStream, addr: SocketAddr, shared: &Shared)
             shared.stats.node.connections_rejected.increment(1);
             Admission::Refused(WireError::MaxClients.to_string())
         }
+    }
+}
+
+/// Errors are ignored: a socket that is gone already is noticed by its first read.
+fn tune(stream: &std::net::TcpStream, keepalive_s: u32) {
+    let _ = stream.set_nodelay(true);
+    if keepalive_s > 0 {
+        let time = Duration::from_secs(u64::from(keepalive_s));
+        let interval = (time / 3).max(Duration::from_secs(1));
+        let keepalive = TcpKeepalive::new().with_time(time).with_interval(interval).with_retries(3);
+        let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
     }
 }

@@ -125,6 +125,8 @@ pub struct Client {
     pub id: u64,
     pub addr: SocketAddr,
     pub laddr: SocketAddr,
+    /// Set for a client of the Unix socket, whose `addr` is a loopback address with port 0.
+    pub socket_path: std::sync::OnceLock<Box<std::path::Path>>,
     pub fd: i32,
     pub switches: ClientSwitches,
     pub memory: ClientMemory,
@@ -330,6 +332,11 @@ impl Client {
         }
     }
 
+    /// One of the client's two addresses, as CLIENT LIST shows it.
+    fn shown(&self, address: SocketAddr) -> String {
+        self.socket_path.get().map_or_else(|| address.to_string(), |path| format!("{}:0", path.display()))
+    }
+
     /// One line of CLIENT LIST, as Redis 7.2 prints it. `command` is the full name of the last command.
     pub fn describe(&self, command: &str) -> Vec<u8> {
         let now = now_ms();
@@ -343,6 +350,7 @@ impl Client {
             (&self.switches.tracking, 't'),
             (&self.switches.broken_redirect, 'R'),
             (&self.switches.broadcast, 'B'),
+            (&AtomicBool::new(self.socket_path.get().is_some()), 'U'),
             (&self.switches.readonly, 'r'),
             (&self.switches.no_evict, 'e'),
             (&self.switches.no_touch, 'T'),
@@ -362,7 +370,14 @@ impl Client {
         let idle = now.saturating_sub(self.active_ms.load(Ordering::Relaxed)) / 1000;
         let mut line = Vec::with_capacity(320);
         line.extend_from_slice(
-            format!("id={} addr={} laddr={} fd={} name=", self.id, self.addr, self.laddr, self.fd).as_bytes(),
+            format!(
+                "id={} addr={} laddr={} fd={} name=",
+                self.id,
+                self.shown(self.addr),
+                self.shown(self.laddr),
+                self.fd
+            )
+            .as_bytes(),
         );
         line.extend_from_slice(&names.name);
         let mut rest = String::new();
@@ -389,7 +404,7 @@ impl ClientFilter {
     /// One that was killed is gone, though its task may still have to end.
     fn covers(&self, client: &Client) -> bool {
         let is = |wanted: &Option<Box<[u8]>>, addr: SocketAddr| {
-            wanted.as_ref().is_none_or(|wanted| wanted[..] == *addr.to_string().as_bytes())
+            wanted.as_ref().is_none_or(|wanted| wanted[..] == *client.shown(addr).as_bytes())
         };
         !self.nobody
             && !client.is_killed()
@@ -417,6 +432,7 @@ impl Clients {
             id: self.next_id.fetch_add(1, Ordering::Relaxed) + 1,
             addr,
             laddr,
+            socket_path: Default::default(),
             fd,
             switches: ClientSwitches::default(),
             memory: ClientMemory::default(),
