@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -33,7 +33,7 @@ use crate::raft::{
     Transport,
 };
 use crate::rebalance;
-use crate::server::{Listener, Shared, end_moved_subscriptions, notify_clients, relay_messages};
+use crate::server::{Listener, Shared, end_moved_subscriptions, notify_clients, relay_messages, serve_peers};
 use crate::workers::Workers;
 
 pub use assembly::{Ground, formation_config, start_replication};
@@ -150,6 +150,9 @@ async fn serve(
     let listener = Listener::bind(shared.clone(), workers.handles().to_vec())?;
     let (stop_clients, clients_stopped) = watch::channel(false);
     let serving = tokio::spawn(listener.run(clients_stopped, DRAIN_MAX));
+    let (stop_peers, peers_stopped) = oneshot::channel();
+    let peers =
+        (stop_peers, tokio::spawn(serve_peers(shared.clone(), workers.handles().to_vec(), peers_stopped.map(drop))));
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
     start_reporting(&mut background, &shared, health, rendered, logs);
@@ -165,7 +168,7 @@ async fn serve(
         meeting = meeting::asked(&shared) => Ok(Some(meeting)),
         error = rollback::reported(&config, &replication) => Err(error),
     };
-    let running = RunningNode { shared, coordinating, serving, background, stop, stop_clients, transport, log };
+    let running = RunningNode { shared, coordinating, serving, peers, background, stop, stop_clients, transport, log };
     let alone = running.stop(outcome.is_ok(), &config).await;
     let Some(meeting) = outcome? else { return Ok(End::Stop) };
     tokio::select! {
@@ -236,6 +239,8 @@ struct RunningNode {
     shared: Arc<Shared>,
     coordinating: JoinHandle<()>,
     serving: JoinHandle<std::io::Result<()>>,
+    /// Ends the serving of forwarded requests, and the task that does it.
+    peers: (oneshot::Sender<()>, JoinHandle<()>),
     background: JoinSet<()>,
     stop: watch::Sender<bool>,
     stop_clients: watch::Sender<bool>,
@@ -255,7 +260,8 @@ impl RunningNode {
                 leave(&replication, &self.shared, healthy, config).await;
             }
             self.stop_clients.send_replace(true);
-            let _ = (&mut self.serving).await;
+            drop(self.peers.0);
+            let _ = tokio::join!(&mut self.serving, &mut self.peers.1);
             // Nobody writes any more.
             let alone = replication.check_alone().map(|()| replication.node());
             self.background.shutdown().await;

@@ -24,7 +24,7 @@ pub enum Route<'a> {
 #[derive(Debug, Clone)]
 enum GroupRoute {
     Local,
-    Moved(Arc<str>),
+    Moved(Arc<str>, NodeId),
     Park,
 }
 
@@ -45,9 +45,9 @@ impl RouteTable {
             }
             let leader = hints.leader(group).filter(|leader| leader.node != own && hints.is_current(group));
             // One that is nowhere says where it is within a second.
-            match leader.and_then(|leader| topology.node(leader.node)).filter(|info| info.is_known()) {
-                Some(info) => GroupRoute::Moved(info.address().to_string().into()),
-                None => GroupRoute::Park,
+            match leader.and_then(|leader| Some((leader.node, topology.node(leader.node)?))) {
+                Some((node, info)) if info.is_known() => GroupRoute::Moved(info.address().to_string().into(), node),
+                Some(_) | None => GroupRoute::Park,
             }
         };
         let groups: Vec<(GroupId, GroupRoute)> =
@@ -81,8 +81,16 @@ impl RouteTable {
         let (group, route) = &self.groups[index];
         match route {
             GroupRoute::Local => Route::Local(*group),
-            GroupRoute::Moved(address) => Route::Moved(address),
+            GroupRoute::Moved(address, _) => Route::Moved(address),
             GroupRoute::Park => Route::Park(*group),
+        }
+    }
+
+    /// The other node that leads the group; `None` unless its route is `Moved`.
+    pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        match self.groups[self.groups.binary_search_by_key(&group, |(group, _)| *group).ok()?].1 {
+            GroupRoute::Moved(_, node) => Some(node),
+            GroupRoute::Local | GroupRoute::Park => None,
         }
     }
 

@@ -18,6 +18,8 @@ pub(super) const NET_INPUT_BYTES: &str = "kvorum_net_input_bytes_total";
 pub(super) const NET_OUTPUT_BYTES: &str = "kvorum_net_output_bytes_total";
 pub(super) const LIMIT_REACHED: &str = "kvorum_limit_reached_total";
 pub(super) const UNKNOWN_OUTCOMES: &str = "kvorum_unknown_outcomes_total";
+pub(super) const FORWARDED_REQUESTS: &str = "kvorum_forwarded_requests_total";
+pub(super) const REMOTE_SESSIONS: &str = "kvorum_remote_sessions";
 pub(super) const MEMORY_RESIDENT_BYTES: &str = "kvorum_memory_resident_bytes";
 pub(super) const MEMORY_KEYSPACE_BYTES: &str = "kvorum_memory_keyspace_bytes";
 pub(super) const MEMORY_MAX_BYTES: &str = "kvorum_memory_max_bytes";
@@ -79,6 +81,8 @@ static METRICS: &[(&str, Described, &str)] = &[
     (NET_INPUT_BYTES, Counter, "Bytes received from clients."),
     (NET_OUTPUT_BYTES, Counter, "Bytes sent to clients."),
     (LIMIT_REACHED, Counter, "Times that a named limit was reached, by limit."),
+    (FORWARDED_REQUESTS, Counter, "Commands, transactions and scripts that this node forwarded to a leader."),
+    (REMOTE_SESSIONS, Gauge, "Clients of other nodes whose forwarded requests this node has served."),
     (UNKNOWN_OUTCOMES, Counter, "Writes whose outcome could not be told; their connections were closed."),
     (MEMORY_RESIDENT_BYTES, Gauge, "Resident memory of the process."),
     (MEMORY_KEYSPACE_BYTES, Gauge, "Memory of the data of all replicas on this node: INFO's used_memory."),

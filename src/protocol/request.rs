@@ -58,7 +58,13 @@ impl Requests {
         self.ends[index].1 as usize
     }
 
-    fn finish(&mut self, end: usize) {
+    /// Adds a word to the request that is being built, for requests that arrive in another form than RESP.
+    pub fn push_word(&mut self, range: ArgRange) {
+        self.ranges.push(range);
+    }
+
+    /// Ends the request that is being built. `end` is the byte just past it.
+    pub fn finish(&mut self, end: usize) {
         self.ends.push((self.ranges.len() as u32, end as u32));
     }
 }

@@ -69,8 +69,8 @@ pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, c
 #[cfg(test)]
 pub use state_machine::{Witnessed, set_probe};
 pub use transport::{
-    ASK_BYTES_MAX, AskReply, CallError, GroupNetwork, PUBLISHED_BYTES_MAX, PeerNetwork, PeerState, RaftPort, Receiver,
-    Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire,
+    ASK_BYTES_MAX, AskReply, CHANNEL_BYTES_MAX, CallError, Channel, ChannelSender, GroupNetwork, PUBLISHED_BYTES_MAX,
+    PeerNetwork, PeerState, RaftPort, Receiver, Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire,
 };
 #[cfg(test)]
 pub use transport::{Copied, Listener, Stream, WrittenFrames};

@@ -5,10 +5,11 @@
 //! | folder | what it holds |
 //! |---|---|
 //! | `net` | accepting clients, reading and writing their sockets |
+//! | `remote` | serving the requests that other nodes forward |
 //! | `pipeline` | routing and answering the requests of one socket read |
 //! | `evaluate` | running transactions and scripts |
 //! | `commands` | the commands that a node answers itself |
-//! | `forward` | asking a group's leader, which may be another node |
+//! | `forward` | sending requests to the node that leads their group |
 //! | `per_group` | one group's part of a command over several groups |
 //! | `client` | one client's session, replies and pushes |
 //! | `pubsub` | publishing across the cluster, and the routing of shard channels |
@@ -23,6 +24,7 @@ mod net;
 mod per_group;
 mod pipeline;
 mod pubsub;
+mod remote;
 mod state;
 mod stats;
 
@@ -32,6 +34,7 @@ pub use commands::REDIS_VERSION;
 pub use net::SimulatedConnection;
 pub use net::{Listener, serve_again};
 pub use pubsub::{end_moved_subscriptions, relay_messages};
+pub use remote::serve_peers;
 pub use state::{Client, ClientFilter, ClientNames, Clients, Meeting, Shared, Signal};
 pub use state::{Push, Source};
 pub use stats::Stats;

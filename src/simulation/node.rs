@@ -301,6 +301,11 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
     tasks.spawn(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
     let shared = Arc::new(Shared::new(replication, config, None, parameters));
     shared.observe_groups();
+    tasks.spawn(crate::server::serve_peers(
+        shared.clone(),
+        vec![tokio::runtime::Handle::current()],
+        std::future::pending(),
+    ));
     *slot.lock() = Some(shared);
     let mut running = JoinSet::new();
     running.spawn(coordinator.run(stopped));

@@ -61,7 +61,19 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "server",
-        &["stats", "state", "pubsub", "client", "per_group", "forward", "commands", "evaluate", "pipeline", "net"],
+        &[
+            "stats",
+            "state",
+            "pubsub",
+            "client",
+            "per_group",
+            "forward",
+            "commands",
+            "evaluate",
+            "pipeline",
+            "remote",
+            "net",
+        ],
     ),
 ];
 /// Layers 0 to 2 know neither tasks nor sockets nor files; these crates would bring them in.

@@ -11,7 +11,7 @@ pub enum PubsubCommand {
 }
 
 /// The two kinds of channels have separate names and subscribers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ChannelKind {
     /// Its messages go to all nodes.
     Plain,

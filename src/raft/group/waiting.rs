@@ -61,8 +61,8 @@ impl Waiting<'_> {
     }
 
     /// The request as it is to be tried elsewhere.
-    pub fn into_request(self) -> BlockingRequest {
-        self.group.state.waiters.remove(self.id).expect("only its owner removes a waiter")
+    pub fn request(&self) -> BlockingRequest {
+        self.group.state.waiters.request(self.id).expect("only its owner removes a waiter")
     }
 }
 

@@ -134,15 +134,18 @@ impl Waiters {
         waiter.leave_if_idle();
     }
 
-    /// Forgets the waiter, and returns its request as it would be tried next.
-    pub fn remove(&self, id: WaiterId) -> Option<BlockingRequest> {
+    /// The waiter's request as it would be tried next.
+    pub fn request(&self, id: WaiterId) -> Option<BlockingRequest> {
+        self.registry.lock().waiters.get(&id).map(|waiter| waiter.request.clone())
+    }
+
+    pub fn remove(&self, id: WaiterId) {
         let mut registry = self.registry.lock();
-        let waiter = registry.waiters.remove(&id)?;
+        let Some(waiter) = registry.waiters.remove(&id) else { return };
         for key in waiter.wait.iter().flat_map(|wait| &wait.keys) {
             registry.leave_queues(key, id);
         }
         self.publish(&mut registry);
-        Some(waiter.request)
     }
 
     pub fn awaited_keys(&self) -> AwaitedKeys {

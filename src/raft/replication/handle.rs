@@ -33,7 +33,7 @@ use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::replication::stalls::GroupProgress;
 use crate::raft::state_machine::{Held, Observer, ObserverCell};
-use crate::raft::transport::{PeerState, Records, Transport};
+use crate::raft::transport::{Channel, PeerState, Records, Transport};
 use crate::slot::{KeySlot, Slot};
 
 /// A node without a connection for so long is shown as failed: a fifth of Redis's cluster-node-timeout, and longer than a restart's
@@ -173,6 +173,21 @@ impl Replication {
         self.transport.published().await
     }
 
+    /// See [`Transport::open_channel`].
+    pub fn open_channel(&self, node: NodeId) -> Option<Channel> {
+        self.transport.open_channel(node)
+    }
+
+    /// See [`Transport::accept_channel`].
+    pub async fn accept_channel(&self) -> Channel {
+        self.transport.accept_channel().await
+    }
+
+    /// See [`Transport::retire_channels`].
+    pub async fn retire_channels(&self) {
+        self.transport.retire_channels().await;
+    }
+
     pub fn hints(&self) -> Arc<Hints> {
         self.hints.load_full()
     }
@@ -224,6 +239,16 @@ impl Replication {
             cluster::Route::Park(_) => Route::Park,
             cluster::Route::Down => Route::Down,
         }
+    }
+
+    /// The other node that leads the key slot's group, if one is known.
+    pub fn leader_of(&self, key_slot: KeySlot) -> Option<NodeId> {
+        let routes = self.routes.load();
+        routes.leader_of(routes.group_of(key_slot)?)
+    }
+
+    pub fn leader_of_group(&self, group: GroupId) -> Option<NodeId> {
+        self.routes.load().leader_of(group)
     }
 
     /// This node's replicas of data groups.

@@ -87,7 +87,7 @@ impl WrittenFrames {
                 self.cut.remove(&group);
                 return None;
             }
-            Kind::Reply | Kind::Hint | Kind::Ping | Kind::Pong | Kind::Messages => return None,
+            Kind::Reply | Kind::Hint | Kind::Ping | Kind::Pong | Kind::Messages | Kind::Channel => return None,
         };
         // Ids are counted from 1.
         frame[REQUEST_AT..REQUEST_AT + 8].copy_from_slice(&u64::MAX.to_le_bytes());

@@ -13,8 +13,9 @@ use openraft::{EntryPayload, Raft};
 use parking_lot::{Mutex, RwLock};
 use siphasher::sip::SipHasher13;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
+use super::channels::Channel;
 use super::errors::{CallError, LinkError};
 use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind};
 use super::handshake::{BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION, protocol_of};
@@ -42,6 +43,8 @@ use crate::raft::types::{Entry, TypeConfig};
 pub const ASK_BYTES_MAX: usize = FRAGMENT_BYTES_MAX - 64;
 /// Connections that have not yet said who they are.
 const HANDSHAKES_MAX: usize = 64;
+/// Channels that peers have opened and that the server layer has not taken yet.
+const OPENED_CHANNELS_MAX: usize = 1 << 16;
 const SHUTDOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
@@ -120,6 +123,7 @@ pub struct Shared {
     pub(super) refusals: Mutex<Throttle>,
     pub(super) messages: MessageInbox,
     pub(super) messages_dropped: metrics::Counter,
+    pub(super) opened_channels: (mpsc::Sender<Channel>, tokio::sync::Mutex<mpsc::Receiver<Channel>>),
     stop: watch::Sender<bool>,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
 }
@@ -139,6 +143,7 @@ impl Transport {
             election_timeout: u32::try_from(config.election_timeout.as_millis()).unwrap_or(u32::MAX),
             password_digest: 0,
         };
+        let (opened_channels, accepted_channels) = mpsc::channel(OPENED_CHANNELS_MAX);
         let shared = Arc::new(Shared {
             hello,
             level: config.level,
@@ -157,6 +162,7 @@ impl Transport {
             refusals: Mutex::default(),
             messages: MessageInbox::default(),
             messages_dropped: PubsubMetrics::default().messages_dropped,
+            opened_channels: (opened_channels, accepted_channels.into()),
             stop: watch::Sender::new(false),
             peers: RwLock::default(),
         });
@@ -305,6 +311,23 @@ impl Transport {
     /// The next messages that peers have published. For one task. Cancel-safe.
     pub async fn published(&self) -> Records {
         self.shared.messages.next().await
+    }
+
+    /// `None` without a connection to `node`, or if that node is stopping or runs release 0.1.
+    pub fn open_channel(&self, node: NodeId) -> Option<Channel> {
+        self.shared.link(node).filter(|link| link.protocol > PROTOCOL_OLDEST).and_then(Channel::open)
+    }
+
+    /// The next channel that a peer has opened. For one task. Cancel-safe.
+    pub async fn accept_channel(&self) -> Channel {
+        self.shared.opened_channels.1.lock().await.recv().await.expect("the sender is in `self`")
+    }
+
+    /// Returns when every connected peer has confirmed `Link::retire_channels`, or has gone.
+    pub async fn retire_channels(&self) {
+        let links: Vec<_> = self.shared.peers.read().values().filter_map(|peer| peer.link.load_full()).collect();
+        let current = links.iter().filter(|link| link.protocol > PROTOCOL_OLDEST);
+        futures_util::future::join_all(current.map(|link| link.retire_channels())).await;
     }
 
     /// A request to another node's layer above, answered by its `Receiver::ask`.

@@ -67,6 +67,8 @@ pub enum Kind {
     Pong = 13,
     /// Since protocol 7.
     Messages = 14,
+    /// Since protocol 7.
+    Channel = 15,
 }
 
 impl Kind {
@@ -86,6 +88,7 @@ impl Kind {
             12 => Self::Ping,
             13 => Self::Pong,
             14 => Self::Messages,
+            15 => Self::Channel,
             _ => return None,
         })
     }
@@ -103,7 +106,7 @@ impl Kind {
             | Self::Ask
             | Self::Ping
             | Self::Pong => Lane::Control,
-            Self::Messages => Lane::Messages,
+            Self::Messages | Self::Channel => Lane::Messages,
         }
     }
 }

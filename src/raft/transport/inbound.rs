@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::AsyncRead;
 
 use super::appends::AppendStream;
+use super::channel_frames::ChannelFrame;
 use super::codec::{self, SnapshotBegin, SnapshotChunk, SnapshotEnd};
 use super::endpoint::Shared;
 use super::errors::{LinkError, Refusal};
@@ -135,6 +136,12 @@ impl<'a> Inbound<'a> {
             Kind::Pong => {}
             Kind::Hint => self.shared.receiver.hint(self.peer.node, body),
             Kind::Ask => return self.ask(header.request, body),
+            Kind::Channel => {
+                if let Some(channel) = self.link.receive_on_channel(ChannelFrame::decode(header.request, body)?)? {
+                    // If too many wait already, the channel is dropped, which closes it.
+                    let _ = self.shared.opened_channels.0.try_send(channel);
+                }
+            }
             Kind::Messages => {
                 if let Some(records) = self.messages.read(&body)? {
                     self.shared.messages_dropped.increment(self.shared.messages.offer(records) as u64);
@@ -200,7 +207,7 @@ impl<'a> Inbound<'a> {
                 self.snapshot_step(header, end.transfer, Step::End(request, end));
                 self.transfers.remove(&(header.group, header.target));
             }
-            Kind::Reply | Kind::Hint | Kind::Ask | Kind::Ping | Kind::Pong | Kind::Messages => {
+            Kind::Reply | Kind::Hint | Kind::Ask | Kind::Ping | Kind::Pong | Kind::Messages | Kind::Channel => {
                 unreachable!("dispatch passes on frames for replicas only")
             }
         }

@@ -1,13 +1,14 @@
-//! Hot path. What waits to be written to one peer: three lanes, bounded, and the next write put together from them.
+//! Hot path. What waits to be written to one peer: four lanes, bounded, and the next write put together from them.
 //!
 //! Control frames go first at every write. Bulk is written in pieces of at most `FRAGMENT_BYTES_MAX`, one group after the
-//! other, so that neither a heartbeat nor another group's entries wait behind a 512 MB value. Published messages go last
-//! (`messages.rs`).
+//! other, so that neither a heartbeat nor another group's entries wait behind a 512 MB value. Forwarded requests
+//! (`channel_frames.rs`) and published messages (`messages.rs`) go last.
 
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
+use super::channel_frames::ChannelQueue;
 use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind, Lane};
 use super::messages::MessageQueue;
 use crate::cluster::GroupId;
@@ -79,6 +80,7 @@ pub struct Lanes {
     bulk: VecDeque<(GroupId, VecDeque<Waiting>)>,
     bulk_bytes: usize,
     bulk_frames: usize,
+    pub channels: ChannelQueue,
     pub messages: MessageQueue,
 }
 
@@ -116,7 +118,7 @@ impl Lanes {
     }
 
     pub fn bytes(&self) -> usize {
-        self.control_bytes + self.bulk_bytes + self.messages.bytes()
+        self.control_bytes + self.bulk_bytes + self.channels.bytes() + self.messages.bytes()
     }
 
     pub fn frames(&self) -> usize {
@@ -155,6 +157,12 @@ impl Lanes {
                 break;
             }
         }
+        self.channels.take(|frame| {
+            Header::of_node(Kind::Channel, frame.channel.number).encode_whole(1 + frame.bytes.len(), &mut out.copied);
+            out.copied.extend_from_slice(&[frame.tag()]);
+            out.put(frame.bytes);
+            frames += 1;
+        });
         if let bytes @ 1.. = self.messages.frame_bytes() {
             Header::of_node(Kind::Messages, 0).encode_whole(bytes, &mut out.copied);
             self.messages.take_frame(|piece| out.put(piece));

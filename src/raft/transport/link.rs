@@ -17,6 +17,8 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::channel_frames::ChannelFrame;
+use super::channels::Channels;
 use super::codec::{AppendResult, decode_append_answer, decode_reply};
 use super::errors::{CallError, LinkError, Refusal};
 use super::frame::{Header, Kind};
@@ -53,6 +55,8 @@ struct State {
 pub struct Link {
     /// The protocol version that the handshake settled on.
     pub protocol: u16,
+    /// Locked before `state` where both are needed.
+    pub(super) channels: Channels,
     state: Mutex<State>,
     /// Something to write.
     wake: Notify,
@@ -69,6 +73,7 @@ impl Link {
     pub fn new(stats: Arc<PeerStats>, protocol: u16) -> Self {
         Self {
             protocol,
+            channels: Channels::default(),
             state: Mutex::default(),
             wake: Notify::new(),
             closing: Notify::new(),
@@ -176,6 +181,18 @@ impl Link {
         is_queued
     }
 
+    /// False if the link has ended.
+    pub fn send_on_channel(&self, frame: ChannelFrame) -> bool {
+        let mut state = self.state.lock();
+        if state.is_closed {
+            return false;
+        }
+        state.lanes.channels.push(frame);
+        drop(state);
+        self.wake.notify_one();
+        true
+    }
+
     /// Hands a reply frame to the request that waits for it; nobody waiting is fine, it may have timed out.
     pub fn complete(&self, request: u64, body: Bytes) -> Result<(), LinkError> {
         let pending = self.state.lock().pending.remove(&request);
@@ -209,6 +226,7 @@ impl Link {
         let pending = std::mem::take(&mut state.pending);
         drop(state);
         drop(pending);
+        self.channels.close();
         self.closing.notify_one();
     }
 

@@ -13,12 +13,15 @@
 //! | `registry` | the replicas that take part |
 //! | `appends` | appends on the receiving side, pipelined |
 //! | `messages` | published messages: their records and queues |
+//! | `channels`, `channel_frames` | streams of messages for forwarded requests |
 //! | `throttle` | which messages about strangers are logged |
 //! | `send_snapshot`, `receive_snapshot` | a snapshot as a file, chunk by chunk |
 //!
 //! Nothing here decides anything: a frame that cannot be delivered is refused, and Raft sends again.
 
 mod appends;
+mod channel_frames;
+mod channels;
 mod codec;
 #[cfg(test)]
 mod copies;
@@ -43,6 +46,7 @@ mod tasks;
 mod throttle;
 mod wire;
 
+pub use channels::{CHANNEL_BYTES_MAX, Channel, ChannelSender};
 #[cfg(test)]
 pub use copies::{Copied, WrittenFrames};
 pub use endpoint::{ASK_BYTES_MAX, PeerState, Transport, TransportConfig};

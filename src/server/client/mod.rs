@@ -18,4 +18,4 @@ pub use reply_locations::{Assembled, Place, Rest, assemble, bytes_of};
 pub use session::{Flow, ReplyMode, Session};
 pub use stream::{Accepted, ReadHalf, Stream};
 pub use tracking::{Cueing, SessionTracking};
-pub use transaction::{Queued, TRANSACTION_BYTES_MAX, Transaction, Watched};
+pub use transaction::{Queued, RemoteWatch, TRANSACTION_BYTES_MAX, Transaction, Watched};

@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tokio::sync::broadcast;
 
-use crate::cluster::{Address, GroupId};
+use crate::cluster::{Address, GroupId, NodeId};
 use crate::protocol::Protocol;
+use crate::raft::Channel;
 use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
 use crate::server::state::{Client, ClientNames, Shared};
@@ -43,6 +44,8 @@ pub struct Session {
     pub database: u8,
     /// Groups that this connection has written to, for WAIT, and the entry that answered it last in each.
     pub written: Vec<(GroupId, Option<u64>)>,
+    /// The channels to the nodes that this connection's requests were forwarded to; see `server/forward/`.
+    pub channels: Vec<(NodeId, Channel)>,
     /// From MULTI until EXEC or DISCARD.
     pub transaction: Option<Transaction>,
     pub watched: Option<Box<Watched>>,
@@ -64,6 +67,7 @@ impl Session {
             protocol: Protocol::Resp2,
             database: 0,
             written: Vec::new(),
+            channels: Vec::new(),
             transaction: None,
             watched: None,
             notifications: None,

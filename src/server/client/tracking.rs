@@ -9,7 +9,7 @@ use crate::server::client::session::Session;
 use crate::server::state::{Shared, TrackingMode};
 
 /// The session's copy of what the tracker knows of it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub struct SessionTracking {
     pub mode: TrackingMode,
     pub skips_own_writes: bool,

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::command::{Row, TransactionError, WireError};
+use crate::command::{NodeCommand, Row, Run, TransactionError, WireError};
 use crate::protocol::{Args, OwnedArgs};
-use crate::raft::Watch;
+use crate::raft::{ChannelSender, Watch};
 use crate::server::state::Client;
 use crate::slot::KeySlot;
 
@@ -39,7 +39,12 @@ pub struct Transaction {
 
 #[derive(Debug, Default)]
 pub struct Watched {
+    /// Those on this node.
     pub watches: Vec<Watch>,
+    /// Those that other nodes hold, in remote sessions.
+    remote: Vec<RemoteWatch>,
+    /// The number of WATCH commands behind both.
+    count: usize,
     /// The key slot of the first key, and whether others differ from it.
     pub key_slot: Option<KeySlot>,
     pub has_several_slots: bool,
@@ -47,7 +52,31 @@ pub struct Watched {
     bytes: usize,
 }
 
+/// The watches that one remote session holds. Dropping it ends them.
+#[derive(Debug)]
+pub struct RemoteWatch {
+    channel: ChannelSender,
+    /// The message that ends them.
+    unwatch: Bytes,
+}
+
+impl RemoteWatch {
+    pub fn new(channel: ChannelSender, unwatch: Bytes) -> Self {
+        Self { channel, unwatch }
+    }
+}
+
+impl Drop for RemoteWatch {
+    fn drop(&mut self) {
+        self.channel.send(std::mem::take(&mut self.unwatch));
+    }
+}
+
 impl Queued {
+    pub fn is_script(&self) -> bool {
+        matches!(self.row.run, Run::Node(NodeCommand::Eval(_)))
+    }
+
     pub fn new(row: &'static Row, args: &Args<'_>) -> Self {
         Self { row, args: OwnedArgs::copy(args) }
     }
@@ -112,13 +141,46 @@ impl Watched {
         Ok(new)
     }
 
-    pub fn add(&mut self, watch: Watch, keys: Vec<Bytes>, database: u8) {
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Whether all watches are on this node.
+    pub fn is_local(&self) -> bool {
+        self.remote.is_empty()
+    }
+
+    /// Whether all watches are in the remote session at the other end of `channel`.
+    pub fn is_kept_by(&self, channel: &ChannelSender) -> bool {
+        self.watches.is_empty() && self.remote.iter().all(|remote| remote.channel == *channel)
+    }
+
+    pub fn add(&mut self, watch: Watch, keys: &[Bytes], database: u8) {
         self.watches.push(watch);
+        self.add_keys(keys, database);
+    }
+
+    /// `remote` is called for the first watch in that remote session.
+    pub fn add_remote(
+        &mut self,
+        channel: &ChannelSender,
+        remote: impl FnOnce() -> RemoteWatch,
+        keys: &[Bytes],
+        database: u8,
+    ) {
+        if !self.remote.iter().any(|known| known.channel == *channel) {
+            self.remote.push(remote());
+        }
+        self.add_keys(keys, database);
+    }
+
+    fn add_keys(&mut self, keys: &[Bytes], database: u8) {
+        self.count += 1;
         for key in keys {
-            let key_slot = KeySlot::of_key(&key);
+            let key_slot = KeySlot::of_key(key);
             self.has_several_slots |= *self.key_slot.get_or_insert(key_slot) != key_slot;
             self.bytes += OVERHEAD_BYTES + key.len();
-            self.keys.insert((database, key));
+            self.keys.insert((database, key.clone()));
         }
     }
 }

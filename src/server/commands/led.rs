@@ -24,7 +24,7 @@ pub async fn route_in_time(key_slot: KeySlot, shared: &Shared) -> Result<Option<
     let give_up = Instant::now() + shared.config.park_time_max();
     match wait_for_route(key_slot, 0, shared, give_up).await {
         Routed::Local(group) => Ok(Some(group)),
-        Routed::Elsewhere(_) => Ok(None),
+        Routed::Forward(_) | Routed::Elsewhere(_) => Ok(None),
         Routed::Down => Err(WireError::ClusterDown),
     }
 }

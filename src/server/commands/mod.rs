@@ -39,3 +39,4 @@ pub use node_questions::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX};
 pub use pubsub::refusal_to_listener;
 pub use run::{run, run_alone, run_at_top_level, runs_in_place};
 pub use scan::{keys_at, scan_at};
+pub use watch::watch_here;

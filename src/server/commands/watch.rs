@@ -2,14 +2,19 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::cluster::NodeId;
 use crate::command::{WireError, table};
-use crate::protocol::Args;
-use crate::server::client::Session;
+use crate::protocol::{Args, OwnedArgs};
+use crate::raft::Group;
+use crate::server::client::{RemoteWatch, Session};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::read_leading;
+use crate::server::forward::{Call, CallWriter, Exchange, Response, Subject};
 use crate::server::state::{Routed, Shared, target_of, wait_for_route};
+use crate::slot::KeySlot;
 
 /// Until a group that has lost its leader is asked again.
 const NO_LEADER_PAUSE: Duration = Duration::from_millis(20);
@@ -27,22 +32,44 @@ pub fn unwatch(context: &mut CommandContext<'_>) {
     context.reply.ok();
 }
 
+/// Watches the keys on this node's replica. False if it does not lead any more.
+pub async fn watch_here(group: &Group, keys: &[Bytes], session: &mut Session) -> bool {
+    let database = session.database;
+    let Ok(watch) = read_leading(group, |group| group.watch(keys, database)).await else { return false };
+    session.watched.get_or_insert_default().add(watch, keys, database);
+    true
+}
+
+async fn watch_at(node: NodeId, keys: &[Bytes], shared: &Shared, session: &mut Session) -> bool {
+    let Some(exchange) = Exchange::begin(node, false, shared, session) else { return false };
+    let (sender, words) = (exchange.sender().clone(), OwnedArgs::from_words(keys));
+    let Some(exchange) = exchange.send(Call::Watch, CallWriter::of([words.args()].into_iter()), session) else {
+        return false;
+    };
+    let subject = Subject::KeySlot(KeySlot::of_key(&keys[0]));
+    let (_, Response::Replied { .. }) = exchange.complete([subject].into_iter(), shared, session).await else {
+        return false;
+    };
+    let remote = || RemoteWatch::new(sender.clone(), Call::Unwatch.alone());
+    session.watched.get_or_insert_default().add_remote(&sender, remote, keys, session.database);
+    true
+}
+
 async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Result<(), WireError> {
     let key_slot = target_of(table::resolve(args)?, args, shared)?.key_slot;
-    let (database, watched) = (session.database, session.watched.get_or_insert_default());
-    let keys = watched.new_keys(args.iter().skip(1), database)?;
+    let keys = session.watched.get_or_insert_default().new_keys(args.iter().skip(1), session.database)?;
     if keys.is_empty() {
         return Ok(());
     }
     let give_up = Instant::now() + shared.config.park_time_max();
     while Instant::now() < give_up {
-        let group = match wait_for_route(key_slot, args.span(), shared, give_up).await {
-            Routed::Local(group) => group,
+        let is_watched = match wait_for_route(key_slot, args.span(), shared, give_up).await {
+            Routed::Local(group) => watch_here(&group, &keys, session).await,
+            Routed::Forward(node) => watch_at(node, &keys, shared, session).await,
             Routed::Elsewhere(error) => return Err(error),
             Routed::Down => break,
         };
-        if let Ok(watch) = read_leading(&group, |group| group.watch(&keys, database)).await {
-            watched.add(watch, keys, database);
+        if is_watched {
             return Ok(());
         }
         tokio::time::sleep(NO_LEADER_PAUSE).await;

@@ -2,13 +2,18 @@
 //!
 //! `request` has what a connection hands over and what it gets back. `run` runs one request and its commands, `script`
 //! is the host of a Lua script, `whole_keyspace` answers the commands that concern all keys, and `messages` PUBLISH.
+//! `tally` counts the commands that have run, and `forwarded` carries requests and answers between nodes.
 //! `server/pipeline/transaction.rs` is the connection's side.
 
+mod forwarded;
 mod messages;
 mod request;
 mod run;
 mod script;
+mod tally;
 mod whole_keyspace;
 
+pub use forwarded::{WatchLost, decode_answers, decode_requests, encode_answers, encode_requests};
 pub use request::{Answer, Caller, Piece, Request, Work};
 pub use run::{answer_all, answer_without_keys};
+pub use tally::Tally;

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
-use crate::command::{ChannelKind, NodeCommand, Row, Run};
+use crate::command::{ChannelKind, Flag, NodeCommand, Row, Run};
 use crate::keyspace::Marking;
 use crate::protocol::Protocol;
 use crate::server::client::{Cueing, Queued, Watched};
+use crate::server::evaluate::tally::Tally;
 use crate::server::state::{Client, Shared};
 use crate::slot::KeySlot;
 
@@ -40,16 +42,17 @@ pub struct Caller {
 }
 
 /// § An answer from an evaluation is true, and may be acted on, only once its entry has been committed.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Answer {
     pub pieces: Vec<Piece>,
     /// Those that the connection has to publish; see `messages.rs`.
     pub messages: Vec<Message>,
+    pub tally: Tally,
     pub took: Duration,
 }
 
 /// What the connection does with an answer, in order.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub enum Piece {
     /// Sends this part of the reply.
     Reply(BytesMut),
@@ -57,11 +60,23 @@ pub enum Piece {
     Command(usize),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Message {
     pub kind: ChannelKind,
     pub channel: Bytes,
     pub body: Bytes,
+}
+
+impl Answer {
+    /// Whether the commands that it leaves to the connection are such commands of `request`.
+    pub fn fits(&self, request: &Request) -> bool {
+        self.pieces.iter().all(|piece| match piece {
+            Piece::Reply(_) => true,
+            Piece::Command(index) => {
+                request.commands().get(*index).is_some_and(|command| matches!(command.row.run, Run::Node(_)))
+            }
+        })
+    }
 }
 
 impl Request {
@@ -74,9 +89,18 @@ impl Request {
 
     pub fn watched(&self) -> Option<&Watched> {
         match &self.work {
-            Work::Transaction { watched, .. } => watched.as_deref().filter(|watched| !watched.watches.is_empty()),
+            Work::Transaction { watched, .. } => watched.as_deref().filter(|watched| watched.count() > 0),
             Work::Script(_) => None,
         }
+    }
+
+    /// False if running it twice does no harm.
+    pub fn may_write(&self) -> bool {
+        self.commands().iter().any(|Queued { row, .. }| match row.run {
+            Run::Read(_) => false,
+            Run::Node(NodeCommand::Eval(_)) => !row.has(Flag::Readonly),
+            Run::Node(_) | Run::Write { .. } | Run::Logged { .. } | Run::Container => true,
+        })
     }
 
     /// Whether it may change the connection or the node in a way that later requests have to see.

@@ -2,8 +2,6 @@
 //!
 //! § A request is evaluated whole or not at all. Whatever interrupts it discards its writes and its messages.
 
-use std::time::Duration;
-
 use crate::clock::Boottime;
 use crate::command::{ChannelKind, NodeCommand, Row, Run, Target, TransactionError, WireError, database_argument};
 use crate::keyspace::NotOwned;
@@ -12,6 +10,7 @@ use crate::raft::{Evaluation, Group};
 use crate::script::{Origin, Stop};
 use crate::server::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
 use crate::server::evaluate::request::{Answer, Caller, Message, Piece, Request, Work};
+use crate::server::evaluate::tally::Tally;
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::server::state::{Source, refusal_at, target_of};
 use crate::slot::KeySlot;
@@ -30,6 +29,7 @@ pub struct Running<'a, 'e> {
     pub cueing: Option<Cueing>,
     pub pieces: Vec<Piece>,
     pub messages: Vec<Message>,
+    pub tally: Tally,
 }
 
 /// Where a request with keys runs.
@@ -98,13 +98,14 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         cueing: caller.cueing,
         pieces: Vec::new(),
         messages: Vec::new(),
+        tally: Tally::default(),
     };
     let result = match &request.work {
         Work::Transaction { commands, .. } => running.transaction(commands, request.watched(), &mut reply),
         Work::Script(call) => running.script(call.row, &call.args.args(), &mut reply),
     };
     let messages = if result.is_ok() { running.hand_over_messages() } else { Vec::new() };
-    let Running { place, mut pieces, .. } = running;
+    let Running { place, mut pieces, tally, .. } = running;
     if let Some(Place { evaluation, .. }) = place {
         if result.is_ok() { evaluation.keep() } else { evaluation.discard() }
     }
@@ -119,7 +120,7 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         }
     }
     pieces.push(Piece::Reply(reply.take()));
-    Ok(Answer { pieces, messages, took: Boottime::now().saturating_since(began) })
+    Ok(Answer { pieces, messages, tally, took: Boottime::now().saturating_since(began) })
 }
 
 impl Running<'_, '_> {
@@ -157,8 +158,7 @@ impl Running<'_, '_> {
             if sent_bytes + reply.total_len() > REPLY_BYTES_MAX {
                 return Err(Interruption::Refused(TransactionError::AbortedBy(WireError::ReplyTooLarge.into()).into()));
             }
-            // Its time counts for EXEC.
-            self.caller.shared.stats.count_reply(row, &reply.buffer()[mark..], Duration::ZERO);
+            self.tally.count_reply(row, &reply.buffer()[mark..]);
         }
         Ok(())
     }
@@ -207,7 +207,8 @@ impl Running<'_, '_> {
                 return Ok(false);
             }
         }
-        Ok(true)
+        // § Keys that were watched at another leader may have changed unseen.
+        Ok(watched.is_local())
     }
 
     /// A command that the connection runs after the commit may matter to the commands behind it already.

@@ -78,7 +78,7 @@ impl Running<'_, '_> {
         let result = shared.scripts.run(&program, &keys, &arguments, Limits { memory_bytes }, &mut host, reply);
         // An error that the script passes on is counted once, as its reply.
         if let Some(error) = host.last_error.take().filter(|error| !reply.buffer()[mark..].starts_with(error)) {
-            shared.stats.count_error(&error);
+            host.running.tally.count_error(&error);
         }
         let interruption = host.interruption.take();
         drop(host);
@@ -153,12 +153,11 @@ impl Host for ScriptHost<'_, '_, '_> {
             }
             Err(NotRun::Interrupted(interruption)) => return Err(self.interrupt(interruption)),
         };
-        let stats = &self.running.caller.shared.stats;
-        row.into_iter().for_each(|row| stats.count(row, verdict, Duration::ZERO));
+        row.into_iter().for_each(|row| self.running.tally.count(row, verdict));
         if reply.is_error_since(mark)
             && let Some(earlier) = self.last_error.replace(reply.buffer()[mark..].trim_ascii_end().to_vec())
         {
-            stats.count_error(&earlier);
+            self.running.tally.count_error(&earlier);
         }
         let written_bytes = self.running.growth_bytes().saturating_sub(self.growth_before);
         if written_bytes + self.message_bytes > self.bytes_max { Err(Stop::MemoryLimit) } else { self.poll() }

@@ -8,26 +8,39 @@ use crate::cluster::GroupId;
 use crate::protocol::Args;
 use crate::raft::Route;
 use crate::server::client::Session;
+use crate::server::forward::exchange::{Exchange, Subject};
+use crate::server::forward::messages::{Call, CallWriter, Response};
 pub use crate::server::per_group::AtLeader;
 use crate::server::per_group::answer_for_group;
 use crate::server::state::Shared;
 
-/// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader until `give_up`. Only
-/// groups that this node leads are reached.
+/// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader until `give_up`.
 pub async fn ask_leader(
     shared: &Arc<Shared>,
     session: &mut Session,
     group: GroupId,
     args: &Args<'_>,
-    _is_write: bool,
+    is_write: bool,
     give_up: Instant,
 ) -> AtLeader {
     let mut changes = shared.replication.changes();
     loop {
         match shared.replication.route_group(group) {
             Route::Local(group) => return answer_for_group(shared, session, &group, args).await,
-            Route::Moved(..) | Route::Down => return AtLeader::NotDone,
-            Route::Park => (),
+            Route::Moved(_) if let Some(node) = shared.replication.leader_of_group(group) => {
+                let (call, words) = (Call::Group(group), CallWriter::of([*args].into_iter()));
+                let exchange = Exchange::begin(node, is_write, shared, session);
+                let Some(exchange) = exchange.and_then(|exchange| exchange.send(call, words, session)) else {
+                    return AtLeader::NotDone;
+                };
+                return match exchange.complete([Subject::Group(group)].into_iter(), shared, session).await {
+                    (reply, Response::Replied { .. }) => AtLeader::Done(reply.into()),
+                    (_, Response::NotDone) => AtLeader::NotDone,
+                    (_, _) => AtLeader::Unknown,
+                };
+            }
+            Route::Down => return AtLeader::NotDone,
+            Route::Moved(_) | Route::Park => (),
         }
         if !matches!(tokio::time::timeout_at(give_up, changes.changed()).await, Ok(Ok(()))) {
             return AtLeader::NotDone;

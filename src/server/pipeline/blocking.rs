@@ -1,7 +1,7 @@
 //! Blocking commands: BLPOP and its kin, and XREAD and XREADGROUP with BLOCK.
 //!
-//! Such a command stands alone between two request batches. It waits among its group's waiters
-//! (`raft/proposal/waiters.rs`), and is routed again when the leadership or the slot moves.
+//! Such a command stands alone between two request batches. It waits among its group's waiters (`waiter.rs`), and is
+//! routed again when the leadership or the slot moves. Its timeout is kept here, on the client's node.
 
 use std::io;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use bytes::BytesMut;
 use tokio::time::Instant;
 
 use crate::command::{Target, WireError};
-use crate::protocol::{Args, OwnedArgs, Replies, Reply};
-use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
+use crate::protocol::{Args, OwnedArgs, Reply};
+use crate::raft::BlockingRequest;
 use crate::server::client::{Output, Session};
-use crate::server::pipeline::completion::compute;
-use crate::server::state::{Routed, Shared, Signal, Unblocked, refusal_at, wait_for_route};
+use crate::server::pipeline::waiter::{Ending, Visit, Waiter};
+use crate::server::state::{Routed, Shared, Signal, Unblocked, wait_for_route};
 
 /// How often a waiter checks that its group still has a quorum.
-const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause before a command is routed again, unless the routes change earlier.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
@@ -40,55 +40,50 @@ enum Interruption {
     Closed,
 }
 
-/// What one group has made of the command.
-enum Visit {
-    Answered(BytesMut),
-    Failed(WireError),
-    Again,
-    /// § The connection is closed without a reply: the client has gone, or the outcome is unknown.
-    Close,
-}
-
 impl BlockingCommand<'_, '_> {
     /// Returns the reply, or `None` if the connection must be closed. Earlier replies are sent meanwhile.
     pub async fn run(&mut self, target: Target, args: &Args<'_>) -> io::Result<Option<BytesMut>> {
-        let (database, protocol) = (self.session.database, self.session.protocol);
+        let (shared, database, protocol) = (self.shared, self.session.database, self.session.protocol);
         let mut request = BlockingRequest { target, args: OwnedArgs::copy(args), database, protocol };
         // Set by the first attempt that finds nothing. The inner `None` means no limit.
         let mut deadline: Option<Option<Instant>> = None;
-        let mut give_up = Instant::now() + self.shared.config.park_time_max();
+        let mut give_up = Instant::now() + shared.config.park_time_max();
         let error = loop {
-            let mut changes = self.shared.replication.changes();
-            let group = match wait_for_route(target.key_slot, args.span(), self.shared, give_up).await {
-                Routed::Local(group) if Instant::now() < give_up => group,
-                Routed::Local(_) | Routed::Down => break WireError::ClusterDown,
-                Routed::Elsewhere(error) => break error,
+            let mut changes = shared.replication.changes();
+            let routed = wait_for_route(target.key_slot, args.span(), shared, give_up).await;
+            let begun = match &routed {
+                Routed::Elsewhere(error) => break error.clone(),
+                Routed::Local(group) if Instant::now() < give_up => {
+                    Waiter::begin_here(group, &mut request, shared, self.session).await
+                }
+                Routed::Forward(node) if Instant::now() < give_up => {
+                    Waiter::begin_at(*node, &mut request, shared, self.session).await
+                }
+                Routed::Local(_) | Routed::Forward(_) | Routed::Down => break WireError::ClusterDown,
             };
-            if let Some(error) = refusal_at(&group, target, args, self.shared) {
-                break error;
-            }
-            let leadership = group.leadership();
-            let mut waiting = match group.begin_waiting(request).await {
-                Ok(waiting) => waiting,
-                Err(error) => break error,
-            };
-            let visit = match waiting.timeout_ms {
-                None => self.finish(&group, waiting.outcome().await, None).await,
-                Some(timeout_ms) => {
-                    let limit =
-                        || Instant::now().checked_add(Duration::from_millis(timeout_ms)).filter(|_| timeout_ms > 0);
-                    let deadline = *deadline.get_or_insert_with(limit);
-                    let is_home = |shared: &Shared| is_still_home(&group, leadership, target, shared);
-                    let (outcome, interruption) = self.wait(&mut waiting, deadline, is_home).await?;
-                    give_up = Instant::now() + self.shared.config.park_time_max();
-                    self.finish(&group, outcome, interruption).await
+            let (visit, interruption) = match begun {
+                Err(visit) => (visit, None),
+                Ok(mut waiter) => {
+                    let timeout = Some(Duration::from_millis(waiter.timeout_ms)).filter(|timeout| !timeout.is_zero());
+                    let deadline = *deadline.get_or_insert_with(|| Instant::now().checked_add(timeout?));
+                    let (ending, interruption) = self.wait(&mut waiter, deadline).await?;
+                    give_up = Instant::now() + shared.config.park_time_max();
+                    (waiter.finish(ending, shared, self.session).await, interruption)
                 }
             };
-            match visit {
-                Visit::Answered(reply) => return Ok(Some(reply)),
-                Visit::Failed(error) => break error,
-                Visit::Close => return Ok(None),
-                Visit::Again => request = waiting.into_request(),
+            match (visit, interruption) {
+                (Visit::Answered(reply), _) | (Visit::FoundNothing(reply), Some(Interruption::TimedOut)) => {
+                    return Ok(Some(reply));
+                }
+                (Visit::Unknown, _) => {
+                    shared.stats.node.unknown_outcomes.increment(1);
+                    return Ok(None);
+                }
+                // From here on nothing was taken.
+                (_, Some(Interruption::Closed)) => return Ok(None),
+                (_, Some(Interruption::Refused)) => break WireError::Unblocked,
+                (_, Some(Interruption::TimedOut)) => deadline = Some(Some(Instant::now())),
+                (_, Some(Interruption::Rerouted) | None) => (),
             }
             let _ = tokio::time::timeout(RETRY_PAUSE, changes.changed()).await;
         };
@@ -100,10 +95,9 @@ impl BlockingCommand<'_, '_> {
     /// The client counts as blocked meanwhile.
     async fn wait(
         &mut self,
-        waiting: &mut Waiting<'_>,
+        waiter: &mut Waiter<'_>,
         deadline: Option<Instant>,
-        is_home: impl Fn(&Shared) -> bool,
-    ) -> io::Result<(ChunkOutcome, Option<Interruption>)> {
+    ) -> io::Result<(Ending, Option<Interruption>)> {
         let client = self.session.client.clone();
         let (blocked, mut changes) = (client.block(), self.shared.replication.changes());
         let interruption = loop {
@@ -113,63 +107,19 @@ impl BlockingCommand<'_, '_> {
                 Some(Unblocked::TimedOut) => break Interruption::TimedOut,
                 Some(Unblocked::Refused) => break Interruption::Refused,
                 None if deadline.is_some_and(|deadline| Instant::now() >= deadline) => break Interruption::TimedOut,
-                None if !is_home(self.shared) => break Interruption::Rerouted,
+                None if !waiter.is_home(self.shared) => break Interruption::Rerouted,
                 None => (),
             }
             let check = Instant::now() + QUORUM_CHECK_INTERVAL;
             tokio::select! {
                 biased;
-                outcome = waiting.outcome() => return Ok((outcome, None)),
+                ending = waiter.ending(self.shared) => return Ok((ending, None)),
                 () = self.output.send_until_closed(&client) => break Interruption::Closed,
                 () = client.interrupted() => (),
                 Ok(()) = changes.changed() => (),
                 () = tokio::time::sleep_until(deadline.map_or(check, |deadline| deadline.min(check))) => (),
             }
         };
-        Ok((waiting.withdraw().await, Some(interruption)))
+        Ok((waiter.withdraw(self.shared).await, Some(interruption)))
     }
-
-    async fn finish(&mut self, group: &Group, outcome: ChunkOutcome, interruption: Option<Interruption>) -> Visit {
-        match (outcome, interruption) {
-            (ChunkOutcome::Replied { jobs, .. }, _) if !jobs.is_empty() => {
-                let mut reply = Reply::new(self.session.protocol);
-                let computed = compute(&self.shared.computing, move || {
-                    jobs.into_iter().for_each(|job| job.job.run(&mut reply));
-                    reply.take()
-                });
-                computed.await.map_or(Visit::Close, Visit::Answered)
-            }
-            (ChunkOutcome::Replied { entry, replies, .. }, _) if !replies.is_empty() => {
-                self.session.note_answer(group.id(), entry);
-                Visit::Answered(whole(&replies))
-            }
-            (ChunkOutcome::Unknown, _) => {
-                self.shared.stats.node.unknown_outcomes.increment(1);
-                Visit::Close
-            }
-            // From here on nothing was taken.
-            (_, Some(Interruption::Closed)) => Visit::Close,
-            (_, Some(Interruption::Refused)) => Visit::Failed(WireError::Unblocked),
-            (ChunkOutcome::FoundNothing { timeout_reply }, Some(Interruption::TimedOut)) => {
-                Visit::Answered(timeout_reply)
-            }
-            (ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Replied { .. } | ChunkOutcome::Reroute, _) => {
-                Visit::Again
-            }
-        }
-    }
-}
-
-/// Whether the group in which the waiter was registered still serves its keys, under the same leadership.
-fn is_still_home(group: &Arc<Group>, leadership: Option<(u64, u64)>, target: Target, shared: &Shared) -> bool {
-    matches!(shared.replication.route(target.key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group))
-        && group.leadership() == leadership
-        && shared.replication.is_led(group.id())
-        && (!target.is_joint || shared.has_single_group())
-}
-
-fn whole(replies: &Replies) -> BytesMut {
-    let mut bytes = BytesMut::new();
-    replies.append_to(&mut bytes, 0..replies.bytes().len());
-    bytes
 }

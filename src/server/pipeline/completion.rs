@@ -40,7 +40,7 @@ impl Patience {
 }
 
 impl Stretch {
-    /// Afterwards every step has its reply, or an unknown outcome.
+    /// Afterwards every step has its reply, or an unknown outcome. Steps at the end may have been removed, undone.
     pub async fn settle(&mut self, pass: &mut Pass<'_>, patience: &mut Patience) {
         let mut backoff = BACKOFF_MIN;
         let mut of_reads = patience.of_reads();
@@ -51,18 +51,30 @@ impl Stretch {
             } else {
                 patience.until = patience.until.or(of_reads.until);
             }
+            let forwarded = if self.has_forwarded { self.forward(pass) } else { Vec::new() };
             self.submit(pass.session).await;
             self.finish_jobs(pass).await;
+            if !forwarded.is_empty() && self.await_forwarded(forwarded, pass).await {
+                // A leader may answer a part of a call, which is progress and no reason to wait.
+                (*patience, backoff) = (Patience::default(), Duration::ZERO);
+            }
             let mut again: Vec<usize> = Vec::new();
             again.extend((0..self.steps.len()).filter(|step| self.steps[*step].place == Place::Pending));
-            if again.is_empty() {
+            if again.first().is_none_or(|first| self.has_forwarded && self.cut_at(*first)) {
                 return;
             }
             self.route_again(&again, pass, patience, backoff).await;
             again.retain(|step| self.steps[*step].place == Place::Pending);
             self.execute_all(&again, pass);
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
         }
+    }
+
+    /// Makes one attempt for the steps of local groups. Those that have not happened stay pending.
+    pub(super) async fn settle_once(&mut self, pass: &mut Pass<'_>) {
+        self.dispel_doubts(pass, &mut Patience::default()).await;
+        self.submit(pass.session).await;
+        self.finish_jobs(pass).await;
     }
 
     /// § One ReadIndex per doubtful group, *before* its chunk is submitted: reads that stand before the turn's own writes must
@@ -167,7 +179,7 @@ impl Stretch {
         }
     }
 
-    fn place_replies(&mut self, replies: Replies, ends: &[u32], items: &[usize]) {
+    pub(super) fn place_replies(&mut self, replies: Replies, ends: &[u32], items: &[usize]) {
         let buffer = self.buffers.len() as u32;
         let mut start = 0;
         for (step, end) in items.iter().zip(ends.iter().copied()) {
@@ -183,10 +195,11 @@ impl Stretch {
     /// Gives each of these steps a new route, waiting where there is none yet. A step that now belongs elsewhere is answered.
     async fn route_again(&mut self, again: &[usize], pass: &mut Pass<'_>, patience: &mut Patience, backoff: Duration) {
         let give_up = patience.until(pass.shared);
-        let mut changes = pass.shared.replication.changes();
-        let pause = give_up.min(Instant::now() + backoff);
-        // Either a change of leadership or the back-off: the route may be the same and yet work now.
-        let _ = tokio::time::timeout_at(pause, changes.changed()).await;
+        if !backoff.is_zero() {
+            let (pause, mut changes) = (give_up.min(Instant::now() + backoff), pass.shared.replication.changes());
+            // Either a change of leadership or the back-off: the route may be the same and yet work now.
+            let _ = tokio::time::timeout_at(pause, changes.changed()).await;
+        }
         self.close_loads();
         // § All by the same routes; see `Turn::collect`.
         loop {
@@ -201,19 +214,21 @@ impl Stretch {
     async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, give_up: Instant) {
         for step in again.iter().filter(|step| self.steps[**step].place == Place::Pending).copied().collect::<Vec<_>>()
         {
-            let Task::Keyed { target, .. } = self.steps[step].task else { continue };
+            let Some(target) = self.steps[step].task.target() else { continue };
             let routed = wait_for_route(target.key_slot, pass.bytes.len(), pass.shared, give_up).await;
             let args = pass.requests.get(self.steps[step].request, pass.bytes);
             let error = match routed {
                 Routed::Local(group) if let Some(error) = refusal_at(&group, target, &args, pass.shared) => error,
                 Routed::Local(group) if Instant::now() < give_up => {
-                    let routed_to = self.load_of(group, pass.shared, pass.session);
-                    if let Task::Keyed { load, .. } = &mut self.steps[step].task {
-                        *load = routed_to;
-                    }
+                    self.steps[step].task =
+                        Task::Keyed { target, load: self.load_of(group, pass.shared, pass.session) };
                     continue;
                 }
-                Routed::Local(_) | Routed::Down => WireError::ClusterDown,
+                Routed::Forward(node) if Instant::now() < give_up => {
+                    (self.steps[step].task, self.has_forwarded) = (Task::Forwarded { target, node }, true);
+                    continue;
+                }
+                Routed::Local(_) | Routed::Forward(_) | Routed::Down => WireError::ClusterDown,
                 Routed::Elsewhere(error) => error,
             };
             let start = pass.reply.len();

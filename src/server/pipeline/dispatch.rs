@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use crate::cluster::NodeId;
 use crate::command::{self, Category, Flag, NodeCommand, Row, Run, Target, TransactionCommand, WireError};
 use crate::protocol::Args;
 use crate::raft::{Group, Route};
@@ -42,6 +43,11 @@ pub enum Dispatch {
         command: NodeCommand,
     },
     Keyed(Keyed),
+    /// Sent to the node that leads its keys.
+    Forwarded {
+        target: Target,
+        node: NodeId,
+    },
     /// A command that may wait for its keys; it stands alone.
     Blocking(Target),
     /// The group has no leader that is known: waits.
@@ -121,6 +127,7 @@ fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Sess
         Dispatch::InPlace { .. }
             | Dispatch::Alone { .. }
             | Dispatch::Keyed(_)
+            | Dispatch::Forwarded { .. }
             | Dispatch::Blocking(_)
             | Dispatch::Transactional(_)
     );
@@ -151,7 +158,7 @@ fn is_held_back(row: &Row, paused: Paused) -> bool {
     }
 }
 
-fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispatch {
+pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispatch {
     let refused = |error| Dispatch::Refused { row: Some(row), error };
     if argument_bytes(args) > command::op::ARGUMENT_BYTES_MAX {
         return refused(WireError::CommandTooLarge);
@@ -160,16 +167,24 @@ fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispat
         Ok(target) => target,
         Err(error) => return refused(error),
     };
-    match shared.replication.route(target.key_slot) {
+    let dispatch = match shared.replication.route(target.key_slot) {
         Route::Local(group) => match refusal_at(&group, target, args, shared) {
-            Some(error) => refused(error),
-            None if !may_block(row, args) => Dispatch::Keyed(Keyed { target, group }),
-            None if argument_bytes(args) > BLOCKING_BYTES_MAX => refused(WireError::BlockingCommandTooLarge),
-            None => Dispatch::Blocking(target),
+            Some(error) => return refused(error),
+            None => Dispatch::Keyed(Keyed { target, group }),
         },
-        Route::Moved(address) => refused(moved(target.key_slot, &address)),
-        Route::Park => Dispatch::Park(target.key_slot),
-        Route::Down => refused(WireError::ClusterDown),
+        Route::Moved(address) if shared.config.cluster_enabled => return refused(moved(target.key_slot, &address)),
+        Route::Moved(_) if let Some(node) = shared.replication.leader_of(target.key_slot) => {
+            Dispatch::Forwarded { target, node }
+        }
+        Route::Moved(_) | Route::Park => return Dispatch::Park(target.key_slot),
+        Route::Down => return refused(WireError::ClusterDown),
+    };
+    if !may_block(row, args) {
+        dispatch
+    } else if argument_bytes(args) > BLOCKING_BYTES_MAX {
+        refused(WireError::BlockingCommandTooLarge)
+    } else {
+        Dispatch::Blocking(target)
     }
 }
 

@@ -2,14 +2,23 @@
 //!
 //! `request_pipeline` walks the requests, and `dispatch` checks and routes each of them. `request_batch` runs the
 //! reads and plans the writes between two barriers (commands that wait for everything before them). `completion`
-//! waits for commits, ReadIndex and leaders. `blocking` and `transaction` serve the commands of these kinds.
+//! waits for commits, ReadIndex and leaders. `blocking` and `waiter` serve blocking commands, `transaction` and `proposal`
+//! transactions and scripts. `forwarding` sends a batch's commands to other leaders, where `remote_batch` runs them.
 
 mod blocking;
 mod completion;
 mod dispatch;
+mod forwarding;
+mod proposal;
+mod remote_batch;
 mod request_batch;
 mod request_pipeline;
 mod transaction;
+mod waiter;
 
-pub use request_batch::Stretch;
+pub use blocking::QUORUM_CHECK_INTERVAL;
+pub use proposal::{Outcome, answer_with, propose};
+pub use remote_batch::BatchReplies;
+pub use request_batch::{Pass, Stretch};
 pub use request_pipeline::Turn;
+pub use waiter::{Visit, Waiter};

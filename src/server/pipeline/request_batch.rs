@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::clock::Boottime;
+use crate::cluster::NodeId;
 use crate::command::op::OpWriter;
 use crate::command::{self, NodeCommand, ReadOutcome, Row, Run, Target, WireError};
 use crate::config::ReadMode;
@@ -42,6 +44,10 @@ pub enum Task {
     Keyed {
         target: Target,
         load: usize,
+    },
+    Forwarded {
+        target: Target,
+        node: NodeId,
     },
 }
 
@@ -98,6 +104,8 @@ pub struct Stretch {
     pub buffers: Vec<Replies>,
     /// The steps' places, side by side for `assemble`; kept for its memory.
     pub places: Vec<Place>,
+    /// Some step is, or was, for another node.
+    pub has_forwarded: bool,
     /// Loads before this one are history: their steps were answered or have moved on to a later load.
     first_open_load: usize,
 }
@@ -139,7 +147,7 @@ impl Stretch {
         self.loads.clear();
         self.jobs.clear();
         self.buffers.clear();
-        self.first_open_load = 0;
+        (self.first_open_load, self.has_forwarded) = (0, false);
         if self.steps.capacity() > 128 {
             self.steps = Vec::new();
             self.places = Vec::new();
@@ -147,6 +155,7 @@ impl Stretch {
     }
 
     pub fn push(&mut self, request: usize, task: Task) {
+        self.has_forwarded |= matches!(task, Task::Forwarded { .. });
         self.steps.push(Step { request, task, place: Place::Pending });
     }
 
@@ -215,6 +224,10 @@ impl Stretch {
                     // It may have been CONFIG SET or CLIENT NO-TOUCH.
                     marking = self::marking(pass.shared, pass.session);
                 }
+                Task::Forwarded { .. } => {
+                    chunk_bytes += pass.requests.get(step.request, pass.bytes).span();
+                    continue;
+                }
                 Task::Keyed { target, load } => {
                     let (load_index, load) = (*load, &mut self.loads[*load]);
                     let args = pass.requests.get(step.request, pass.bytes);
@@ -257,6 +270,22 @@ impl Stretch {
         }
     }
 
+    /// Tells the session which groups it has written to.
+    pub fn note_writes(&self, session: &mut Session) {
+        self.loads.iter().filter(|load| load.wrote).for_each(|load| session.note_write(load.group.id()));
+    }
+
+    /// Counts all steps for the slot of one of them, which is drawn by the clock: many clients begin each pipeline with
+    /// the same key.
+    pub fn note_slot_requests(&self, now: Boottime, shared: &Shared) {
+        let steps = &self.steps;
+        let drawn = (now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % steps.len().max(1);
+        let local = steps[drawn..].iter().chain(&steps[..drawn]).filter(|step| matches!(step.task, Task::Keyed { .. }));
+        if let Some(target) = local.filter_map(|step| step.task.target()).next() {
+            shared.replication.slot_requests().note(target.key_slot.slot(), steps.len());
+        }
+    }
+
     /// § Forgets what the pass did for this group, so that after a ReadIndex all of it is done again in order. Planning has
     /// no effects, so nothing else has to be undone.
     fn doubt(&mut self, doubtful: usize) {
@@ -267,6 +296,32 @@ impl Stretch {
         let steps = &mut self.steps;
         self.jobs.retain(|job| !is_of_load(&steps[job.step], doubtful));
         steps.iter_mut().filter(|step| is_of_load(step, doubtful)).for_each(|step| step.place = Place::Pending);
+    }
+}
+
+impl Task {
+    pub fn target(&self) -> Option<Target> {
+        match self {
+            Self::Keyed { target, .. } | Self::Forwarded { target, .. } => Some(*target),
+            Self::Refused { .. } | Self::InPlace { .. } => None,
+        }
+    }
+
+    /// The command that runs; `None` if the request is refused.
+    pub fn row(&self) -> Option<&'static Row> {
+        match self {
+            Self::Refused { .. } => None,
+            Self::InPlace { row, .. }
+            | Self::Keyed { target: Target { row, .. }, .. }
+            | Self::Forwarded { target: Target { row, .. }, .. } => Some(row),
+        }
+    }
+}
+
+impl Step {
+    /// Whether running it twice does no harm.
+    pub fn changes_nothing(&self) -> bool {
+        self.task.row().is_none_or(|row| matches!(row.run, Run::Read(_)))
     }
 }
 
@@ -294,7 +349,7 @@ impl Load {
 pub fn is_of_load(step: &Step, index: usize) -> bool {
     match &step.task {
         Task::Keyed { load, .. } => *load == index,
-        Task::Refused { .. } | Task::InPlace { .. } => false,
+        Task::Refused { .. } | Task::InPlace { .. } | Task::Forwarded { .. } => false,
     }
 }
 

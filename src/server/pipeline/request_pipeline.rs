@@ -149,6 +149,8 @@ impl Turn<'_, '_> {
                 Dispatch::InPlace { command: NodeCommand::Publish(_), .. } if !self.stretch.loads.is_empty() => {
                     Stop::Bound
                 }
+                // A command that has run would keep the batch from being cut; see `Stretch::cut_at`.
+                Dispatch::InPlace { .. } if self.stretch.has_forwarded => Stop::Bound,
                 Dispatch::InPlace { row, command } => {
                     self.stretch.push(request, Task::InPlace { row, command });
                     if matches!(command, NodeCommand::Publish(_))
@@ -165,6 +167,10 @@ impl Turn<'_, '_> {
                     if is_costly {
                         return (Stop::Yield, request + 1 - from);
                     }
+                    continue;
+                }
+                Dispatch::Forwarded { target, node } => {
+                    self.stretch.push(request, Task::Forwarded { target, node });
                     continue;
                 }
                 Dispatch::Alone { row, command } => Stop::Alone { row, command },
@@ -198,10 +204,11 @@ impl Turn<'_, '_> {
         self.stretch.steps.truncate(answered);
         if self.stretch.steps.iter().any(|step| !matches!(step.place, Place::Own { .. })) {
             self.stretch.settle(&mut pass, patience).await;
-            let written = self.stretch.loads.iter().filter(|load| load.wrote);
-            written.for_each(|load| self.session.note_write(load.group.id()));
+            self.stretch.note_writes(self.session);
             self.note_commit(began);
         }
+        // Settling may have left the last steps for the next batch.
+        let answered = self.stretch.steps.len();
         self.account(began, worked);
         let Stretch { steps, places, buffers, .. } = &mut *self.stretch;
         places.clear();
@@ -248,15 +255,7 @@ impl Turn<'_, '_> {
     fn account(&self, began: Boottime, worked: Duration) {
         let stats = &self.shared.stats;
         let steps = &self.stretch.steps;
-        // Any of them: many clients begin each pipeline with the same key.
-        let drawn = (began.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % steps.len().max(1);
-        let slot = steps[drawn..].iter().chain(&steps[..drawn]).find_map(|step| match step.task {
-            Task::Keyed { target, .. } => Some(target.key_slot.slot()),
-            _ => None,
-        });
-        if let Some(slot) = slot {
-            self.shared.replication.slot_requests().note(slot, steps.len());
-        }
+        self.stretch.note_slot_requests(began, self.shared);
         let each = worked / u32::try_from(steps.len()).unwrap_or(u32::MAX).max(1);
         let mut last_command = u32::MAX;
         for step in steps {
@@ -272,10 +271,7 @@ impl Turn<'_, '_> {
         }
         self.session.client.mark_active(began, last_command);
         let each_usec = i64::try_from(each.as_micros()).unwrap_or(i64::MAX);
-        let ran = steps.iter().filter_map(|step| match step.task {
-            Task::Refused { .. } => None,
-            Task::InPlace { row, .. } | Task::Keyed { target: Target { row, .. }, .. } => Some((step.request, row)),
-        });
+        let ran = steps.iter().filter_map(|step| Some((step.request, step.task.row()?)));
         if self.shared.monitors.is_in_use() {
             ran.clone().for_each(|(request, _)| self.show_to_monitors(request));
         }
@@ -335,7 +331,6 @@ impl Turn<'_, '_> {
     async fn run_blocking(&mut self, request: usize, target: Target) -> io::Result<Flow> {
         let args = self.requests.get(request, self.bytes);
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
-        self.shared.replication.slot_requests().note(target.key_slot.slot(), 1);
         self.show_to_monitors(request);
         let tracked = self.session.begin_blocking_read(target.row, &args, self.shared);
         let mut command = BlockingCommand { shared: self.shared, session: self.session, output: self.output };
@@ -400,7 +395,7 @@ impl Turn<'_, '_> {
         let give_up = patience.until(self.shared);
         match wait_for_route(key_slot, self.bytes.len(), self.shared, give_up).await {
             // The walk goes on with this request and finds the route itself.
-            Routed::Local(_) | Routed::Elsewhere(_) => Parked::Routed,
+            Routed::Local(_) | Routed::Forward(_) | Routed::Elsewhere(_) => Parked::Routed,
             Routed::Down => {
                 let mark = self.output.reply.len();
                 WireError::ClusterDown.reply(&mut self.output.reply);
@@ -428,7 +423,7 @@ fn verdict(step: &Step, failed: bool) -> Option<(&'static Row, Verdict)> {
     let ran = if failed { Verdict::Failed } else { Verdict::Done };
     match &step.task {
         Task::Refused { row, .. } => row.map(|row| (row, Verdict::Rejected)),
-        Task::InPlace { row, .. } | Task::Keyed { target: Target { row, .. }, .. } => Some((row, ran)),
+        Task::InPlace { .. } | Task::Keyed { .. } | Task::Forwarded { .. } => Some((step.task.row()?, ran)),
     }
 }
 /// As the client reads. One that reads nothing must not hold up a stop for as long as it likes.

@@ -9,19 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::clock::Boottime;
 use crate::command::{self, Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
 use crate::protocol::{Args, OwnedArgs, Reply};
-use crate::raft::{CHUNK_BYTES_MAX, ChunkOutcome, Group, Route};
+use crate::raft::{CHUNK_BYTES_MAX, Route};
 use crate::server::client::{Flow, Queued, ReplyMode, Transaction};
 use crate::server::commands::{self, CommandContext};
-use crate::server::evaluate::{Answer, Caller, Piece, Request, Work, answer_all, answer_without_keys};
+use crate::server::evaluate::{Answer, Piece, Request, Work, answer_without_keys};
 use crate::server::pipeline::completion::compute;
 use crate::server::pipeline::dispatch::{Dispatch, dispatch};
-use crate::server::pipeline::request_batch::{STEP_COUNT_MAX, marking};
+use crate::server::pipeline::proposal::{Outcome, answer_with, caller, forward, propose};
+use crate::server::pipeline::request_batch::STEP_COUNT_MAX;
 use crate::server::pipeline::request_pipeline::Turn;
 use crate::server::state::{Routed, moved, refusal_at, target_of, wait_for_route};
 use crate::slot::KeySlot;
@@ -38,15 +38,6 @@ struct Waiting {
     request: Arc<Request>,
     /// A script without keys gets one at its first command with keys.
     key_slot: Option<KeySlot>,
-}
-
-/// What has become of the first waiting requests.
-enum Outcome {
-    Answered(Vec<Answer>),
-    Failed(WireError),
-    Again,
-    /// § The connection is closed without a reply.
-    Unknown,
 }
 
 impl Turn<'_, '_> {
@@ -158,10 +149,12 @@ impl Turn<'_, '_> {
         match target_of(row, args, self.shared) {
             Ok(target) => match self.shared.replication.route(target.key_slot) {
                 Route::Local(group) => refusal_at(&group, target, args, self.shared).map_or(Ok(()), Err)?,
-                Route::Moved(address) => return Err(moved(target.key_slot, &address)),
+                Route::Moved(address) if self.shared.config.cluster_enabled => {
+                    return Err(moved(target.key_slot, &address));
+                }
                 Route::Down => return Err(WireError::ClusterDown),
-                // EXEC waits for a leader.
-                Route::Park => (),
+                // EXEC waits for a leader, or is forwarded.
+                Route::Moved(_) | Route::Park => (),
             },
             Err(WireError::CrossSlot) => return Err(WireError::CrossSlot),
             // It has no keys, or it will answer with its own error.
@@ -188,7 +181,7 @@ impl Turn<'_, '_> {
             let mut changes = self.shared.replication.changes();
             let answers = match self.evaluate(&mut waiting, &mut give_up).await {
                 Outcome::Answered(answers) => answers,
-                Outcome::Failed(error) => vec![self.answer_with(|reply| error.reply(reply))],
+                Outcome::Failed(error) => vec![answer_with(self.session, |reply| error.reply(reply))],
                 Outcome::Again => {
                     let _ = tokio::time::timeout(RETRY_PAUSE, changes.changed()).await;
                     continue;
@@ -216,9 +209,10 @@ impl Turn<'_, '_> {
 
     /// Routes the first request, and has it evaluated together with those behind it that go to the same group.
     async fn evaluate(&mut self, waiting: &mut VecDeque<Waiting>, give_up: &mut Option<Instant>) -> Outcome {
-        let (caller, first) = (self.caller(), &mut waiting[0]);
+        let first = &mut waiting[0];
         let request = first.request.clone();
         let Some(key_slot) = first.key_slot else {
+            let caller = caller(self.shared, self.session);
             let answered = compute(&self.shared.scripting, move || answer_without_keys(&request, &caller));
             return match answered.await {
                 Ok(Ok(answer)) => Outcome::Answered(vec![answer]),
@@ -230,61 +224,32 @@ impl Turn<'_, '_> {
             };
         };
         let until = *give_up.get_or_insert_with(|| Instant::now() + self.shared.config.park_time_max());
-        let group = match wait_for_route(key_slot, request.bytes, self.shared, until).await {
-            Routed::Local(group) if Instant::now() < until => group,
-            Routed::Local(_) | Routed::Down => return Outcome::Failed(WireError::ClusterDown),
+        let routed = wait_for_route(key_slot, request.bytes, self.shared, until).await;
+        let requests = waiting.iter().map_while(|waiting| Some((waiting.request.clone(), waiting.key_slot?)));
+        let requests = requests.collect::<Vec<_>>().into_iter();
+        let outcome = match routed {
+            Routed::Local(group) if Instant::now() < until => {
+                propose(&group, requests, self.shared, self.session).await
+            }
+            Routed::Forward(node) if Instant::now() < until => forward(node, requests, self.shared, self.session).await,
+            Routed::Local(_) | Routed::Forward(_) | Routed::Down => return Outcome::Failed(WireError::ClusterDown),
             // The watched keys may have changed at their new leader. The client tries again, and is redirected then.
             Routed::Elsewhere(_) if request.watched().is_some() => {
-                return Outcome::Answered(vec![self.answer_with(Reply::null_array)]);
+                return Outcome::Answered(vec![answer_with(self.session, Reply::null_array)]);
             }
             Routed::Elsewhere(error) => return Outcome::Failed(error),
         };
-        let goes_along = |other: &Waiting| {
-            let is_here = |key_slot: &KeySlot| matches!(self.shared.replication.route(*key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, &group));
-            Some((other.request.clone(), other.key_slot.filter(is_here)?))
-        };
-        let requests = [(request, key_slot)].into_iter().chain(waiting.iter().skip(1).map_while(goes_along)).collect();
-        let outcome = self.propose(&group, requests, caller).await;
         if matches!(outcome, Outcome::Answered(_)) {
             *give_up = None;
         }
         outcome
     }
 
-    async fn propose(&mut self, group: &Arc<Group>, requests: Vec<(Arc<Request>, KeySlot)>, caller: Caller) -> Outcome {
-        self.shared.replication.slot_requests().note(requests[0].1.slot(), requests.len());
-        let bytes = requests.iter().map(|(request, _)| request.bytes).sum();
-        // Weak, because a chunk that waits in the group's queue must not keep the group alive.
-        let ((sender, mut answers), weak_group) = (oneshot::channel(), Arc::downgrade(group));
-        let chunk = group.new_chunk(caller.protocol).evaluated_by(bytes, move |evaluation| {
-            let Some(group) = weak_group.upgrade() else { return };
-            let requests = requests.iter().map(|(request, key_slot)| (&**request, *key_slot));
-            let _ = sender.send(answer_all(requests, &caller, &group, evaluation));
-        });
-        let mut chunk = match chunk {
-            Ok(chunk) => chunk,
-            Err(error) => {
-                let deadline = Instant::now() + self.shared.config.park_time_max();
-                self.shared.replication.wait_for_level_rise(deadline).await;
-                let has_risen = group.new_chunk(self.session.protocol).evaluated_by(0, |_| ()).is_ok();
-                return if has_risen { Outcome::Again } else { Outcome::Failed(error) };
-            }
-        };
-        chunk.follows = self.session.answered_by(group.id());
-        match group.submit(chunk).await {
-            ChunkOutcome::Replied { entry, .. } => {
-                self.session.note_answer(group.id(), entry);
-                answers.try_recv().ok().filter(|answers| !answers.is_empty()).map_or(Outcome::Again, Outcome::Answered)
-            }
-            ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Outcome::Again,
-            ChunkOutcome::Unknown => Outcome::Unknown,
-        }
-    }
-
     /// Sends an answer that is known to be true, and does what had to wait for that.
     async fn deliver(&mut self, Waiting { before, index, request, .. }: Waiting, answer: Answer) -> Flow {
         self.output.reply.append_raw(&before);
         let mark = self.output.reply.len();
+        answer.tally.add_to(&self.shared.stats);
         answer.messages.iter().for_each(|message| message.publish(self.shared));
         for piece in answer.pieces {
             match piece {
@@ -323,23 +288,6 @@ impl Turn<'_, '_> {
         }
         self.shared.stats.count_reply(row, self.output.reply.buffer().get(mark..).unwrap_or_default(), Duration::ZERO);
         flow
-    }
-
-    fn caller(&self) -> Caller {
-        Caller {
-            shared: self.shared.clone(),
-            client: self.session.client.clone(),
-            protocol: self.session.protocol,
-            database: self.session.database,
-            marking: marking(self.shared, self.session),
-            cueing: self.session.cueing(self.shared),
-        }
-    }
-
-    fn answer_with(&self, write: impl FnOnce(&mut Reply)) -> Answer {
-        let mut reply = Reply::new(self.session.protocol);
-        write(&mut reply);
-        Answer { pieces: vec![Piece::Reply(reply.take())], messages: Vec::new(), took: Duration::ZERO }
     }
 }
 

@@ -425,11 +425,22 @@ impl Clients {
             return None;
         }
         self.accepted.fetch_add(1, Ordering::Relaxed);
-        let now = now_ms();
         // Under the lock of `leave`, so that nobody is forgotten.
         let signal = if self.leaving.load(Ordering::Relaxed) { Signal::Leave } else { Signal::None };
-        let client = Arc::new(Client {
-            id: self.next_id.fetch_add(1, Ordering::Relaxed) + 1,
+        let client = self.new_client(self.next_id.fetch_add(1, Ordering::Relaxed) + 1, (addr, laddr), fd, signal);
+        connected.insert(client.id, client.clone());
+        Some(client)
+    }
+
+    /// Stands for another node's client in a remote session. It is not registered, so nothing reaches it here.
+    pub fn stand_in(&self, id: u64, addr: SocketAddr) -> Arc<Client> {
+        self.new_client(id, (addr, addr), -1, Signal::None)
+    }
+
+    fn new_client(&self, id: u64, (addr, laddr): (SocketAddr, SocketAddr), fd: i32, signal: Signal) -> Arc<Client> {
+        let now = now_ms();
+        Arc::new(Client {
+            id,
             addr,
             laddr,
             socket_path: Default::default(),
@@ -448,9 +459,7 @@ impl Clients {
             wake: Notify::new(),
             interrupt: Notify::new(),
             pushed: Notify::new(),
-        });
-        connected.insert(client.id, client.clone());
-        Some(client)
+        })
     }
 
     pub fn remove(&self, id: u64) {

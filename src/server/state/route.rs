@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use crate::cluster::NodeId;
 use crate::command::WireError;
 use crate::raft::{Group, Route};
 use crate::server::state::shared::Shared;
@@ -14,7 +15,9 @@ use crate::slot::KeySlot;
 #[derive(Debug)]
 pub enum Routed {
     Local(Arc<Group>),
-    /// MOVED.
+    /// Another node leads it, and this node forwards.
+    Forward(NodeId),
+    /// Another node leads it, and this node answers MOVED.
     Elsewhere(WireError),
     /// No leader was found in time, or too much waits already.
     Down,
@@ -28,9 +31,12 @@ pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, gi
     let routed = loop {
         match shared.replication.route(key_slot) {
             Route::Local(group) => break Routed::Local(group),
-            Route::Moved(address) => break Routed::Elsewhere(moved(key_slot, &address)),
+            Route::Moved(address) if shared.config.cluster_enabled => {
+                break Routed::Elsewhere(moved(key_slot, &address));
+            }
+            Route::Moved(_) if let Some(node) = shared.replication.leader_of(key_slot) => break Routed::Forward(node),
             Route::Down => break Routed::Down,
-            Route::Park => (),
+            Route::Moved(_) | Route::Park => (),
         }
         let parked = parked.get_or_insert_with(|| shared.parking.enter(bytes, &shared.stats.node));
         let until = parked.shed_at(shared.config.park_time_max()).map_or(give_up, |shed| shed.min(give_up));

@@ -25,7 +25,7 @@ const EVICTIONS_MAX: usize = 10_000;
 const FREED_IN_PLACE_KEYS_MAX: usize = 10_000;
 
 /// Which keys a client hears of.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum TrackingMode {
     /// Those that it reads.
     Default,

@@ -10,7 +10,7 @@ use crate::command::{self, Row};
 use crate::metrics::{CommandStats, ErrorStats, NodeMetrics};
 
 /// What became of one command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Verdict {
     Done,
     /// It ran and answered an error.

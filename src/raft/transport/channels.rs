@@ -1,0 +1,197 @@
+//! Hot path. Channels: many two-way streams of messages on one link, each reliable and in order for as long as it lasts.
+//!
+//! The server layer opens one for each client whose requests it forwards. A channel ends when either end is dropped, or
+//! with its link. There is no flow control, so the two ends must take turns. `channel_frames.rs` has the format.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+
+use super::channel_frames::{ChannelFrame, ChannelId, Piece};
+use super::errors::LinkError;
+use super::link::Link;
+
+/// The largest message: a reply of a gibibyte, behind as much again.
+pub const CHANNEL_BYTES_MAX: usize = (2 << 30) + (64 << 20);
+/// Channels on one link. One more is closed at once.
+const CHANNEL_COUNT_MAX: usize = 1 << 18;
+/// Messages that may wait for a channel's reader. One more closes the channel.
+const UNREAD_COUNT_MAX: usize = 16;
+
+/// One end of a channel. Dropping it closes the channel.
+#[derive(Debug)]
+pub struct Channel {
+    sender: ChannelSender,
+    inbox: mpsc::Receiver<Bytes>,
+}
+
+/// Sends on a channel without keeping it open.
+#[derive(Clone)]
+pub struct ChannelSender {
+    link: Arc<Link>,
+    id: ChannelId,
+}
+
+/// The channels of one link.
+#[derive(Debug, Default)]
+pub struct Channels(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    inboxes: BTreeMap<ChannelId, Inbox>,
+    opened_count: u64,
+    /// The peer is about to stop, or the link has ended: the channels that this node opens carry nothing more.
+    is_peer_retired: bool,
+    /// Told when the peer has confirmed this node's retirement.
+    retiring: Option<oneshot::Sender<()>>,
+}
+
+#[derive(Debug)]
+struct Inbox {
+    /// `None` once the peer has confirmed that nothing more will come.
+    sender: Option<mpsc::Sender<Bytes>>,
+    /// The start of a message whose end has not come.
+    partial: Vec<u8>,
+}
+
+impl Channel {
+    /// `None` if the peer takes no messages.
+    pub(super) fn open(link: Arc<Link>) -> Option<Self> {
+        let mut state = link.channels.0.lock();
+        if state.is_peer_retired {
+            return None;
+        }
+        state.opened_count += 1;
+        let id = ChannelId { is_opened_here: true, number: state.opened_count };
+        let inbox = state.add(id);
+        link.send_on_channel(ChannelFrame::signal(id, Piece::Open));
+        drop(state);
+        Some(Self { sender: ChannelSender { link, id }, inbox })
+    }
+
+    pub fn sender(&self) -> &ChannelSender {
+        &self.sender
+    }
+
+    /// Whether the peer has closed it, or the link has ended.
+    pub fn is_closed(&self) -> bool {
+        self.inbox.is_closed()
+    }
+
+    /// `None` once no message will come any more. Cancel-safe.
+    pub async fn receive(&mut self) -> Option<Bytes> {
+        self.inbox.recv().await
+    }
+}
+
+impl Drop for Channel {
+    fn drop(&mut self) {
+        let ChannelSender { link, id } = &self.sender;
+        if link.channels.0.lock().inboxes.remove(id).is_some() {
+            link.send_on_channel(ChannelFrame::signal(*id, Piece::Close));
+        }
+    }
+}
+
+impl ChannelSender {
+    /// § False means that the peer will certainly never get the message.
+    pub fn send(&self, message: Bytes) -> bool {
+        assert!(message.len() <= CHANNEL_BYTES_MAX, "the server layer bounds its messages");
+        // Held while the message is queued, so that the confirmation of a retirement cannot overtake it.
+        let state = self.link.channels.0.lock();
+        let is_open = state.inboxes.contains_key(&self.id) && !(self.id.is_opened_here && state.is_peer_retired);
+        is_open && self.link.send_on_channel(ChannelFrame { channel: self.id, piece: Piece::Last, bytes: message })
+    }
+}
+
+impl PartialEq for ChannelSender {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.link, &other.link) && self.id == other.id
+    }
+}
+
+impl std::fmt::Debug for ChannelSender {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.id.fmt(f)
+    }
+}
+
+impl Channels {
+    /// Ends all channels; for a link that has ended.
+    pub fn close(&self) {
+        *self.0.lock() = State { is_peer_retired: true, ..State::default() };
+    }
+}
+
+impl Link {
+    /// Asks the peer to send nothing more on the channels that it opens. § When the receiver ends well, all that the peer
+    /// has sent on them has arrived, and the peer has got all that was sent to it before.
+    pub fn retire_channels(&self) -> oneshot::Receiver<()> {
+        let ((sender, receiver), mut state) = (oneshot::channel(), self.channels.0.lock());
+        state.retiring =
+            self.send_on_channel(ChannelFrame::signal(ChannelId::default(), Piece::Retire)).then_some(sender);
+        receiver
+    }
+
+    /// Takes in a frame. Returns the channel that the peer has opened with it, if any.
+    pub fn receive_on_channel(self: &Arc<Self>, frame: ChannelFrame) -> Result<Option<Channel>, LinkError> {
+        let (id, mut state) = (frame.channel, self.channels.0.lock());
+        let refuse = || self.send_on_channel(ChannelFrame::signal(id, Piece::Close));
+        match frame.piece {
+            Piece::Open if id.is_opened_here || state.inboxes.contains_key(&id) => {
+                return Err(LinkError::Damaged("a channel is opened twice"));
+            }
+            Piece::Open if state.inboxes.len() >= CHANNEL_COUNT_MAX => drop(refuse()),
+            Piece::Open => {
+                return Ok(Some(Channel { inbox: state.add(id), sender: ChannelSender { link: self.clone(), id } }));
+            }
+            Piece::Last | Piece::More => {
+                // This end may have been dropped meanwhile.
+                let Some(inbox) = state.inboxes.get_mut(&id) else { return Ok(None) };
+                if !inbox.take_in(frame) {
+                    state.inboxes.remove(&id);
+                    refuse();
+                }
+            }
+            Piece::Close => drop(state.inboxes.remove(&id)),
+            Piece::Retire => {
+                state.is_peer_retired = true;
+                self.send_on_channel(ChannelFrame::signal(ChannelId::default(), Piece::Retired));
+            }
+            Piece::Retired => {
+                let served = state.inboxes.iter_mut().filter(|(id, _)| !id.is_opened_here);
+                served.for_each(|(_, inbox)| inbox.sender = None);
+                state.retiring.take().map(|retiring| retiring.send(()));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl State {
+    fn add(&mut self, id: ChannelId) -> mpsc::Receiver<Bytes> {
+        let (sender, receiver) = mpsc::channel(UNREAD_COUNT_MAX);
+        self.inboxes.insert(id, Inbox { sender: Some(sender), partial: Vec::new() });
+        receiver
+    }
+}
+
+impl Inbox {
+    /// False if the peer has passed a limit.
+    fn take_in(&mut self, ChannelFrame { piece, mut bytes, .. }: ChannelFrame) -> bool {
+        if piece == Piece::More || !self.partial.is_empty() {
+            if self.partial.len() + bytes.len() > CHANNEL_BYTES_MAX {
+                return false;
+            }
+            self.partial.extend_from_slice(&bytes);
+            if piece == Piece::More {
+                return true;
+            }
+            bytes = std::mem::take(&mut self.partial).into();
+        }
+        self.sender.as_ref().is_some_and(|sender| sender.try_send(bytes).is_ok())
+    }
+}

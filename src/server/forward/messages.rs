@@ -1,0 +1,167 @@
+//! The messages on a channel between an origin and a leader. Hot path.
+//!
+//! ```text
+//! message   data | trailer, encoded by postcard | the trailer's length u32                       little-endian
+//! command   word count u32 | (length u32 | word) for each word
+//! ```
+//! The first message is an [`Opening`]. After it the origin sends calls, whose data is commands and whose trailer is a
+//! [`CallHead`]. The leader sends responses, whose data is replies in RESP and whose trailer is a [`Response`].
+
+use std::net::SocketAddr;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::cluster::GroupId;
+use crate::protocol::{ArgRange, Args, Requests};
+use crate::server::client::SessionTracking;
+
+/// Room for a usual trailer.
+const TRAILER_BYTES: usize = 64;
+
+/// The client that a channel is for.
+#[derive(Debug, Serialize, serde::Deserialize)]
+pub struct Opening {
+    pub id: u64,
+    pub address: SocketAddr,
+}
+
+/// What is asked for, and the settings of the client's session.
+#[derive(Debug, Serialize, serde::Deserialize)]
+pub struct CallHead {
+    pub call: Call,
+    pub database: u8,
+    pub is_resp3: bool,
+    pub no_touch: bool,
+    pub tracking: Option<SessionTracking>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
+pub enum Call {
+    /// Commands with keys, none of which blocks.
+    Batch,
+    /// The commands of transactions and scripts, and how they belong together (`server/evaluate/forwarded.rs`).
+    Evaluate(Bytes),
+    /// One WATCH.
+    Watch,
+    /// One blocking command.
+    Block,
+    /// One request for this group as a whole.
+    Group(GroupId),
+    /// Has no response of its own: it ends the wait of a `Block`, if that is still under way.
+    Withdraw,
+    /// Has no response: the client watches nothing any more.
+    Unwatch,
+}
+
+/// The groups that a session has written to; see `Session::written`.
+pub type Written = Vec<(GroupId, Option<u64>)>;
+
+#[derive(Debug, Serialize, serde::Deserialize)]
+pub enum Response {
+    /// § Nothing of the call has happened, for certain. The origin routes it again.
+    NotDone,
+    /// § The outcome is not known. The origin closes the client's connection.
+    Unknown,
+    /// The data is one reply.
+    Replied { written: Written },
+    /// `ends` has the end of each reply in the data. A command whose reply is empty has not happened.
+    Batch { ends: Vec<u32>, remainder: Remainder, written: Written },
+    /// The data holds the answers to the first requests (`server/evaluate/forwarded.rs`). The others have not run.
+    Evaluated { written: Written },
+    /// A blocking command has found nothing and waits; a second response follows. The data is the command as it is to be
+    /// tried elsewhere.
+    Waiting { timeout_ms: u64 },
+    /// A blocking command has stopped waiting, and has taken nothing. The data is its reply for a timeout.
+    FoundNothing,
+}
+
+/// What has become of a batch's commands behind the last one in `ends`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, serde::Deserialize)]
+pub enum Remainder {
+    NotDone,
+    Unknown,
+}
+
+/// Collects the commands of a message.
+#[derive(Debug, Default)]
+pub struct CallWriter(BytesMut);
+
+impl CallWriter {
+    pub fn of<'a>(commands: impl Iterator<Item = Args<'a>> + Clone) -> Self {
+        let size = |args: Args<'_>| 4 * (1 + args.len()) + args.span();
+        let mut bytes = BytesMut::with_capacity(commands.clone().map(size).sum::<usize>() + TRAILER_BYTES);
+        for args in commands {
+            // Both fit, because a request is below 4 GiB.
+            bytes.put_u32_le(args.len() as u32);
+            for word in args.iter() {
+                bytes.put_u32_le(word.len() as u32);
+                bytes.extend_from_slice(word);
+            }
+        }
+        Self(bytes)
+    }
+
+    pub fn into_data(self) -> BytesMut {
+        self.0
+    }
+}
+
+/// Finds the commands in a message's data. `None` if it is damaged.
+pub fn read_commands(data: &[u8], commands: &mut Requests) -> Option<()> {
+    commands.clear();
+    let mut rest = data;
+    while !rest.is_empty() {
+        for _ in 0..rest.try_get_u32_le().ok().filter(|count| *count > 0)? {
+            let length = rest.try_get_u32_le().ok()?;
+            let start = u32::try_from(data.len() - rest.len()).ok()?;
+            rest = rest.get(length as usize..)?;
+            commands.push_word(ArgRange { start, end: start.checked_add(length)? });
+        }
+        commands.finish(data.len() - rest.len());
+    }
+    Some(())
+}
+
+/// Makes a message.
+pub fn seal(mut data: BytesMut, trailer: &impl Serialize) -> Bytes {
+    let start = data.len();
+    data.reserve(TRAILER_BYTES);
+    postcard::to_io(trailer, (&mut data).writer()).expect("a trailer holds nothing that postcard cannot encode");
+    let length = u32::try_from(data.len() - start).expect("a trailer is far below 4 GiB");
+    data.put_u32_le(length);
+    data.freeze()
+}
+
+/// A message's data and trailer. `None` if it is damaged.
+pub fn unseal<T: DeserializeOwned>(mut message: Bytes) -> Option<(Bytes, T)> {
+    let (rest, length) = message.split_last_chunk()?;
+    let start = rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?;
+    let trailer = postcard::from_bytes(&rest[start..]).ok()?;
+    message.truncate(start);
+    Some((message, trailer))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::OwnedArgs;
+
+    #[test]
+    fn commands_arrive_as_they_were_sent_and_a_cut_message_is_refused() {
+        let sent = [OwnedArgs::from_words(&["SET", "k", ""]), OwnedArgs::from_words(&["GET", "\r\n"])];
+        let message = seal(CallWriter::of(sent.iter().map(OwnedArgs::args)).into_data(), &Call::Group(GroupId(7)));
+        let ((data, call), mut commands) = (unseal::<Call>(message).unwrap(), Requests::default());
+        read_commands(&data, &mut commands).unwrap();
+        assert_eq!((call, commands.len()), (Call::Group(GroupId(7)), 2));
+        assert!(sent.iter().enumerate().all(|(at, sent)| sent.args().iter().eq(commands.get(at, &data).iter())));
+        let first_end = commands.end(0);
+        for end in (1..data.len()).filter(|end| *end != first_end) {
+            assert_eq!(read_commands(&data[..end], &mut commands), None, "{end}");
+        }
+        for damaged in [&b""[..], b"\x09\0\0\0", b"\xff\x01\0\0\0"] {
+            assert!(unseal::<Call>(Bytes::from_static(damaged)).is_none());
+        }
+    }
+}

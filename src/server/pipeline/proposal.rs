@@ -1,0 +1,123 @@
+//! Has transactions and scripts evaluated by their group's leader, which is this node or another.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::cluster::NodeId;
+use crate::command::WireError;
+use crate::protocol::Reply;
+use crate::raft::{ChunkOutcome, Group, Route};
+use crate::server::client::Session;
+use crate::server::evaluate::{Answer, Caller, Piece, Request, Tally, answer_all, decode_answers, encode_requests};
+use crate::server::forward::{Exchange, Response, Subject};
+use crate::server::pipeline::request_batch::marking;
+use crate::server::state::Shared;
+use crate::slot::KeySlot;
+
+/// A request, and the key slot that it is routed by.
+pub type Routable = (Arc<Request>, KeySlot);
+
+/// What has become of the first requests.
+#[derive(Debug)]
+pub enum Outcome {
+    /// The requests behind these have not run.
+    Answered(Vec<Answer>),
+    Failed(WireError),
+    Again,
+    /// § The connection is closed without a reply.
+    Unknown,
+}
+
+/// Evaluates the first request on this node's replica, together with those behind it that go to the same group.
+pub async fn propose(
+    group: &Arc<Group>,
+    mut requests: impl Iterator<Item = Routable>,
+    shared: &Arc<Shared>,
+    session: &mut Session,
+) -> Outcome {
+    let is_here = |(_, key_slot): &Routable| matches!(shared.replication.route(*key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group));
+    let requests: Vec<Routable> = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
+    shared.replication.slot_requests().note(requests[0].1.slot(), requests.len());
+    let (caller, bytes) = (caller(shared, session), requests.iter().map(|(request, _)| request.bytes).sum());
+    // Weak, because a chunk that waits in the group's queue must not keep the group alive.
+    let ((sender, mut answers), weak_group) = (oneshot::channel(), Arc::downgrade(group));
+    let chunk = group.new_chunk(caller.protocol).evaluated_by(bytes, move |evaluation| {
+        let Some(group) = weak_group.upgrade() else { return };
+        let requests = requests.iter().map(|(request, key_slot)| (&**request, *key_slot));
+        let _ = sender.send(answer_all(requests, &caller, &group, evaluation));
+    });
+    let mut chunk = match chunk {
+        Ok(chunk) => chunk,
+        Err(error) => {
+            shared.replication.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
+            let has_risen = group.new_chunk(session.protocol).evaluated_by(0, |_| ()).is_ok();
+            return if has_risen { Outcome::Again } else { Outcome::Failed(error) };
+        }
+    };
+    chunk.follows = session.answered_by(group.id());
+    match group.submit(chunk).await {
+        ChunkOutcome::Replied { entry, .. } => {
+            session.note_answer(group.id(), entry);
+            answers.try_recv().ok().filter(|answers| !answers.is_empty()).map_or(Outcome::Again, Outcome::Answered)
+        }
+        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Outcome::Again,
+        ChunkOutcome::Unknown => Outcome::Unknown,
+    }
+}
+
+/// Forwards the first request to `node`, together with those behind it that go there too.
+pub async fn forward(
+    node: NodeId,
+    mut requests: impl Iterator<Item = Routable>,
+    shared: &Shared,
+    session: &mut Session,
+) -> Outcome {
+    let goes_along = |(request, key_slot): &Routable| {
+        request.watched().is_none() && shared.replication.leader_of(*key_slot) == Some(node)
+    };
+    let requests: Vec<Routable> = requests.next().into_iter().chain(requests.take_while(goes_along)).collect();
+    let may_write = requests.iter().any(|(request, _)| request.may_write());
+    let Some(exchange) = Exchange::begin(node, may_write, shared, session) else { return Outcome::Again };
+    // § The watched keys may have changed unseen, unless the leader has kept this very remote session.
+    if requests[0].0.watched().is_some_and(|watched| !watched.is_kept_by(exchange.sender())) {
+        exchange.keep(session);
+        return Outcome::Answered(vec![answer_with(session, Reply::null_array)]);
+    }
+    let (call, commands) = encode_requests(requests.iter().map(|(request, key_slot)| (&**request, *key_slot)));
+    let Some(exchange) = exchange.send(call, commands, session) else { return Outcome::Again };
+    match exchange.complete([Subject::KeySlot(requests[0].1)].into_iter(), shared, session).await {
+        (_, Response::NotDone) => Outcome::Again,
+        (data, Response::Evaluated { .. }) => {
+            let answers = decode_answers(&data, requests.iter().map(|(request, _)| &**request));
+            shared.stats.node.forwarded_requests.increment(answers.as_ref().map_or(0, Vec::len) as u64);
+            answers.map_or(Outcome::Unknown, Outcome::Answered)
+        }
+        (_, _) => Outcome::Unknown,
+    }
+}
+
+pub fn caller(shared: &Arc<Shared>, session: &Session) -> Caller {
+    Caller {
+        shared: shared.clone(),
+        client: session.client.clone(),
+        protocol: session.protocol,
+        database: session.database,
+        marking: marking(shared, session),
+        cueing: session.cueing(shared),
+    }
+}
+
+/// The answer to a request that is not evaluated.
+pub fn answer_with(session: &Session, write: impl FnOnce(&mut Reply)) -> Answer {
+    let mut reply = Reply::new(session.protocol);
+    write(&mut reply);
+    Answer {
+        pieces: vec![Piece::Reply(reply.take())],
+        messages: Vec::new(),
+        tally: Tally::default(),
+        took: Duration::ZERO,
+    }
+}

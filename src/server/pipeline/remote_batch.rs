@@ -1,0 +1,103 @@
+//! A request batch that another node has forwarded to this leader. Hot path.
+//!
+//! § It gets one attempt and is never forwarded further. The origin routes again whatever has not happened, so the order
+//! of a client's commands is kept in one place.
+
+use bytes::BytesMut;
+
+use crate::clock::Boottime;
+use crate::command::{self, Run, WireError};
+use crate::protocol::REPLY_BYTES_MAX;
+use crate::server::client::Place;
+use crate::server::forward::Remainder;
+use crate::server::pipeline::dispatch::{Dispatch, dispatch_keyed};
+use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
+
+/// With so many bytes of replies, the reads at the end of a batch are left for the origin's next call.
+const RESPONSE_BYTES: usize = 1 << 20;
+
+/// The replies to a forwarded batch; see `Response::Batch`.
+#[derive(Debug)]
+pub struct BatchReplies {
+    pub data: BytesMut,
+    pub ends: Vec<u32>,
+    pub remainder: Remainder,
+}
+
+impl Stretch {
+    /// Runs the first of the pass's requests, as many as one batch takes.
+    pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>) -> BatchReplies {
+        // § All by the same routes; see `Turn::collect`.
+        loop {
+            let version = pass.shared.replication.version();
+            self.collect_forwarded(pass);
+            if version == pass.shared.replication.version() {
+                break;
+            }
+        }
+        let ran = self.execute(0..self.steps.len(), pass);
+        self.steps.truncate(ran);
+        if self.steps.iter().any(|step| !matches!(step.place, Place::Own { .. })) {
+            self.settle_once(pass).await;
+            self.note_writes(pass.session);
+        }
+        self.note_slot_requests(Boottime::now(), pass.shared);
+        let replies = self.join_replies(pass);
+        self.clear();
+        replies
+    }
+
+    fn collect_forwarded(&mut self, pass: &Pass<'_>) {
+        self.clear();
+        let mut has_write = false;
+        for request in 0..pass.requests.len().min(STEP_COUNT_MAX) {
+            let args = pass.requests.get(request, pass.bytes);
+            let dispatch = match command::table::resolve(&args) {
+                Ok(row) if matches!(row.run, Run::Node(_) | Run::Container) => return,
+                Ok(row) => dispatch_keyed(row, &args, pass.shared),
+                // The origin runs a newer release.
+                Err(error) => Dispatch::Refused { row: None, error },
+            };
+            match dispatch {
+                Dispatch::Refused { error: WireError::Moved { .. } | WireError::ClusterDown, .. } => return,
+                // A delete ahead of it may make the room.
+                Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => return,
+                Dispatch::Refused { row, error } => self.push(request, Task::Refused { row, error }),
+                Dispatch::Keyed(keyed) => {
+                    has_write |= keyed.target.code().is_some();
+                    self.push_keyed(request, keyed, pass.shared, pass.session);
+                }
+                _ => return,
+            }
+        }
+    }
+
+    fn join_replies(&self, pass: &mut Pass<'_>) -> BatchReplies {
+        let (mut ends, mut remainder) = (Vec::with_capacity(self.steps.len()), Remainder::NotDone);
+        let own = pass.reply.take_replies();
+        let bytes = own.bytes().len() + self.buffers.iter().map(|buffer| buffer.bytes().len()).sum::<usize>();
+        let mut data = BytesMut::with_capacity(bytes + 64 + 4 * self.steps.len());
+        let has_effect = |step: &Step| step.place != Place::Pending && !step.changes_nothing();
+        let needed_count = self.steps.iter().rposition(has_effect).map_or(0, |last| last + 1);
+        let bytes_max = pass.shared.parameters.tunables().client_output_limit.min(REPLY_BYTES_MAX);
+        for (index, step) in self.steps.iter().enumerate() {
+            if index >= needed_count && data.len() >= RESPONSE_BYTES {
+                break;
+            }
+            match step.place {
+                Place::Pending => (),
+                Place::Own { start, end } if data.len() <= bytes_max => own.append_to(&mut data, start..end),
+                Place::Foreign { buffer, start, end } if data.len() <= bytes_max => {
+                    self.buffers[buffer as usize].append_to(&mut data, start as usize..end as usize);
+                }
+                // As in Redis, a client whose replies pass the output limit loses its connection.
+                Place::Unknown | Place::Own { .. } | Place::Foreign { .. } => {
+                    remainder = Remainder::Unknown;
+                    break;
+                }
+            }
+            ends.push(u32::try_from(data.len()).expect("at most two replies' worth of bytes"));
+        }
+        BatchReplies { data, ends, remainder }
+    }
+}

@@ -1,0 +1,181 @@
+//! A blocking command's place among the waiters of its group, on this node or on the leader that it was forwarded to.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+
+use crate::cluster::NodeId;
+use crate::command::WireError;
+use crate::protocol::{OwnedArgs, Reply, Requests};
+use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
+use crate::server::client::Session;
+use crate::server::forward::{Call, CallWriter, Exchange, Received, Response, Subject, read_commands};
+use crate::server::pipeline::completion::compute;
+use crate::server::state::{Shared, refusal_at};
+use crate::slot::KeySlot;
+
+/// A command whose first attempt has found nothing.
+#[derive(Debug)]
+pub struct Waiter<'g> {
+    /// As the command asked for it; 0 for none.
+    pub timeout_ms: u64,
+    place: WaiterPlace<'g>,
+    key_slot: KeySlot,
+    is_joint: bool,
+}
+
+#[derive(Debug)]
+enum WaiterPlace<'g> {
+    Here { group: &'g Arc<Group>, leadership: Option<(u64, u64)>, waiting: Waiting<'g> },
+    Remote(Exchange),
+}
+
+/// How a wait has ended, before [`Waiter::finish`] has looked at it.
+#[derive(Debug)]
+pub enum Ending {
+    Here(ChunkOutcome),
+    Remote(Option<Received>),
+}
+
+/// What one leader has made of the command.
+#[derive(Debug)]
+pub enum Visit {
+    Answered(BytesMut),
+    /// It has waited and taken nothing. This is its reply for a timeout.
+    FoundNothing(BytesMut),
+    /// It has taken nothing, and is to be routed again.
+    NotDone,
+    Unknown,
+}
+
+impl<'g> Waiter<'g> {
+    /// Makes the first attempt on this node. If the command has to wait, `request` becomes what is to be tried elsewhere.
+    pub async fn begin_here(
+        group: &'g Arc<Group>,
+        request: &mut BlockingRequest,
+        shared: &Shared,
+        session: &mut Session,
+    ) -> Result<Self, Visit> {
+        let (target, leadership) = (request.target, group.leadership());
+        let refused = |error: WireError| {
+            let mut reply = Reply::new(request.protocol);
+            error.reply(&mut reply);
+            Visit::Answered(reply.take())
+        };
+        refusal_at(group, target, &request.args.args(), shared).map_or(Ok(()), Err).map_err(refused)?;
+        shared.replication.slot_requests().note(target.key_slot.slot(), 1);
+        let mut waiting = group.begin_waiting(request.clone()).await.map_err(refused)?;
+        let Some(timeout_ms) = waiting.timeout_ms else {
+            return Err(visit_of_outcome(waiting.outcome().await, group, shared, session).await);
+        };
+        *request = waiting.request();
+        let place = WaiterPlace::Here { group, leadership, waiting };
+        Ok(Self { timeout_ms, place, key_slot: target.key_slot, is_joint: target.is_joint })
+    }
+
+    /// The same on another node.
+    pub async fn begin_at(
+        node: NodeId,
+        request: &mut BlockingRequest,
+        shared: &Shared,
+        session: &mut Session,
+    ) -> Result<Self, Visit> {
+        let (target, command) = (request.target, CallWriter::of([request.args.args()].into_iter()));
+        let exchange = Exchange::begin(node, target.code().is_some(), shared, session);
+        let mut exchange =
+            exchange.and_then(|exchange| exchange.send(Call::Block, command, session)).ok_or(Visit::NotDone)?;
+        shared.stats.node.forwarded_requests.increment(1);
+        match exchange.receive([Subject::KeySlot(target.key_slot)].into_iter(), shared).await {
+            Some((data, Response::Waiting { timeout_ms })) => {
+                // § XREAD's `$` now names an id, so that no entry is missed if the command has to move.
+                let mut commands = Requests::default();
+                read_commands(&data, &mut commands).filter(|()| commands.len() == 1).ok_or(Visit::Unknown)?;
+                request.args = OwnedArgs::copy(&commands.get(0, &data));
+                let place = WaiterPlace::Remote(exchange);
+                Ok(Self { timeout_ms, place, key_slot: target.key_slot, is_joint: target.is_joint })
+            }
+            received => Err(visit_of_response(exchange.end(received, session))),
+        }
+    }
+
+    /// Whether the leader with which it waits still serves its keys.
+    pub fn is_home(&self, shared: &Shared) -> bool {
+        match &self.place {
+            WaiterPlace::Here { group, leadership, .. } => {
+                matches!(shared.replication.route(self.key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group))
+                    && group.leadership() == *leadership
+                    && shared.replication.is_led(group.id())
+                    && (!self.is_joint || shared.has_single_group())
+            }
+            WaiterPlace::Remote(exchange) => !exchange.is_superseded(Subject::KeySlot(self.key_slot), shared),
+        }
+    }
+
+    /// Waits until an attempt has found something or has failed. Cancel-safe; it returns only once.
+    pub async fn ending(&mut self, shared: &Shared) -> Ending {
+        match &mut self.place {
+            WaiterPlace::Here { waiting, .. } => Ending::Here(waiting.outcome().await),
+            WaiterPlace::Remote(exchange) => {
+                Ending::Remote(exchange.receive([Subject::KeySlot(self.key_slot)].into_iter(), shared).await)
+            }
+        }
+    }
+
+    /// Stops waiting. § An attempt that is under way is waited for, since it may have taken something.
+    pub async fn withdraw(&mut self, shared: &Shared) -> Ending {
+        match &mut self.place {
+            WaiterPlace::Here { waiting, .. } => Ending::Here(waiting.withdraw().await),
+            WaiterPlace::Remote(exchange) => {
+                exchange.withdraw();
+                self.ending(shared).await
+            }
+        }
+    }
+
+    pub async fn finish(self, ending: Ending, shared: &Shared, session: &mut Session) -> Visit {
+        match (self.place, ending) {
+            (WaiterPlace::Here { group, .. }, Ending::Here(outcome)) => {
+                visit_of_outcome(outcome, group, shared, session).await
+            }
+            (WaiterPlace::Remote(exchange), Ending::Remote(received)) => {
+                visit_of_response(exchange.end(received, session))
+            }
+            (WaiterPlace::Here { .. }, Ending::Remote(_)) | (WaiterPlace::Remote(_), Ending::Here(_)) => {
+                unreachable!("an ending comes from its waiter")
+            }
+        }
+    }
+}
+
+async fn visit_of_outcome(outcome: ChunkOutcome, group: &Group, shared: &Shared, session: &mut Session) -> Visit {
+    match outcome {
+        ChunkOutcome::Replied { jobs, .. } if !jobs.is_empty() => {
+            let mut reply = Reply::new(session.protocol);
+            let computed = compute(&shared.computing, move || {
+                jobs.into_iter().for_each(|job| job.job.run(&mut reply));
+                reply.take()
+            });
+            computed.await.map_or(Visit::Unknown, Visit::Answered)
+        }
+        ChunkOutcome::Replied { entry, replies, .. } if !replies.is_empty() => {
+            session.note_answer(group.id(), entry);
+            let mut bytes = BytesMut::new();
+            replies.append_to(&mut bytes, 0..replies.bytes().len());
+            Visit::Answered(bytes)
+        }
+        ChunkOutcome::FoundNothing { timeout_reply } => Visit::FoundNothing(timeout_reply),
+        ChunkOutcome::Replied { .. } | ChunkOutcome::Reroute => Visit::NotDone,
+        ChunkOutcome::Unknown => Visit::Unknown,
+    }
+}
+
+fn visit_of_response((data, response): Received) -> Visit {
+    match response {
+        Response::Replied { .. } => Visit::Answered(data.into()),
+        Response::FoundNothing => Visit::FoundNothing(data.into()),
+        Response::NotDone => Visit::NotDone,
+        Response::Unknown | Response::Batch { .. } | Response::Evaluated { .. } | Response::Waiting { .. } => {
+            Visit::Unknown
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! One remote session: it answers the calls that an origin sends for one of its clients. Hot path.
+//!
+//! The session holds what must live at the leader, which is the client's watches and its place among the waiters. It ends
+//! with its channel. § It never waits for a route and never forwards: what this node does not lead is `NotDone`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::cluster::GroupId;
+use crate::command::{Flag, table};
+use crate::keyspace::DATABASE_COUNT;
+use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
+use crate::raft::{BlockingRequest, CHANNEL_BYTES_MAX, Channel, Route};
+use crate::server::client::Session;
+use crate::server::commands;
+use crate::server::evaluate::{Request, WatchLost, decode_requests, encode_answers};
+use crate::server::forward::{Call, CallHead, CallWriter, Opening, Response, read_commands, seal, unseal};
+use crate::server::per_group::{AtLeader, answer_for_group};
+use crate::server::pipeline::{
+    BatchReplies, Outcome, Pass, QUORUM_CHECK_INTERVAL, Stretch, Visit, Waiter, answer_with, propose,
+};
+use crate::server::state::{Shared, target_of};
+use crate::slot::KeySlot;
+
+/// A response and its data.
+type Responded = (BytesMut, Response);
+
+struct RemoteSession<'a> {
+    shared: &'a Arc<Shared>,
+    channel: Channel,
+    session: Session,
+    stretch: Stretch,
+    reply: Reply,
+}
+
+/// Counts a session in the metrics for as long as its task lives, however that ends.
+struct Counted<'a>(&'a Shared);
+
+/// A damaged message ends the session.
+pub async fn serve(mut channel: Channel, shared: Arc<Shared>) {
+    let Some((_, Opening { id, address })) = channel.receive().await.and_then(unseal) else { return };
+    shared.stats.node.remote_sessions.increment(1.0);
+    let _counted = Counted(&shared);
+    let (session, reply) = (Session::new(shared.clients.stand_in(id, address), false), Reply::default());
+    let mut remote = RemoteSession { shared: &shared, channel, session, stretch: Stretch::default(), reply };
+    let mut commands = Requests::default();
+    while let Some((data, head)) = remote.channel.receive().await.and_then(unseal::<CallHead>) {
+        if read_commands(&data, &mut commands).is_none() || remote.answer(head, &commands, &data).await.is_none() {
+            return;
+        }
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.stats.node.remote_sessions.decrement(1.0);
+    }
+}
+
+impl RemoteSession<'_> {
+    /// `None` if the call is damaged.
+    async fn answer(&mut self, head: CallHead, commands: &Requests, data: &[u8]) -> Option<()> {
+        let protocol = if head.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+        (self.session.protocol, self.session.database, self.session.tracking) =
+            (protocol, head.database, head.tracking);
+        self.session.client.switches.no_touch.store(head.no_touch, Ordering::Relaxed);
+        self.reply.set_protocol(protocol);
+        let only = (commands.len() == 1).then(|| commands.get(0, data));
+        // The rare calls are boxed, because their state would make every session's task larger.
+        let responded = match head.call {
+            _ if usize::from(head.database) >= DATABASE_COUNT => return None,
+            Call::Batch => self.batch(commands, data).await,
+            Call::Evaluate(outlines) => Box::pin(self.evaluate(&outlines, commands, data)).await?,
+            Call::Watch => Box::pin(self.watch(&only?)).await,
+            Call::Block => Box::pin(self.block(&only?)).await,
+            Call::Group(group) => Box::pin(self.ask_group(group, &only?)).await,
+            // The command has ended by itself meanwhile.
+            Call::Withdraw => return Some(()),
+            Call::Unwatch => {
+                self.session.watched = None;
+                return Some(());
+            }
+        };
+        self.respond(responded);
+        Some(())
+    }
+
+    fn respond(&self, (data, response): Responded) {
+        let message = Some(seal(data, &response)).filter(|message| message.len() <= CHANNEL_BYTES_MAX);
+        // An origin that is gone needs no response.
+        self.channel.sender().send(message.unwrap_or_else(|| seal(BytesMut::new(), &Response::Unknown)));
+    }
+
+    fn replied(&self, reply: BytesMut) -> Responded {
+        (reply, Response::Replied { written: self.session.written.clone() })
+    }
+
+    async fn batch(&mut self, requests: &Requests, bytes: &[u8]) -> Responded {
+        let mut pass =
+            Pass { shared: self.shared, session: &mut self.session, reply: &mut self.reply, requests, bytes };
+        let BatchReplies { data, ends, remainder } = self.stretch.answer_forwarded(&mut pass).await;
+        (data, Response::Batch { ends, remainder, written: self.session.written.clone() })
+    }
+
+    async fn evaluate(&mut self, outlines: &Bytes, commands: &Requests, data: &[u8]) -> Option<Responded> {
+        let (shared, session) = (self.shared, &mut self.session);
+        let outcome = match decode_requests(outlines, commands, data, &mut session.watched)? {
+            Err(WatchLost) => Outcome::Answered(vec![answer_with(session, Reply::null_array)]),
+            Ok(requests) => match shared.replication.route(requests.first()?.key_slot?) {
+                Route::Local(group) => {
+                    let routable = |request: Request| request.key_slot.map(|slot| (Arc::new(request), slot));
+                    propose(&group, requests.into_iter().filter_map(routable), shared, session).await
+                }
+                Route::Moved(_) | Route::Park | Route::Down => Outcome::Again,
+            },
+        };
+        let answers = match outcome {
+            Outcome::Answered(answers) => answers,
+            Outcome::Failed(error) => vec![answer_with(session, |reply| error.reply(reply))],
+            Outcome::Again => return Some(not_done()),
+            Outcome::Unknown => return Some((BytesMut::new(), Response::Unknown)),
+        };
+        Some((encode_answers(&answers).into(), Response::Evaluated { written: session.written.clone() }))
+    }
+
+    async fn ask_group(&mut self, group: GroupId, args: &Args<'_>) -> Responded {
+        let Route::Local(group) = self.shared.replication.route_group(group) else { return not_done() };
+        match answer_for_group(self.shared, &mut self.session, &group, args).await {
+            AtLeader::Done(reply) => self.replied(reply),
+            AtLeader::NotDone => not_done(),
+            AtLeader::Unknown => (BytesMut::new(), Response::Unknown),
+        }
+    }
+
+    /// The origin has checked the keys, and sends only those that are not watched yet.
+    async fn watch(&mut self, args: &Args<'_>) -> Responded {
+        let keys: Vec<Bytes> = args.iter().map(Bytes::copy_from_slice).collect();
+        match self.shared.replication.route(KeySlot::of_key(&keys[0])) {
+            Route::Local(group) if commands::watch_here(&group, &keys, &mut self.session).await => {
+                self.replied(BytesMut::new())
+            }
+            Route::Local(_) | Route::Moved(_) | Route::Park | Route::Down => not_done(),
+        }
+    }
+
+    async fn block(&mut self, args: &Args<'_>) -> Responded {
+        let (shared, Session { database, protocol, .. }) = (self.shared, &self.session);
+        let target = table::resolve(args).ok().filter(|row| row.has(Flag::Blocking));
+        let target = match target.map(|row| target_of(row, args, shared)) {
+            Some(Ok(target)) => target,
+            Some(Err(error)) => {
+                error.reply(&mut self.reply);
+                let reply = self.reply.take();
+                return self.replied(reply);
+            }
+            None => return not_done(),
+        };
+        let Route::Local(group) = shared.replication.route(target.key_slot) else { return not_done() };
+        let mut request =
+            BlockingRequest { target, args: OwnedArgs::copy(args), database: *database, protocol: *protocol };
+        let visit = match Waiter::begin_here(&group, &mut request, shared, &mut self.session).await {
+            Ok(waiter) => {
+                let command = CallWriter::of([request.args.args()].into_iter());
+                self.respond((command.into_data(), Response::Waiting { timeout_ms: waiter.timeout_ms }));
+                self.wait(waiter).await
+            }
+            Err(visit) => visit,
+        };
+        match visit {
+            Visit::Answered(reply) => self.replied(reply),
+            Visit::FoundNothing(timeout_reply) => (timeout_reply, Response::FoundNothing),
+            Visit::NotDone => not_done(),
+            Visit::Unknown => (BytesMut::new(), Response::Unknown),
+        }
+    }
+
+    /// Waits until the command has found something, the origin withdraws it or has gone, or this node stops leading.
+    async fn wait(&mut self, mut waiter: Waiter<'_>) -> Visit {
+        let (shared, mut changes) = (self.shared, self.shared.replication.changes());
+        let ending = loop {
+            if !waiter.is_home(shared) {
+                break waiter.withdraw(shared).await;
+            }
+            tokio::select! {
+                biased;
+                ending = waiter.ending(shared) => break ending,
+                message = self.channel.receive() => match message.and_then(unseal::<CallHead>) {
+                    Some((_, CallHead { call: Call::Unwatch, .. })) => self.session.watched = None,
+                    Some(_) | None => break waiter.withdraw(shared).await,
+                },
+                Ok(()) = changes.changed() => (),
+                () = tokio::time::sleep(QUORUM_CHECK_INTERVAL) => (),
+            }
+        };
+        waiter.finish(ending, shared, &mut self.session).await
+    }
+}
+
+fn not_done() -> Responded {
+    (BytesMut::new(), Response::NotDone)
+}
