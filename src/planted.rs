@@ -19,6 +19,12 @@ pub enum Bug {
     ReadIndexWithoutQuorum,
     /// The old leader's lease is not revoked.
     LeaseKeptAcrossTransfer,
+    /// Followers are told of commits that the leader has not applied yet.
+    FollowerAheadOfLeader,
+    /// A read at a follower uses a ReadIndex that was asked for before the read arrived.
+    ReadJoinsEarlierRound,
+    /// A follower answers reads before it has applied up to the leader's read index.
+    ReplicaReadsBeforeApplying,
     RestartForgetsVote,
     /// A restarted voter votes at once, also while a leader that it has forgotten holds a lease.
     NoWaitAfterRestart,

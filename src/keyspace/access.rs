@@ -57,7 +57,7 @@ pub struct AccessMark(AtomicU32);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MarkSettings {
     pub is_weighted: bool,
-    /// Reads leave hints for the followers.
+    /// Reads leave hints for the other replicas.
     pub collects_hints: bool,
     pub tick: u64,
 }

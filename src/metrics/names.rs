@@ -45,6 +45,7 @@ pub(super) const GROUP_BATCH_OPS: &str = "kvorum_batch_ops";
 pub(super) const GROUP_BATCH_BYTES: &str = "kvorum_batch_bytes";
 pub(super) const GROUP_OPS: &str = "kvorum_ops_total";
 pub(super) const GROUP_LEASE_MISSES: &str = "kvorum_lease_misses_total";
+pub(super) const GROUP_REPLICA_READ_ROUNDS: &str = "kvorum_replica_read_rounds_total";
 pub(super) const GROUP_STAMPS_CLAMPED: &str = "kvorum_stamps_clamped_total";
 pub(super) const GROUP_SNAPSHOTS: &str = "kvorum_snapshots_total";
 pub(super) const PARKED_REQUESTS: &str = "kvorum_parked_requests";
@@ -113,6 +114,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (GROUP_BATCH_BYTES, Histogram(&BYTES), "Bytes of one entry."),
     (GROUP_OPS, Counter, "Ops applied."),
     (GROUP_LEASE_MISSES, Counter, "Chunks of reads that needed a round trip because the lease was in doubt."),
+    (GROUP_REPLICA_READ_ROUNDS, Counter, "Times that this follower asked its leader for a read index."),
     (GROUP_STAMPS_CLAMPED, Counter, "Entries whose stamp was more than a second ahead and was cut back."),
     (GROUP_SNAPSHOTS, Counter, "Snapshots built."),
     (PARKED_REQUESTS, Gauge, "Requests waiting for a leader to be known."),

@@ -47,8 +47,8 @@ pub use disk::{JOIN_ANEW, Membership, NodeFile, NodeRecord, replace_file};
 pub(crate) use disk::{is_full, named, sync_directory};
 pub use failpoints as halts;
 pub use group::{
-    ChangeError, Group, Heir, MembershipStatus, NoLeader, OUTCOME_WAIT_MAX, ProposeError, Reads, ReplicaSeed, Timers,
-    TransferError, Waiting, Watch,
+    ChangeError, Confirmation, Group, Heir, MembershipStatus, NoLeader, OUTCOME_WAIT_MAX, ProposeError, Reads,
+    ReplicaSeed, Staleness, Timers, TransferError, Waiting, Watch,
 };
 pub use lease::{LeaseGuard, restart_vote_delay as promise};
 pub use level::{check_level, known_level};

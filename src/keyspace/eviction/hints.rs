@@ -1,4 +1,4 @@
-//! What the layer above does with a keyspace's access marks: sets their form and tick, and copies them to followers.
+//! What the layer above does with a keyspace's access marks: sets their form and tick, and copies them to other replicas.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::keyspace::record::Record;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::KeyAddress;
 
-/// The mark of a key that was read at its leader. It names the key by its hash, so it finds nothing on a replica that
+/// The mark of a key that was read at a replica. It names the key by its hash, so it finds nothing on a replica that
 /// was built with another hash function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessHint {

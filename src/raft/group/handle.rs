@@ -15,6 +15,7 @@ use crate::keyspace::{Keyspace, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
 use crate::raft::group::election::won;
+use crate::raft::group::read_rounds::ReadRounds;
 use crate::raft::lease::{Acks, LeaseGuard};
 use crate::raft::log::GroupLog;
 use crate::raft::memory::{Account, MemoryAccounts};
@@ -69,6 +70,7 @@ pub struct Group {
     pub(super) memory: Arc<MemoryAccounts>,
     pub(in crate::raft) account: Arc<Account>,
     pub(super) read_index_wait: Duration,
+    pub(super) read_rounds: ReadRounds,
     /// See `has_caught_up`.
     pub(super) caught_up: AtomicBool,
     /// The worker that applies its entries.

@@ -6,7 +6,7 @@
 //! who leads, `leader_transfer` picks the next leader, `membership` changes voters and learners, and `retention` frees
 //! log segments and directories. `room` keeps the proposer's entries within the memory limit, and `evaluating`
 //! forms those of transactions and scripts. `waiting` and `watching` serve blocking commands and WATCH. `meta` is the
-//! group that holds the topology.
+//! group that holds the topology. `replica_reads` and `read_rounds` let a follower answer reads.
 
 mod election;
 mod evaluating;
@@ -18,7 +18,9 @@ pub mod membership;
 pub mod meta;
 mod moves;
 mod proposer;
+mod read_rounds;
 mod replica;
+mod replica_reads;
 pub mod retention;
 mod room;
 mod settings;
@@ -34,7 +36,9 @@ pub use meta::MetaMachine;
 pub use meta::{MetaRaft, MetaState, ProposeError};
 #[cfg(test)]
 pub use moves::TROUBLE_BYTES_MAX;
+pub use read_rounds::{Confirmation, Staleness};
 pub use replica::{Founding, MetaReplica, Replica, ReplicaSeed};
+pub use replica_reads::{ASK_READ_INDEX, answer_read_index};
 pub use settings::{Reads, Timers};
 pub use waiting::Waiting;
 pub use watching::Watch;

@@ -30,6 +30,8 @@ use crate::raft::group::leadership::LeadershipTask;
 use crate::raft::group::maintenance::{FoundingSlots, Upkeep, keep_account};
 use crate::raft::group::meta::{MetaMachine, MetaRaft, MetaState};
 use crate::raft::group::proposer::{Intake, Proposer};
+use crate::raft::group::read_rounds::ReadRounds;
+use crate::raft::group::replica_reads::run_read_rounds;
 use crate::raft::group::retention::replica_directory;
 use crate::raft::group::settings::{Reads, Timers};
 use crate::raft::lease::{Acks, Walls, restart_vote_delay};
@@ -145,7 +147,7 @@ impl Replica {
         let received = snapshots.directory().to_owned();
         let machine = GroupMachine { state: state.clone(), log: log.clone(), snapshots, gate };
         let (acks, (floor, floor_seen)) = (Arc::new(Acks::new(&seed.raft_config)), watch::channel(0));
-        let network = seed.transport.network(group, acks.clone(), floor_seen);
+        let network = seed.transport.network(group, acks.clone(), floor_seen).behind(state.progress.clone());
         let (mut config, store) = (seed.raft_config.clone(), log.clone());
         if planted::leadership_goes_on() {
             Arc::make_mut(&mut config).enable_leader_restore = Some(true);
@@ -175,6 +177,7 @@ impl Replica {
         let (intake, intake_seen) = watch::channel(Intake::Closed);
         let (leads, leads_seen) = watch::channel(false);
         let account = seed.memory.open_account(state.clone(), leads_seen.clone());
+        let (read_rounds, rounds_ended) = ReadRounds::new();
         let handle = Arc::new(Group {
             state: state.clone(),
             raft: raft.clone(),
@@ -186,6 +189,7 @@ impl Replica {
             memory: seed.memory.clone(),
             account: account.clone(),
             read_index_wait: seed.timers.election_max,
+            read_rounds,
             caught_up: AtomicBool::new(false),
             runtime: runtime.clone(),
         });
@@ -224,6 +228,7 @@ impl Replica {
         };
         tasks.spawn_on(upkeep.run(), runtime);
         tasks.spawn_on(keep_account(handle.clone()), runtime);
+        tasks.spawn_on(run_read_rounds(handle.clone(), seed.transport.clone(), rounds_ended), runtime);
         let stopping = Arc::new(AtomicBool::new(false));
         tasks.spawn_on(end_with_failure(handle.clone(), stopping.clone(), seed.failed.clone()), runtime);
         Self { group: handle, held: None, acks, stopping, tasks }

@@ -160,7 +160,7 @@ impl MemoryAccounts {
             let leads = *account.leads.borrow();
             account.state.keyspace.set_marking(MarkSettings {
                 is_weighted: ranking == Some(Ranking::Weighted),
-                collects_hints: uses_marks && leads && limit_bytes > 0 && !books.peers.is_empty(),
+                collects_hints: uses_marks && limit_bytes > 0 && !books.peers.is_empty(),
                 tick: books.tick,
             });
             if is_pressed && leads {

@@ -231,6 +231,15 @@ impl Replication {
         }
     }
 
+    /// This node's follower of the key slot's group, if it may be asked for reads of that key slot.
+    pub fn follower_of(&self, key_slot: KeySlot) -> Option<Arc<Group>> {
+        let (named, groups) = (self.routes.load().group_of(key_slot)?, self.groups.load());
+        let mut owners = groups.values().filter(|group| group.keyspace().owns(key_slot.slot()));
+        let owner = owners.next().filter(|owner| owner.id() == named && !owner.leads())?;
+        // § Two replicas here own a slot only if one of them has yet to apply its move.
+        (owners.next().is_none() && owner.allows_replica_reads()).then(|| owner.clone())
+    }
+
     /// Where commands for all keys of a group go.
     pub fn route_group(&self, group: GroupId) -> Route {
         match self.routes.load().route_group(group) {

@@ -1,7 +1,7 @@
 //! What nodes tell each other for eviction, outside the log and at best effort: their memory use, and access hints.
 //!
-//! An access hint is the mark of a key that was read at its leader. Followers see no reads, so without hints a new
-//! leader would evict the keys that are read most.
+//! An access hint is the mark of a key that was read at one replica. Without hints, a leader would evict the keys that
+//! are read most at followers, and a new leader those that were read most at its predecessor.
 //!
 //! § These messages never hold up Raft. Each is small, few are unanswered per peer, and what cannot be sent is dropped.
 //! § They are sent only at a feature level that allows eviction, and only to peers whose protocol carries that level.
@@ -127,7 +127,7 @@ impl Replication {
         let Ok(Message { from, report, hints }) = postcard::from_bytes(body) else { return Vec::new() };
         self.memory.hear(from, report);
         for (group, hints) in hints {
-            let Some(group) = self.group(group).filter(|group| !group.leads()) else { continue };
+            let Some(group) = self.group(group) else { continue };
             for some in hints.chunks(HINTS_AT_ONCE) {
                 group.keyspace().apply_hints(some);
                 tokio::task::yield_now().await;

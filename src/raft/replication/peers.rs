@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::{Address, FIRST_LEVEL, GroupId, MetaError, MetaOp, NodeId, Probe, ReplicaId, Topology};
 use crate::raft::bootstrap::Newcomer;
-use crate::raft::group::ProposeError;
+use crate::raft::group::{ASK_READ_INDEX, ProposeError, answer_read_index};
 use crate::raft::replication::addresses::{check_reachable, check_same_side};
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::proposal_parts;
@@ -51,6 +51,8 @@ const ASK_PROPOSE_PART: u8 = 27;
 pub(super) const ASK_MEMORY_REPORT: u8 = 30;
 /// Beyond it questions are dropped, and asked again.
 const ANSWERED_AT_ONCE: usize = 64;
+/// Each follower of each group that is led here asks for one read index at a time.
+const READ_INDEXES_AT_ONCE: usize = 4096;
 /// Groups that are asked for a commit at a time.
 const COMMITS_AT_ONCE: usize = 16;
 /// Less than an operator's command waits for its answer, and longer than an election takes.
@@ -101,12 +103,15 @@ impl Receiver for PeerInbox {
 /// Answers peers until the channel closes. Beside each other, since most wait for a commit.
 pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc::Receiver<Question>) {
     // Moves have places of their own: their many steps must not keep out what decides about them.
-    let (mut steps, mut others) = (JoinSet::new(), JoinSet::new());
+    let (mut steps, mut reads, mut others) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
     while let Some(question) = questions.recv().await {
-        let is_step = matches!(question.kind, ASK_MOVE | ASK_MOVE_PART);
-        let answering = if is_step { &mut steps } else { &mut others };
+        let (answering, count_max) = match question.kind {
+            ASK_MOVE | ASK_MOVE_PART => (&mut steps, ANSWERED_AT_ONCE),
+            ASK_READ_INDEX => (&mut reads, READ_INDEXES_AT_ONCE),
+            _ => (&mut others, ANSWERED_AT_ONCE),
+        };
         while answering.try_join_next().is_some() {}
-        if answering.len() < ANSWERED_AT_ONCE {
+        if answering.len() < count_max {
             let replication = replication.clone();
             answering
                 .spawn(async move { question.reply.send(&answer(&replication, question.kind, &question.body).await) });
@@ -129,6 +134,7 @@ async fn answer(replication: &Arc<Replication>, kind: u8, body: &Bytes) -> Vec<u
         ASK_MOVE => replication.answer_move(body).await,
         ASK_MOVE_PART => encode(&replication.take_part(body)),
         ASK_MEMORY_REPORT => replication.hear_memory(body).await,
+        ASK_READ_INDEX => answer_read_index(body, |group| replication.group(group)).await,
         ASK_SLOT_LOADS => replication.encoded_slot_loads().await,
         ASK_SLOT_RATES => replication.encoded_slot_rates(),
         other => encode(&Err::<(), String>(format!("unknown question {other}"))),

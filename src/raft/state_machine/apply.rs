@@ -43,6 +43,7 @@ pub fn extra_ops_max(entry: &Entry) -> usize {
 /// What it took, in ops.
 pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
     let (leader, mut ops) = (entry.log_id.leader_id, 1);
+    state.progress.begin(entry.log_id);
     match &entry.payload {
         EntryPayload::Blank => state.pending.discard_older(leader),
         EntryPayload::Membership(membership) => {

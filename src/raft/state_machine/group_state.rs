@@ -15,7 +15,7 @@ use crate::keyspace::{Change, Keyspace};
 use crate::metrics::GroupMetrics;
 use crate::planted::{self, Bug};
 use crate::raft::batch::Origin;
-use crate::raft::lease::LeaseCell;
+use crate::raft::lease::{LeaseCell, Progress};
 use crate::raft::proposal::{Pending, Waiters, Watches};
 use crate::raft::state_machine::observer::Reporter;
 use crate::raft::state_machine::slots::SlotTable;
@@ -29,6 +29,7 @@ pub struct GroupState {
     pub keyspace: Keyspace,
     pub clock: GroupClock,
     pub lease: Arc<LeaseCell>,
+    pub progress: Arc<Progress>,
     pub pending: Pending,
     pub waiters: Waiters,
     pub watches: Watches,
@@ -111,6 +112,7 @@ impl GroupState {
             keyspace,
             clock: GroupClock::default(),
             lease: Arc::default(),
+            progress: Arc::default(),
             pending: Pending::default(),
             waiters: Waiters::default(),
             watches: Watches::default(),
@@ -228,7 +230,9 @@ impl GroupState {
     }
 
     pub fn update_applied(&self, update: impl FnOnce(&mut Applied)) {
-        update(&mut self.applied.lock());
+        let mut applied = self.applied.lock();
+        update(&mut applied);
+        self.progress.set_applied(applied.log_id);
     }
 
     pub fn read_slots<R>(&self, read: impl FnOnce(&SlotTable) -> R) -> R {

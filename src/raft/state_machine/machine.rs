@@ -70,6 +70,11 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             {
                 failpoints::before("joint", self.state.id.0).await;
             }
+            failpoints::before("apply", self.state.id.0).await;
+            #[cfg(test)]
+            if let ms @ 1.. = self.state.progress.delay_ms.load(std::sync::atomic::Ordering::Relaxed) {
+                tokio::time::sleep(std::time::Duration::from_millis(ms)).await;
+            }
             let is_follower = || self.log.vote().is_some_and(|vote| vote.leader_id.node_id != self.state.replica.0);
             self.gate.pass(&self.state, is_follower).await;
             let extra_ops = extra_ops_max(&entry);
@@ -102,7 +107,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
         if let Some(log_id) = meta.last_log_id {
             self.state.pending.unknown_through(log_id.leader_id);
         }
-        self.snapshots.install(&self.state, &self.log, meta, snapshot).await?;
+        self.state.progress.install(self.snapshots.install(&self.state, &self.log, meta, snapshot)).await?;
         self.state.leader_applied.notify_one();
         Ok(())
     }

@@ -29,7 +29,7 @@ use super::{pace, send_snapshot};
 use crate::clock::Boottime;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
 use crate::planted::{self, Bug};
-use crate::raft::lease::{Acks, Hold};
+use crate::raft::lease::{Acks, Hold, Progress};
 use crate::raft::log::Disk;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{Member, TypeConfig, Vote};
@@ -48,6 +48,7 @@ pub struct GroupNetwork {
     pub(super) group: GroupId,
     pub(super) floor: watch::Receiver<u64>,
     pub(super) acks: Arc<Acks>,
+    pub(super) progress: Option<Arc<Progress>>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for GroupNetwork {
@@ -65,12 +66,18 @@ impl RaftNetworkFactory<TypeConfig> for GroupNetwork {
 }
 
 impl GroupNetwork {
+    /// § For a group whose followers answer reads: they are told no commit index beyond what `progress` has applied.
+    pub fn behind(self, progress: Arc<Progress>) -> Self {
+        Self { progress: Some(progress), ..self }
+    }
+
     fn client(&self, target: u64, node: &Member, append_kind: Kind) -> PeerNetwork {
         PeerNetwork {
             shared: Arc::clone(&self.shared),
             node: node.node,
             group: self.group,
             acks: Arc::clone(&self.acks),
+            progress: self.progress.clone(),
             target: ReplicaId(target),
             append_kind,
             window: Arc::new(Semaphore::new(WINDOW_KIB as usize)),
@@ -86,6 +93,7 @@ pub struct PeerNetwork {
     node: NodeId,
     group: GroupId,
     acks: Arc<Acks>,
+    progress: Option<Arc<Progress>>,
     target: ReplicaId,
     append_kind: Kind,
     window: Arc<Semaphore>,
@@ -126,8 +134,11 @@ impl PeerNetwork {
     /// append after the other, so the order of the log is the order on the wire.
     async fn enqueue_append(
         self,
-        request: AppendRequest,
+        mut request: AppendRequest,
     ) -> impl Future<Output = Result<AppendResult, RPCError<TypeConfig>>> + Send + use<> {
+        if let Some(progress) = &self.progress {
+            request.leader_commit = progress.commit_to_tell(request.leader_commit);
+        }
         let body = codec::encode_append(&request);
         // Entries are bulk, whoever sends them: control frames are never cut.
         let kind = if request.entries.is_empty() { self.append_kind } else { Kind::Append };
@@ -231,7 +242,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let requests = match self.group {
             // Clients of a frozen slot wait for its followers to hear of a commit.
             GroupId::META => input.left_stream(),
-            _ => pace::paced(input, Arc::clone(&self.acks), self.target).right_stream(),
+            _ => pace::paced(input, Arc::clone(&self.acks), self.progress.clone(), self.target).right_stream(),
         };
         let answers = requests
             .then(move |request| network.clone().enqueue_append(request))

@@ -6,6 +6,8 @@
 //! § Such a follower is some milliseconds behind and no more: it is sent everything, and at once as soon as the front does not acknowledge
 //! entries that this follower has itself. A front that dies or waits for its disk delays one entry by at most `ENTRIES_HOLD_STEPS` steps, and one more
 //! by a step; those after it go as they come.
+//!
+//! Nothing is held back from a follower whose reads wait for it (`lease/progress.rs`).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -17,11 +19,11 @@ use tokio::time::Instant;
 
 use super::codec::AppendRequest;
 use crate::cluster::ReplicaId;
-use crate::raft::lease::Acks;
+use crate::raft::lease::{Acks, Progress};
 use crate::raft::log::tail::entry_bytes;
-use crate::raft::types::LeaderId;
+use crate::raft::types::{LeaderId, LogId};
 
-/// How long a commit index may wait for entries to travel with. Followers only apply later by it: nobody waits for them.
+/// How long a commit index may wait for entries to travel with. Followers only apply later by it.
 const COMMIT_HOLD_MAX: Duration = Duration::from_millis(5);
 /// How long entries may wait for others, and how often it is looked whether the front still commits.
 const ENTRIES_HOLD_STEPS: u32 = 2;
@@ -36,21 +38,31 @@ const FULL_BYTES: u64 = 64 * 1024;
 /// A request with nothing but a commit index that is overtaken here is never sent and never answered. openraft does not count answers: the answer
 /// to a later request says all that an earlier one's would, and is credited with the time at which the last of them was made, which is before it
 /// was sent. Entries are merged by openraft itself, which makes a request of all that there are when it is asked for the next one.
-pub fn paced<S>(input: S, acks: Arc<Acks>, target: ReplicaId) -> impl Stream<Item = AppendRequest> + OptionalSend
+pub fn paced<S>(
+    input: S,
+    acks: Arc<Acks>,
+    progress: Option<Arc<Progress>>,
+    target: ReplicaId,
+) -> impl Stream<Item = AppendRequest> + OptionalSend
 where
     S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
 {
-    let pace = Pace { acks, target, last: 0, held: None };
+    let pace = Pace { acks, progress, target, last: 0, told: 0, held: None };
     futures_util::stream::unfold((input.fuse(), pace), async |(mut input, mut pace)| {
         pace.hold().await;
         let mut request = input.next().await?;
         let until = Instant::now() + COMMIT_HOLD_MAX;
         while request.entries.is_empty() {
-            match tokio::time::timeout_at(until, input.next()).await {
-                Ok(Some(later)) => request = later,
-                Ok(None) | Err(_) => break,
+            tokio::select! {
+                biased;
+                later = input.next() => match later {
+                    Some(later) => request = later,
+                    None => break,
+                },
+                () = pace.hold_commit(request.leader_commit, until) => break,
             }
         }
+        pace.apply_before(&request).await;
         pace.sends(&request);
         Some((request, (input, pace)))
     })
@@ -58,15 +70,49 @@ where
 
 struct Pace {
     acks: Arc<Acks>,
+    progress: Option<Arc<Progress>>,
     target: ReplicaId,
     /// The last entry sent; 0 before the first.
     last: u64,
+    /// The last entry that the follower was sent and was told is committed.
+    told: u64,
     /// What others may wait behind: who sends it, the last entry of the request before it and its own.
     held: Option<(LeaderId, RangeInclusive<u64>)>,
 }
 
 impl Pace {
+    /// Sleeps, unless reads at the follower wait for more than it was told. True if they do.
+    async fn is_awaited_before(&self, until: Instant) -> bool {
+        let Some(progress) = &self.progress else {
+            tokio::time::sleep_until(until).await;
+            return false;
+        };
+        tokio::time::timeout_at(until, progress.awaited_beyond(self.target, self.told)).await.is_ok()
+    }
+
+    /// Returns when a commit index is to go without entries. openraft offers each commit index once, so this one waits
+    /// until the leader has applied it and the follower may be told all of it.
+    async fn hold_commit(&self, committed: Option<LogId>, until: Instant) {
+        self.is_awaited_before(until).await;
+        if let Some(progress) = &self.progress {
+            progress.reach(committed).await;
+        }
+    }
+
+    /// The same for entries that are committed already, after which no other commit index need follow. If the leader
+    /// takes long to apply them they go anyway, and a heartbeat tells the rest.
+    async fn apply_before(&self, request: &AppendRequest) {
+        let last = request.entries.last().map(|entry| entry.log_id).filter(|last| Some(*last) <= request.leader_commit);
+        if let Some(progress) = self.progress.as_ref().filter(|_| last.is_some()) {
+            let _ = tokio::time::timeout(COMMIT_HOLD_MAX, progress.reach(last)).await;
+        }
+    }
+
     fn sends(&mut self, request: &AppendRequest) {
+        if let Some(progress) = &self.progress {
+            let end = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+            self.told = progress.commit_to_tell(request.leader_commit).min(end).map_or(0, |told| told.index);
+        }
         let Some(last) = request.entries.last().map(|entry| entry.log_id.index) else { return };
         let before = std::mem::replace(&mut self.last, last);
         let bytes: u64 = request.entries.iter().map(entry_bytes).sum();
@@ -82,7 +128,9 @@ impl Pace {
         let Some(mut acked) = acked else { return };
         let step = self.acks.front_takes().saturating_mul(2).clamp(ENTRIES_HOLD_STEP, ENTRIES_HOLD_STEP_MAX);
         for _ in 0..ENTRIES_HOLD_STEPS {
-            tokio::time::sleep(step).await;
+            if self.is_awaited_before(Instant::now() + step).await {
+                return;
+            }
             match self.acks.acked_without(self.target, leader) {
                 Some(now) if now > acked => acked = now,
                 Some(_) | None => return,
@@ -95,13 +143,13 @@ impl Pace {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use futures_util::stream;
+    use futures_util::{FutureExt, stream};
     use openraft::{EntryPayload, LogId as RaftLogId};
 
     use super::*;
     use crate::clock::Boottime;
     use crate::raft::types::tests::membership;
-    use crate::raft::types::{Batch, Entry, LeaderId, LogId, Vote};
+    use crate::raft::types::{Batch, Entry, Vote};
 
     const LEADER: LeaderId = LeaderId { term: 1, node_id: 1 };
     const FRONT: ReplicaId = ReplicaId(2);
@@ -132,7 +180,7 @@ mod tests {
 
     async fn sent(requests: Vec<AppendRequest>) -> Vec<(u64, usize)> {
         let told = |request: AppendRequest| (request.leader_commit.map_or(0, |id| id.index), request.entries.len());
-        paced(stream::iter(requests), Arc::default(), FRONT).map(told).collect().await
+        paced(stream::iter(requests), Arc::default(), None, FRONT).map(told).collect().await
     }
 
     #[tokio::test]
@@ -147,8 +195,32 @@ mod tests {
     async fn without_entries_after_it_it_goes_alone() {
         assert_eq!(sent(vec![append(1, &[2]), append(2, &[])]).await, [(1, 1), (2, 0)], "at the end of the stream");
         let endless = Box::pin(stream::iter([append(2, &[])]).chain(stream::pending()));
-        let first = Box::pin(paced(endless, Arc::default(), FRONT)).next().await.expect("one");
+        let first = Box::pin(paced(endless, Arc::default(), None, FRONT)).next().await.expect("one");
         assert_eq!(first.leader_commit, Some(log_id(2)), "after a moment");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_index_that_reads_wait_for_goes_as_soon_as_the_leader_has_applied_it() {
+        let progress = Arc::new(Progress::default());
+        let endless = Box::pin(stream::iter([append(2, &[])]).chain(stream::pending()));
+        let mut requests = Box::pin(paced(endless, Arc::default(), Some(progress.clone()), FRONT));
+        progress.note_awaited(FRONT, 2);
+        assert!(requests.next().now_or_never().is_none());
+        progress.set_applied(Some(log_id(2)));
+        assert!(requests.next().now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_are_not_held_back_from_a_follower_whose_reads_wait_for_them() {
+        let (acks, progress) = (acks(), Arc::new(Progress::default()));
+        acks.record(FRONT, LEADER, Boottime(1), Some(2));
+        let held = Some((LEADER, 1..=2));
+        let mut pace = Pace { acks, progress: Some(progress.clone()), target: REAR, last: 2, told: 1, held };
+        let mut hold = Box::pin(pace.hold());
+        progress.note_awaited(REAR, 1);
+        assert!(hold.as_mut().now_or_never().is_none(), "it has been told of that entry");
+        progress.note_awaited(REAR, 2);
+        assert!(hold.now_or_never().is_some());
     }
 
     /// Milliseconds until there is an entry, and this is noticed.
@@ -169,7 +241,7 @@ mod tests {
                 Some((append_of(0, &[last], bytes), last))
             }
         });
-        let mut requests = Box::pin(paced(Box::pin(input), acks, target));
+        let mut requests = Box::pin(paced(Box::pin(input), acks, None, target));
         let leading = tokio::spawn(async move {
             for index in 1.. {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -209,7 +281,10 @@ mod tests {
     async fn a_front_that_is_always_slow_is_given_longer_but_not_long() {
         let acks = acks();
         acks.record(FRONT, LEADER, Boottime(1), Some(1));
-        let (mut pace, began) = (Pace { acks, target: REAR, last: 2, held: Some((LEADER, 1..=2)) }, Instant::now());
+        let (mut pace, began) = (
+            Pace { acks, progress: None, target: REAR, last: 2, told: 0, held: Some((LEADER, 1..=2)) },
+            Instant::now(),
+        );
         pace.hold().await;
         assert_eq!(began.elapsed(), ENTRIES_HOLD_STEP_MAX);
     }
@@ -220,7 +295,7 @@ mod tests {
         acks.record(FRONT, LEADER, Boottime(1), Some(1000));
         let entries: Vec<_> = (1..100).map(|index| append(0, &[index])).collect();
         let began = Instant::now();
-        assert_eq!(paced(stream::iter(entries), acks, REAR).count().await, 99);
+        assert_eq!(paced(stream::iter(entries), acks, None, REAR).count().await, 99);
         assert_eq!(began.elapsed(), Duration::ZERO);
     }
 }

@@ -1,0 +1,156 @@
+//! How far a replica has applied its log, for reads at followers. Hot path.
+//!
+//! § A leader answers reads from its applied state, so it tells followers no commit index beyond that state
+//! (`transport/pace.rs`, `transport/network.rs`). No follower is then ever ahead of a leader that answers reads, and a
+//! value seen at a follower cannot be missed by a later read at the leader. A later read at another follower waits for
+//! [`Progress::begun`] of the leader, which covers that value too.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering, fence};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::cluster::ReplicaId;
+use crate::planted::{self, Bug};
+use crate::raft::types::LogId;
+
+#[derive(Debug, Default)]
+pub struct Progress {
+    entries: Mutex<Entries>,
+    applied: Notify,
+    /// Odd while a snapshot is being installed.
+    installs: AtomicU64,
+    /// On a leader: the last entry that reads at each follower wait for.
+    awaited: Mutex<BTreeMap<ReplicaId, u64>>,
+    awaited_changed: Notify,
+    #[cfg(test)]
+    pub delay_ms: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Entries {
+    begun: Option<LogId>,
+    applied: Option<LogId>,
+}
+
+impl Progress {
+    /// To be called before the entry's first op.
+    pub fn begin(&self, entry: LogId) {
+        self.entries.lock().begun = Some(entry);
+    }
+
+    pub fn set_applied(&self, entry: Option<LogId>) {
+        let mut entries = self.entries.lock();
+        *entries = Entries { begun: entries.begun.max(entry), applied: entry };
+        drop(entries);
+        self.applied.notify_waiters();
+    }
+
+    /// The last entry that a client may know of. § That includes the entry which is being applied: its first ops can be
+    /// read, and are acknowledged, before its last op has run.
+    pub fn begun(&self) -> Option<LogId> {
+        self.entries.lock().begun
+    }
+
+    pub fn applied(&self) -> Option<LogId> {
+        self.entries.lock().applied
+    }
+
+    /// Returns when `entry` is applied here.
+    pub async fn reach(&self, entry: Option<LogId>) {
+        loop {
+            let changed = self.applied.notified();
+            if self.applied() >= entry {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// As much of a leader's commit index as a follower may be told.
+    pub fn commit_to_tell(&self, committed: Option<LogId>) -> Option<LogId> {
+        if planted::is(Bug::FollowerAheadOfLeader) { committed } else { committed.min(self.applied()) }
+    }
+
+    /// Runs the install of a snapshot. An install that fails or is dropped leaves the replica unreadable.
+    pub async fn install<E>(&self, install: impl Future<Output = Result<(), E>>) -> Result<(), E> {
+        self.installs.fetch_add(1, Ordering::SeqCst);
+        install.await?;
+        self.installs.fetch_add(1, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Runs `read` on the replica's data; `None` if an install overlapped it.
+    ///
+    /// § An install puts back buckets of different ages, some older than those they replace, and only then applies the
+    /// entries that came with the snapshot.
+    pub fn read_outside_installs<R>(&self, read: impl FnOnce() -> R) -> Option<R> {
+        let before = self.installs.load(Ordering::SeqCst);
+        let result = before.is_multiple_of(2).then(read)?;
+        fence(Ordering::SeqCst);
+        (self.installs.load(Ordering::SeqCst) == before).then_some(result)
+    }
+
+    /// Reads at `follower` wait for the entry `index`.
+    pub fn note_awaited(&self, follower: ReplicaId, index: u64) {
+        if self.awaited.lock().insert(follower, index) != Some(index) {
+            self.awaited_changed.notify_waiters();
+        }
+    }
+
+    /// Returns when reads at `follower` wait for an entry after `index`.
+    pub async fn awaited_beyond(&self, follower: ReplicaId, index: u64) {
+        loop {
+            let changed = self.awaited_changed.notified();
+            if self.awaited.lock().get(&follower).is_some_and(|awaited| *awaited > index) {
+                return;
+            }
+            changed.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::raft::types::LeaderId;
+
+    fn entry(term: u64, index: u64) -> Option<LogId> {
+        Some(LogId::new(LeaderId { term, node_id: 1 }, index))
+    }
+
+    #[test]
+    fn an_entry_that_is_being_applied_is_waited_for_by_reads_but_not_told_to_followers() {
+        let progress = Progress::default();
+        progress.set_applied(entry(1, 7));
+        progress.begin(entry(1, 8).unwrap());
+        assert_eq!(progress.begun(), entry(1, 8));
+        assert_eq!([6, 9].map(|index| progress.commit_to_tell(entry(1, index))), [entry(1, 6), entry(1, 7)]);
+        let mut reached = Box::pin(progress.reach(entry(1, 8)));
+        assert!(reached.as_mut().now_or_never().is_none());
+        progress.set_applied(entry(1, 8));
+        assert!(reached.now_or_never().is_some());
+    }
+
+    #[test]
+    fn a_longer_log_of_an_earlier_leader_does_not_reach_an_entry_of_a_later_leader() {
+        let progress = Progress::default();
+        progress.set_applied(entry(1, 90));
+        assert!(progress.reach(entry(2, 8)).now_or_never().is_none());
+    }
+
+    #[test]
+    fn a_read_that_overlaps_an_install_does_not_count() {
+        let progress = Progress::default();
+        let install = |outcome: Result<(), ()>| progress.install(async move { outcome }).now_or_never();
+        assert_eq!(progress.read_outside_installs(|| install(Ok(()))), None);
+        assert_eq!(progress.read_outside_installs(|| 7), Some(7));
+        let during = async { progress.read_outside_installs(|| 7).map_or(Ok(()), Err) };
+        assert_eq!(progress.install(during).now_or_never(), Some(Ok(())));
+        install(Err(()));
+        assert_eq!(progress.read_outside_installs(|| 7), None);
+    }
+}
