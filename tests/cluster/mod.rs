@@ -16,6 +16,7 @@ mod failing_start;
 mod failing_sync;
 mod failures;
 mod formation;
+mod forwarding;
 mod full_disk;
 mod functions;
 mod growing;

@@ -1,0 +1,127 @@
+//! Nodes with `--cluster-enabled no` forward their clients' requests to the leader.
+
+use std::time::Duration;
+
+use super::harness::{Cluster, Connection, Node, Reply, encode, eventually};
+use super::transactions::say;
+
+const WAIT: Duration = Duration::from_secs(30);
+
+/// Three nodes with one group: the leader's index, and the two others'.
+fn start() -> (Cluster, usize, [usize; 2]) {
+    let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "1"]);
+    let leader = cluster.leader_of("k");
+    (cluster, leader, [(leader + 1) % 3, (leader + 2) % 3])
+}
+
+fn wait_for_line(node: &Node, line: &str) {
+    let info = || node.ask(&["INFO", "everything"]).text();
+    eventually(WAIT, || format!("{line} in {}", info()), || info().lines().any(|shown| shown.starts_with(line)));
+}
+
+fn receive(connection: &mut Connection) -> String {
+    connection.receive().expect("answers").text()
+}
+
+#[test]
+fn a_pipeline_over_three_leaders_is_answered_in_order_at_every_node() {
+    let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3"]);
+    for (round, node) in cluster.nodes.iter().enumerate() {
+        let (mut requests, mut expected) = (vec!["SELECT 3".to_owned()], vec!["OK".to_owned()]);
+        for step in 0..1500 {
+            let (key, count) = (step % 50, round * 30 + step / 50 + 1);
+            requests.extend([format!("INCR k{key}"), format!("GET k{key}")]);
+            expected.extend([count.to_string(), count.to_string()]);
+            if step % 400 == 0 {
+                requests.extend(["PING".to_owned(), format!("GET k{key} extra")]);
+                expected.extend(["PONG", "ERR wrong number of arguments for 'get' command"].map(str::to_owned));
+            }
+        }
+        assert_eq!(say(&mut node.connect(), &requests.join(" ; ")), expected.join(" ; "));
+        assert_eq!(node.ask(&["GET", "k1"]).text(), "(nil)", "database 0 is another");
+    }
+}
+
+#[test]
+fn large_values_pass_in_both_directions_and_reads_see_the_writes_before_them() {
+    let (cluster, _, [origin, _]) = start();
+    let client = &mut cluster.nodes[origin].connect();
+    let value = |letter: &str| letter.repeat(1_500_000);
+    let mut requests = Vec::new();
+    for letter in ["a", "b", "c"] {
+        requests.extend(encode(&["SET", "k", &value(letter)]));
+        requests.extend(encode(&["GET", "k"]).repeat(4));
+    }
+    client.send_raw(&requests).expect("sends");
+    for letter in ["a", "b", "c"] {
+        assert_eq!(receive(client), "OK");
+        (0..4).for_each(|_| assert!(receive(client) == value(letter), "{letter}"));
+    }
+    assert_eq!(say(client, "HSET h f v"), "1");
+    let mut resp3 = cluster.nodes[origin].connect();
+    resp3.send_raw(b"HELLO 3\r\nHGETALL h\r\nQUIT\r\n").expect("sends");
+    let replies = std::io::read_to_string(resp3.reader()).expect("answers");
+    assert!(replies.ends_with("%1\r\n$1\r\nf\r\n$1\r\nv\r\n+OK\r\n"), "{replies}");
+}
+
+#[test]
+fn transactions_and_scripts_run_once_at_the_leader_and_count_at_the_origin() {
+    let (cluster, leader, [origin, _]) = start();
+    let client = &mut cluster.nodes[origin].connect();
+    let replies = say(client, "MULTI ; SET a 1 ; CLIENT SETNAME me ; INCR b ; EXEC ; CLIENT GETNAME");
+    assert_eq!(replies, "OK ; QUEUED ; QUEUED ; QUEUED ; OK OK 1 ; me");
+    let script = "redis.call('incr', 'b'); return redis.error_reply('MOVED 1 127.0.0.1:1')";
+    assert_eq!(client.call(&["EVAL", script, "0"]).expect("answers"), Reply::Error("MOVED 1 127.0.0.1:1".into()));
+    assert_eq!(cluster.nodes[leader].ask(&["GET", "b"]).text(), "2", "a script's error is no reason to run it again");
+    wait_for_line(&cluster.nodes[origin], "cmdstat_incr:calls=2,");
+}
+
+#[test]
+fn a_watch_sees_the_writes_of_all_nodes_and_fails_after_a_failover() {
+    let (mut cluster, leader, [origin, other]) = start();
+    let client = &mut cluster.nodes[origin].connect();
+    let exec = |client: &mut Connection| say(client, "MULTI ; INCR n ; EXEC").replace("OK ; QUEUED ; ", "");
+    for (watch, written, expected) in [
+        ("WATCH a", "b", "1"),
+        ("WATCH a", "a", "(nil)"),
+        ("WATCH a ; WATCH b", "a", "(nil)"),
+        ("WATCH a ; UNWATCH", "a", "2"),
+        ("WATCH a ; UNWATCH ; WATCH b", "a", "3"),
+        ("WATCH a ; MULTI ; DISCARD ; WATCH b", "b", "(nil)"),
+    ] {
+        say(client, watch);
+        assert_eq!(cluster.nodes[other].ask(&["SET", written, "x"]).text(), "OK");
+        assert_eq!(exec(client), expected, "{watch}, then SET {written}");
+    }
+    assert_eq!(say(client, "WATCH a"), "OK");
+    cluster.nodes[leader].kill();
+    let is_served = || cluster.nodes[origin].ask(&["GET", "n"]).text() == "3";
+    eventually(WAIT, || "a new leader serves".to_owned(), is_served);
+    assert_eq!(say(client, "WATCH b"), "OK");
+    assert_eq!([exec(client), exec(client)], ["(nil)", "4"]);
+}
+
+#[test]
+fn waiters_of_all_nodes_are_served_in_arrival_order_and_nothing_is_taken_for_one_that_left() {
+    let (cluster, leader, [origin, other]) = start();
+    let block = |node: usize, count: usize| {
+        let mut client = cluster.nodes[node].connect();
+        let id = say(&mut client, "CLIENT ID");
+        client.send(&["BLPOP", "q", "0"]).expect("sends");
+        wait_for_line(&cluster.nodes[node], &format!("blocked_clients:{count}"));
+        (client, id)
+    };
+    let (gone, _) = block(other, 1);
+    let (mut unblocked, id) = block(origin, 1);
+    let mut served = [block(origin, 2).0, block(leader, 1).0, block(other, 2).0];
+    drop(gone);
+    wait_for_line(&cluster.nodes[other], "blocked_clients:1");
+    assert_eq!(cluster.nodes[origin].ask(&["CLIENT", "UNBLOCK", &id]).text(), "1");
+    assert_eq!(receive(&mut unblocked), "(nil)");
+    assert_eq!(say(&mut unblocked, "BLPOP none 0.05 ; RPUSH q 1 2 3 4 ; LRANGE q 0 -1"), "(nil) ; 4 ; 4");
+    assert_eq!(served.each_mut().map(receive), ["q 1", "q 2", "q 3"]);
+    drop((served, unblocked));
+    let metrics = || cluster.nodes[leader].ask_http("/metrics");
+    let has_none = || metrics().lines().any(|line| line == "kvorum_remote_sessions 0");
+    eventually(WAIT, || format!("remote sessions end with their clients:\n{}", metrics()), has_none);
+}
