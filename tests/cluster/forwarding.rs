@@ -118,8 +118,9 @@ fn waiters_of_all_nodes_are_served_in_arrival_order_and_nothing_is_taken_for_one
     wait_for_line(&cluster.nodes[other], "blocked_clients:1");
     assert_eq!(cluster.nodes[origin].ask(&["CLIENT", "UNBLOCK", &id]).text(), "1");
     assert_eq!(receive(&mut unblocked), "(nil)");
-    assert_eq!(say(&mut unblocked, "BLPOP none 0.05 ; RPUSH q 1 2 3 4 ; LRANGE q 0 -1"), "(nil) ; 4 ; 4");
+    assert_eq!(say(&mut unblocked, "BLPOP none 0.05 ; RPUSH q 1 2 3 4"), "(nil) ; 4");
     assert_eq!(served.each_mut().map(receive), ["q 1", "q 2", "q 3"]);
+    assert_eq!(say(&mut unblocked, "LRANGE q 0 -1"), "4");
     drop((served, unblocked));
     let metrics = || cluster.nodes[leader].ask_http("/metrics");
     let has_none = || metrics().lines().any(|line| line == "kvorum_remote_sessions 0");
