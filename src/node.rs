@@ -23,7 +23,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 use crate::admin::{self, Health, NodeError};
-use crate::cluster::{NodeId, Topology, WantedSettings};
+use crate::cluster::{GroupCount, NodeId, Topology, WantedSettings};
 use crate::config::{Appendfsync, Config, ConfigTable, LoadedConfig};
 use crate::metrics::Rendered;
 use crate::platform;
@@ -216,6 +216,9 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(end_moved_subscriptions(shared.clone()));
     background.spawn(meeting::answer(shared.clone()));
     background.spawn(notify_clients(shared.clone()));
+    background.spawn(crate::server::answer_peers(shared.clone()));
+    let is_plain = !config.cluster_enabled;
+    background.spawn(replication.clone().record_mode(is_plain));
 }
 
 /// § Before anything is founded or joined: a node that then could not serve would be a member that is down. The ports are free again afterwards.
@@ -436,8 +439,15 @@ fn open_log(config: &Config, accept_loss: bool) -> Result<(NodeLog, Recovered), 
 /// A restarted node may have been given other flags.
 fn check_settings(config: &Config, formation: &FormationConfig, topology: &Topology) -> Result<(), NodeError> {
     raft::check_level(topology.level())?;
-    let wanted = WantedSettings { replicas: config.replicas, ..formation.intent.settings };
-    wanted.with_hash_check_of(topology.settings()).check(topology.settings()).map_err(Into::into)
+    let wanted = WantedSettings { groups: config.groups, replicas: config.replicas, ..formation.intent.settings };
+    topology.check_wanted(wanted.with_hash_check_of(topology.settings()))?;
+    let count = topology.group_count();
+    if let Some(groups) = config.groups.filter(|groups| count != GroupCount::Fixed(*groups)) {
+        tracing::info!(
+            "--groups {groups} is ignored, because `kvorum cluster set-groups` has set the count to {count}"
+        );
+    }
+    Ok(())
 }
 
 async fn follow_log_level(parameters: Arc<ConfigTable>, logs: admin::LogControl) {

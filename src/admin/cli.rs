@@ -98,6 +98,11 @@ enum ClusterCommand {
     /// Each slot changes owner atomically, and its clients see a pause of milliseconds. The command shows progress. The
     /// moves continue after Ctrl-C and after node failures; use --cancel to abandon unfinished moves.
     MoveSlots(MoveSlotsFlags),
+    /// Change the number of groups while the cluster keeps serving.
+    ///
+    /// With one group, commands, transactions and scripts may use keys of any slots. With more, writes spread over the
+    /// nodes. The command shows progress. Interrupting it does not stop the change; set another count for that.
+    SetGroups(SetGroupsFlags),
     /// Restart a cluster that may have lost writes in a power failure.
     ///
     /// This is needed only with --appendfsync everysec or no, or after a data directory was restored from an older
@@ -223,6 +228,15 @@ pub struct MoveSlotsFlags {
 }
 
 #[derive(Debug, Args)]
+struct SetGroupsFlags {
+    #[command(flatten)]
+    node: NodeFlags,
+    /// 1 to 1024, or auto for one group per node.
+    #[arg(value_name = "COUNT")]
+    count: crate::cluster::GroupCount,
+}
+
+#[derive(Debug, Args)]
 struct AcceptLossFlags {
     /// Data directory of the waiting node.
     #[arg(long, value_name = "DIR", default_value = "./kvorum-data")]
@@ -242,6 +256,7 @@ impl ClusterCommand {
             | Self::RemoveNode(RemoveNodeFlags { node, .. })
             | Self::ReplaceNode(ReplaceNodeFlags { node, .. })
             | Self::Rebalance(RebalanceFlags { node, .. })
+            | Self::SetGroups(SetGroupsFlags { node, .. })
             | Self::PauseRebalance(node)
             | Self::ResumeRebalance(node)
             | Self::MoveSlots(MoveSlotsFlags { node, .. }) => Some(node),
@@ -319,6 +334,7 @@ fn run_cluster(command: ClusterCommand) -> Result<String, String> {
         ClusterCommand::PauseRebalance(node) => operate::pause(&members(node)),
         ClusterCommand::ResumeRebalance(node) => operate::resume(&members(node)),
         ClusterCommand::MoveSlots(flags) => move_slots(&flags),
+        ClusterCommand::SetGroups(SetGroupsFlags { node, count }) => operate::set_groups(members(node), count),
         ClusterCommand::AcceptLoss(flags) => accept_loss(&flags),
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use redis_protocol::resp2::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
+use crate::command::WireError;
 use crate::config::HostPort;
 
 /// Largest reply that is read.
@@ -101,7 +102,14 @@ impl NodeClient {
 pub fn check_health(address: &HostPort, password: Option<&str>, timeout: Duration) -> Result<(), String> {
     let mut client = NodeClient::connect(address, password, timeout).map_err(|error| error.to_string())?;
     client.request(&["PING"]).map_err(|error| error.to_string())?;
-    let info = client.request(&["CLUSTER", "INFO"]).map_err(|error| error.to_string())?;
+    // Release 0.1 knows only the first form, and a node with `--cluster-enabled no` answers only the second.
+    let info = match client.request(&["CLUSTER", "INFO"]) {
+        Err(ClientError::Refused { message, .. }) if message == WireError::ClusterDisabled.to_string() => {
+            client.request(&["CLUSTER", "KVORUM", "INFO"])
+        }
+        answer => answer,
+    };
+    let info = info.map_err(|error| error.to_string())?;
     match info.lines().find_map(|line| line.strip_prefix("cluster_state:")) {
         Some("ok") => Ok(()),
         Some(state) => Err(format!("cluster_state is {state}")),

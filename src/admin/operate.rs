@@ -1,4 +1,5 @@
-//! `kvorum cluster add-node`, `remove-node`, `replace-node`, `rebalance`, `pause-rebalance`, `resume-rebalance` and `events`.
+//! `kvorum cluster add-node`, `remove-node`, `replace-node`, `rebalance`, `pause-rebalance`, `resume-rebalance`,
+//! `set-groups` and `events`.
 //!
 //! Any member can be asked. What is asked for is written down by the cluster, which then sees to it by itself: these commands only watch, and
 //! one that is stopped, or loses its node, changes nothing.
@@ -7,9 +8,9 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use super::client::{ClientError, NodeClient};
-use super::status::{PAUSED, held, hindrance};
+use super::status::{PAUSED, group_count_text, held, hindrance};
 use crate::clock::Timestamp;
-use crate::cluster::{Address, ClusterStatus, Event, NodeState, NodeStatus};
+use crate::cluster::{Address, ClusterStatus, Event, GroupCount, NodeState, NodeStatus};
 use crate::config::HostPort;
 use crate::rebalance::{Plan, REST_MAX};
 
@@ -23,6 +24,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Longer than the scheduler rests between two batches of slots: once begun, it goes on to a closer evenness than a new plan asks for.
 const SETTLED_AFTER: Duration = REST_MAX.saturating_add(Duration::from_secs(1));
 const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
+/// For all members together to learn of a change that one of them knows.
+const SPREAD_TIME_MAX: Duration = Duration::from_secs(5);
+const ONLY_WATCHING: &str = "The cluster does this by itself; this command only watches, and may be stopped.";
 
 /// Asks one member, and if that is gone another that it has told of.
 pub struct Members {
@@ -70,6 +74,21 @@ impl Members {
             }
         }
         Err(last)
+    }
+
+    /// Waits a short time for every member that answers to reach this epoch.
+    fn wait_for_epoch(&self, epoch: u64) {
+        let began = Instant::now();
+        let is_behind = |address: &HostPort| {
+            let client = NodeClient::connect(address, self.password.as_deref(), SPREAD_TIME_MAX);
+            let text = client.and_then(|mut client| client.request(&["CLUSTER", "KVORUM", "STATUS"]));
+            text.is_ok_and(|text| parse::<ClusterStatus>(address, &text).is_ok_and(|status| status.epoch < epoch))
+        };
+        for address in &self.addresses {
+            while began.elapsed() < SPREAD_TIME_MAX && is_behind(address) {
+                std::thread::sleep(LOOK_INTERVAL);
+            }
+        }
     }
 }
 
@@ -137,12 +156,53 @@ pub fn rebalance(members: &Members, dry_run: bool) -> Result<String, String> {
     if plan.paused {
         return Err(text);
     }
-    text.push_str("The cluster does this by itself; this command only watches, and may be stopped.");
-    say(&text);
-    let (mut progress, mut epoch, mut changed) = (Progress::default(), plan.epoch, Instant::now());
+    say(&format!("{text}{ONLY_WATCHING}"));
+    watch_plan(members, plan.epoch)
+}
+
+/// Sets the number of groups, and watches until they exist and their slots are even.
+pub fn set_groups(mut members: Members, count: GroupCount) -> Result<String, String> {
+    if members.status()?.group_count.is_none() {
+        return Err(format!("{} runs release 0.1: upgrade all nodes first", members.addresses[0]));
+    }
+    members.order(&["SET-GROUPS", &count.to_string()])?;
+    say(&format!("The number of groups is set to {count}. {ONLY_WATCHING}"));
+    let (mut progress, mut epoch) = (Progress::default(), None);
+    let status = loop {
+        match members.status() {
+            Ok(status) => {
+                let Some(known) = &status.group_count else { return Err("a node runs release 0.1".to_owned()) };
+                // Another member may answer with an older topology.
+                if known.setting != count && epoch.is_some_and(|epoch| status.epoch > epoch) {
+                    return Err(format!("somebody has set the number of groups to {} since", known.setting));
+                }
+                if known.setting == count {
+                    epoch = epoch.max(Some(status.epoch));
+                    if status.groups.iter().filter(|group| group.id != 0).count() == known.target {
+                        break status;
+                    }
+                    let paused = if status.paused { format!("; {PAUSED}") } else { String::new() };
+                    progress.tell(&format!("{}{paused}", group_count_text(&status, known)));
+                }
+            }
+            Err(error) => progress.silent(&error)?,
+        }
+        std::thread::sleep(LOOK_INTERVAL);
+    };
+    let known = status.group_count.as_ref().expect("the loop has checked it");
+    if known.target > 1 {
+        watch_plan(&members, status.epoch)?;
+    }
+    members.wait_for_epoch(status.epoch);
+    Ok(format!("Done: {}.\n", group_count_text(&status, known)))
+}
+
+/// Shows how many steps are left, until there are none. `epoch` is the topology's at the start.
+fn watch_plan(members: &Members, mut epoch: u64) -> Result<String, String> {
+    let (mut progress, mut changed) = (Progress::default(), Instant::now());
     loop {
         std::thread::sleep(LOOK_INTERVAL);
-        match self::plan(members) {
+        match plan(members) {
             Ok(plan) if plan.steps.is_empty() && !plan.is_under_way() => {
                 if plan.epoch != epoch {
                     (epoch, changed) = (plan.epoch, Instant::now());
@@ -156,9 +216,16 @@ pub fn rebalance(members: &Members, dry_run: bool) -> Result<String, String> {
     }
 }
 
+/// From the first member that answers.
 fn plan(members: &Members) -> Result<Plan, String> {
-    let text = members.ask(&["PLAN"]).map_err(|error| error.to_string())?;
-    parse(&members.addresses[0], &text)
+    let mut last = String::new();
+    for address in &members.addresses {
+        match ask_at(address, members.password.as_deref(), &["PLAN"]) {
+            Ok(text) => return parse(address, &text),
+            Err(error) => last = error.to_string(),
+        }
+    }
+    Err(last)
 }
 
 fn plan_text(plan: &Plan) -> String {

@@ -5,7 +5,9 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::client::NodeClient;
-use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, ReplicaStatus};
+use crate::cluster::{
+    ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, ReplicaStatus,
+};
 use crate::config::HostPort;
 
 const REPLY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -66,6 +68,9 @@ pub fn table(status: &ClusterStatus) -> String {
     let groups = status.groups.iter().map(|group| group_row(group, &names));
     let titles = ["GROUP", "LEADER", "TERM", "KEYS", "SLOTS", "REPLICAS (entries behind)"];
     line(format_args!("{}", columns(&titles, groups.collect()).trim_end()));
+    if let Some(count) = &status.group_count {
+        line(format_args!("{}", group_count_text(status, count)));
+    }
     stalls(status).for_each(|stall| line(format_args!("{stall}")));
     if !status.moves.is_empty() {
         line(format_args!(""));
@@ -79,6 +84,30 @@ pub fn table(status: &ClusterStatus) -> String {
     if let Some(held) = held(status.held_slots, &status.held_empty) {
         line(format_args!(""));
         line(format_args!("{held}"));
+    }
+    text
+}
+
+/// How many groups there are and should be, and what a change of their number waits for.
+pub fn group_count_text(status: &ClusterStatus, count: &GroupCountStatus) -> String {
+    let data = || status.groups.iter().filter(|group| group.id != 0);
+    let (groups, target) = (data().count(), count.target);
+    let mut text = match count.setting {
+        GroupCount::Auto => format!("{groups} group(s), set to auto (one per node)"),
+        GroupCount::Fixed(fixed) => format!("{groups} group(s), set to {fixed}"),
+    };
+    if groups > target {
+        let slots: u32 = data().filter(|group| count.leaving.contains(&group.id)).map(|group| group.slot_count).sum();
+        text += &format!("; {} to be dissolved, with {slots} slot(s) left to move", groups - target);
+    } else if groups < target {
+        text += &format!("; {} to be made", target - groups);
+    } else if count.setting == GroupCount::Auto && !count.plain_nodes.is_empty() {
+        text += &format!("; none is added, because --cluster-enabled is no on {}", count.plain_nodes.join(", "));
+    }
+    let down = status.nodes.iter().filter(|node| is_down(node.state)).map(|node| node.address.as_str());
+    let down = down.collect::<Vec<_>>().join(", ");
+    if groups != target && !down.is_empty() {
+        text += &format!("; this may wait for {down} (not connected)");
     }
     text
 }
@@ -369,6 +398,7 @@ pub(super) fn example() -> ClusterStatus {
         replicas: 3,
         cuts: vec![],
         feature_level: 2,
+        group_count: None,
     }
 }
 

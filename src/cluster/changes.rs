@@ -275,17 +275,6 @@ impl Topology {
         self.next_group
     }
 
-    /// Groups that there should be. `None`: as many as were asked for when the cluster was founded, and those exist.
-    fn wished_groups(&self) -> Option<usize> {
-        if self.settings.groups.is_some() { None } else { Some(self.staying().count().clamp(1, SLOT_COUNT)) }
-    }
-
-    /// How many groups there are too few. A node that is given up may never lead one; if it comes back, it gets one then.
-    pub fn missing_groups(&self) -> usize {
-        let lost = self.staying().filter(|node| self.is_given_up(*node)).count();
-        self.wished_groups().map_or(0, |wished| wished.saturating_sub(lost + self.groups.len()))
-    }
-
     /// Groups that there are too many, whose slots go to the others: first those that are small (`SMALL_PERCENT`), the smallest of them;
     /// then by their `LeaderKind`; then the newest.
     ///

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, Topology};
+use crate::cluster::group_count::GroupPolicy;
 
 /// The feature level that introduced cluster-wide parameters.
 pub const CONFIG_LEVEL: u16 = 2;
@@ -103,17 +104,17 @@ impl Topology {
     /// The part of the topology that its `Serialize` form lacks. § Whoever stores or sends a topology appends this at
     /// the very end. Empty below [`CONFIG_LEVEL`].
     pub fn encode_trailer(&self) -> Vec<u8> {
-        if self.config == ClusterConfig::default() {
+        if self.config == ClusterConfig::default() && self.group_policy == GroupPolicy::default() {
             return Vec::new();
         }
-        postcard::to_stdvec(&(&self.config, &*self.libraries)).expect("numbers and texts encode")
+        postcard::to_stdvec(&(&self.config, &*self.libraries, &self.group_policy)).expect("numbers and texts encode")
     }
 
     /// Restores what [`Self::encode_trailer`] wrote. Ignores further bytes, which a later release may append.
     pub fn decode_trailer(&mut self, bytes: &[u8]) -> Result<(), postcard::Error> {
         if !bytes.is_empty() {
-            let (config, libraries) = postcard::from_bytes(bytes)?;
-            (self.config, self.libraries) = (config, Arc::new(libraries));
+            let (config, libraries, group_policy) = postcard::from_bytes(bytes)?;
+            (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);
         }
         Ok(())
     }

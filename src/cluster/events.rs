@@ -198,6 +198,13 @@ impl Topology {
             MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), "an operator asked for it"),
             MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), "an operator asked for it"),
             MetaOp::ChangeLibraries(_) => (bounded(&self.libraries_changed(before)?), "a client asked for it"),
+            MetaOp::SetGroups { count, .. } => {
+                (format!("the number of groups is set to {count}"), "an operator asked for it")
+            }
+            MetaOp::SetMode { node, is_plain } => {
+                let value = if *is_plain { "no" } else { "yes" };
+                (format!("{} runs with --cluster-enabled {value}", self.name_of(*node)), "")
+            }
             MetaOp::Configure(change) => {
                 let (what, why) = self.configured(before, change)?;
                 return Some(Event { at, epoch: self.epoch, what: bounded(&what), why: bounded(&why) });

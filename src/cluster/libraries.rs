@@ -57,6 +57,16 @@ pub struct LibraryChange {
     /// The node that received the command.
     pub node: NodeId,
     pub edit: LibraryEdit,
+    pub repeat: Repeat,
+}
+
+/// What happens to a change whose effect is in place already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Repeat {
+    /// It succeeds once through each node, for cluster clients, which send it to every primary.
+    OncePerNode,
+    /// It is refused, as by a single Redis server.
+    Refused,
 }
 
 /// Applied as a whole or not at all. New variants go to the end: postcard numbers them in order.
@@ -149,7 +159,7 @@ impl Libraries {
                 self.by_name = by_name;
                 Ok(Accepted::Applied)
             }
-            Err(_) if self.is_echo(change, checksum) => Ok(Accepted::Echo),
+            Err(_) if change.repeat == Repeat::OncePerNode && self.is_echo(change, checksum) => Ok(Accepted::Echo),
             Err(refusal) => Err(refusal),
         };
         self.receipts.push_back(Receipt { request: change.request, node: change.node, checksum, result });
@@ -248,12 +258,13 @@ mod tests {
     }
 
     fn op(request: u64, edit: LibraryEdit) -> MetaOp {
-        MetaOp::ChangeLibraries(LibraryChange { request, node: fixture_node(1), edit })
+        MetaOp::ChangeLibraries(LibraryChange { request, node: fixture_node(1), edit, repeat: Repeat::OncePerNode })
     }
 
     fn send(topology: &mut Topology, node: NodeId, edit: LibraryEdit) -> Result<(), LibraryRefusal> {
         let request = topology.epoch().0;
-        topology.apply(&MetaOp::ChangeLibraries(LibraryChange { request, node, edit })).unwrap();
+        let repeat = Repeat::OncePerNode;
+        topology.apply(&MetaOp::ChangeLibraries(LibraryChange { request, node, edit, repeat })).unwrap();
         topology.libraries().result_of(request).unwrap()
     }
 

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Absence, Address, CONFIG_LEVEL, ClusterId, ConfigChange, Epoch, FIRST_LEVEL, FoundingPlan, GroupId, GroupInfo,
-    LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, WantedSettings, events,
+    Absence, Address, CONFIG_LEVEL, ClusterId, ConfigChange, Epoch, FIRST_LEVEL, FoundingPlan, GroupCount, GroupId,
+    GroupInfo, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, WantedSettings,
+    events,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
@@ -150,6 +151,16 @@ pub enum MetaOp {
     Configure(ConfigChange),
     /// Changes the function libraries.
     ChangeLibraries(LibraryChange),
+    /// An operator sets the number of groups. `request` is random.
+    SetGroups {
+        request: u64,
+        count: GroupCount,
+    },
+    /// A member says whether it runs with `--cluster-enabled no`.
+    SetMode {
+        node: NodeId,
+        is_plain: bool,
+    },
 }
 
 /// What an applied entry did.
@@ -238,13 +249,19 @@ pub enum MetaError {
     Level { needed: u16 },
     #[error("the cluster-wide settings would take more than {CONFIG_BYTES_MAX} bytes")]
     ConfigSize,
+    #[error("the number of groups must be 1 to {SLOT_COUNT}, or auto")]
+    GroupCountRange,
 }
 
 impl MetaOp {
     /// The feature level that introduced this op. § It must not be logged or sent below that level, because older
     /// releases cannot decode it.
     pub fn level(&self) -> u16 {
-        if matches!(self, Self::Configure(_) | Self::ChangeLibraries(_)) { CONFIG_LEVEL } else { FIRST_LEVEL }
+        let is_new = matches!(
+            self,
+            Self::Configure(_) | Self::ChangeLibraries(_) | Self::SetGroups { .. } | Self::SetMode { .. }
+        );
+        if is_new { CONFIG_LEVEL } else { FIRST_LEVEL }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -335,6 +352,8 @@ impl Topology {
             MetaOp::Stay { node } => self.stay(*node)?,
             MetaOp::Configure(change) => self.configure(change)?,
             MetaOp::ChangeLibraries(change) => self.change_libraries(change)?,
+            MetaOp::SetGroups { request, count } => self.set_groups(*request, *count)?,
+            MetaOp::SetMode { node, is_plain } => self.set_mode(*node, *is_plain)?,
         };
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);
@@ -351,7 +370,7 @@ impl Topology {
         if self.forgotten.contains(&node) {
             return Err(MetaError::WasForgotten(node));
         }
-        settings.check(self.settings)?;
+        self.check_wanted(settings)?;
         let old = self.node_at(&info.address());
         if old.is_none() && self.nodes.len() == NODE_COUNT_MAX {
             return Err(MetaError::ClusterFull);
@@ -433,6 +452,7 @@ impl Topology {
         self.meta.retain(|_, home| *home != node);
         self.absent.remove(&node);
         self.draining.remove(&node);
+        self.group_policy.plain_nodes.remove(&node);
         for draining in self.draining.values_mut() {
             draining.successor = draining.successor.filter(|new| *new != node);
         }

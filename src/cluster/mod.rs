@@ -10,6 +10,7 @@ mod fixture;
 mod founding;
 #[cfg(test)]
 mod founding_tests;
+mod group_count;
 mod hints;
 mod ids;
 mod libraries;
@@ -35,11 +36,12 @@ pub use events::{Event, SLOTS_NAMED};
 #[cfg(test)]
 pub(crate) use fixture::{info as fixture_info, node as fixture_node, topology as fixture_topology};
 pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason};
+pub use group_count::GroupCount;
 pub use hints::{Ballot, DiskSpace, Hints, HintsError, LeaderHint, News};
 pub use ids::{ClusterId, Epoch, GroupId, MoveId, NodeId, ReplicaId};
 pub use libraries::{
-    LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, StoredFunction,
-    StoredLibrary,
+    LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, Repeat,
+    StoredFunction, StoredLibrary,
 };
 pub use meta::{MetaError, MetaOp, MetaOutcome, apply_meta};
 #[cfg(test)]
@@ -49,7 +51,8 @@ pub use plan::{Founder, FoundingPlan, Intent, PlanError, PlanSeed, PlanWarning, 
 pub use route::{Route, RouteTable};
 pub use settings::{Settings, SettingsMismatch, WantedSettings};
 pub use status::{
-    ClusterStatus, GroupStatus, MoveProgress, MoveStatus, NodeMemory, NodeState, NodeStatus, ReplicaStatus,
+    ClusterStatus, GroupCountStatus, GroupStatus, MoveProgress, MoveStatus, NodeMemory, NodeState, NodeStatus,
+    ReplicaStatus,
 };
 pub use topology::{
     Address, FIRST_LEVEL, GroupInfo, META_VOTER_COUNT_MAX, META_VOTER_COUNT_SAFE, MetaRole, NODE_COUNT_MAX, NodeInfo,

@@ -10,6 +10,7 @@ use super::{
     Address, ClusterConfig, ClusterId, Epoch, FIRST_LEVEL, GroupId, MoveId, NodeId, NodeInfo, ReplicaId, Settings,
     Topology, TopologyError, WantedSettings,
 };
+use crate::cluster::group_count::GroupPolicy;
 use crate::planted::{self, Bug};
 use crate::slot::SLOT_COUNT;
 
@@ -92,7 +93,9 @@ impl Intent {
             (!alone.is_empty()).then(|| format!("{} listed only {place}", alone.join(", ")))
         };
         let lists = [listed(self, theirs, "here"), listed(theirs, self, &format!("at {address}"))];
-        settings.chain(lists.into_iter().flatten()).collect::<Vec<_>>().join("; ")
+        let may_be_plain = [[Some(1), None], [None, Some(1)]].contains(&[ours.groups, other.groups]);
+        let hint = may_be_plain.then(|| "a founding node with --cluster-enabled no asks for one group".to_owned());
+        settings.chain(hint).chain(lists.into_iter().flatten()).collect::<Vec<_>>().join("; ")
     }
 
     /// The settings that a cluster founded on this intent has: by default one group per founding node, three replicas.
@@ -221,6 +224,7 @@ fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed
         level: FIRST_LEVEL,
         config: ClusterConfig::default(),
         libraries: std::sync::Arc::default(),
+        group_policy: GroupPolicy::default(),
     };
     for node in &order {
         let replica = topology.draw_replica_id();

@@ -3,6 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::GroupCount;
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterStatus {
     /// 32 hex digits; empty while the cluster forms.
@@ -34,6 +36,21 @@ pub struct ClusterStatus {
     /// The cluster's feature level. A node of release 0.1 does not send it.
     #[serde(default = "first_level")]
     pub feature_level: u16,
+    /// A node of release 0.1 does not send it.
+    #[serde(default)]
+    pub group_count: Option<GroupCountStatus>,
+}
+
+/// How many data groups the cluster should have.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupCountStatus {
+    pub setting: GroupCount,
+    /// How many groups there will be when the scheduler is done.
+    pub target: usize,
+    /// Groups that are being emptied, to be dissolved.
+    pub leaving: Vec<u32>,
+    /// Client addresses of the members that run with `--cluster-enabled no`.
+    pub plain_nodes: Vec<String>,
 }
 
 fn first_level() -> u16 {

@@ -14,6 +14,7 @@ use super::{
     Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, Libraries, Move, MoveId, NodeId, ReplicaId,
     Settings,
 };
+use crate::cluster::group_count::GroupPolicy;
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// Voters of the meta group. More would slow its commits and protect nothing that five do not.
@@ -109,6 +110,9 @@ pub struct Topology {
     /// Encoded behind `config`.
     #[serde(skip)]
     pub(super) libraries: Arc<Libraries>,
+    /// Encoded behind `libraries`.
+    #[serde(skip)]
+    pub(super) group_policy: GroupPolicy,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

@@ -52,11 +52,14 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
     if addresses.is_empty() {
         addresses.insert(info.address());
     }
-    let settings = WantedSettings { groups: config.groups, replicas, hash_check: Settings::HASH_CHECK };
+    // Clients that know nothing of clusters use keys of several slots in one command, which takes a single group.
+    let groups = config.groups.or((!config.cluster_enabled).then_some(1));
+    let settings = WantedSettings { groups, replicas, hash_check: Settings::HASH_CHECK };
     let password = Some(config.requirepass.clone()).filter(|password| !password.0.is_empty());
     let waits = watch::Sender::new("asking the other nodes".to_owned());
     let election_timeout = config.election_timeout_max();
-    FormationConfig { info, intent: Intent { addresses, settings }, purpose, password, election_timeout, waits }
+    let intent = Intent { addresses, settings };
+    FormationConfig { info, intent, groups: config.groups, purpose, password, election_timeout, waits }
 }
 
 /// The address of this machine that another sees, for a node that listens on all of them and was not told.

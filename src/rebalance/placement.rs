@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::Timestamp;
 use crate::cluster::{
-    DiskSpace, Draining, GroupId, GroupInfo, MetaOp, MoveEnd, NodeId, ReplicaId, Topology, apply_meta,
+    DiskSpace, Draining, GroupCount, GroupId, GroupInfo, MetaOp, MoveEnd, NodeId, ReplicaId, Topology, apply_meta,
 };
 use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN, Unable, next_slots};
 
@@ -367,7 +367,10 @@ impl Situation<'_> {
     fn dissolve(&self) -> Option<MetaOp> {
         let topology = self.topology;
         let group = topology.leaving_groups().into_iter().find(|group| !topology.is_in_use(*group))?;
-        let why = format!("there are {} nodes, and a group for each", topology.staying().count());
+        let why = match topology.group_count() {
+            GroupCount::Auto => format!("there are {} nodes, and a group for each", topology.staying().count()),
+            GroupCount::Fixed(count) => format!("the number of groups is set to {count}"),
+        };
         Some(MetaOp::Dissolve { epoch: topology.epoch(), group, why })
     }
 
@@ -384,16 +387,17 @@ impl Situation<'_> {
         )
     }
 
-    /// A group for a node that has none to lead.
+    /// A missing group, to be led by the node that leads the fewest. The automatic count makes one only for a node that
+    /// leads none.
     fn make_group(&self) -> Option<MetaOp> {
         if !self.quiet || self.topology.missing_groups() == 0 {
             return None;
         }
-        let (leads, load) = (self.leads(), self.load());
+        let (leads, load, count) = (self.leads(), self.load(), self.topology.group_count());
         let leader = self
             .fit_nodes()
             .min_by_key(|node| (leads.get(node).copied(), load.get(node).copied().unwrap_or_default(), *node))
-            .filter(|node| leads.get(node) == Some(&0))?;
+            .filter(|node| count != GroupCount::Auto || leads.get(node) == Some(&0))?;
         let mut others: Vec<NodeId> = self.fit_nodes().filter(|node| *node != leader).collect();
         others.sort_by_key(|node| (load.get(node).copied().unwrap_or_default(), *node));
         let homes: Vec<NodeId> = std::iter::once(leader).chain(others).take(self.wished()).collect();
@@ -401,7 +405,10 @@ impl Situation<'_> {
         if homes.len() < self.wished() {
             return None;
         }
-        let why = format!("{} is to lead no group yet", self.name(leader));
+        let why = match count {
+            GroupCount::Auto => format!("{} is to lead no group yet", self.name(leader)),
+            GroupCount::Fixed(count) => format!("the number of groups is set to {count}"),
+        };
         Some(MetaOp::MakeGroup { epoch: self.topology.epoch(), homes, why })
     }
 

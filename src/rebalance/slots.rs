@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::{DiskSpace, GroupId, GroupInfo, MetaOp, Move, NodeId, Topology};
+use crate::cluster::{DiskSpace, GroupCount, GroupId, GroupInfo, MetaOp, Move, NodeId, Topology};
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// Slots move when a group's weight is further from its share than this part of it, ...
@@ -147,7 +147,12 @@ pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable, t
     let has_slots = |group: &&GroupId| plan.still_slots(**group).next().is_some();
     let emptied = leaving.iter().find(|group| has_slots(group) && unable.gives(**group));
     let (why, to, slots) = if let Some(group) = emptied {
-        let why = format!("there are fewer nodes than groups, and group {group} is to be dissolved");
+        let why = match topology.group_count() {
+            GroupCount::Auto => format!("there are fewer nodes than groups, and group {group} is to be dissolved"),
+            GroupCount::Fixed(count) => {
+                format!("the number of groups is set to {count}, and group {group} is to be dissolved")
+            }
+        };
         plan.leave_out(unable, unable.weaker_than(*group, topology));
         let (to, slots) = plan.empty(*group, batch)?;
         (why, to, slots)

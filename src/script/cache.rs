@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::script::error::ScriptError;
 use crate::script::program::{Script, Sha};
 
@@ -15,7 +17,7 @@ pub const EVAL_SCRIPTS_MAX: usize = 1000;
 const ENTRY_BYTES: usize = 256;
 
 /// The command that sent a script.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
     Eval,
     ScriptLoad,
@@ -75,6 +77,10 @@ impl Cache {
         let queued_at = is_evictable.then_some(self.use_count);
         self.entries.insert(sha, Entry { script: Arc::clone(&script), used_at: self.use_count, queued_at });
         Ok(script)
+    }
+
+    pub fn origin_of(&self, sha: &Sha) -> Option<Origin> {
+        self.entries.get(sha).map(|entry| if entry.queued_at.is_some() { Origin::Eval } else { Origin::ScriptLoad })
     }
 
     /// Empties the cache and returns what it held, for the caller to drop outside its lock.

@@ -71,6 +71,17 @@ impl Scripts {
         self.cache.lock().get(&sha, Origin::Eval)
     }
 
+    /// Whether the script with this source is cached.
+    pub fn holds(&self, source: &[u8]) -> bool {
+        source.len() <= SOURCE_BYTES_MAX && self.get(&sha_of(source)).is_some()
+    }
+
+    /// `Origin::ScriptLoad` if the script is cached and pinned.
+    pub fn origin_of(&self, script: &Script) -> Origin {
+        let sha = Sha::try_from(script.sha().as_bytes()).expect("a script has a whole SHA-1");
+        self.cache.lock().origin_of(&sha).unwrap_or(Origin::Eval)
+    }
+
     /// Empties the script cache. Each interpreter frees its compiled copies when it is next used.
     pub fn flush(&self) {
         let flushed = self.cache.lock().flush();

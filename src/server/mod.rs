@@ -29,7 +29,7 @@ mod state;
 mod stats;
 
 pub use client::notify_clients;
-pub use commands::REDIS_VERSION;
+pub use commands::{REDIS_VERSION, answer_peers};
 #[cfg(test)]
 pub use net::SimulatedConnection;
 pub use net::{Listener, serve_again};

@@ -306,6 +306,7 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
         vec![tokio::runtime::Handle::current()],
         std::future::pending(),
     ));
+    tasks.spawn(crate::server::answer_peers(shared.clone()));
     *slot.lock() = Some(shared);
     let mut running = JoinSet::new();
     running.spawn(coordinator.run(stopped));

@@ -384,7 +384,13 @@ impl Node {
     }
 
     pub fn is_ready(&self) -> bool {
-        self.ask(&["CLUSTER", "INFO"]).text().contains("cluster_state:ok")
+        let words: &[&str] = if self.is_plain() { &["CLUSTER", "KVORUM", "INFO"] } else { &["CLUSTER", "INFO"] };
+        self.ask(words).text().contains("cluster_state:ok")
+    }
+
+    /// Whether its flags say `--cluster-enabled no`.
+    pub fn is_plain(&self) -> bool {
+        self.flags.windows(2).any(|words| words == ["--cluster-enabled", "no"])
     }
 }
 
@@ -470,7 +476,12 @@ impl Cluster {
             || format!("{key} has a leader"),
             || {
                 leader = self.nodes.iter().position(|node| {
-                    node.child.is_some() && matches!(node.ask(&["GET", key]), Reply::Bulk(_) | Reply::Null)
+                    // A plain node answers for keys that it does not lead.
+                    let is_named =
+                        || node.ask(&["CLUSTER", "HASHSLOT", key]).text().ends_with(&node.address().to_string());
+                    node.child.is_some()
+                        && (!node.is_plain() || is_named())
+                        && matches!(node.ask(&["GET", key]), Reply::Bulk(_) | Reply::Null)
                 });
                 leader.is_some()
             },

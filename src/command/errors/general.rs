@@ -191,6 +191,8 @@ pub enum WireError {
     CrossSlot,
     #[error("CLUSTERDOWN The cluster is down")]
     ClusterDown,
+    #[error("ERR This instance has cluster support disabled")]
+    ClusterDisabled,
     #[error("CLUSTERDOWN Hash slot not served")]
     SlotNotServed,
     #[error("ERR Invalid slot")]

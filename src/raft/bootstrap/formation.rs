@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::{
     Action, Address, ClusterId, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, Intent, MetaOp, NodeInfo, PlanSeed,
-    Probe, Purpose, Topology, WaitReason,
+    PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings,
 };
 use crate::command::WireError;
 use crate::config::Secret;
@@ -50,6 +50,8 @@ pub struct Formed {
 pub struct FormationConfig {
     pub info: NodeInfo,
     pub intent: Intent,
+    /// `--groups`, which a cluster that this node joins must agree with. The intent may hold a default for founding.
+    pub groups: Option<u32>,
     pub purpose: Purpose,
     pub password: Option<Secret>,
     /// The greatest.
@@ -149,7 +151,10 @@ async fn drive(
             }
             Action::Initialize => {
                 let plan = node.plan.as_ref().expect("only a founder with a plan initializes");
-                for warning in plan.warnings() {
+                let is_default = |warning: &_| {
+                    config.groups.is_none() && matches!(warning, PlanWarning::FewerGroupsThanNodes { .. })
+                };
+                for warning in plan.warnings().into_iter().filter(|warning| !is_default(warning)) {
                     tracing::warn!(%warning, "the cluster is founded with less than was asked for");
                 }
                 let topology = plan.topology().clone();
@@ -162,7 +167,7 @@ async fn drive(
                     Purpose::FoundOrJoin => Newcomer::Returning,
                     Purpose::Join => Newcomer::Stranger,
                 };
-                match join(&join_op(&node), newcomer, &BTreeSet::new(), config, &address).await {
+                match join(&join_op(&node, config), newcomer, &BTreeSet::new(), config, &address).await {
                     Ok(topology) => return joined(file, &node, topology),
                     Err(JoinFailure::Refused(reason)) => return Err(FormationError::Refused(reason)),
                     Err(JoinFailure::Later(reason)) => {
@@ -306,8 +311,9 @@ pub(in crate::raft) enum JoinFailure {
     Later(String),
 }
 
-fn join_op(node: &FormingNode) -> MetaOp {
-    MetaOp::Join { node: node.node, info: node.info.clone(), settings: node.intent.settings }
+fn join_op(node: &FormingNode, config: &FormationConfig) -> MetaOp {
+    let settings = WantedSettings { groups: config.groups, ..node.intent.settings };
+    MetaOp::Join { node: node.node, info: node.info.clone(), settings }
 }
 
 /// Asks the member at `address` to take in the node that `op` names, which is to give up copies of the groups in `held`.

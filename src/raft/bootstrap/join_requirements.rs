@@ -20,14 +20,29 @@ pub struct Terms {
     pub settings: Settings,
     /// The greatest of each member that is up, in milliseconds.
     pub election_timeouts: BTreeSet<u32>,
+    /// An operator has set the number of groups, so `--groups` means nothing. Release 0.1 neither sends nor reads this.
+    #[serde(skip)]
+    pub is_group_count_set: bool,
+}
+
+impl Terms {
+    pub fn encode(&self) -> Vec<u8> {
+        postcard::to_stdvec(&(self, self.is_group_count_set)).expect("numbers encode")
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
+        let (terms, rest) = postcard::take_from_bytes(bytes)?;
+        Ok(Self { is_group_count_set: postcard::from_bytes(rest).unwrap_or(false), ..terms })
+    }
 }
 
 /// The settings to ask for in the join. `Err` says why a node of this version, with these settings and this greatest
 /// election timeout, cannot be a member of the cluster that answered `terms`.
 pub fn check_terms(terms: &[u8], wanted: WantedSettings, election_timeout: Duration) -> Result<WantedSettings, String> {
-    let terms: Terms = postcard::from_bytes(terms).map_err(|error| format!("its terms do not decode: {error}"))?;
+    let terms = Terms::decode(terms).map_err(|error| format!("its terms do not decode: {error}"))?;
     check_level(terms.level)?;
-    let wanted = wanted.with_hash_check_of(terms.settings);
+    let groups = wanted.groups.filter(|_| !terms.is_group_count_set);
+    let wanted = WantedSettings { groups, ..wanted.with_hash_check_of(terms.settings) };
     wanted.check(terms.settings).map_err(|mismatch| mismatch.to_string())?;
     let own = u32::try_from(election_timeout.as_millis()).unwrap_or(u32::MAX);
     terms.election_timeouts.iter().find_map(|theirs| lease_objection(own, *theirs)).map_or(Ok(wanted), Err)

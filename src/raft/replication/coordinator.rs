@@ -150,6 +150,7 @@ impl Coordinator {
             parameters,
             config: ConfigInForce::default(),
             proposal_parts: ProposalParts::default(),
+            server_questions: Default::default(),
             routes: ArcSwap::from_pointee(RouteTable::new(&topology, &Hints::default(), node, &BTreeSet::new())),
             topology: ArcSwap::new(topology),
             hints: ArcSwap::default(),

@@ -30,6 +30,7 @@ use crate::raft::replication::discovered_peers::Hearsay;
 use crate::raft::replication::page_parts::PageParts;
 use crate::raft::replication::proposal_parts::ProposalParts;
 use crate::raft::replication::rollback::Rollback;
+use crate::raft::replication::server_questions::ServerQuestions;
 use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::replication::stalls::GroupProgress;
 use crate::raft::state_machine::{Held, Observer, ObserverCell};
@@ -79,6 +80,7 @@ pub struct Replication {
     pub(super) late: Arc<ArcSwap<Late>>,
     pub(super) page_parts: PageParts,
     pub(super) proposal_parts: ProposalParts,
+    pub(super) server_questions: ServerQuestions,
     pub(super) changes: watch::Sender<u64>,
     pub(super) removed: watch::Sender<bool>,
     pub(super) hearsay: Mutex<Hearsay>,

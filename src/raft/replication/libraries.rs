@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::cluster::{CONFIG_LEVEL, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, MetaOp};
+use crate::cluster::{CONFIG_LEVEL, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, MetaOp, Repeat};
 use crate::raft::blocking::rest;
 use crate::raft::replication::cluster_config::{CHANGE_WAIT_MAX, POLL, wait_until};
 use crate::raft::replication::handle::Replication;
@@ -44,7 +44,7 @@ impl Replication {
     }
 
     /// On success the change is in force on every reachable node.
-    pub async fn change_libraries(&self, edit: LibraryEdit) -> Result<(), LibraryFailure> {
+    pub async fn change_libraries(&self, edit: LibraryEdit, repeat: Repeat) -> Result<(), LibraryFailure> {
         self.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
         let level = self.newest_topology().level();
         if level < CONFIG_LEVEL {
@@ -61,7 +61,7 @@ impl Replication {
         // Just after the rise to level 2 there are no cluster-wide parameters yet whose version could be exchanged.
         wait_until(CHANGE_WAIT_MAX, || self.newest_topology().config().is_some()).await;
         let request = random::draw_u64();
-        let op = MetaOp::ChangeLibraries(LibraryChange { request, node: self.node, edit });
+        let op = MetaOp::ChangeLibraries(LibraryChange { request, node: self.node, edit, repeat });
         self.propose_anywhere(&op).await.map_err(LibraryFailure::Unknown)?;
         let mut topologies = self.newest_topologies();
         let mut result = None;

@@ -31,8 +31,9 @@ impl Replication {
             level: topology.level(),
             settings: topology.settings(),
             election_timeouts: self.transport.election_timeouts(),
+            is_group_count_set: topology.is_group_count_set(),
         };
-        postcard::to_stdvec(&terms).expect("numbers encode")
+        terms.encode()
     }
 
     /// The member that an operator means by its id, the beginning of it, or its address.
@@ -268,7 +269,7 @@ async fn join_as(
     replicas: Option<u32>,
     address: &Address,
 ) -> Result<Topology, String> {
-    let settings = WantedSettings { replicas, ..config.intent.settings };
+    let settings = WantedSettings { groups: config.groups, replicas, ..config.intent.settings };
     let op = MetaOp::Join { node, info: config.info.clone(), settings };
     let mut last = String::new();
     for _ in 0..JOIN_ATTEMPTS {

@@ -4,9 +4,9 @@
 //!
 //! | subject | files |
 //! |---|---|
-//! | requests between nodes, other than Raft's | `peers`, `proposal_parts` |
+//! | requests between nodes, other than Raft's | `peers`, `proposal_parts`, `server_questions` |
 //! | nodes that join, leave or change address | `members`, `addresses`, `membership_discovery`, `discovered_peers` |
-//! | cluster-wide settings and function libraries | `cluster_config`, `libraries` |
+//! | cluster-wide settings and function libraries | `cluster_config`, `group_count`, `libraries` |
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
 //! | moving slots | `move_calls`, `page_parts` |
@@ -17,6 +17,7 @@ mod addresses;
 mod cluster_config;
 mod coordinator;
 mod discovered_peers;
+mod group_count;
 mod hand_over;
 mod handle;
 mod libraries;
@@ -30,6 +31,7 @@ mod page_parts;
 mod peers;
 mod proposal_parts;
 mod rollback;
+mod server_questions;
 mod slot_loads;
 mod slot_requests;
 mod stalls;

@@ -81,7 +81,7 @@ impl Replication {
             if topology.leaving_groups().contains(&to) {
                 // What an operator would put there would be taken away again at once.
                 return Err(format!(
-                    "group {to} is to be dissolved, as there are more groups than nodes: see kvorum cluster status"
+                    "group {to} is to be dissolved, as there are more groups than the cluster should have: see kvorum cluster status"
                 ));
             }
             for (_, moved) in topology.moves().filter(|(_, moved)| moved.by_hand && moved.is_open()) {

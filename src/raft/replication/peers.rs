@@ -49,6 +49,8 @@ pub(super) const ASK_MEMORY: u8 = 21;
 const ASK_PROPOSE_PART: u8 = 27;
 /// The body is a report of memory use with access hints; see `memory_reports.rs`.
 pub(super) const ASK_MEMORY_REPORT: u8 = 30;
+/// The body is for the server layer; see `server_questions.rs`.
+pub(super) const ASK_SERVER: u8 = 51;
 /// Beyond it questions are dropped, and asked again.
 const ANSWERED_AT_ONCE: usize = 64;
 /// Each follower of each group that is led here asks for one read index at a time.
@@ -105,6 +107,10 @@ pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc
     // Moves have places of their own: their many steps must not keep out what decides about them.
     let (mut steps, mut reads, mut others) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
     while let Some(question) = questions.recv().await {
+        if question.kind == ASK_SERVER {
+            replication.server_questions.offer(question);
+            continue;
+        }
         let (answering, count_max) = match question.kind {
             ASK_MOVE | ASK_MOVE_PART => (&mut steps, ANSWERED_AT_ONCE),
             ASK_READ_INDEX => (&mut reads, READ_INDEXES_AT_ONCE),

@@ -97,6 +97,7 @@ impl Replication {
             held_slots: topology.held_count(),
             held_empty: topology.groups_held_empty().map(|group| group.0).collect(),
             feature_level: topology.level(),
+            group_count: Some(super::group_count::group_count_status(&topology)),
             paused: topology.is_paused(),
             replicas: topology.settings().replicas,
             cuts: self.cuts().into_iter().map(|(one, other)| [one, other].map(|node| topology.name_of(node))).collect(),

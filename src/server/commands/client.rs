@@ -9,12 +9,12 @@ use crate::protocol::{Args, Protocol};
 use crate::server::client::{Flow, ReplyMode};
 use crate::server::commands::connection::is_client_text;
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::tracking;
 use crate::server::commands::wait::timeout_argument;
-use crate::server::state::{ClientFilter, Paused, Signal, Unblocked};
+use crate::server::commands::{client_search, tracking};
+use crate::server::state::{ClientFilter, Paused, Unblocked};
 
-pub fn run(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
-    match answer(command, args, context) {
+pub async fn run(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
+    match answer(command, args, context).await {
         Ok(flow) => flow,
         Err(error) => {
             error.reply(context.reply);
@@ -23,16 +23,15 @@ pub fn run(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext
     }
 }
 
-fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow, WireError> {
+async fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow, WireError> {
     let client = context.session.client.clone();
     match command {
         ClientCommand::Id => context.reply.integer(i64::try_from(client.id).unwrap_or(i64::MAX)),
-        ClientCommand::Info => {
-            let mut line = client.describe(context.shared.stats.name(client.last_command()));
-            line.push(b'\n');
-            context.reply.verbatim("txt", &line);
+        ClientCommand::Info => context.reply.verbatim("txt", &client_search::line_of(&client, context.shared)),
+        ClientCommand::List => {
+            let lines = client_search::list(&list_filter(args)?, context.shared).await;
+            context.reply.verbatim("txt", &lines);
         }
-        ClientCommand::List => list(args, context)?,
         ClientCommand::Setname => {
             let name = &args[2];
             if !is_client_text(name) {
@@ -47,7 +46,7 @@ fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<
         }
         ClientCommand::Setinfo => set_info(args, context)?,
         ClientCommand::Reply => set_reply_mode(&args[2], context)?,
-        ClientCommand::Kill => return kill(args, context),
+        ClientCommand::Kill => return kill(args, context).await,
         ClientCommand::Pause => pause(args, context)?,
         ClientCommand::Unpause => {
             context.shared.pause.end();
@@ -66,7 +65,7 @@ fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<
         ClientCommand::Getredir => context.reply.integer(client.switches.shown_redirect()),
         ClientCommand::Caching => tracking::caching(&args[2], context)?,
         ClientCommand::MaintNotifications => set_notifications(args, context)?,
-        ClientCommand::Unblock => unblock(args, context)?,
+        ClientCommand::Unblock => unblock(args, context).await?,
     }
     Ok(Flow::Continue)
 }
@@ -93,7 +92,9 @@ fn set_notifications(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resul
     if wanted && context.session.protocol == Protocol::Resp2 {
         return Err(WireError::NotificationsNeedResp3);
     }
-    context.session.notifications = wanted.then(|| context.shared.notifications.subscribe());
+    // The clients of a plain node know no slots, so there is nothing to tell them.
+    let is_told = wanted && context.shared.config.cluster_enabled;
+    context.session.notifications = is_told.then(|| context.shared.notifications.subscribe());
     context.reply.ok();
     Ok(())
 }
@@ -132,17 +133,6 @@ fn set_reply_mode(word: &[u8], context: &mut CommandContext<'_>) -> Result<(), W
     Ok(())
 }
 
-fn list(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
-    let filter = list_filter(args)?;
-    let mut lines = Vec::new();
-    for client in context.shared.clients.select(&filter) {
-        lines.extend_from_slice(&client.describe(context.shared.stats.name(client.last_command())));
-        lines.push(b'\n');
-    }
-    context.reply.verbatim("txt", &lines);
-    Ok(())
-}
-
 fn list_filter(args: &Args<'_>) -> Result<ClientFilter, WireError> {
     let mut filter = ClientFilter::default();
     match (args.get(2), args.len()) {
@@ -175,7 +165,7 @@ fn filter_by_type(word: &[u8], filter: &mut ClientFilter) -> Result<(), WireErro
     Ok(())
 }
 
-fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow, WireError> {
+async fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow, WireError> {
     let own = context.session.client.id;
     let old_form = args.len() == 3;
     let filter = if old_form {
@@ -183,22 +173,15 @@ fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow, WireE
     } else {
         kill_filter(args, own)?
     };
-    let victims = context.shared.clients.select(&filter);
-    let mut flow = Flow::Continue;
-    for victim in &victims {
-        if victim.id == own {
-            // The reply goes out first.
-            flow = Flow::Close;
-        } else {
-            victim.send(Signal::Kill);
-        }
-    }
-    match (old_form, victims.len()) {
+    // The caller gets its reply before its connection is closed.
+    let kills_itself = filter.covers(&context.session.client);
+    let count = client_search::kill(ClientFilter { except: Some(own), ..filter }, context.shared).await;
+    match (old_form, count + usize::from(kills_itself)) {
         (true, 0) => return Err(WireError::NoSuchClient),
         (true, _) => context.reply.ok(),
         (false, count) => context.reply.integer(i64::try_from(count).unwrap_or(i64::MAX)),
     }
-    Ok(flow)
+    Ok(if kills_itself { Flow::Close } else { Flow::Continue })
 }
 
 fn kill_filter(args: &Args<'_>, own: u64) -> Result<ClientFilter, WireError> {
@@ -252,11 +235,10 @@ fn parse_pause(args: &Args<'_>) -> Result<(Paused, Duration), WireError> {
     Ok((what, timeout_argument(&args[2])?))
 }
 
-/// WAIT is the one command that blocks.
-fn unblock(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
+async fn unblock(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let (id, how) = parse_unblock(args)?;
-    let filter = ClientFilter { ids: Some(u64::try_from(id).into_iter().collect()), ..ClientFilter::default() };
-    let woken = context.shared.clients.select(&filter).iter().any(|client| client.unblock(how));
+    // No client has the id 0.
+    let woken = client_search::unblock(u64::try_from(id).unwrap_or(0), how, context.shared).await;
     context.reply.integer(i64::from(woken));
     Ok(())
 }

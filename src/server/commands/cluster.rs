@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use crate::clock::Timestamp;
 use crate::cluster::{ClusterView, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology};
-use crate::command::{ClusterCommand, WireError, integer_argument};
+use crate::command::{ClusterChange, ClusterCommand, WireError, integer_argument};
 use crate::keyspace::{Bucket, Keyspace};
 use crate::protocol::{Args, Reply};
 use crate::raft::{NoLeader, PeerState, Replication};
@@ -23,6 +23,34 @@ use crate::slot::{KeySlot, Slots};
 const READ_TRIES_MAX: usize = 5;
 
 pub async fn run(command: ClusterCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
+    if !context.shared.config.cluster_enabled && !is_for_operators(command) {
+        return WireError::ClusterDisabled.reply(context.reply);
+    }
+    // CLUSTER KVORUM gives operators the reports that a plain node keeps from clients.
+    let reports = [
+        ("info", ClusterCommand::Info),
+        ("nodes", ClusterCommand::Nodes),
+        ("slots", ClusterCommand::Slots),
+        ("myid", ClusterCommand::Myid),
+    ];
+    let is_asked = |name: &str| args.len() == 3 && args[2].eq_ignore_ascii_case(name.as_bytes());
+    let report = reports.into_iter().find(|(name, _)| command == ClusterCommand::Kvorum && is_asked(name));
+    answer(report.map_or(command, |(_, report)| report), args, context).await;
+}
+
+/// Whether a node with `--cluster-enabled no` answers it. § Clients probe with the other subcommands, and take any answer
+/// but Redis's error for a cluster.
+fn is_for_operators(command: ClusterCommand) -> bool {
+    matches!(
+        command,
+        ClusterCommand::Kvorum
+            | ClusterCommand::Failover
+            | ClusterCommand::Hashslot
+            | ClusterCommand::Change(ClusterChange::Meet | ClusterChange::Forget)
+    )
+}
+
+async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let replication = context.shared.replication.clone();
     let (topology, hints) = (replication.topology(), replication.hints());
     let reached = match context.shared.config.announce_host {

@@ -182,6 +182,11 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
         (b"PAUSE", []) => replication.propose_anywhere(&MetaOp::PauseRebalance).await,
         (b"RESUME", []) => replication.propose_anywhere(&MetaOp::ResumeRebalance).await,
         (b"EVEN", []) => replication.propose_anywhere(&MetaOp::EvenSlots).await,
+        (b"SET-GROUPS", [count]) => match count.parse() {
+            Ok(count) => replication.set_groups(count).await,
+            Err(error) => Err(error.to_string()),
+        },
+        (b"SET-GROUPS", _) => Err("SET-GROUPS takes one argument: a number of groups, or auto".to_owned()),
         (b"REMOVE", [node]) => remove(&replication, node, None, false).await,
         (b"REMOVE", [node, "force"]) => remove(&replication, node, None, true).await,
         (b"REMOVE", [node, "cancel"]) => match replication.member_named(node) {

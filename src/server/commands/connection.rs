@@ -155,11 +155,11 @@ fn try_hello(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), Wi
         context.session.set_protocol(protocol);
         context.reply.set_protocol(protocol);
     }
-    describe_server(context.session, context.reply);
+    describe_server(context.shared, context.session, context.reply);
     Ok(())
 }
 
-fn describe_server(session: &Session, reply: &mut Reply) {
+fn describe_server(shared: &Shared, session: &Session, reply: &mut Reply) {
     reply.map(7);
     reply.bulk(b"server");
     // Clients look for this word before they use what they know of Redis.
@@ -174,7 +174,7 @@ fn describe_server(session: &Session, reply: &mut Reply) {
     reply.bulk(b"id");
     reply.integer(i64::try_from(session.client.id).unwrap_or(i64::MAX));
     reply.bulk(b"mode");
-    reply.bulk(b"cluster");
+    reply.bulk(if shared.config.cluster_enabled { b"cluster" } else { b"standalone" });
     reply.bulk(b"role");
     reply.bulk(b"master");
     reply.bulk(b"modules");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::clock::Boottime;
 use crate::cluster::{
-    CONFIG_LEVEL, LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, LibraryEdit, LibraryRefusal, StoredLibrary,
+    CONFIG_LEVEL, LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, LibraryEdit, LibraryRefusal, Repeat, StoredLibrary,
 };
 use crate::command::{FunctionCommand, FunctionError, WireError, open_libraries};
 use crate::protocol::{Args, Reply};
@@ -16,8 +16,9 @@ use crate::raft::LibraryFailure;
 use crate::script::{Limits, ScriptError, Stop};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::keyspace::is_flush_mode;
+use crate::server::commands::peer_questions::{Question, ask_all};
 use crate::server::commands::{function_reports, script};
-use crate::server::state::{ScriptKind, Shared, to_stored};
+use crate::server::state::{RunningFunction, ScriptKind, Shared, to_stored};
 
 /// How long a library's code may take to register its functions; Redis's limit.
 const LOAD_TIME_MAX: Duration = Duration::from_millis(500);
@@ -57,10 +58,15 @@ async fn answer(
         FunctionCommand::Restore => restore(args, shared).await.map(|()| reply.ok())?,
         FunctionCommand::List => function_reports::list(args, &*libraries().await, reply)?,
         FunctionCommand::Dump => function_reports::dump(&*libraries().await, reply),
-        FunctionCommand::Stats => function_reports::stats(&*libraries().await, &shared.running_scripts, reply),
-        FunctionCommand::Kill => script::kill(ScriptKind::Function, shared, reply)?,
+        FunctionCommand::Stats => function_reports::stats(&*libraries().await, oldest_running(shared).await, reply),
+        FunctionCommand::Kill => script::kill(ScriptKind::Function, shared, reply).await?,
     }
     Ok(())
+}
+
+async fn oldest_running(shared: &Shared) -> Option<RunningFunction> {
+    let elsewhere = ask_all::<Option<RunningFunction>>(shared, &Question::RunningFunction).await;
+    elsewhere.into_iter().flatten().chain(shared.running_scripts.oldest_function()).max_by_key(|run| run.duration)
 }
 
 /// Returns the library's name.
@@ -119,7 +125,7 @@ fn admit(bytes: &[u8], shared: &Shared) -> Result<Vec<u8>, Failure> {
     if bytes.len() > LIBRARIES_BYTES_MAX {
         return Err(FunctionError::TooLarge(LIBRARIES_BYTES_MAX).into());
     }
-    if shared.replication.led_groups().iter().any(|group| group.lacks_memory(|| Some(bytes.len() as u64))) {
+    if shared.lacks_memory(bytes.len() as u64) {
         return Err(WireError::OutOfMemory.into());
     }
     Ok(bytes.to_vec())
@@ -148,7 +154,8 @@ fn register(sources: &[Vec<u8>], shared: &Shared) -> Result<Vec<StoredLibrary>, 
 async fn change(edit: LibraryEdit, shared: &Shared) -> Result<(), Failure> {
     let turn = tokio::time::timeout(TURN_WAIT_MAX, shared.functions.changing.acquire()).await;
     let _turn = turn.map_err(|_| FunctionError::TooManyChanges)?;
-    let Err(failure) = shared.replication.change_libraries(edit).await else { return Ok(()) };
+    let repeat = if shared.config.cluster_enabled { Repeat::OncePerNode } else { Repeat::Refused };
+    let Err(failure) = shared.replication.change_libraries(edit, repeat).await else { return Ok(()) };
     let error = match failure {
         LibraryFailure::Level(current) => return Err(WireError::FeatureLevel { needed: CONFIG_LEVEL, current }.into()),
         LibraryFailure::NoQuorum(reason) => FunctionError::NoQuorum(reason),

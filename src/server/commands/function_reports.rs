@@ -3,7 +3,7 @@
 use crate::cluster::{Libraries, StoredFunction, StoredLibrary};
 use crate::command::{FunctionError, GLOB_STEPS_MAX, WireError, dump_libraries, glob_matches_ignoring_case};
 use crate::protocol::{Args, Reply};
-use crate::server::state::{RunningScripts, flags_of};
+use crate::server::state::{RunningFunction, flags_of};
 
 const ENGINE: &[u8] = b"LUA";
 
@@ -44,16 +44,15 @@ pub fn dump(libraries: &Libraries, reply: &mut Reply) {
     reply.bulk(&dump_libraries(libraries.iter().map(|library| &library.source[..])));
 }
 
-pub fn stats(libraries: &Libraries, running: &RunningScripts, reply: &mut Reply) {
+pub fn stats(libraries: &Libraries, running: Option<RunningFunction>, reply: &mut Reply) {
     reply.map(2);
     reply.bulk(b"running_script");
-    match running.oldest_function() {
+    match running {
         None => reply.null(),
-        Some((call, duration)) => {
-            let call = call.args();
+        Some(RunningFunction { call, duration }) => {
             reply.map(3);
             reply.bulk(b"name");
-            reply.bulk(call.get(1).unwrap_or_default());
+            reply.bulk(call.get(1).map_or(&[], Vec::as_slice));
             reply.bulk(b"command");
             reply.array(call.len());
             call.iter().for_each(|word| reply.bulk(word));

@@ -89,6 +89,8 @@ impl Section {
 
 #[derive(Debug, Default)]
 pub struct Figures {
+    /// The node runs with `--cluster-enabled no`.
+    pub is_plain: bool,
     pub server: ServerFigures,
     pub clients: ClientFigures,
     pub pubsub: SubscriptionFigures,
@@ -219,6 +221,7 @@ impl Figures {
         let (requests, bytes, wait_ms_max) = shared.parking.figures();
         let parameter = |name| shared.parameters.get(name).into_iter().map(|(_, value)| value).next();
         Self {
+            is_plain: !shared.config.cluster_enabled,
             server: server(shared, parameter("hz").unwrap_or_default()),
             clients: clients(shared),
             pubsub: shared.pubsub.figures(),

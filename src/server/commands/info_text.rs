@@ -108,7 +108,7 @@ pub fn render(sections: &BTreeSet<Section>, figures: &Figures) -> String {
             Section::Commandstats => command_stats(figures, &mut text),
             Section::Errorstats => error_stats(figures, &mut text),
             Section::Latencystats => latency_stats(figures, &mut text),
-            Section::Cluster => text.field("cluster_enabled", 1),
+            Section::Cluster => text.field("cluster_enabled", u8::from(!figures.is_plain)),
             Section::Keyspace => keyspace(figures, &mut text),
             Section::Kvorum => kvorum(figures, &mut text),
         }
@@ -170,7 +170,7 @@ fn server(figures: &Figures, text: &mut Text) {
     text.field("redis_git_sha1", "00000000");
     text.field("redis_git_dirty", 0);
     text.field("redis_build_id", "0");
-    text.field("redis_mode", "cluster");
+    text.field("redis_mode", if figures.is_plain { "standalone" } else { "cluster" });
     text.field("os", &server.os);
     text.field("arch_bits", usize::BITS);
     text.field("monotonic_clock", "POSIX clock_gettime");

@@ -64,6 +64,9 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         NodeCommand::Echo => context.reply.bulk(&args[1]),
         NodeCommand::Time => connection::time(context),
         NodeCommand::Lastsave => connection::last_save(context),
+        NodeCommand::Asking if !context.shared.config.cluster_enabled => {
+            WireError::ClusterDisabled.reply(context.reply)
+        }
         // Slots move in one step here, so there is never a half-moved one to ask for.
         NodeCommand::Asking => context.reply.ok(),
         NodeCommand::Migrate => WireError::MigrateNotNeeded.reply(context.reply),
@@ -135,7 +138,7 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
             context.reply.ok();
             return Flow::Close;
         }
-        NodeCommand::Client(which) => return client::run(which, args, context),
+        NodeCommand::Client(which) => return client::run(which, args, context).await,
         NodeCommand::Command(which) => command::command_reply(which, args, context.reply),
         NodeCommand::Keys => keyspace::keys(args, context).await,
         NodeCommand::Scan => scan::scan(args, context).await,

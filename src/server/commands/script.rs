@@ -1,4 +1,5 @@
-//! SCRIPT: this node's cache of scripts. EVAL and EVALSHA are not here; they run on a group's leader.
+//! SCRIPT: this node's cache of scripts, which `script_sharing.rs` joins with those of the other nodes. EVAL and EVALSHA
+//! are not here; they run on a group's leader.
 
 use std::sync::Arc;
 
@@ -8,6 +9,8 @@ use crate::raft;
 use crate::script::Origin;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::keyspace::is_flush_mode;
+use crate::server::commands::peer_questions::{Question, ask_all};
+use crate::server::commands::script_sharing;
 use crate::server::state::{ScriptKind, Shared};
 
 pub async fn run(command: ScriptCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
@@ -15,17 +18,21 @@ pub async fn run(command: ScriptCommand, args: &Args<'_>, context: &mut CommandC
     let result = match command {
         ScriptCommand::Load => load(&args[2], shared, reply).await,
         ScriptCommand::Exists => {
-            reply.array(args.len() - 2);
-            args.iter().skip(2).for_each(|sha| reply.integer(shared.scripts.get(sha).is_some().into()));
+            let shas: Vec<&[u8]> = args.iter().skip(2).collect();
+            if !shared.config.cluster_enabled {
+                script_sharing::fetch(&shas, shared).await;
+            }
+            reply.array(shas.len());
+            shas.iter().for_each(|sha| reply.integer(shared.scripts.get(sha).is_some().into()));
             Ok(())
         }
         ScriptCommand::Flush if is_flush_mode(&args.behind(2)) => {
-            shared.scripts.flush();
+            script_sharing::flush(shared).await;
             reply.ok();
             Ok(())
         }
         ScriptCommand::Flush => Err(FunctionError::ScriptFlushMode.into()),
-        ScriptCommand::Kill => kill(ScriptKind::Script, shared, reply),
+        ScriptCommand::Kill => kill(ScriptKind::Script, shared, reply).await,
         ScriptCommand::Debug => debug(&args[2], reply),
     };
     if let Err(error) = result {
@@ -34,8 +41,10 @@ pub async fn run(command: ScriptCommand, args: &Args<'_>, context: &mut CommandC
 }
 
 /// SCRIPT KILL and FUNCTION KILL. Unlike Redis they also stop a script that has written, since it keeps nothing.
-pub fn kill(kind: ScriptKind, shared: &Shared, reply: &mut Reply) -> Result<(), WireError> {
-    if !shared.running_scripts.kill(kind) {
+pub async fn kill(kind: ScriptKind, shared: &Shared, reply: &mut Reply) -> Result<(), WireError> {
+    let here = shared.running_scripts.kill(kind);
+    let elsewhere = ask_all::<bool>(shared, &Question::KillScripts(kind)).await;
+    if !here && !elsewhere.contains(&true) {
         return Err(FunctionError::NotBusy.into());
     }
     reply.ok();
@@ -59,7 +68,10 @@ pub async fn compile<T: Send + 'static>(
 async fn load(source: &[u8], shared: &Arc<Shared>, reply: &mut Reply) -> Result<(), WireError> {
     let source = source.to_vec();
     match compile(shared, move |shared| shared.scripts.load(&source, Origin::ScriptLoad)).await? {
-        Ok(script) => reply.bulk(script.sha().as_bytes()),
+        Ok(script) => {
+            script_sharing::spread(&script, shared).await;
+            reply.bulk(script.sha().as_bytes());
+        }
         Err(error) => error.reply(reply),
     }
     Ok(())

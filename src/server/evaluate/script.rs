@@ -111,9 +111,10 @@ impl Running<'_, '_> {
         let is_full = |group: &Group| group.leads() && group.lacks_memory(|| Some(args.span() as u64));
         let lacks_memory = || match &self.place {
             Some(place) => is_full(place.group),
-            None => self.caller.shared.replication.groups().iter().any(|group| is_full(group)),
+            None => self.caller.shared.lacks_memory(args.span() as u64),
         };
-        if flags.no_cluster && !self.caller.shared.has_single_group() {
+        let shared = &self.caller.shared;
+        if flags.no_cluster && shared.config.cluster_enabled && !shared.has_single_group() {
             Some(EvalError::NoCluster.into())
         } else if may_write && row.has(Flag::Readonly) {
             Some(EvalError::NotReadOnly.into())

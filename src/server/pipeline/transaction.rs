@@ -176,6 +176,11 @@ impl Turn<'_, '_> {
     }
 
     async fn answer_waiting(&mut self, mut waiting: VecDeque<Waiting>) -> io::Result<Flow> {
+        if !self.shared.config.cluster_enabled {
+            for Waiting { request, .. } in &waiting {
+                commands::fetch_scripts(self.shared, request.commands()).await;
+            }
+        }
         let mut give_up = None;
         while !waiting.is_empty() {
             let mut changes = self.shared.replication.changes();

@@ -106,7 +106,11 @@ impl RemoteSession<'_> {
 
     async fn evaluate(&mut self, outlines: &Bytes, commands: &Requests, data: &[u8]) -> Option<Responded> {
         let (shared, session) = (self.shared, &mut self.session);
-        let outcome = match decode_requests(outlines, commands, data, &mut session.watched)? {
+        let requests = decode_requests(outlines, commands, data, &mut session.watched)?;
+        for request in requests.as_deref().unwrap_or_default() {
+            commands::fetch_scripts(shared, request.commands()).await;
+        }
+        let outcome = match requests {
             Err(WatchLost) => Outcome::Answered(vec![answer_with(session, Reply::null_array)]),
             Ok(requests) => match shared.replication.route(requests.first()?.key_slot?) {
                 Route::Local(group) => {

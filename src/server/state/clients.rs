@@ -11,11 +11,13 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize,
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::clock::Boottime;
 use crate::protocol::Reply;
+use crate::server::state::client_ids::ClientIds;
 use crate::server::state::mailbox::{Audience, Mailbox, Posted, Push};
 
 /// A client that was silent for this long gives its buffers back.
@@ -40,7 +42,7 @@ pub enum Signal {
 }
 
 /// How a client that waits is woken before what it waits for has come; CLIENT UNBLOCK.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unblocked {
     /// As if its time were over.
     TimedOut,
@@ -149,7 +151,7 @@ pub struct Client {
 }
 
 /// Which clients CLIENT KILL and CLIENT LIST mean; every condition given must hold.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ClientFilter {
     pub ids: Option<BTreeSet<u64>>,
     pub addr: Option<Box<[u8]>>,
@@ -166,7 +168,7 @@ pub struct Clients {
     connected: Mutex<HashMap<u64, Arc<Client>>>,
     /// Those who connect now are asked to leave, too.
     leaving: AtomicBool,
-    next_id: AtomicU64,
+    ids: Mutex<ClientIds>,
     /// See [`Mailbox::new`].
     mailbox_parts_bytes: Arc<AtomicUsize>,
     pub accepted: AtomicU64,
@@ -402,7 +404,7 @@ impl Client {
 
 impl ClientFilter {
     /// One that was killed is gone, though its task may still have to end.
-    fn covers(&self, client: &Client) -> bool {
+    pub fn covers(&self, client: &Client) -> bool {
         let is = |wanted: &Option<Box<[u8]>>, addr: SocketAddr| {
             wanted.as_ref().is_none_or(|wanted| wanted[..] == *client.shown(addr).as_bytes())
         };
@@ -417,6 +419,10 @@ impl ClientFilter {
 }
 
 impl Clients {
+    pub(super) fn numbered_by(ids: ClientIds) -> Self {
+        Self { ids: Mutex::new(ids), ..Self::default() }
+    }
+
     /// `None` when `clients_max` are connected already.
     pub fn register(&self, addr: SocketAddr, laddr: SocketAddr, fd: i32, clients_max: usize) -> Option<Arc<Client>> {
         let mut connected = self.connected.lock();
@@ -427,7 +433,8 @@ impl Clients {
         self.accepted.fetch_add(1, Ordering::Relaxed);
         // Under the lock of `leave`, so that nobody is forgotten.
         let signal = if self.leaving.load(Ordering::Relaxed) { Signal::Leave } else { Signal::None };
-        let client = self.new_client(self.next_id.fetch_add(1, Ordering::Relaxed) + 1, (addr, laddr), fd, signal);
+        let id = self.ids.lock().draw(|id| connected.contains_key(&id));
+        let client = self.new_client(id, (addr, laddr), fd, signal);
         connected.insert(client.id, client.clone());
         Some(client)
     }

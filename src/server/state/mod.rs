@@ -6,9 +6,11 @@
 //! `large_requests` limits how many large requests are in memory at once.
 //! `mailbox` holds the pushes that wait for a client; `subscriptions` and `monitors` post most of them.
 //! `functions` finds a function by its name, and `running_scripts` lists the scripts that KILL can stop.
+//! `client_ids` numbers the clients, and `script_flushes` remembers the latest SCRIPT FLUSH of any node.
 //! `admission` says whether a group can take a command.
 
 mod admission;
+mod client_ids;
 mod clients;
 mod functions;
 mod large_requests;
@@ -21,6 +23,7 @@ mod pause;
 mod route;
 mod running_scripts;
 mod scan_marks;
+mod script_flushes;
 mod shared;
 mod slot_intents;
 mod subscriptions;
@@ -36,8 +39,9 @@ pub use migrations::{KeySlotRange, Migration, MigrationState};
 pub use monitors::Source;
 pub use pause::Paused;
 pub use route::{Routed, moved, wait_for_route};
-pub use running_scripts::{RunningScript, RunningScripts, ScriptKind};
+pub use running_scripts::{RunningFunction, RunningScript, ScriptKind};
 pub use scan_marks::{LedGroup, ScanMarks};
+pub use script_flushes::FlushStamp;
 pub use shared::{Meeting, Shared};
 pub use slot_intents::Stay;
 pub use subscriptions::{Confirm, NAME_BYTES_MAX, SubscriptionFigures};

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::clock::Boottime;
 use crate::protocol::{Args, OwnedArgs};
@@ -21,10 +22,18 @@ const WORD_BYTES_KEPT: usize = 128;
 #[derive(Debug, Default)]
 pub struct RunningScripts(Arc<Mutex<Vec<Arc<Run>>>>);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScriptKind {
     Script,
     Function,
+}
+
+/// What FUNCTION STATS shows.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RunningFunction {
+    /// The FCALL request, shortened.
+    pub call: Vec<Vec<u8>>,
+    pub duration: Duration,
 }
 
 /// Lists a script as running until it is dropped.
@@ -64,9 +73,12 @@ impl RunningScripts {
         all.iter().any(|run| is_meant(&run))
     }
 
-    /// The call of the function that has run longest, and for how long.
-    pub fn oldest_function(&self) -> Option<(OwnedArgs, Duration)> {
-        self.0.lock().iter().find_map(|run| Some((run.call.clone()?, Boottime::now().saturating_since(run.began))))
+    /// The function that has run longest.
+    pub fn oldest_function(&self) -> Option<RunningFunction> {
+        self.0.lock().iter().find_map(|run| {
+            let call = run.call.as_ref()?.args().iter().map(<[u8]>::to_vec).collect();
+            Some(RunningFunction { call, duration: Boottime::now().saturating_since(run.began) })
+        })
     }
 }
 

@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast, watch};
 
 use crate::clock::{Boottime, Timestamp};
-use crate::cluster::Address;
+use crate::cluster::{Address, NodeId};
 use crate::config::{Config, ConfigTable};
-use crate::raft::Replication;
+use crate::raft::{Group, Replication};
 use crate::script::{Program, Scripts};
+use crate::server::state::client_ids::{self, ClientIds};
 use crate::server::state::clients::{Client, ClientFilter, Clients};
 use crate::server::state::functions::Functions;
 use crate::server::state::large_requests::LargeRequests;
@@ -23,6 +24,7 @@ use crate::server::state::parking::Parking;
 use crate::server::state::pause::Pause;
 use crate::server::state::running_scripts::RunningScripts;
 use crate::server::state::scan_marks::ScanMarks;
+use crate::server::state::script_flushes::ScriptFlushes;
 use crate::server::state::slot_intents::SlotIntents;
 use crate::server::state::subscriptions::Subscriptions;
 use crate::server::state::tracker::Tracker;
@@ -58,6 +60,7 @@ pub struct Shared {
     pub scan_marks: ScanMarks,
     pub large_requests: LargeRequests,
     pub scripts: Scripts,
+    pub script_flushes: ScriptFlushes,
     pub functions: Functions,
     pub running_scripts: RunningScripts,
     /// Set by MEMORY PURGE, cleared by `node/resident.rs`.
@@ -100,6 +103,9 @@ impl Shared {
         config_file: Option<PathBuf>,
         parameters: Arc<ConfigTable>,
     ) -> Self {
+        let meta_replica =
+            replication.topology().meta_replica_on(replication.node()).filter(|_| !config.cluster_enabled);
+        let ids = meta_replica.map(|replica| ClientIds::unique(replica, Timestamp::wall_now())).unwrap_or_default();
         Self {
             replication,
             parking: Parking::new(config.park_bytes_max.as_usize()),
@@ -112,7 +118,7 @@ impl Shared {
             parameters,
             config_file,
             rewriting: Mutex::default(),
-            clients: Clients::default(),
+            clients: Clients::numbered_by(ids),
             stats: Stats::default(),
             rates: Rates::default(),
             slowlog: SlowLog::default(),
@@ -121,6 +127,7 @@ impl Shared {
             scan_marks: ScanMarks::default(),
             large_requests: LargeRequests::default(),
             scripts: Scripts::default(),
+            script_flushes: ScriptFlushes::new(Timestamp::wall_now()),
             functions: Functions::default(),
             running_scripts: RunningScripts::default(),
             purge_requested: AtomicBool::new(false),
@@ -133,7 +140,7 @@ impl Shared {
             startup_bytes: UsageFigures::read().allocated_bytes,
             used_bytes_max: AtomicU64::new(0),
             started: (Boottime::now(), Timestamp::wall_now()),
-            run_id: crate::cluster::NodeId::random().to_string(),
+            run_id: NodeId::random().to_string(),
         }
     }
 
@@ -141,6 +148,18 @@ impl Shared {
     /// one group, so that success never depends on where slots happen to lie.
     pub fn has_single_group(&self) -> bool {
         self.replication.topology().groups().len() == 1
+    }
+
+    /// Whether a command without keys that adds `bytes` gets OOM. A plain node answers for the whole cluster, so there the
+    /// groups that it follows count too.
+    pub fn lacks_memory(&self, bytes: u64) -> bool {
+        let counts = |group: &Group| group.leads() || !self.config.cluster_enabled;
+        self.replication.groups().iter().any(|group| counts(group) && group.lacks_memory(|| Some(bytes)))
+    }
+
+    /// The node that the client with this id connected to. `None` if no member hands out such ids.
+    pub fn node_of_client(&self, id: u64) -> Option<NodeId> {
+        client_ids::node_of(id, self.replication.node(), &self.replication.topology())
     }
 
     /// A sample for LATENCY, if it took as long as `latency-monitor-threshold` asks for.

@@ -1,0 +1,225 @@
+//! How many data groups a cluster should have: what it was founded with, what an operator has set since, and which
+//! members hold the automatic count back. The scheduler makes and dissolves groups until the count is reached.
+//!
+//! § `Settings::groups` keeps its founding value for ever. Peers compare it in their handshake, so a node that was down
+//! during a change could otherwise never connect to learn of it. The rest exists from feature level 2 on, and is encoded
+//! in the topology's trailer (`config.rs`).
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, SettingsMismatch, Topology, WantedSettings};
+use crate::slot::SLOT_COUNT;
+
+/// How many of the latest changes are remembered to detect duplicates.
+const REQUESTS_KEPT: usize = 32;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum GroupCount {
+    /// One group for each node.
+    Auto,
+    Fixed(u32),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct GroupPolicy {
+    /// What `set-groups` has put in place of the founding value.
+    count: Option<GroupCount>,
+    /// The ids of the latest changes, oldest first.
+    requests: VecDeque<u64>,
+    /// Members that last started with `--cluster-enabled no`.
+    pub plain_nodes: BTreeSet<NodeId>,
+}
+
+impl GroupCount {
+    fn check(self) -> Result<Self, MetaError> {
+        match self {
+            Self::Fixed(count) if !(1..=SLOT_COUNT).contains(&(count as usize)) => Err(MetaError::GroupCountRange),
+            Self::Fixed(_) | Self::Auto => Ok(self),
+        }
+    }
+}
+
+impl FromStr for GroupCount {
+    type Err = MetaError;
+
+    fn from_str(text: &str) -> Result<Self, MetaError> {
+        if text.eq_ignore_ascii_case("auto") {
+            return Ok(Self::Auto);
+        }
+        text.parse().map_or(Err(MetaError::GroupCountRange), |count| Self::Fixed(count).check())
+    }
+}
+
+impl fmt::Display for GroupCount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Auto => f.write_str("auto"),
+            Self::Fixed(count) => count.fmt(f),
+        }
+    }
+}
+
+impl Topology {
+    pub fn group_count(&self) -> GroupCount {
+        self.group_policy.count.unwrap_or(self.settings.groups.map_or(GroupCount::Auto, GroupCount::Fixed))
+    }
+
+    /// True once an operator has set the count. From then on `--groups` means nothing.
+    pub fn is_group_count_set(&self) -> bool {
+        self.group_policy.count.is_some()
+    }
+
+    /// Whether the [`MetaOp::SetGroups`](super::MetaOp::SetGroups) with this id has been applied.
+    pub fn has_set_groups(&self, request: u64) -> bool {
+        self.group_policy.requests.contains(&request)
+    }
+
+    /// Members that run with `--cluster-enabled no`, or did when they last ran.
+    pub fn plain_nodes(&self) -> &BTreeSet<NodeId> {
+        &self.group_policy.plain_nodes
+    }
+
+    /// Whether a node that was started with these settings fits the cluster.
+    pub fn check_wanted(&self, wanted: WantedSettings) -> Result<(), SettingsMismatch> {
+        WantedSettings { groups: wanted.groups.filter(|_| !self.is_group_count_set()), ..wanted }.check(self.settings)
+    }
+
+    /// The most groups that the cluster should keep. `None`: the founding count is in force, and those groups exist.
+    pub(super) fn wished_groups(&self) -> Option<usize> {
+        match self.group_count() {
+            GroupCount::Auto => Some(self.staying().count().clamp(1, SLOT_COUNT)),
+            GroupCount::Fixed(count) => self.is_group_count_set().then_some(count as usize),
+        }
+    }
+
+    /// How many groups the scheduler has yet to make.
+    ///
+    /// § The automatic count does not rise while a member has clients that know nothing of clusters, because a second
+    /// group would end their commands across slots. A node that is given up gets its group when it returns.
+    pub fn missing_groups(&self) -> usize {
+        let lost = match self.group_count() {
+            GroupCount::Auto if !self.plain_nodes().is_empty() => return 0,
+            GroupCount::Auto => self.staying().filter(|node| self.is_given_up(*node)).count(),
+            GroupCount::Fixed(_) => 0,
+        };
+        self.wished_groups().map_or(0, |wished| wished.saturating_sub(lost + self.groups.len()))
+    }
+
+    /// How many groups there will be when the scheduler is done.
+    pub fn target_group_count(&self) -> usize {
+        self.groups.len() + self.missing_groups() - self.leaving_groups().len()
+    }
+
+    /// § The random `request` id keeps a late duplicate from undoing a later change. Slots that an operator has placed
+    /// are released, or new groups might get none.
+    pub(super) fn set_groups(&mut self, request: u64, count: GroupCount) -> Result<MetaOutcome, MetaError> {
+        self.check_policy_level()?;
+        if self.has_set_groups(request) {
+            return Ok(MetaOutcome::Unchanged);
+        }
+        let policy = &mut self.group_policy;
+        policy.count = Some(count.check()?);
+        policy.requests.push_back(request);
+        if policy.requests.len() > REQUESTS_KEPT {
+            policy.requests.pop_front();
+        }
+        Ok(self.ask_for_evening())
+    }
+
+    pub(super) fn set_mode(&mut self, node: NodeId, is_plain: bool) -> Result<MetaOutcome, MetaError> {
+        self.check_policy_level()?;
+        self.node(node).ok_or(MetaError::UnknownNode(node))?;
+        let nodes = &mut self.group_policy.plain_nodes;
+        let has_changed = if is_plain { nodes.insert(node) } else { nodes.remove(&node) };
+        Ok(if has_changed { MetaOutcome::Changed } else { MetaOutcome::Unchanged })
+    }
+
+    fn check_policy_level(&self) -> Result<(), MetaError> {
+        if self.level < CONFIG_LEVEL { Err(MetaError::Level { needed: CONFIG_LEVEL }) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::GroupCount::{Auto, Fixed};
+    use super::*;
+    use crate::cluster::{FIRST_LEVEL, MetaOp, fixture_info, fixture_node, fixture_topology};
+
+    /// `groups` of 0 is the automatic count.
+    fn founded(nodes: usize, groups: u32) -> Topology {
+        Topology { level: CONFIG_LEVEL, ..fixture_topology(nodes, groups, 3) }
+    }
+
+    fn set(request: u64, count: GroupCount) -> MetaOp {
+        MetaOp::SetGroups { request, count }
+    }
+
+    fn mode(node: u8, is_plain: bool) -> MetaOp {
+        MetaOp::SetMode { node: fixture_node(node), is_plain }
+    }
+
+    fn join(topology: &Topology, node: u8, groups: Option<u32>) -> MetaOp {
+        let settings = WantedSettings { groups, ..topology.settings().into() };
+        MetaOp::Join { node: fixture_node(node), info: fixture_info(node), settings }
+    }
+
+    #[test]
+    fn the_count_changes_in_both_directions_and_a_late_duplicate_undoes_nothing() {
+        let mut topology = founded(3, 2);
+        for (op, target) in [(set(1, Fixed(1)), 1), (set(2, Fixed(7)), 7), (set(1, Fixed(1)), 7), (set(3, Auto), 3)] {
+            topology.apply(&op).unwrap();
+            assert_eq!(topology.target_group_count(), target, "{op:?}");
+            assert_eq!(Topology::decode(&topology.encode()).unwrap(), topology);
+        }
+        assert_eq!(topology.settings().groups, Some(2));
+    }
+
+    #[test]
+    fn a_count_out_of_range_is_refused() {
+        for count in [0, 1025] {
+            assert_eq!(founded(3, 0).apply(&set(1, Fixed(count))), Err(MetaError::GroupCountRange));
+        }
+        let parsed = ["AUTO", "1024", "0", "-1", "many"].map(|text| text.parse().ok());
+        assert_eq!(parsed, [Some(Auto), Some(Fixed(1024)), None, None, None]);
+    }
+
+    #[test]
+    fn a_plain_member_holds_back_the_automatic_count_even_when_it_is_lost() {
+        let mut topology = founded(1, 0);
+        for op in [join(&topology, 2, None), join(&topology, 3, None), mode(2, true)] {
+            topology.apply(&op).unwrap();
+        }
+        let lost = MetaOp::Absent { node: fixture_node(2), counted_ms: 1, given_up: true };
+        let leaves = MetaOp::Drain { node: fixture_node(2), successor: None, gone: true };
+        let gone = MetaOp::Forget { node: fixture_node(2) };
+        for (op, target) in [(lost, 1), (set(1, Fixed(4)), 4), (set(2, Auto), 1), (leaves, 1), (gone, 2)] {
+            topology.apply(&op).unwrap();
+            assert_eq!(topology.target_group_count(), target, "{op:?}");
+        }
+    }
+
+    #[test]
+    fn once_the_count_is_set_a_joiner_may_name_any() {
+        let mut topology = founded(3, 3);
+        assert!(matches!(topology.apply(&join(&topology, 4, Some(1))), Err(MetaError::Settings(_))));
+        topology.apply(&set(1, Fixed(1))).unwrap();
+        for (node, groups) in [(4, 1), (5, 3)] {
+            topology.apply(&join(&topology, node, Some(groups))).unwrap();
+        }
+    }
+
+    #[test]
+    fn nothing_of_it_is_logged_or_stored_at_the_level_of_release_0_1() {
+        let mut topology = Topology { level: FIRST_LEVEL, ..founded(3, 0) };
+        for op in [set(1, Fixed(1)), mode(1, true)] {
+            assert_eq!(op.level(), CONFIG_LEVEL);
+            assert_eq!(topology.apply(&op), Err(MetaError::Level { needed: CONFIG_LEVEL }));
+        }
+        assert!(topology.encode_trailer().is_empty());
+    }
+}

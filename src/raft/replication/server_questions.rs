@@ -1,0 +1,65 @@
+//! Carries questions between the server layers of two nodes. This layer does not know what they mean.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Semaphore, mpsc};
+
+use crate::cluster::{CONFIG_LEVEL, NodeId};
+use crate::raft::replication::handle::Replication;
+use crate::raft::replication::peers::{ASK_SERVER, Question};
+use crate::raft::transport::PeerState;
+
+/// Questions that wait for this node's server layer. Further ones get no answer.
+const INBOX_MAX: usize = 1024;
+/// § Questions under way to all peers together. Clients cause them, and must leave a link's places free for Raft.
+const ASKED_AT_ONCE: usize = 64;
+/// A live peer answers a ping sooner than this.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct ServerQuestions {
+    inbox: OnceLock<mpsc::Sender<Question>>,
+    places: Semaphore,
+}
+
+impl Default for ServerQuestions {
+    fn default() -> Self {
+        Self { inbox: OnceLock::new(), places: Semaphore::new(ASKED_AT_ONCE) }
+    }
+}
+
+impl ServerQuestions {
+    /// A question that is dropped tells its asker that there will be no answer.
+    pub fn offer(&self, question: Question) {
+        if let Some(inbox) = self.inbox.get() {
+            let _ = inbox.try_send(question);
+        }
+    }
+}
+
+impl Replication {
+    /// The questions that peers ask with [`Self::ask_server`]. Only the first call gets any.
+    pub fn server_questions(&self) -> mpsc::Receiver<Question> {
+        let (sender, receiver) = mpsc::channel(INBOX_MAX);
+        self.server_questions.inbox.get_or_init(|| sender);
+        receiver
+    }
+
+    /// Peers that are worth asking. One that has fallen silent is left out before its connection is closed.
+    pub fn responsive_peers(&self) -> Vec<NodeId> {
+        let is_heard = |peer: &PeerState| peer.silent_for.is_some_and(|silence| silence < SILENCE_MAX);
+        self.peers().into_iter().filter(is_heard).map(|peer| peer.node).collect()
+    }
+
+    /// `None` if the peer does not answer in time. § Release 0.1 does not know the question and is not asked.
+    pub async fn ask_server(&self, node: NodeId, body: &[u8], wait_max: Duration) -> Option<Bytes> {
+        self.transport.carries(node, CONFIG_LEVEL).then_some(())?;
+        let asking = async {
+            let _place = self.server_questions.places.acquire().await.ok()?;
+            self.ask(node, ASK_SERVER, body, wait_max).await.ok()
+        };
+        tokio::time::timeout(wait_max, asking).await.ok()?
+    }
+}

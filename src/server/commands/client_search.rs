@@ -1,0 +1,105 @@
+//! Finds the clients that CLIENT LIST, KILL and UNBLOCK mean: this node's, and with `--cluster-enabled no` those of every
+//! reachable node in that mode.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::NodeId;
+use crate::server::commands::peer_questions::{self, PIECE_BYTES_MAX, Question, ask};
+use crate::server::state::{Client, ClientFilter, Shared, Signal, Unblocked};
+
+/// A longer list of ids is not sent to the peers. They list all clients, and this node picks.
+const IDS_SENT_MAX: usize = 1024;
+
+/// Lines of CLIENT LIST with their ids, ascending.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct ClientPage {
+    lines: Vec<(u64, Bytes)>,
+    has_more: bool,
+}
+
+/// The text of CLIENT LIST, by ascending id.
+pub async fn list(filter: &ClientFilter, shared: &Shared) -> Vec<u8> {
+    let sent = ClientFilter { ids: filter.ids.clone().filter(|ids| ids.len() <= IDS_SENT_MAX), ..filter.clone() };
+    let of_peers = join_all(peers_for(&sent, shared).into_iter().map(|node| list_at(node, &sent, shared))).await;
+    let is_wanted = |(id, _): &(u64, Bytes)| filter.ids.as_ref().is_none_or(|ids| ids.contains(id));
+    let mut lines: Vec<(u64, Bytes)> = of_peers.into_iter().flatten().filter(is_wanted).collect();
+    lines.extend(shared.clients.select(filter).iter().map(|client| (client.id, line_of(client, shared).into())));
+    lines.sort_unstable_by_key(|(id, _)| *id);
+    lines.iter().map(|(_, line)| &line[..]).collect::<Vec<_>>().concat()
+}
+
+/// Returns how many clients were killed.
+pub async fn kill(filter: ClientFilter, shared: &Shared) -> usize {
+    let (here, peers) = (kill_here(&filter, shared), peers_for(&filter, shared));
+    let question = Question::KillClients(filter);
+    let counts = join_all(peers.into_iter().map(|node| ask::<usize>(shared, node, &question))).await;
+    counts.into_iter().flatten().fold(here, usize::saturating_add)
+}
+
+/// False if the client is not blocked, or its node does not answer.
+pub async fn unblock(id: u64, how: Unblocked, shared: &Shared) -> bool {
+    match peers_for(&with_id(id), shared).first() {
+        Some(node) => ask(shared, *node, &Question::UnblockClient { id, how }).await.unwrap_or(false),
+        None => unblock_here(id, how, shared),
+    }
+}
+
+pub fn line_of(client: &Client, shared: &Shared) -> Vec<u8> {
+    let mut line = client.describe(shared.stats.name(client.last_command()));
+    line.push(b'\n');
+    line
+}
+
+pub fn page(filter: &ClientFilter, after: u64, shared: &Shared) -> ClientPage {
+    let (mut page, mut bytes) = (ClientPage::default(), 0);
+    for client in shared.clients.select(filter).iter().filter(|client| client.id > after) {
+        if bytes > PIECE_BYTES_MAX {
+            page.has_more = true;
+            break;
+        }
+        let line = line_of(client, shared);
+        bytes += line.len();
+        page.lines.push((client.id, line.into()));
+    }
+    page
+}
+
+pub fn kill_here(filter: &ClientFilter, shared: &Shared) -> usize {
+    let victims = shared.clients.select(filter);
+    victims.iter().for_each(|victim| victim.send(Signal::Kill));
+    victims.len()
+}
+
+pub fn unblock_here(id: u64, how: Unblocked, shared: &Shared) -> bool {
+    shared.clients.select(&with_id(id)).iter().any(|client| client.unblock(how))
+}
+
+async fn list_at(node: NodeId, filter: &ClientFilter, shared: &Shared) -> Vec<(u64, Bytes)> {
+    let mut lines: Vec<(u64, Bytes)> = Vec::new();
+    loop {
+        let question = Question::ListClients { filter: filter.clone(), after: lines.last().map_or(0, |(id, _)| *id) };
+        let page: ClientPage = ask(shared, node, &question).await.unwrap_or_default();
+        lines.extend(page.lines);
+        if !page.has_more {
+            return lines;
+        }
+    }
+}
+
+/// The peers that may have clients which the filter covers.
+fn peers_for(filter: &ClientFilter, shared: &Shared) -> Vec<NodeId> {
+    let mut peers = peer_questions::peers(shared);
+    if let Some(ids) = &filter.ids {
+        let named: BTreeSet<NodeId> = ids.iter().filter_map(|id| shared.node_of_client(*id)).collect();
+        peers.retain(|node| named.contains(node));
+    }
+    peers
+}
+
+fn with_id(id: u64) -> ClientFilter {
+    ClientFilter { ids: Some([id].into()), ..ClientFilter::default() }
+}

@@ -1,0 +1,62 @@
+//! Answers the other nodes' questions (`peer_questions.rs`).
+
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+
+use crate::server::commands::peer_questions::{Question, encode};
+use crate::server::commands::{client_search, script_sharing};
+use crate::server::state::Shared;
+
+/// Scripts that are being loaded for peers. A script beyond that is fetched when it is first used here.
+const LOADS_AT_ONCE: usize = 64;
+
+/// Runs until aborted. A question that is dropped tells its asker that there will be no answer.
+pub async fn answer_peers(shared: Arc<Shared>) {
+    let (mut questions, mut loads) = (shared.replication.server_questions(), JoinSet::new());
+    let (flushes, scripts) = (&shared.script_flushes, &shared.scripts);
+    while let Some(asked) = questions.recv().await {
+        let Ok(question) = postcard::from_bytes(&asked.body) else { continue };
+        let answer = match question {
+            // The ids of a node in cluster mode are not unique, so its clients stay its own.
+            Question::ListClients { .. } | Question::KillClients(_) | Question::UnblockClient { .. }
+                if shared.config.cluster_enabled =>
+            {
+                continue;
+            }
+            Question::ListClients { filter, after } => encode(&client_search::page(&filter, after, &shared)),
+            Question::KillClients(filter) => encode(&client_search::kill_here(&filter, &shared)),
+            Question::UnblockClient { id, how } => encode(&client_search::unblock_here(id, how, &shared)),
+            Question::KillScripts(kind) => encode(&shared.running_scripts.kill(kind)),
+            Question::RunningFunction => encode(&shared.running_scripts.oldest_function()),
+            Question::FlushScripts(stamp) => {
+                flushes.follow(stamp, scripts);
+                Vec::new()
+            }
+            Question::LoadScript { flushed, holder, start } => {
+                flushes.catch_up(flushed, scripts);
+                while loads.try_join_next().is_some() {}
+                if loads.len() < LOADS_AT_ONCE {
+                    let shared = shared.clone();
+                    loads.spawn(async move {
+                        script_sharing::copy(start, holder, &shared).await;
+                        asked.reply.send(&encode(&shared.script_flushes.latest()));
+                    });
+                }
+                continue;
+            }
+            Question::FindScripts { flushed, mut shas } => {
+                flushes.catch_up(flushed, scripts);
+                shas.retain(|sha| scripts.get(sha.as_bytes()).is_some());
+                encode(&(flushes.latest(), shas))
+            }
+            Question::ReadScriptStart { sha } => {
+                encode(&scripts.get(sha.as_bytes()).map(|script| script_sharing::start_of(&script, &shared)))
+            }
+            Question::ReadScript { sha, offset } => {
+                encode(&scripts.get(sha.as_bytes()).map(|script| script_sharing::piece_of(&script, offset)))
+            }
+        };
+        asked.reply.send(&answer);
+    }
+}

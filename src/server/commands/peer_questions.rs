@@ -1,0 +1,82 @@
+//! What a node with `--cluster-enabled no` asks the other nodes, so that commands about clients and scripts cover the
+//! whole cluster. `peer_answers.rs` is the other side.
+//!
+//! Questions and answers are postcard, and must fit into one frame of 256 KiB. A peer that does not answer in time is
+//! left out: these commands report on the nodes that can be reached, and never fail for one that cannot.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::NodeId;
+use crate::script::Origin;
+use crate::server::state::{ClientFilter, FlushStamp, ScriptKind, Shared, Unblocked};
+
+/// The longest that a paused peer delays a command. After that it counts as silent and is not asked again.
+pub const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Bytes of a script's source or of a client list in one message.
+pub const PIECE_BYTES_MAX: usize = 128 << 10;
+
+/// Each with its answer. New variants go to the end: postcard numbers them in order.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Question {
+    /// A `ClientPage` of the clients whose id is above `after`.
+    ListClients { filter: ClientFilter, after: u64 },
+    /// How many were killed.
+    KillClients(ClientFilter),
+    /// Whether the client was blocked.
+    UnblockClient { id: u64, how: Unblocked },
+    /// Whether such a script was running.
+    KillScripts(ScriptKind),
+    /// An `Option<RunningFunction>`.
+    RunningFunction,
+    /// Nothing.
+    FlushScripts(FlushStamp),
+    /// The peer's `FlushStamp`. The peer reads the rest of a long source from `holder`.
+    LoadScript { flushed: FlushStamp, holder: NodeId, start: ScriptStart },
+    /// The peer's `FlushStamp`, and those of the SHA-1s that it has.
+    FindScripts { flushed: FlushStamp, shas: Vec<String> },
+    /// An `Option<ScriptStart>`.
+    ReadScriptStart { sha: String },
+    /// An `Option<Bytes>`: the next piece of the source.
+    ReadScript { sha: String, offset: usize },
+}
+
+/// A cached script, with the first piece of its source.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ScriptStart {
+    pub sha: String,
+    pub origin: Origin,
+    pub source_bytes: usize,
+    pub piece: Bytes,
+}
+
+/// The nodes that a command covers besides this one. In cluster mode there are none, since clients ask each node.
+pub fn peers(shared: &Shared) -> Vec<NodeId> {
+    if shared.config.cluster_enabled { Vec::new() } else { shared.replication.responsive_peers() }
+}
+
+pub async fn ask<T: DeserializeOwned>(shared: &Shared, node: NodeId, question: &Question) -> Option<T> {
+    ask_within(shared, node, question, ANSWER_WAIT_MAX).await
+}
+
+pub async fn ask_within<T: DeserializeOwned>(
+    shared: &Shared,
+    node: NodeId,
+    question: &Question,
+    wait_max: Duration,
+) -> Option<T> {
+    postcard::from_bytes(&shared.replication.ask_server(node, &encode(question), wait_max).await?).ok()
+}
+
+/// The answers of those [`peers`] that give one.
+pub async fn ask_all<T: DeserializeOwned>(shared: &Shared, question: &Question) -> Vec<T> {
+    join_all(peers(shared).into_iter().map(|node| ask(shared, node, question))).await.into_iter().flatten().collect()
+}
+
+pub fn encode(message: &impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(message).expect("numbers and texts encode")
+}
