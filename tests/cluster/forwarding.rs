@@ -9,7 +9,7 @@ const WAIT: Duration = Duration::from_secs(30);
 
 /// Three nodes with one group: the leader's index, and the two others'.
 fn start() -> (Cluster, usize, [usize; 2]) {
-    let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "1"]);
+    let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "1", "--park-ms-max", "30000"]);
     let leader = cluster.leader_of("k");
     (cluster, leader, [(leader + 1) % 3, (leader + 2) % 3])
 }
@@ -25,7 +25,7 @@ fn receive(connection: &mut Connection) -> String {
 
 #[test]
 fn a_pipeline_over_three_leaders_is_answered_in_order_at_every_node() {
-    let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3"]);
+    let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3", "--park-ms-max", "30000"]);
     for (round, node) in cluster.nodes.iter().enumerate() {
         let (mut requests, mut expected) = (vec!["SELECT 3".to_owned()], vec!["OK".to_owned()]);
         for step in 0..1500 {
@@ -74,6 +74,8 @@ fn transactions_and_scripts_run_once_at_the_leader_and_count_at_the_origin() {
     assert_eq!(client.call(&["EVAL", script, "0"]).expect("answers"), Reply::Error("MOVED 1 127.0.0.1:1".into()));
     assert_eq!(cluster.nodes[leader].ask(&["GET", "b"]).text(), "2", "a script's error is no reason to run it again");
     wait_for_line(&cluster.nodes[origin], "cmdstat_incr:calls=2,");
+    let replies = say(client, "CONFIG SET maxmemory 1 ; MULTI ; GET a ; SET c 1 ; EXEC");
+    assert!(replies.starts_with("OK ; OK ; QUEUED ; OOM") && replies.contains("EXECABORT"), "{replies}");
 }
 
 #[test]
@@ -114,6 +116,7 @@ fn waiters_of_all_nodes_are_served_in_arrival_order_and_nothing_is_taken_for_one
     let (gone, _) = block(other, 1);
     let (mut unblocked, id) = block(origin, 1);
     let mut served = [block(origin, 2).0, block(leader, 1).0, block(other, 2).0];
+    wait_for_line(&cluster.nodes[origin], "total_blocking_keys:1");
     drop(gone);
     wait_for_line(&cluster.nodes[other], "blocked_clients:1");
     assert_eq!(cluster.nodes[origin].ask(&["CLIENT", "UNBLOCK", &id]).text(), "1");

@@ -3,7 +3,7 @@
 use crate::command::errors::WireError;
 use crate::command::introspection::docs::{self, reply_words};
 use crate::command::parse::{GLOB_STEPS_MAX, Keyword, glob_matches_ignoring_case};
-use crate::command::spec::{CommandCommand, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec, Row};
+use crate::command::spec::{CommandCommand, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec, NodeCommand, Row, Run};
 use crate::command::table;
 use crate::protocol::{Args, Reply};
 
@@ -199,6 +199,10 @@ fn key_uses(request: &Args<'_>) -> Result<Vec<(usize, &'static [KeyFlag])>, Wire
         return Err(WireError::GetkeysArity);
     }
     let mut uses = Vec::new();
+    // Only a script may have a count of no keys.
+    if matches!(row.run, Run::Node(NodeCommand::Eval(_))) && request.get(2) == Some(b"0") {
+        return Ok(uses);
+    }
     for spec in row.key_specs {
         let flags = spec.flags_for(request);
         uses.extend(spec.positions(request).ok_or(WireError::GetkeysInvalid)?.map(|position| (position, flags)));

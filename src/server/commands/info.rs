@@ -36,6 +36,12 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Keyspace) {
         figures.cluster_keys = Some(across::key_counts_for_info(context.shared, context.session).await);
     }
+    // A node whose own clients do not wait spares itself the question.
+    if !context.shared.config.cluster_enabled && sections.contains(&Section::Clients) && figures.clients.blocked > 0 {
+        let (all, needed) = across::awaited_keys_elsewhere(context.shared, context.session).await;
+        figures.clients.awaited_keys += all;
+        figures.clients.needed_keys += needed;
+    }
     context.reply.verbatim("txt", info_text::render(&sections, &figures).as_bytes());
 }
 

@@ -37,6 +37,7 @@ mod tracking;
 mod wait;
 mod watch;
 
+pub use across::is_full_elsewhere;
 pub use context::{CommandContext, REDIS_VERSION};
 pub use keyspace::is_flush_mode;
 pub use node_questions::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX};

@@ -52,6 +52,11 @@ pub async fn answer_for_group(
             outcome_of(run_command(shared, session, group, &slots, &args.behind(1)).await)
         }
         Some(Question::Progress(index, durability)) => outcome_of(progress_of(shared, group, index, durability).await),
+        Some(Question::AwaitedKeys) => {
+            let keys = group.awaited_keys();
+            outcome_of(Ok::<_, Failure>((keys.all, keys.needed)))
+        }
+        Some(Question::LacksMemory(bytes)) => outcome_of(Ok::<_, Failure>(group.lacks_memory(|| bytes))),
         Some(Question::Digest) => outcome_of(digest(group.clone()).await),
         Some(Question::Slots(_, Task::Scan { .. } | Task::Flush { .. })) | None => {
             outcome_of(Err::<(), _>(WireError::Misunderstood))

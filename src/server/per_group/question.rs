@@ -38,6 +38,10 @@ pub enum Question<'a> {
     Progress(Option<u64>, Durability),
     /// The answer is the `u64` digest of the group's data.
     Digest,
+    /// The answer is the `(all, needed)` of the group's `AwaitedKeys`.
+    AwaitedKeys,
+    /// The answer is whether a write that needs so many bytes would get OOM.
+    LacksMemory(Option<u64>),
 }
 
 /// What to do with some slots. Each variant names the value of its answer.

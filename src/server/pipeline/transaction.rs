@@ -55,7 +55,10 @@ impl Turn<'_, '_> {
         while let Some(current) = row.take() {
             let (index, mut is_last) = (next, next + 1 == end);
             next += 1;
-            if let Some(request) = self.admit(index, current, &mut replies) {
+            let args = self.requests.get(index, self.bytes);
+            let is_full = self.session.transaction.is_some()
+                && commands::is_full_elsewhere(current, &args, self.shared, self.session).await;
+            if let Some(request) = self.admit(index, current, is_full.then_some(WireError::OutOfMemory), &mut replies) {
                 bytes += request.bytes;
                 is_last |= request.is_barrier() || bytes >= CHUNK_BYTES_MAX;
                 let key_slot = request.key_slot;
@@ -79,14 +82,21 @@ impl Turn<'_, '_> {
         Ok((next - first, flow))
     }
 
-    /// Answers the request at once, or returns the transaction or script that it starts.
-    fn admit(&mut self, index: usize, row: &'static Row, reply: &mut Reply) -> Option<Request> {
+    /// Answers the request at once, or returns the transaction or script that it starts. `refusal` is what
+    /// another node, which leads its keys, has against queueing it.
+    fn admit(
+        &mut self,
+        index: usize,
+        row: &'static Row,
+        refusal: Option<WireError>,
+        reply: &mut Reply,
+    ) -> Option<Request> {
         let (args, mark) = (self.requests.get(index, self.bytes), reply.len());
         let is_open = self.session.transaction.is_some();
         let result = match row.run {
             Run::Node(NodeCommand::Transaction(command)) => self.open_or_close(command, row, reply),
             Run::Node(NodeCommand::Watch) => Err(TransactionError::WatchInside.into()),
-            _ if is_open => match self.queue(row, &args) {
+            _ if is_open => match refusal.map_or_else(|| self.queue(row, &args), Err) {
                 Ok(()) => {
                     reply.simple("QUEUED");
                     return None;

@@ -5,7 +5,9 @@
 mod all_keys;
 mod digest;
 mod gather;
+mod leaders;
 
 pub use all_keys::{count_keys, find_keys, flush, key_counts_for_info, random_key, scan_slice};
 pub use digest::digest_elsewhere;
 pub use gather::ask_once;
+pub use leaders::{awaited_keys_elsewhere, is_full_elsewhere};
