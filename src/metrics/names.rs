@@ -130,6 +130,8 @@ static METRICS: &[(&str, Described, &str)] = &[
     (LOG_BATCH_RECORDS, Histogram(&COUNTS), "Records in one write of the write-ahead log."),
     (LOG_SEGMENTS, Gauge, "Files of the write-ahead log."),
     (LOG_BYTES, Gauge, "Size of all files of the write-ahead log."),
+    ("kvorum_replica_reads_total", Counter, "Reads of READONLY connections that a follower on this node answered."),
+    ("kvorum_replica_reads_declined_total", Counter, "Reads that a follower was asked for and left to the leader."),
     ("kvorum_peer_bytes_sent_total", Counter, "Bytes sent to the peer."),
     ("kvorum_peer_bytes_received_total", Counter, "Bytes received from the peer."),
     ("kvorum_peer_frames_sent_total", Counter, "Frames sent to the peer."),

@@ -31,6 +31,7 @@ mod queue_calls;
 mod queue_clients;
 mod queues;
 mod quiet;
+mod replica_reads;
 mod scenario;
 mod scripts;
 mod seeds;

@@ -95,6 +95,7 @@ impl Machine {
             join: if self.index < nodes { Vec::new() } else { founders().collect() },
             node_down_after,
             read_mode,
+            replica_read_staleness_max: self.scenario.replica_staleness_ms,
             appendfsync: match self.scenario.fsync {
                 Fsync::Always => Appendfsync::Always,
                 Fsync::EverySec => Appendfsync::Everysec,

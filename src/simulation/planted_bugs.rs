@@ -9,6 +9,7 @@ use crate::simulation::eviction_scripts::EVICTIONS;
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::member_scripts::MEMBER_CRASHES;
 use crate::simulation::move_scripts::MOVE_CRASHES;
+use crate::simulation::replica_reads::REPLICA_READS;
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scripts::{
     DEAF_TRANSFERS, EVERY_SECOND, FIGURE_EIGHT, LASTING_LEADERS, LONE_LEADER, LOSS_OF_ALL, LOST_LEASE, LOST_SENDER,
@@ -87,6 +88,9 @@ const BUGS: &[Row] = &[
     row(Bug::ReadUnconfirmed, PAUSED_READS, 1, &[STALE]),
     row(Bug::ReadIndexWithoutQuorum, READ_INDEX, 1, &[STALE]),
     row(Bug::LeaseKeptAcrossTransfer, DEAF_TRANSFERS, 1, &[TWO_LEASES]),
+    row(Bug::FollowerAheadOfLeader, REPLICA_READS, 1, &[STALE]),
+    row(Bug::ReadJoinsEarlierRound, REPLICA_READS, 1, &[STALE]),
+    row(Bug::ReplicaReadsBeforeApplying, REPLICA_READS, 1, &[STALE]),
     row(Bug::RestartForgetsVote, DRAWN, 2, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS, VOTE_BEHIND_LOG]),
     row(Bug::NoWaitAfterRestart, LOST_LEASE, 1, &[TWO_LEASES]),
     row(Bug::LostLeadershipIsRefused, DRAWN, 10, &[HAPPENED, TWICE]),

@@ -18,6 +18,7 @@ pub struct Scenario {
     pub election_ms_max: u64,
     pub fsync: Fsync,
     pub read_mode: ReadMode,
+    pub replica_staleness_ms: u64,
     /// Seconds after which a node that is away is given up.
     pub node_down_after: u32,
     /// That the first node's clocks lose in each thousand.
@@ -45,6 +46,7 @@ impl Scenario {
             election_ms_max: 400,
             fsync: Fsync::Always,
             read_mode: ReadMode::Lease,
+            replica_staleness_ms: 0,
             node_down_after: 300,
             slow_ms: 4,
             eviction: None,

@@ -12,12 +12,13 @@ use crate::simulation::growth::GROWTH;
 use crate::simulation::load_scripts::HOT_SLOTS;
 use crate::simulation::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
 use crate::simulation::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
+use crate::simulation::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 34] = [
+pub const SCRIPTS: [Scenario; 37] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -45,6 +46,9 @@ pub const SCRIPTS: [Scenario; 34] = [
     META_OUTAGE,
     MOVE_CUT,
     HOT_SLOTS,
+    REPLICA_READS,
+    UNLEASED_REPLICA_READS,
+    STALE_REPLICA_READS,
     EVICTIONS,
     VOLATILE_EVICTIONS,
     JOINT_COLLECTIONS,

@@ -36,6 +36,7 @@ mod probes;
 mod pubsub;
 mod recovery;
 mod redisraft;
+mod replica_reads;
 mod request_limits;
 mod rollback;
 mod scan_cursors;

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tokio::sync::broadcast;
 
+use crate::clock::Boottime;
 use crate::cluster::{Address, GroupId, NodeId};
 use crate::protocol::Protocol;
 use crate::raft::Channel;
@@ -46,6 +47,8 @@ pub struct Session {
     pub written: Vec<(GroupId, Option<u64>)>,
     /// The channels to the nodes that this connection's requests were forwarded to; see `server/forward/`.
     pub channels: Vec<(NodeId, Channel)>,
+    /// A time after the last forwarded request was answered; `None` until a replica read needs it.
+    pub last_forwarded: Option<Boottime>,
     /// From MULTI until EXEC or DISCARD.
     pub transaction: Option<Transaction>,
     pub watched: Option<Box<Watched>>,
@@ -68,6 +71,7 @@ impl Session {
             database: 0,
             written: Vec::new(),
             channels: Vec::new(),
+            last_forwarded: Some(Boottime::default()),
             transaction: None,
             watched: None,
             notifications: None,

@@ -5,14 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 
 use crate::clock::Timestamp;
-use crate::cluster::{ClusterView, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology};
+use crate::cluster::{Absent, ClusterView, FIRST_LEVEL, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology};
 use crate::command::{ClusterChange, ClusterCommand, WireError, integer_argument};
 use crate::keyspace::{Bucket, Keyspace};
 use crate::protocol::{Args, Reply};
 use crate::raft::{NoLeader, PeerState, Replication};
 use crate::server::commands::cluster_change::{self, registered};
+use crate::server::commands::cluster_replicas::ranges_with_followers;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_led, route_in_time};
 use crate::server::commands::node_questions::answer_node;
@@ -60,6 +62,7 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
     };
     let absent = replication.absent();
     let view = || ClusterView::new(reached.as_ref().unwrap_or(&topology), &hints, &absent);
+    let is_readonly = context.session.client.switches.readonly.load(Ordering::Relaxed);
     let reply = &mut *context.reply;
     let outcome = match command {
         ClusterCommand::Info => {
@@ -71,6 +74,10 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
         }
         ClusterCommand::Nodes => {
             reply.verbatim("txt", view().nodes_text(replication.node()).as_bytes());
+            Ok(())
+        }
+        ClusterCommand::Slots if is_readonly && topology.level() > FIRST_LEVEL => {
+            slots_with_followers(&view(), &absent, reply);
             Ok(())
         }
         ClusterCommand::Slots => {
@@ -241,6 +248,19 @@ fn slots(view: &ClusterView<'_>, reply: &mut Reply) {
         reply.integer(i64::from(range.end.get()));
         let info = view.node(range.node).expect("owners are registered");
         node(ids.entry(range.node).or_insert_with(|| range.node.to_string()), info, reply);
+    }
+}
+
+fn slots_with_followers(view: &ClusterView<'_>, absent: &Absent, reply: &mut Reply) {
+    let (ranges, mut ids) = (ranges_with_followers(view, absent), BTreeMap::new());
+    reply.array(ranges.len());
+    for range in ranges {
+        reply.array(2 + range.nodes.len());
+        reply.integer(i64::from(range.start.get()));
+        reply.integer(i64::from(range.end.get()));
+        for id in range.nodes {
+            node(ids.entry(id).or_insert_with(|| id.to_string()), view.node(id).expect("it is registered"), reply);
+        }
     }
 }
 

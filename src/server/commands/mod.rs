@@ -9,6 +9,7 @@ mod client_search;
 mod cluster;
 mod cluster_change;
 mod cluster_migrations;
+mod cluster_replicas;
 mod cluster_slots;
 mod config;
 mod connection;

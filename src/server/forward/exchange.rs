@@ -40,6 +40,7 @@ pub type Received = (Bytes, Response);
 impl Exchange {
     /// Takes the session's channel to `node`, or opens one. `None` if there is no connection to that node.
     pub fn begin(node: NodeId, is_write: bool, shared: &Shared, session: &mut Session) -> Option<Self> {
+        session.last_forwarded = None;
         let known = session.channels.iter().position(|(other, _)| *other == node);
         let channel = match known.map(|at| session.channels.swap_remove(at).1).filter(|channel| !channel.is_closed()) {
             Some(channel) => channel,

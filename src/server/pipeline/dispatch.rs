@@ -3,6 +3,7 @@
 //! Nothing runs here. The outcome is a closed enum; `request_pipeline.rs` acts on it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::cluster::NodeId;
 use crate::command::{self, Category, Flag, NodeCommand, Row, Run, Target, TransactionCommand, WireError};
@@ -43,6 +44,8 @@ pub enum Dispatch {
         command: NodeCommand,
     },
     Keyed(Keyed),
+    /// A read of a READONLY connection, for a follower on this node.
+    AtReplica(Keyed),
     /// Sent to the node that leads its keys.
     Forwarded {
         target: Target,
@@ -99,6 +102,7 @@ fn dispatch_in_transaction(row: &'static Row, transaction: &Transaction, paused:
 
 fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
     match row.run {
+        Run::Read(_) if let Some(keyed) = at_replica(row, args, shared, session) => Dispatch::AtReplica(keyed),
         Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => dispatch_keyed(row, args, shared),
         Run::Node(command @ (NodeCommand::Publish(_) | NodeCommand::Pubsub(_))) => {
             match route_shard_command(row, command, args, shared, &session.client) {
@@ -127,6 +131,7 @@ fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Sess
         Dispatch::InPlace { .. }
             | Dispatch::Alone { .. }
             | Dispatch::Keyed(_)
+            | Dispatch::AtReplica(_)
             | Dispatch::Forwarded { .. }
             | Dispatch::Blocking(_)
             | Dispatch::Transactional(_)
@@ -186,6 +191,18 @@ pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Di
     } else {
         Dispatch::Blocking(target)
     }
+}
+
+/// § Only a leader tracks keys, reports misses and wakes blocked clients, so reads that need any of that go there.
+#[inline]
+fn at_replica(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Option<Keyed> {
+    let is_readonly = session.client.switches.readonly.load(Ordering::Relaxed);
+    if !is_readonly || session.cueing(shared).is_some() || may_block(row, args) {
+        return None;
+    }
+    let target =
+        target_of(row, args, shared).ok().filter(|_| argument_bytes(args) <= command::op::ARGUMENT_BYTES_MAX)?;
+    Some(Keyed { target, group: shared.replication.follower_of(target.key_slot)? })
 }
 
 /// Whether the request may wait. XREAD and XREADGROUP do so only with BLOCK.

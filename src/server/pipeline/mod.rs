@@ -4,6 +4,7 @@
 //! reads and plans the writes between two barriers (commands that wait for everything before them). `completion`
 //! waits for commits, ReadIndex and leaders. `blocking` and `waiter` serve blocking commands, `transaction` and `proposal`
 //! transactions and scripts. `forwarding` sends a batch's commands to other leaders, where `remote_batch` runs them.
+//! `replica_reads` answers the reads of READONLY connections at followers.
 
 mod blocking;
 mod completion;
@@ -11,6 +12,7 @@ mod dispatch;
 mod forwarding;
 mod proposal;
 mod remote_batch;
+mod replica_reads;
 mod request_batch;
 mod request_pipeline;
 mod transaction;

@@ -11,10 +11,10 @@ use crate::cluster::NodeId;
 use crate::command::op::OpWriter;
 use crate::command::{self, NodeCommand, ReadOutcome, Row, Run, Target, WireError};
 use crate::config::ReadMode;
-use crate::keyspace::{Marking, Time};
+use crate::keyspace::{Keyspace, Marking, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply, Requests};
-use crate::raft::{CHUNK_BYTES_MAX, Chunk, Cue, Group, LeaseGuard};
+use crate::raft::{CHUNK_BYTES_MAX, Chunk, Confirmation, Cue, Group, LeaseGuard};
 use crate::server::client::{Cueing, Place, Session};
 use crate::server::commands::{self, CommandContext};
 use crate::server::pipeline::dispatch::Keyed;
@@ -24,7 +24,7 @@ use crate::slot::KeySlot;
 /// A stretch ends when it has this many requests, ...
 pub const STEP_COUNT_MAX: usize = 1024;
 /// ... its local replies this many bytes, ...
-const LOCAL_BYTES_MAX: usize = 256 << 10;
+pub const LOCAL_BYTES_MAX: usize = 256 << 10;
 /// ... or this many words of reads whose replies come later, of a size that is not known yet. Large values among them are copied as the
 /// client takes them.
 const LATER_WORDS_MAX: usize = 256;
@@ -48,6 +48,11 @@ pub enum Task {
     Forwarded {
         target: Target,
         node: NodeId,
+    },
+    /// See `replica_reads.rs`. `replica` is `None` if it was not confirmed.
+    AtReplica {
+        target: Target,
+        replica: Option<(Arc<Group>, Confirmation)>,
     },
 }
 
@@ -133,7 +138,7 @@ enum Lease<'g> {
 }
 
 /// What a local read came to.
-enum LocalRead {
+pub enum LocalRead {
     Answered,
     Due,
     NotOwned,
@@ -224,6 +229,7 @@ impl Stretch {
                     // It may have been CONFIG SET or CLIENT NO-TOUCH.
                     marking = self::marking(pass.shared, pass.session);
                 }
+                Task::AtReplica { .. } => unreachable!("replica reads form batches of their own"),
                 Task::Forwarded { .. } => {
                     chunk_bytes += pass.requests.get(step.request, pass.bytes).span();
                     continue;
@@ -302,7 +308,9 @@ impl Stretch {
 impl Task {
     pub fn target(&self) -> Option<Target> {
         match self {
-            Self::Keyed { target, .. } | Self::Forwarded { target, .. } => Some(*target),
+            Self::Keyed { target, .. } | Self::Forwarded { target, .. } | Self::AtReplica { target, .. } => {
+                Some(*target)
+            }
             Self::Refused { .. } | Self::InPlace { .. } => None,
         }
     }
@@ -313,7 +321,8 @@ impl Task {
             Self::Refused { .. } => None,
             Self::InPlace { row, .. }
             | Self::Keyed { target: Target { row, .. }, .. }
-            | Self::Forwarded { target: Target { row, .. }, .. } => Some(row),
+            | Self::Forwarded { target: Target { row, .. }, .. }
+            | Self::AtReplica { target: Target { row, .. }, .. } => Some(row),
         }
     }
 }
@@ -349,7 +358,7 @@ impl Load {
 pub fn is_of_load(step: &Step, index: usize) -> bool {
     match &step.task {
         Task::Keyed { load, .. } => *load == index,
-        Task::Refused { .. } | Task::InPlace { .. } | Task::Forwarded { .. } => false,
+        Task::Refused { .. } | Task::InPlace { .. } | Task::Forwarded { .. } | Task::AtReplica { .. } => false,
     }
 }
 
@@ -474,10 +483,22 @@ fn ask_the_log(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
 }
 
 fn read_locally(keyed: &KeyedStep<'_>, group: &Group, database: u8, reply: &mut Reply) -> LocalRead {
-    let (start, before) = (reply.len(), reply.total_len());
     // Taken for each read, not once a turn: a later read must not be answered at an earlier stamp than one before it.
     let time = Time { marking: keyed.marking, ..group.time() };
-    let outcome = keyed.target.read(&keyed.args, group.keyspace(), database, time, reply);
+    read_from(group.keyspace(), keyed.target, &keyed.args, database, time, reply)
+}
+
+#[inline]
+pub fn read_from(
+    keyspace: &Keyspace,
+    target: Target,
+    args: &Args<'_>,
+    database: u8,
+    time: Time,
+    reply: &mut Reply,
+) -> LocalRead {
+    let (start, before) = (reply.len(), reply.total_len());
+    let outcome = target.read(args, keyspace, database, time, reply);
     let local = match outcome {
         Some(ReadOutcome::Done) if reply.total_len() - before > REPLY_BYTES_MAX => {
             reply.truncate(start);

@@ -17,7 +17,7 @@ use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Rest, Ses
 use crate::server::commands::{self, CommandContext};
 use crate::server::pipeline::blocking::BlockingCommand;
 use crate::server::pipeline::completion::Patience;
-use crate::server::pipeline::dispatch::{Dispatch, dispatch};
+use crate::server::pipeline::dispatch::Dispatch;
 use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
 use crate::server::state::{Client, Routed, Shared, Signal, Source, wait_for_route};
 use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
@@ -35,7 +35,7 @@ pub struct Turn<'a, 'o> {
 }
 
 /// Why a stretch ended before its turn did.
-enum Stop {
+pub(super) enum Stop {
     /// The turn's end, or the stretch's bound.
     Bound,
     /// The last request may look up many keys or reach many subscribers, so the worker's other tasks go next.
@@ -44,6 +44,7 @@ enum Stop {
         row: &'static Row,
         command: NodeCommand,
     },
+    AtReplica,
     Blocking(Target),
     Parked(KeySlot),
     Paused(&'static Row),
@@ -58,7 +59,10 @@ impl Turn<'_, '_> {
         let mut next = 0;
         while next < self.requests.len() {
             let excepted = self.session.has_caching_exception().then_some(next);
-            let (stop, collected) = self.collect(next);
+            let (mut stop, mut collected) = self.collect(next);
+            if collected == 0 && matches!(stop, Stop::AtReplica) {
+                (stop, collected) = Box::pin(self.collect_replica_reads(next)).await;
+            }
             // § Pushes that have arrived go ahead of the replies. Those that arrive meanwhile may invalidate what the
             // stretch reads, and so follow its replies.
             self.output.take_pushes(&self.session.client.mailbox);
@@ -71,7 +75,7 @@ impl Turn<'_, '_> {
             // A pass that met its bounds leaves the rest of what was collected for the next round.
             if answered == collected {
                 match stop {
-                    Stop::Bound => (),
+                    Stop::Bound | Stop::AtReplica => (),
                     Stop::Yield => tokio::task::yield_now().await,
                     Stop::Alone { row, command } => {
                         if self.run_alone(next, row, command).await == Flow::Close {
@@ -137,7 +141,7 @@ impl Turn<'_, '_> {
         let mut has_write = false;
         for request in from..end {
             let args = self.requests.get(request, self.bytes);
-            let stop = match dispatch(&args, self.shared, self.session, paused) {
+            let stop = match self.dispatch_in_batch(&args, paused) {
                 // A delete ahead of it may make the room.
                 Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => Stop::Bound,
                 Dispatch::Refused { row, error } => {
@@ -174,6 +178,7 @@ impl Turn<'_, '_> {
                     continue;
                 }
                 Dispatch::Alone { row, command } => Stop::Alone { row, command },
+                Dispatch::AtReplica(_) => Stop::AtReplica,
                 Dispatch::Blocking(target) => Stop::Blocking(target),
                 Dispatch::Park(key_slot) => Stop::Parked(key_slot),
                 Dispatch::Paused(row) => Stop::Paused(row),
@@ -199,7 +204,10 @@ impl Turn<'_, '_> {
             bytes: self.bytes,
         };
         let began = Boottime::now();
-        let answered = self.stretch.execute(0..self.stretch.steps.len(), &mut pass);
+        let answered = match self.stretch.steps[0].task {
+            Task::AtReplica { .. } => self.stretch.execute_at_replicas(&mut pass),
+            _ => self.stretch.execute(0..self.stretch.steps.len(), &mut pass),
+        };
         let worked = Boottime::now().saturating_since(began);
         self.stretch.steps.truncate(answered);
         if self.stretch.steps.iter().any(|step| !matches!(step.place, Place::Own { .. })) {
@@ -423,7 +431,9 @@ fn verdict(step: &Step, failed: bool) -> Option<(&'static Row, Verdict)> {
     let ran = if failed { Verdict::Failed } else { Verdict::Done };
     match &step.task {
         Task::Refused { row, .. } => row.map(|row| (row, Verdict::Rejected)),
-        Task::InPlace { .. } | Task::Keyed { .. } | Task::Forwarded { .. } => Some((step.task.row()?, ran)),
+        Task::InPlace { .. } | Task::Keyed { .. } | Task::Forwarded { .. } | Task::AtReplica { .. } => {
+            Some((step.task.row()?, ran))
+        }
     }
 }
 /// As the client reads. One that reads nothing must not hold up a stop for as long as it likes.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::command::{self, Row};
 use crate::metrics::{CommandStats, ErrorStats, NodeMetrics};
+use crate::server::stats::replica_reads::ReplicaReads;
 
 /// What became of one command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -36,6 +37,7 @@ pub struct Stats {
     pub denied_auths: AtomicU64,
     /// Connections closed because they read their pushes too slowly.
     pub mailbox_overflows: AtomicU64,
+    pub replica_reads: ReplicaReads,
     /// What the metrics have of `read_bytes` and `written_bytes`.
     sampled: [AtomicU64; 2],
 }
@@ -69,6 +71,7 @@ impl Default for Stats {
             writes: AtomicU64::new(0),
             denied_auths: AtomicU64::new(0),
             mailbox_overflows: AtomicU64::new(0),
+            replica_reads: ReplicaReads::default(),
             sampled: Default::default(),
         }
     }
@@ -135,6 +138,7 @@ impl Stats {
         self.sample();
         self.commands.reset();
         self.errors.reset();
+        self.replica_reads.reset();
         let counters = [&self.read_bytes, &self.written_bytes, &self.reads, &self.writes, &self.denied_auths];
         for counter in counters.into_iter().chain(&self.sampled).chain([&self.mailbox_overflows]) {
             counter.store(0, Ordering::Relaxed);

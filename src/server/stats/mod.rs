@@ -7,6 +7,7 @@ mod counters;
 mod latency;
 mod process;
 mod rates;
+mod replica_reads;
 mod slowlog;
 
 pub use counters::{Stats, Verdict};

@@ -1,0 +1,78 @@
+//! CLUSTER SLOTS for a READONLY connection: each range names its group's followers behind its leader. Pure.
+//!
+//! Other connections are shown leaders only, because most clients keep one role per node, and a node that leads one
+//! group follows in others. Clients that read from replicas send READONLY before they ask for the slots.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::cluster::{Absent, ClusterView, GroupId, NodeId};
+use crate::slot::{KeySlot, Slot};
+
+/// Neighbouring key slots, both ends included, that the same nodes serve.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServedRange {
+    pub start: KeySlot,
+    pub end: KeySlot,
+    /// The leader comes first.
+    pub nodes: Vec<NodeId>,
+}
+
+/// Ascending, without holes.
+///
+/// § redis-py and node-redis give a node the role of its first mention, and send SCAN, FLUSHALL and SCRIPT LOAD to
+/// primaries only. So a node that leads any range is listed as a follower only after it was listed as a leader.
+pub fn ranges_with_followers(view: &ClusterView<'_>, absent: &Absent) -> Vec<ServedRange> {
+    let topology = view.topology();
+    let is_up = |node: &NodeId| {
+        !absent.lost.contains(node)
+            && !absent.failed.contains(node)
+            && view.node(*node).is_some_and(|info| info.is_known())
+    };
+    let holders: BTreeMap<GroupId, BTreeSet<NodeId>> = (topology.groups().iter())
+        .map(|(group, info)| (*group, info.replicas.values().copied().filter(is_up).collect()))
+        .collect();
+    let mut unlisted_leaders: BTreeSet<NodeId> = view.slots().iter().map(|range| range.node).collect();
+    let mut ranges: Vec<ServedRange> = Vec::new();
+    for slot in Slot::by_key_slots() {
+        let (start, end) = slot.key_slot_bounds();
+        let leader = view.owner(start);
+        unlisted_leaders.remove(&leader);
+        let followers = holders[&topology.group_of(slot)].difference(&unlisted_leaders).filter(|node| **node != leader);
+        let nodes: Vec<NodeId> = std::iter::once(leader).chain(followers.copied()).collect();
+        match ranges.last_mut() {
+            Some(last) if last.nodes == nodes => last.end = end,
+            Some(_) | None => ranges.push(ServedRange { start, end, nodes }),
+        }
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{Hints, fixture_node, fixture_topology};
+    use crate::slot::KEY_SLOT_COUNT;
+
+    #[test]
+    fn every_leader_is_first_listed_as_a_leader_and_nearly_all_key_slots_have_all_followers() {
+        for (nodes, groups) in [(3, 1), (3, 3), (5, 5), (4, 16)] {
+            let (topology, absent) = (fixture_topology(nodes, groups, 3), Absent::default());
+            let ranges = ranges_with_followers(&ClusterView::new(&topology, &Hints::default(), &absent), &absent);
+            for leader in ranges.iter().map(|range| range.nodes[0]) {
+                assert_eq!(ranges.iter().find(|range| range.nodes.contains(&leader)).unwrap().nodes[0], leader);
+            }
+            let size = |range: &ServedRange| range.end.index() + 1 - range.start.index();
+            assert_eq!(ranges.iter().map(size).sum::<usize>(), KEY_SLOT_COUNT);
+            let lacking: usize = ranges.iter().filter(|range| range.nodes.len() < 3).map(size).sum();
+            assert!(lacking <= KEY_SLOT_COUNT / 50, "{lacking} with {nodes} nodes and {groups} groups");
+        }
+    }
+
+    #[test]
+    fn a_follower_that_is_away_is_not_listed() {
+        let (topology, absent) =
+            (fixture_topology(3, 1, 3), Absent { failed: [fixture_node(3)].into(), ..Absent::default() });
+        let ranges = ranges_with_followers(&ClusterView::new(&topology, &Hints::default(), &absent), &absent);
+        assert_eq!(ranges.into_iter().map(|range| range.nodes).collect::<Vec<_>>(), [[1, 2].map(fixture_node)]);
+    }
+}

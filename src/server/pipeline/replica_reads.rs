@@ -1,0 +1,122 @@
+//! Reads of READONLY connections at this node's followers. Hot path.
+//!
+//! A run of consecutive reads forms a batch of its own. Each of its groups is confirmed once
+//! (`raft/group/replica_reads.rs`), and the reads are then answered in one pass. A read that cannot be answered here
+//! stays pending, and `completion.rs` routes it as any other: MOVED, or forwarded.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::clock::Boottime;
+use crate::command::Run;
+use crate::keyspace::Time;
+use crate::protocol::Args;
+use crate::raft::{Group, Staleness};
+use crate::server::client::{Place, ReplyMode};
+use crate::server::pipeline::dispatch::{Dispatch, Keyed, dispatch, dispatch_keyed};
+use crate::server::pipeline::request_batch::{
+    Job, LOCAL_BYTES_MAX, LocalRead, Pass, STEP_COUNT_MAX, Stretch, Task, marking, read_from,
+};
+use crate::server::pipeline::request_pipeline::{Stop, Turn};
+use crate::server::state::Paused;
+
+impl Turn<'_, '_> {
+    /// A read behind a forwarded request travels with it, which saves a round trip.
+    #[inline]
+    pub(super) fn dispatch_in_batch(&self, args: &Args<'_>, paused: Option<Paused>) -> Dispatch {
+        match dispatch(args, self.shared, self.session, paused) {
+            Dispatch::AtReplica(read) if self.stretch.has_forwarded => {
+                dispatch_keyed(read.target.row, args, self.shared)
+            }
+            other => other,
+        }
+    }
+
+    /// Takes the reads from request `from` on into the stretch, and waits until their replicas are confirmed.
+    ///
+    /// § Everything ahead of them on the connection has been answered, so a confirmation that is asked for now covers
+    /// the connection's own writes.
+    pub(super) async fn collect_replica_reads(&mut self, from: usize) -> (Stop, usize) {
+        let (stop, reads) = self.run_of_reads(from);
+        let mut groups: Vec<&Arc<Group>> = Vec::new();
+        for Keyed { group, .. } in &reads {
+            if !groups.iter().any(|known| Arc::ptr_eq(known, group)) {
+                groups.push(group);
+            }
+        }
+        // § With a staleness bound, a connection still never reads anything older than a leader has told it.
+        let after = *self.session.last_forwarded.get_or_insert_with(Boottime::now);
+        let staleness = Staleness { max: Duration::from_millis(self.shared.config.replica_read_staleness_max), after };
+        let confirmations = join_all(groups.iter().map(|group| group.confirm_replica(staleness))).await;
+        self.stretch.clear();
+        for (request, Keyed { target, group }) in (from..).zip(&reads) {
+            let confirmation =
+                groups.iter().position(|known| Arc::ptr_eq(known, group)).and_then(|at| confirmations[at]);
+            let replica = confirmation.map(|confirmation| (group.clone(), confirmation));
+            self.stretch.push(request, Task::AtReplica { target: *target, replica });
+        }
+        (stop, reads.len())
+    }
+
+    /// Reads of groups that are led here are included, or they would cut a pipeline into many runs.
+    fn run_of_reads(&self, from: usize) -> (Stop, Vec<Keyed>) {
+        let count_max = match self.session.reply_mode {
+            ReplyMode::On | ReplyMode::Off => STEP_COUNT_MAX,
+            ReplyMode::SkipNext | ReplyMode::SkipThis => 1,
+        };
+        let (paused, mut reads) = (self.shared.pause.paused(), Vec::new());
+        for request in from..self.requests.len().min(from + count_max) {
+            let keyed = match dispatch(&self.requests.get(request, self.bytes), self.shared, self.session, paused) {
+                Dispatch::AtReplica(keyed) => keyed,
+                Dispatch::Keyed(keyed) if !reads.is_empty() && matches!(keyed.target.row.run, Run::Read(_)) => keyed,
+                _ => break,
+            };
+            let is_costly = keyed.target.row.check_reach.is_some();
+            reads.push(keyed);
+            if is_costly {
+                return (Stop::Yield, reads);
+            }
+        }
+        (Stop::Bound, reads)
+    }
+}
+
+impl Stretch {
+    /// The counterpart of `execute` for a batch of replica reads. Returns how many steps it ran.
+    pub(super) fn execute_at_replicas(&mut self, pass: &mut Pass<'_>) -> usize {
+        let (mark, marking) = (pass.reply.total_len(), marking(pass.shared, pass.session));
+        let (mut ran, mut answered, mut declined) = (0, 0, 0);
+        for (index, step) in self.steps.iter_mut().enumerate() {
+            if pass.reply.total_len() - mark > LOCAL_BYTES_MAX {
+                break;
+            }
+            ran += 1;
+            // § Without a confirmation, all the group's reads go to the leader, in order.
+            let Task::AtReplica { target, replica: Some((group, confirmation)) } = &step.task else {
+                declined += 1;
+                continue;
+            };
+            let (args, start) = (pass.requests.get(step.request, pass.bytes), pass.reply.len());
+            let read = group.read_confirmed(*confirmation, |keyspace, time| {
+                read_from(keyspace, *target, &args, pass.session.database, Time { marking, ..time }, pass.reply)
+            });
+            match read {
+                Some(LocalRead::Answered) => step.place = Place::Own { start, end: pass.reply.len() },
+                Some(LocalRead::Compute(job)) => self.jobs.push(Job { step: index, job }),
+                // § Only the leader's log expires a key or a field. A slot that is frozen or gone, a bucket inside a
+                // transaction and a replica that installs a snapshot have nothing to answer with. The batch ends
+                // here, or the reads behind this one could be answered from an older state than the leader's.
+                Some(LocalRead::Due | LocalRead::NotOwned) | None => {
+                    pass.reply.truncate(start);
+                    declined += u64::from(!group.leads());
+                    break;
+                }
+            }
+            answered += u64::from(!group.leads());
+        }
+        pass.shared.stats.replica_reads.count(answered, declined);
+        ran
+    }
+}
