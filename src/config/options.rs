@@ -136,8 +136,8 @@ pub struct Config {
     /// cluster's value with --join].
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=7), help_heading = "Cluster")]
     pub replicas: Option<u32>,
-    /// Number of Raft groups that share the slots. Fixed when the cluster is founded [default: one per node, adjusted
-    /// as nodes join and leave].
+    /// Number of Raft groups that share the slots. Used when the cluster is founded; `kvorum cluster set-groups`
+    /// changes it later [default: one per node, adjusted as nodes join and leave; 1 with --cluster-enabled no].
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=1024), help_heading = "Cluster")]
     pub groups: Option<u32>,
     /// How a leader confirms that it is still the leader before it answers a read.

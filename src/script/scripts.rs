@@ -46,6 +46,21 @@ impl std::fmt::Debug for Scripts {
 impl Scripts {
     /// Checks that `source` compiles, and caches it. Quick if it is cached already.
     pub fn load(&self, source: &[u8], origin: Origin) -> Result<Arc<Script>, ScriptError> {
+        self.load_unless_flushed(source, origin, None)
+    }
+
+    /// How often the cache has been flushed.
+    pub fn flush_count(&self) -> u64 {
+        self.flush_count.load(Ordering::Acquire)
+    }
+
+    /// Like [`Self::load`], but the script stays uncached if a flush has come since `flush_count` was read.
+    pub fn load_unless_flushed(
+        &self,
+        source: &[u8],
+        origin: Origin,
+        flush_count: Option<u64>,
+    ) -> Result<Arc<Script>, ScriptError> {
         if source.len() > SOURCE_BYTES_MAX {
             return Err(ScriptError::SourceTooLarge);
         }
@@ -58,7 +73,11 @@ impl Scripts {
         let mut poll = || if start.elapsed() > COMPILE_TIME_MAX { Err(Stop::TimeLimit) } else { Ok(()) };
         let limits = Limits { memory_bytes: COMPILE_BYTES_MAX };
         match self.with_interpreter(|interpreter| interpreter.load_script(&script, limits, &mut PollOnly(&mut poll))) {
-            Ok(()) => self.cache.lock().insert(sha, script, origin),
+            Ok(()) => {
+                let mut cache = self.cache.lock();
+                let is_flushed = flush_count.is_some_and(|count| count != self.flush_count());
+                if is_flushed { Ok(script) } else { cache.insert(sha, script, origin) }
+            }
             Err(ScriptError::Stopped(Stop::TimeLimit)) => Err(ScriptError::CompileTimeout),
             Err(error) => Err(error),
         }
@@ -84,9 +103,11 @@ impl Scripts {
 
     /// Empties the script cache. Each interpreter frees its compiled copies when it is next used.
     pub fn flush(&self) {
-        let flushed = self.cache.lock().flush();
-        drop(flushed);
+        let mut cache = self.cache.lock();
+        let flushed = cache.flush();
         self.flush_count.fetch_add(1, Ordering::Release);
+        drop(cache);
+        drop(flushed);
     }
 
     pub fn figures(&self) -> Figures {

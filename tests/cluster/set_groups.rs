@@ -57,13 +57,14 @@ fn three_groups_become_one_and_three_again_under_load() {
 
 #[test]
 fn a_change_outlasts_the_meta_leader_and_a_restart_with_the_founding_flags() {
-    let mut cluster = Cluster::start(3, &[&AT_EASE[..], &["--groups", "4"]].concat());
+    // Many groups, so that few slots have to move.
+    let mut cluster = Cluster::start(3, &[&AT_EASE[..], &["--groups", "12"]].concat());
     cluster.nodes.iter().for_each(wait_ready);
     let keys: Vec<String> = (0..200).map(|number| format!("key{number}")).collect();
     let mut client = cluster.client();
     keys.iter().for_each(|key| assert_eq!(client.call(&["SET", key, key]).unwrap().text(), "OK"));
 
-    assert_eq!(cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "SET-GROUPS", "3"]).text(), "OK");
+    assert_eq!(cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "SET-GROUPS", "11"]).text(), "OK");
     let is_moving = |node: &Node| status(node)["moves"].as_array().is_some_and(|moves| !moves.is_empty());
     eventually(LIMIT, || "slots move".to_owned(), || is_moving(&cluster.nodes[0]));
     let mut leader = None;
@@ -78,16 +79,16 @@ fn a_change_outlasts_the_meta_leader_and_a_restart_with_the_founding_flags() {
     let leader = leader.unwrap();
     cluster.nodes[leader].kill();
     let survivor = &cluster.nodes[(leader + 1) % 3];
-    eventually(LIMIT, || status(survivor).to_string(), || group_count(survivor) == 3);
+    eventually(LIMIT, || status(survivor).to_string(), || group_count(survivor) == 11);
 
     // One node has missed the end of the change, and one is told the new count.
-    cluster.nodes[(leader + 1) % 3].replace_flag("--groups", "3");
+    cluster.nodes[(leader + 1) % 3].replace_flag("--groups", "11");
     [1, 2].into_iter().for_each(|offset| cluster.nodes[(leader + offset) % 3].kill());
     cluster.nodes.iter_mut().for_each(Node::start);
     for node in &cluster.nodes {
-        eventually(LIMIT, || node.log(), || group_count(node) == 3);
+        eventually(LIMIT, || node.log(), || group_count(node) == 11);
         wait_ready(node);
-        assert!(operate(node, &["status"]).unwrap().contains("3 group(s), set to 3"));
+        assert!(operate(node, &["status"]).unwrap().contains("11 group(s), set to 11"));
     }
     let mut client = cluster.client();
     keys.iter().for_each(|key| assert_eq!(&client.call(&["GET", key]).unwrap().text(), key));
@@ -95,14 +96,14 @@ fn a_change_outlasts_the_meta_leader_and_a_restart_with_the_founding_flags() {
 
 #[test]
 fn a_node_leads_several_new_groups_and_a_joiner_may_name_the_new_count() {
-    let mut cluster = Cluster::start(1, &["--groups", "2"]);
-    let told = set_groups(&cluster.nodes[0], "3");
-    assert!(told.ends_with("Done: 3 group(s), set to 3.\n"), "{told}");
-    wait_even(&cluster.nodes[0], 3);
-    let joiner = cluster.add(&["--join", &address(&cluster.nodes[0]), "--groups", "3"]);
+    let mut cluster = Cluster::start(1, &["--groups", "15"]);
+    let told = set_groups(&cluster.nodes[0], "16");
+    assert!(told.ends_with("Done: 16 group(s), set to 16.\n"), "{told}");
+    wait_even(&cluster.nodes[0], 16);
+    let joiner = cluster.add(&["--join", &address(&cluster.nodes[0]), "--groups", "16"]);
     cluster.nodes[joiner].start();
     wait_ready(&cluster.nodes[joiner]);
-    assert_eq!(group_count(&cluster.nodes[joiner]), 3);
+    assert_eq!(group_count(&cluster.nodes[joiner]), 16);
 }
 
 #[test]

@@ -37,9 +37,9 @@ pub async fn answer_peers(shared: Arc<Shared>) {
                 flushes.catch_up(flushed, scripts);
                 while loads.try_join_next().is_some() {}
                 if loads.len() < LOADS_AT_ONCE {
-                    let shared = shared.clone();
+                    let (flush_count, shared) = (scripts.flush_count(), shared.clone());
                     loads.spawn(async move {
-                        script_sharing::copy(start, holder, &shared).await;
+                        script_sharing::copy(start, holder, flush_count, &shared).await;
                         asked.reply.send(&encode(&shared.script_flushes.latest()));
                     });
                 }

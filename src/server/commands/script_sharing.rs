@@ -34,7 +34,7 @@ pub async fn fetch_scripts(shared: &Arc<Shared>, commands: &[Queued]) {
     for Queued { row, args } in commands {
         match (row.run, args.args().get(1)) {
             (Run::Node(NodeCommand::Eval(ScriptSource::Text)), Some(source)) if !shared.scripts.holds(source) => {
-                cache(source.to_vec(), Origin::Eval, shared).await;
+                cache(source.to_vec(), Origin::Eval, None, shared).await;
             }
             (Run::Node(NodeCommand::Eval(ScriptSource::Sha)), Some(sha)) if shared.scripts.get(sha).is_none() => {
                 missing.push(sha);
@@ -64,7 +64,7 @@ pub async fn spread(script: &Script, shared: &Arc<Shared>) {
     if let Some(stamp) = join_all(asked).await.into_iter().flatten().max().filter(|stamp| *stamp > flushed) {
         // The flush that this node has missed came before this script.
         shared.script_flushes.catch_up(stamp, &shared.scripts);
-        cache(script.source().to_vec(), Origin::ScriptLoad, shared).await;
+        cache(script.source().to_vec(), Origin::ScriptLoad, None, shared).await;
     }
 }
 
@@ -77,8 +77,9 @@ pub async fn flush(shared: &Shared) {
     ask_all::<()>(shared, &Question::FlushScripts(stamp)).await;
 }
 
-/// Reads the rest of a script from `holder`, and caches it under the SHA-1 of what has arrived.
-pub async fn copy(start: ScriptStart, holder: NodeId, shared: &Arc<Shared>) {
+/// Reads the rest of a script from `holder`, and caches it under the SHA-1 of what has arrived. § It is dropped if
+/// this node's cache has been flushed since `flush_count` was read, or a slow copy would undo that flush.
+pub async fn copy(start: ScriptStart, holder: NodeId, flush_count: u64, shared: &Arc<Shared>) {
     let ScriptStart { sha, origin, source_bytes, piece } = start;
     if shared.scripts.get(sha.as_bytes()).is_some_and(|script| shared.scripts.origin_of(&script) == origin) {
         return;
@@ -91,7 +92,7 @@ pub async fn copy(start: ScriptStart, holder: NodeId, shared: &Arc<Shared>) {
             Some(_) | None => return,
         }
     }
-    cache(source, origin, shared).await;
+    cache(source, origin, Some(flush_count), shared).await;
 }
 
 pub fn start_of(script: &Script, shared: &Shared) -> ScriptStart {
@@ -117,19 +118,20 @@ async fn fetch_from(holder: NodeId, shas: &[String], shared: &Arc<Shared>) -> Op
     let question = Question::FindScripts { flushed: shared.script_flushes.latest(), shas: shas.to_vec() };
     let (flushed, found): (FlushStamp, Vec<String>) = ask(shared, holder, &question).await?;
     shared.script_flushes.catch_up(flushed, &shared.scripts);
+    let flush_count = shared.scripts.flush_count();
     for sha in found {
         // Another peer may know of a later flush than this one does.
         if flushed >= shared.script_flushes.latest()
             && shared.scripts.get(sha.as_bytes()).is_none()
             && let Some(start) = ask(shared, holder, &Question::ReadScriptStart { sha }).await?
         {
-            copy(start, holder, shared).await;
+            copy(start, holder, flush_count, shared).await;
         }
     }
     Some(())
 }
 
 /// A script that does not compile or finds no room stays uncached.
-async fn cache(source: Vec<u8>, origin: Origin, shared: &Arc<Shared>) {
-    let _ = compile(shared, move |shared| shared.scripts.load(&source, origin)).await;
+async fn cache(source: Vec<u8>, origin: Origin, flush_count: Option<u64>, shared: &Arc<Shared>) {
+    let _ = compile(shared, move |shared| shared.scripts.load_unless_flushed(&source, origin, flush_count)).await;
 }
