@@ -18,11 +18,22 @@ const NOW: Timestamp = Timestamp(1_700_000_000_000);
 /// What a value may grow to; SETRANGE would make 512 MB of a few bytes.
 const OFFSET_MAX: i64 = 1 << 20;
 
-/// A configuration file's text is taken or refused.
+/// A configuration file's text is taken or refused: as TOML, as a redis.conf that includes itself, and as a command
+/// line with one word to a line. CONFIG REWRITE turns a file that loads into one that loads with the new value.
 pub fn config(input: &[u8]) {
+    const PASSWORD: &str = "a \"new\"\npassword";
     let Ok(text) = std::str::from_utf8(input) else { return };
-    let flags = ["--config".to_owned(), "kvorum.toml".to_owned()];
-    let _ = crate::config::load(&flags, &|_| None, &|_| Ok(text.to_owned()));
+    let load = |words: &[String], text: &str| crate::config::load(words, &|_| None, &|_| Ok(text.to_owned()));
+    let _ = load(&text.lines().map(str::to_owned).collect::<Vec<_>>(), "");
+    for name in ["kvorum.toml", "redis.conf"] {
+        let words = [name.to_owned()];
+        let Ok(loaded) = load(&words, text) else { continue };
+        let table = crate::config::ConfigTable::new(&loaded.config);
+        table.set(&[("requirepass", PASSWORD)]).expect("any text is a password");
+        if let Ok(rewritten) = table.rewritten(text) {
+            assert_eq!(load(&words, &rewritten).expect("it loaded before").config.requirepass.0, PASSWORD);
+        }
+    }
 }
 
 /// Bytes are refused, or read as a value that survives being written and read again.

@@ -12,6 +12,7 @@ mod pages;
 mod password;
 mod resident;
 mod rollback;
+mod surroundings;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -59,12 +60,10 @@ pub extern "C" fn prepare_memory() {
 
 /// Runs a node until it is told to stop, or must.
 pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
-    let logs = admin::init_logging(loaded.config.log_level, loaded.config.log_format);
+    let logs = admin::init_node_logging(&loaded.config)?;
     abort_on_panic();
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    if !loaded.names_bind {
-        bind_file::recall(&mut loaded.config)?;
-    }
+    surroundings::settle(&mut loaded)?;
     let rendered = crate::metrics::install();
     let workers = Workers::start(loaded.config.thread_count())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -117,20 +116,12 @@ async fn serve(
     serve_pages(&config, node.clone(), rendered.clone(), health_seen, stopped.clone(), &mut from_start).await?;
 
     let Some(opened) = open_unless_stopped(&config, &mut signal).await? else { return Ok(End::Stop) };
-    password::check(&loaded, &opened.1.record).await?;
-    loaded.names_bind.then(|| bind_file::keep(&config)).transpose()?;
+    let mut service = begin_service(&loaded, &opened.1.record).await?;
     let suspect = rollback::suspect(&config, &opened)?;
     let is_restart = opened.1.record.is_member();
     let formation = formation_config(&config, opened.1.record.info());
-    let (log, file, topology) = tokio::select! {
-        formed = find_cluster(&config, opened, &formation) => formed?,
-        reason = &mut signal => {
-            // The log is closed as it is dropped.
-            tracing::info!(reason, "stopping before the cluster was formed");
-            return Ok(End::Stop);
-        }
-        () = tell_waits(formation.waits.subscribe(), &health) => unreachable!("it tells for ever"),
-    };
+    let found = find_unless_stopped(&config, opened, &formation, &health, &mut signal).await?;
+    let Some((log, file, topology)) = found else { return Ok(End::Stop) };
     check_settings(&config, &formation, &topology)?;
     let flags = ClusterFlags::read(&loaded, &parameters, &file, &topology)?;
 
@@ -158,6 +149,7 @@ async fn serve(
     start_reporting(&mut background, &shared, health, rendered, logs);
     background.spawn(resident::keep_small(shared.clone(), log.clone(), workers.handles().to_vec()));
     tracing::info!(port = config.port, address = %replication.address(), "serving clients");
+    service.report_started();
 
     let outcome = tokio::select! {
         reason = &mut signal => {
@@ -175,6 +167,19 @@ async fn serve(
         owed = meeting::meet(&config, &formation, meeting, alone) => Ok(End::StartAgain(owed)),
         _ = &mut signal => Ok(End::Stop),
     }
+}
+
+/// The steps that need the data directory locked, and come before the node talks to any other.
+async fn begin_service(loaded: &LoadedConfig, record: &raft::NodeRecord) -> Result<admin::Service, NodeError> {
+    let config = &loaded.config;
+    password::check(loaded, record).await?;
+    loaded.names_bind.then(|| bind_file::keep(config)).transpose()?;
+    let mut service = admin::Service::begin(config);
+    // The node may have to wait for others, which a script starts only after this start has returned.
+    if config.initial_cluster.len() > 1 || !config.join.is_empty() {
+        service.report_started();
+    }
+    Ok(service)
 }
 
 /// The settings as CONFIG shows them, within what the operating system allows.
@@ -364,6 +369,25 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
     let file = NodeFile::open(directory)?;
     tracing::info!(node = %file.record.node, directory = %directory.display(), "starting");
     Ok((log, file, recovered))
+}
+
+/// Like [`find_cluster`], and reports what the node waits for. `None` if the node is told to stop first.
+async fn find_unless_stopped(
+    config: &Config,
+    opened: (NodeLog, NodeFile, Recovered),
+    formation: &FormationConfig,
+    health: &watch::Sender<Health>,
+    signal: impl Future<Output = &'static str>,
+) -> Result<Option<(NodeLog, NodeFile, Topology)>, NodeError> {
+    tokio::select! {
+        formed = find_cluster(config, opened, formation) => formed.map(Some),
+        reason = signal => {
+            // The log is closed as it is dropped.
+            tracing::info!(reason, "stopping before the cluster was formed");
+            Ok(None)
+        }
+        () = tell_waits(formation.waits.subscribe(), health) => unreachable!("it tells for ever"),
+    }
 }
 
 /// Returns when this node is a member of one.

@@ -5,16 +5,16 @@
 use std::error::Error;
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
 use super::settings::{arguments_as_text, client_password, load_settings, settings_without_flags};
-use super::{client, local, moving, status};
+use super::{client, local, moving, service, status};
 use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo};
 use crate::raft::power_loss;
 
@@ -43,7 +43,8 @@ In production, run one node on each of three machines, each with its own --bind 
   kvorum server --bind 10.0.0.1 --initial-cluster 10.0.0.1:6379,10.0.0.2:6379,10.0.0.3:6379
 
 Use the same password on every node. A node without one serves only clients on its own machine.
-`kvorum [FLAGS]` is short for `kvorum server [FLAGS]`."
+`kvorum [FILE] [FLAGS]` is short for `kvorum server [FILE] [FLAGS]`, and takes what Redis takes:
+  kvorum redis.conf --port 7000 --appendonly yes"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -274,7 +275,11 @@ pub fn run_arguments(arguments: Vec<OsString>, run_node: RunNode) -> ExitCode {
 }
 
 /// Runs the command that `words` (program name first) ask for.
-pub fn run(words: Vec<String>, run_node: RunNode) -> ExitCode {
+pub fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
+    // Redis's spelling.
+    if let Some(word) = words.get_mut(1).filter(|word| *word == "-v") {
+        *word = "--version".to_owned();
+    }
     if let Some(flags) = server_flags(&words) {
         return run_server(flags, run_node);
     }
@@ -360,13 +365,15 @@ fn accept_loss(flags: &AcceptLossFlags) -> Result<String, String> {
     Ok(format!("{report}\nAccepted: the node goes on with that within a second, or when it is started.\n"))
 }
 
-/// The words after `kvorum server`, if that is meant: said, or implied by a flag, or by nothing at all.
+/// The words after `kvorum server`, if that is meant: said, or implied by a flag, a file, or by nothing at all.
 fn server_flags(words: &[String]) -> Option<&[String]> {
     let rest = words.get(1..).unwrap_or_default();
     match rest.first().map(String::as_str) {
         Some("server") => Some(&rest[1..]),
         Some("-h" | "--help" | "-V" | "--version") => None,
-        Some(word) => word.starts_with('-').then_some(rest),
+        Some(word) if word == "help" || Cli::command().find_subcommand(word).is_some() => None,
+        // Anything else is more likely a mistyped command, for which clap has suggestions.
+        Some(word) => (word.starts_with('-') || word.contains(['.', '/']) || Path::new(word).is_file()).then_some(rest),
         None => Some(rest),
     }
 }
@@ -377,15 +384,18 @@ fn run_server(flags: &[String], run_node: RunNode) -> ExitCode {
         Err(ConfigError::Flags(error)) => error.exit(),
         Err(error) => return wrong_usage(&error),
     };
-    let format = loaded.config.log_format;
-    match run_node(loaded).map_err(|error| chain(error.as_ref())) {
-        // Whoever reads the log reads nothing else.
-        Err(error) if format == LogFormat::Json => {
-            tracing::error!(error, "the node has ended");
-            ExitCode::FAILURE
-        }
-        outcome => told(outcome.map(|()| String::new())),
+    match service::start_in_background(&loaded.config, flags) {
+        Ok(None) => (),
+        Ok(Some(status)) => return status,
+        Err(error) => return told(Err(format!("cannot start the node in the background: {error}"))),
     }
+    let (is_json, has_logfile) = (loaded.config.log_format == LogFormat::Json, loaded.config.logfile.is_some());
+    let Err(error) = run_node(loaded).map_err(|error| chain(error.as_ref())) else { return ExitCode::SUCCESS };
+    if is_json || has_logfile {
+        tracing::error!(error, "the node has ended");
+    }
+    // Whoever reads JSON from standard error can read nothing else there.
+    if is_json && !has_logfile { ExitCode::FAILURE } else { told(Err(error)) }
 }
 
 /// An error with its causes, outermost first.
@@ -423,7 +433,9 @@ mod tests {
 
     #[test]
     fn a_node_is_what_no_command_means() {
-        let table: [(&[&str], Option<&[&str]>); 7] = [
+        let table: [(&[&str], Option<&[&str]>); 9] = [
+            (&["kvorum", "redis.conf", "--port", "1"], Some(&["redis.conf", "--port", "1"])),
+            (&["kvorum", "help"], None),
             (&["kvorum"], Some(&[])),
             (&["kvorum", "--port", "7001"], Some(&["--port", "7001"])),
             (&["kvorum", "server", "--help"], Some(&["--help"])),

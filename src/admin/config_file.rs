@@ -15,9 +15,11 @@ pub fn rewrite_config_file(table: &ConfigTable, path: &Path) -> io::Result<()> {
 
 /// Like [`rewrite_config_file`], and returns the cluster-wide settings that it wrote.
 pub(crate) fn rewrite_settings(table: &ConfigTable, path: &Path) -> io::Result<ConfigValues> {
+    // A symbolic link stays one.
+    let path = &path.canonicalize()?;
     let (text, cluster_wide) = table.rewrite(&fs::read_to_string(path)?).map_err(io::Error::other)?;
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let fresh = path.with_extension("toml.new");
+    let directory = path.parent().unwrap_or(path);
+    let fresh = path.with_added_extension("new");
     let mut file = File::create(&fresh)?;
     file.set_permissions(fs::metadata(path)?.permissions())?;
     file.write_all(text.as_bytes())?;

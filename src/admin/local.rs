@@ -83,6 +83,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     // Wrong flags are told once, here, and not by each node; the password is needed to ask the nodes how they are.
     let given = load_settings(&plans[0].flags)?.config;
     spread_ports(&mut plans, &given);
+    spread_files(&mut plans, &given);
     let password = given.requirepass.0;
     let removed = || local_directory::check(&dir, Wanted { nodes: flags.nodes, first_port: flags.port });
     for number in removed()? {
@@ -126,6 +127,8 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
             format!("--port={}", flags.port + index),
             format!("--data-dir={}", dir.join(&name).display()),
             format!("--initial-cluster={all}"),
+            // Each node's standard error is copied to a log of its own.
+            "--logfile=".to_string(),
             "--exit-with-parent".to_string(),
         ]);
         NodePlan { number: index + 1, address: address(index), flags: words, log: dir.join(format!("{name}.log")) }
@@ -140,6 +143,17 @@ fn spread_ports(plans: &mut [NodePlan], given: &Config) {
         let Some(port) = port.filter(|port| *port != 0) else { continue };
         for (index, plan) in (0..).zip(plans.iter_mut()) {
             plan.flags.push(format!("--{name}={}", port.saturating_add(index)));
+        }
+    }
+}
+
+/// A Unix socket or pid file that is given is the first node's. The others append their number: `kvorum.sock.2`.
+fn spread_files(plans: &mut [NodePlan], given: &Config) {
+    for (name, path) in [("unixsocket", &given.unixsocket), ("pidfile", &given.pidfile)] {
+        // Absolute, so that a `dir` is not put in front a second time.
+        let Some(path) = path.as_ref().and_then(|path| std::path::absolute(path).ok()) else { continue };
+        for plan in &mut plans[1..] {
+            plan.flags.push(format!("--{name}={}.{}", path.display(), plan.number));
         }
     }
 }

@@ -4,14 +4,18 @@
 //! a node without a password, or with a different one. Error messages never show the value.
 
 use std::ffi::OsString;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use crate::config::{
-    ConfigError, LoadedConfig, is_setting_variable, load, load_unchecked, setting_in, unknown_variables,
+    ConfigError, Files, LoadedConfig, Syntax, is_setting_variable, load_unchecked, load_with, setting_in,
+    unknown_variables,
 };
 
 const NOT_UTF8: &str = "the value is not valid UTF-8";
+const FILE_BYTES_MAX: u64 = 16 << 20;
+const FILES: Files<'static> = Files { read: &read_config_file, list: &list_directory };
 const PASSWORD_VARIABLE: &str = "KVORUM_REQUIREPASS";
 
 /// The arguments as text, program name first.
@@ -36,16 +40,16 @@ pub(super) fn arguments_as_text(arguments: Vec<OsString>) -> Result<Vec<String>,
 /// The settings of a node that is started with these flags.
 pub(super) fn load_settings(flags: &[String]) -> Result<LoadedConfig, ConfigError> {
     check_variables(is_setting_variable)?;
-    let mut loaded = load(flags, &variable, &read_config_file)?;
+    let mut loaded = load_with(flags, &variable, FILES)?;
     let set = std::env::vars_os().filter(|(_, value)| !value.is_empty());
-    loaded.warnings = unknown_variables(set.map(|(name, _)| name.to_string_lossy().into_owned()));
+    loaded.warnings.extend(unknown_variables(set.map(|(name, _)| name.to_string_lossy().into_owned())));
     Ok(loaded)
 }
 
 /// The settings of a node that runs with this process's environment, as far as they are known without its flags.
 pub(super) fn settings_without_flags() -> Result<LoadedConfig, ConfigError> {
     check_variables(is_setting_variable)?;
-    load_unchecked(&[], &variable, &read_config_file)
+    load_unchecked(&[], &variable, FILES)
 }
 
 /// The password that an operator command sends: the flag's, else the environment's. An empty password is none.
@@ -70,15 +74,33 @@ fn check_variables(is_used: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
     }
 }
 
+fn list_directory(path: &Path) -> io::Result<Vec<String>> {
+    std::fs::read_dir(path)?.map(|file| Ok(file?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+/// The file's text. The comments of a redis.conf may be in any encoding, as for Redis.
 fn read_config_file(path: &Path) -> io::Result<String> {
-    String::from_utf8(std::fs::read(path)?).map_err(|error| {
-        let valid = String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()]);
-        let number = valid.split('\n').count();
-        let line = valid.rsplit('\n').next().unwrap_or_default();
-        let message = match line.split_once('=') {
-            Some((key, _)) => format!("line {number}: {}: {NOT_UTF8}", key.trim()),
-            None => format!("line {number} is not valid UTF-8"),
-        };
-        io::Error::new(io::ErrorKind::InvalidData, message)
-    })
+    let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+        return Err(invalid(format!("a config file may have at most {} MB", FILE_BYTES_MAX >> 20)));
+    }
+    if bytes.contains(&0) {
+        return Err(invalid("the file has zero bytes; if it is in UTF-16, save it as UTF-8".to_owned()));
+    }
+    let text = String::from_utf8_lossy(&bytes);
+    let is_toml = Syntax::of(path, &text) == Some(Syntax::Toml);
+    for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
+        let line = line.trim_ascii();
+        let is_comment = !is_toml && line.starts_with(b"#") && !line.contains(&b'\r');
+        if is_comment || str::from_utf8(line).is_ok() {
+            continue;
+        }
+        let name = line.split(|byte| byte.is_ascii_whitespace() || *byte == b'=').next().map(str::from_utf8);
+        return Err(invalid(match name {
+            Some(Ok(name)) => format!("line {}: {name}: {NOT_UTF8}", index + 1),
+            Some(Err(_)) | None => format!("line {} is not valid UTF-8", index + 1),
+        }));
+    }
+    Ok(text.into_owned())
 }

@@ -2,23 +2,28 @@
 //!
 //! The file's keys and the environment's variables become flags put in front of those the person typed; in clap the
 //! last occurrence wins, so one definition of each setting and one parser serve all three sources. File and environment
-//! are checked one setting at a time first, so that a message names the place that has to be changed.
+//! are checked one setting at a time first, so that a message names the place that has to be changed. Redis's
+//! directives, in a file or on the command line, become flags in `translate`.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
-use clap::{CommandFactory, Parser};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser};
 use toml_edit::{DocumentMut, TomlError, Value};
 
 use super::environment::{Environment, is_of_others, setting_in, setting_of, variable_of};
-use super::options::Config;
+use super::options::{Config, parse_bind};
+use super::syntax::Syntax;
+use super::translate::{Files, NO_STANDARD_INPUT, Translation, Translator, usage_error};
 
-/// Settings that only make sense as flags.
-const FLAG_ONLY: [&str; 4] = ["config", "exit-with-parent", "help", "version"];
+/// Settings that only make sense as flags. `dir` is here because a KVORUM_DIR that was set for another purpose would
+/// move the data directory.
+const FLAG_ONLY: [&str; 5] = ["config", "dir", "exit-with-parent", "help", "version"];
 /// Settings whose value is free text, so that `0x10` and `16` are different values.
-const FREE_TEXT: [&str; 5] = ["requirepass", "data-dir", "announce-host", "unixsocket", "unixsocketperm"];
+const FREE_TEXT: [&str; 7] =
+    ["requirepass", "data-dir", "announce-host", "unixsocket", "unixsocketperm", "logfile", "pidfile"];
 /// A key further than this from what was written is no likely typing error.
 const EDITS_MAX: usize = 3;
 
@@ -61,10 +66,17 @@ pub enum ConfigError {
 /// The words after `kvorum server`.
 #[derive(Debug, Parser)]
 #[command(name = "kvorum server", version, about = "Run one node", long_about = None, term_width = 100)]
+#[command(override_usage = "kvorum server [FILE] [OPTIONS]")]
+#[command(mut_args = |flag| if flag.get_action().takes_values() { flag.ignore_case(true) } else { flag })]
 #[command(after_help = "\
 Every setting is a flag (--data-dir), an environment variable (KVORUM_DATA_DIR) and a key of the
---config file (data-dir). Flags override the environment, which overrides the file.
-Empty variables count as unset. A SIZE is a number of bytes, optionally followed by kb, mb or gb.")]
+config file (data-dir). Flags override the environment, which overrides the file.
+Empty variables count as unset. A SIZE is a number of bytes, optionally followed by kb, mb or gb.
+
+Redis's directives work too, as flags and in a redis.conf:
+  kvorum redis.conf --port 7000 --loglevel warning --bind 127.0.0.1 ::1
+Those without effect are named in the log, and those that Kvorum cannot honour are refused.
+With a redis.conf, --cluster-enabled defaults to no.")]
 struct ServerFlags {
     #[command(flatten)]
     config: Config,
@@ -76,48 +88,145 @@ pub fn load(
     environment: &Environment<'_>,
     read_file: &ConfigFile<'_>,
 ) -> Result<LoadedConfig, ConfigError> {
-    let loaded = load_unchecked(flags, environment, read_file)?;
+    let list = |_: &Path| Err(io::ErrorKind::Unsupported.into());
+    load_with(flags, environment, Files { read: read_file, list: &list })
+}
+
+/// Like [`load`], and can also follow an `include` with wildcards.
+pub(crate) fn load_with(
+    flags: &[String],
+    environment: &Environment<'_>,
+    files: Files<'_>,
+) -> Result<LoadedConfig, ConfigError> {
+    let loaded = load_unchecked(flags, environment, files)?;
     loaded.config.check().map_err(ConfigError::Combination)?;
     Ok(loaded)
 }
 
 /// Like [`load`], but does not check that the settings fit together. For a caller that does not know all the flags.
 pub(crate) fn load_unchecked(
-    flags: &[String],
+    arguments: &[String],
     environment: &Environment<'_>,
-    read_file: &ConfigFile<'_>,
+    files: Files<'_>,
 ) -> Result<LoadedConfig, ConfigError> {
-    let typed = ServerFlags::try_parse_from(words(&[], flags))?.config;
-    let file = typed.config.or_else(|| setting_in(environment, "config").map(PathBuf::from));
-    let mut layered = match &file {
-        Some(path) => file_flags(path, read_file)?,
-        None => Vec::new(),
+    let (first_file, arguments) = match arguments {
+        [first, ..] if first == "-" => return Err(usage_error(NO_STANDARD_INPUT)),
+        [first, rest @ ..] if !first.starts_with('-') => (Some(PathBuf::from(first)), rest),
+        all => (None, all),
     };
+    let typed = Translator::new(files).command_line(arguments)?;
+    let flags = &typed.flags;
+    // A file without settings is a redis.conf only if it is given as Redis takes one.
+    let (file, syntax_if_empty) = match (first_file, ServerFlags::try_parse_from(words(&[], flags))?.config.config) {
+        (Some(_), Some(_)) => return Err(usage_error("give one config file: as the first argument, or with --config")),
+        (Some(path), None) => (Some(path), Syntax::Redis),
+        (None, flag) => (flag.or_else(|| setting_in(environment, "config").map(PathBuf::from)), Syntax::Toml),
+    };
+    let (syntax, mut from_file) = match &file {
+        Some(path) => read_file(path, syntax_if_empty, files)?,
+        None => Default::default(),
+    };
+    settle_persistence(&mut from_file, syntax, typed.appendonly);
+
+    let mut layered = from_file.flags;
     let from_environment = environment_flags(environment)?;
-    let overriding = given_in(&from_environment, flags)?;
+    let overriding = given_in(&matches_of(&from_environment, flags)?);
     layered.extend(from_environment);
-    let given = given_in(&layered, flags)?;
     // Several of --bind add up, so those of weaker sources must go.
-    let is_bind = |flag: &String| flag == "--bind" || flag.starts_with("--bind=");
-    let names_bind = given.contains("bind");
+    let is_bind = |flag: &String| flag.starts_with("--bind=");
     let strongest = layered.extract_if(.., |flag| is_bind(flag)).last();
     layered.extend(strongest.filter(|_| !flags.iter().any(is_bind)));
-    let mut config = ServerFlags::try_parse_from(words(&layered, flags))?.config;
-    config.announce_host.take_if(|host| host.is_empty());
-    config.unixsocket.take_if(|path| path.as_os_str().is_empty());
+    let matches = matches_of(&layered, flags)?;
+    let given = given_in(&matches);
+    let names_bind = given.contains("bind");
+    let parameters = [from_file.parameters, typed.parameters].concat();
+    let config = Config { syntax, parameters, ..config_of(&matches)? };
     // An empty flag beside a password from elsewhere is more likely an unset variable in a script than a decision.
     let is_password = |flag: &String| flag.strip_prefix("--requirepass=").is_some_and(|password| !password.is_empty());
-    let removes_password = given_in(&[], flags)?.contains("requirepass")
+    let removes_password = given_in(&matches_of(&[], flags)?).contains("requirepass")
         && config.requirepass.0.is_empty()
         && !layered.iter().any(is_password);
-    Ok(LoadedConfig { config, file, given, overriding, names_bind, removes_password, warnings: Vec::new() })
+
+    let mut warnings = Vec::new();
+    let without_effect: Vec<&str> = from_file.without_effect.union(&typed.without_effect).map(String::as_str).collect();
+    if !without_effect.is_empty() {
+        let names = without_effect.join(", ");
+        warnings.push(format!("these directives of Redis are accepted but have no effect: {names}"));
+    }
+    if syntax == Syntax::Redis && !names_bind {
+        warnings.push("the config file has no bind; unlike Redis, Kvorum does not listen on every address then".into());
+    }
+    Ok(LoadedConfig { config, file, given, overriding, names_bind, removes_password, warnings })
 }
 
-/// The names of the settings that these flags give.
-fn given_in(layered: &[String], flags: &[String]) -> Result<BTreeSet<String>, clap::Error> {
-    let matches = ServerFlags::command().try_get_matches_from(words(layered, flags))?;
+fn read_file(path: &Path, syntax_if_empty: Syntax, files: Files<'_>) -> Result<(Syntax, Translation), ConfigError> {
+    let text = (files.read)(path).map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
+    let syntax = Syntax::of(path, &text).unwrap_or(syntax_if_empty);
+    let translation = match syntax {
+        Syntax::Toml => {
+            let flags = text_flags(&text).map_err(|message| ConfigError::File { path: path.to_owned(), message })?;
+            Translation { flags, ..Translation::default() }
+        }
+        Syntax::Redis => {
+            let mut translation = Translator::new(files).file(path, &text)?;
+            // Redis's default: the file's clients expect one server.
+            translation.flags.insert(0, "--cluster-enabled=no".to_owned());
+            translation
+        }
+    };
+    Ok((syntax, translation))
+}
+
+/// § Every write is logged, whatever `appendonly` says. As in Redis, the `appendfsync` of a redis.conf counts only with
+/// `appendonly yes`: the stock file says `everysec`, and its user has not chosen to lose writes.
+fn settle_persistence(from_file: &mut Translation, syntax: Syntax, typed_appendonly: Option<bool>) {
+    let appendonly = typed_appendonly.or(from_file.appendonly);
+    if appendonly == Some(false) {
+        from_file.without_effect.insert("appendonly".to_owned());
+    }
+    if syntax == Syntax::Redis
+        && appendonly != Some(true)
+        && from_file.unset("appendfsync").is_some_and(|mode| !mode.eq_ignore_ascii_case("always"))
+    {
+        from_file.without_effect.insert("appendfsync".to_owned());
+    }
+}
+
+/// Checks the text of a redis.conf, without the files that it includes.
+pub(super) fn check_redis_text(text: &str) -> Result<(), String> {
+    if Syntax::of(Path::new(""), text) == Some(Syntax::Toml) {
+        return Err("the file would be read as TOML, because its first setting has an '='".to_owned());
+    }
+    let files = Files { read: &|_| Ok(String::new()), list: &|_| Ok(Vec::new()) };
+    Translator::new(files).file(Path::new("the config file"), text).map(drop).map_err(|error| error.to_string())
+}
+
+fn matches_of(layered: &[String], flags: &[String]) -> Result<ArgMatches, clap::Error> {
+    ServerFlags::command().try_get_matches_from(words(layered, flags))
+}
+
+/// The names of the settings that the flags give.
+fn given_in(matches: &ArgMatches) -> BTreeSet<String> {
     let given = matches.ids().filter(|id| matches.value_source(id.as_str()) == Some(ValueSource::CommandLine));
-    Ok(given.map(|id| id.as_str().replace('_', "-")).collect())
+    given.map(|id| id.as_str().replace('_', "-")).collect()
+}
+
+/// The settings, with empty values taken as none and paths resolved against `dir`.
+fn config_of(matches: &ArgMatches) -> Result<Config, clap::Error> {
+    let mut config = ServerFlags::from_arg_matches(matches)?.config;
+    config.announce_host.take_if(|host| host.is_empty());
+    let addresses = matches.get_raw("bind").into_iter().flatten().filter_map(|address| address.to_str());
+    let optional = addresses.filter(|address| address.trim().starts_with('-'));
+    config.optional_bind = optional.filter_map(|address| parse_bind(address).ok()).collect();
+    let dir = config.dir.clone().unwrap_or_default();
+    for path in [&mut config.unixsocket, &mut config.logfile, &mut config.pidfile] {
+        *path = path.take().filter(|path| !path.as_os_str().is_empty()).map(|path| dir.join(path));
+    }
+    // A directory of its own, because `dir` often holds other files, such as an application's `log`.
+    if config.dir.is_some() && matches.value_source("data_dir") == Some(ValueSource::DefaultValue) {
+        config.data_dir = dir.join(config.data_dir.file_name().expect("the default has a name"));
+    }
+    Ok(config)
 }
 
 /// Names of the settings that file and environment may give.
@@ -152,12 +261,7 @@ fn words(layered: &[String], flags: &[String]) -> Vec<String> {
     program.chain(layered.iter().cloned()).chain(flags.iter().cloned()).collect()
 }
 
-fn file_flags(path: &Path, read_file: &ConfigFile<'_>) -> Result<Vec<String>, ConfigError> {
-    let text = read_file(path).map_err(|source| ConfigError::Unreadable { path: path.to_path_buf(), source })?;
-    text_flags(&text).map_err(|message| ConfigError::File { path: path.to_path_buf(), message })
-}
-
-/// The flags that a file's text comes to, or why it does not load.
+/// The flags that a TOML file's text comes to, or why it does not load.
 pub(super) fn text_flags(text: &str) -> Result<Vec<String>, String> {
     let names = setting_names();
     let document: DocumentMut = text.parse().map_err(|error: TomlError| error.to_string().trim().to_string())?;
@@ -170,7 +274,7 @@ pub(super) fn text_flags(text: &str) -> Result<Vec<String>, String> {
         if FREE_TEXT.contains(&key) && !item.as_value().is_some_and(|written| is_verbatim(written, &value)) {
             return Err(format!("{key}: put the value in quotes, or TOML would change it"));
         }
-        flags.push(checked_flag(key, &value)?);
+        flags.push(checked_flag(key, &value).map_err(|message| format!("{key}: {message}"))?);
     }
     Ok(flags)
 }
@@ -181,11 +285,11 @@ fn is_verbatim(written: &Value, text: &str) -> bool {
 }
 
 /// `--key=value`, unless the setting does not take this value. One word, so that a value may start with a dash.
-fn checked_flag(key: &str, value: &str) -> Result<String, String> {
+pub(super) fn checked_flag(key: &str, value: &str) -> Result<String, String> {
     let flag = format!("--{key}={value}");
     match ServerFlags::try_parse_from(["kvorum server", &flag]) {
         Ok(_) => Ok(flag),
-        Err(error) => Err(format!("{key}: {}", first_sentence(&error))),
+        Err(error) => Err(first_sentence(&error)),
     }
 }
 
@@ -216,7 +320,7 @@ fn unknown_key(key: &str, names: &[String]) -> String {
 }
 
 /// The setting that was most likely meant.
-fn nearest<'a>(key: &str, names: &'a [String]) -> Option<&'a String> {
+pub(super) fn nearest<'a>(key: &str, names: &'a [String]) -> Option<&'a String> {
     let (edits, name) = names.iter().map(|name| (edit_distance(key, name), name)).min()?;
     (edits <= EDITS_MAX).then_some(name)
 }
@@ -242,8 +346,10 @@ fn environment_flags(environment: &Environment<'_>) -> Result<Vec<String>, Confi
     let mut flags = Vec::new();
     for name in setting_names() {
         if let Some(value) = setting_in(environment, &name) {
-            let flag = checked_flag(&name, &value)
-                .map_err(|message| ConfigError::Environment { variable: variable_of(&name), message })?;
+            let flag = checked_flag(&name, &value).map_err(|message| ConfigError::Environment {
+                variable: variable_of(&name),
+                message: format!("{name}: {message}"),
+            })?;
             flags.push(flag);
         }
     }

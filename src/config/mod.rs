@@ -3,25 +3,33 @@
 //! * [`Config`] is one node's settings at start, resolved from flags, environment, file and defaults by [`load`].
 //! * [`ConfigTable`] is what CONFIG GET, SET and REWRITE see: Redis's names for those settings and for the parameters
 //!   Redis has and Kvorum merely remembers. The ones that take effect at run time are read through [`Tunables`].
+//! * Redis's flags and redis.conf are translated into Kvorum's flags; `directives.rs` has the rule for each name.
 //!
 //! Layer 0: nothing here reads a file or a clock; callers bring the text.
 
+mod directives;
 mod environment;
 mod keyspace_events;
 mod load;
 mod options;
 mod parameters;
 mod rewrite;
+mod rewrite_redis;
+mod syntax;
 mod table;
+mod translate;
 mod units;
 
 pub use environment::{Environment, setting_in};
 pub use keyspace_events::KeyspaceEvents;
 pub use load::{ConfigError, ConfigFile, LoadedConfig, load, unknown_variables};
-pub(crate) use load::{is_setting_variable, load_unchecked};
+pub(crate) use load::{is_setting_variable, load_unchecked, load_with};
 pub use options::Config;
 pub use parameters::TCP_BACKLOG;
+pub use syntax::Syntax;
 pub use table::{BufferLimit, ConfigTable, Tunables};
+pub(crate) use translate::Files;
 pub use units::{
-    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, YesNo,
+    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, Supervised,
+    YesNo,
 };

@@ -9,9 +9,10 @@ use std::time::Duration;
 use clap::{Args, ValueEnum, value_parser};
 
 use super::keyspace_events::KeyspaceEvents;
+use super::syntax::Syntax;
 use super::units::{
-    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, YesNo,
-    is_wildcard, normalized_host, percentiles,
+    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, Supervised,
+    YesNo, is_wildcard, normalized_host, percentiles,
 };
 
 /// Round-trip time between nodes that the timers allow for.
@@ -31,15 +32,24 @@ const HTTP_PORT_OFFSET: u16 = 1_000;
 #[derive(Debug, Clone, Args)]
 #[command(args_override_self = true)]
 pub struct Config {
-    /// TOML file to read settings from; conf/kvorum.toml documents every key.
+    /// File to read settings from: a redis.conf, or TOML as in conf/kvorum.toml. It may also be the first argument.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// The syntax of that file, which CONFIG REWRITE keeps.
+    #[arg(skip)]
+    pub syntax: Syntax,
+    /// Values of Redis's parameters that are not settings, in the order in which they were given.
+    #[arg(skip)]
+    pub parameters: Vec<(String, Secret)>,
 
-    /// IP addresses to listen on; * means every IPv4 address. If omitted on a restart, the node listens on the
-    /// addresses it used before.
+    /// IP addresses to listen on; * means every IPv4 address, and a leading - makes an address optional. If omitted on
+    /// a restart, the node listens on the addresses it used before.
     #[arg(long, value_name = "ADDR,...", default_value = "127.0.0.1", value_delimiter = ',',
           value_parser = parse_bind, help_heading = "Network")]
     pub bind: Vec<IpAddr>,
+    /// Those of `bind` that are skipped if this machine does not have them.
+    #[arg(skip)]
+    pub optional_bind: Vec<IpAddr>,
     /// While no password is set, accept clients from this machine only.
     #[arg(
         long,
@@ -96,6 +106,10 @@ pub struct Config {
     /// Directory for the log, snapshots and the node's identity.
     #[arg(long, default_value = "./kvorum-data", value_name = "DIR", help_heading = "Storage")]
     pub data_dir: PathBuf,
+    /// Redis's working directory: the default --data-dir and a relative --logfile, --pidfile or --unixsocket lie in it.
+    /// Not available as a variable or a TOML key.
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
+    pub dir: Option<PathBuf>,
     /// When the log is synced to disk. This decides which failures an acknowledged write survives.
     #[arg(long, value_enum, default_value = "always", help_heading = "Storage")]
     pub appendfsync: Appendfsync,
@@ -215,6 +229,9 @@ pub struct Config {
     /// Format of log lines.
     #[arg(long, value_enum, default_value = "text", help_heading = "Observability")]
     pub log_format: LogFormat,
+    /// Append the log to this file instead of writing it to standard error.
+    #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "Observability")]
+    pub logfile: Option<PathBuf>,
     /// Record commands that take at least this many microseconds in the slow log; 0 records all, -1 none.
     #[arg(long, default_value_t = 10_000, value_name = "US", allow_negative_numbers = true,
           value_parser = value_parser!(i64).range(-1..), help_heading = "Observability")]
@@ -234,12 +251,23 @@ pub struct Config {
     #[arg(long, default_value = "", value_name = "LETTERS", help_heading = "Observability")]
     pub notify_keyspace_events: KeyspaceEvents,
 
+    /// Run in the background. The command returns once the node has started, or with the node's error.
+    #[arg(long, default_value = "no", value_name = "YES|NO", action = clap::ArgAction::Set,
+          value_parser = parse_yes_no, help_heading = "Process")]
+    pub daemonize: bool,
+    /// Keep the process id in this file while the node runs.
+    #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "Process")]
+    pub pidfile: Option<PathBuf>,
+    /// With systemd or auto, a node in a unit of Type=notify reports its start and ignores --daemonize.
+    #[arg(long, value_enum, default_value = "no", help_heading = "Process")]
+    pub supervised: Supervised,
+
     /// Stop as if by SIGTERM when standard input ends: `kvorum local` must not leave nodes behind.
     #[arg(long, hide = true)]
     pub exit_with_parent: bool,
 }
 
-fn parse_yes_no(text: &str) -> Result<bool, String> {
+pub(super) fn parse_yes_no(text: &str) -> Result<bool, String> {
     YesNo::from_str(text, true).map(YesNo::is_yes).map_err(|_| "give yes or no".to_owned())
 }
 
@@ -263,8 +291,10 @@ fn parse_mode(text: &str) -> Result<u32, &'static str> {
     u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777).ok_or("give an octal number up to 777")
 }
 
-fn parse_bind(text: &str) -> Result<IpAddr, String> {
-    match text.trim() {
+pub(super) fn parse_bind(text: &str) -> Result<IpAddr, String> {
+    let text = text.trim();
+    match text.strip_prefix('-').unwrap_or(text) {
+        "::*" => Ok(Ipv6Addr::UNSPECIFIED.into()),
         "*" => Ok(IpAddr::from([0, 0, 0, 0])),
         "localhost" => Ok(IpAddr::from([127, 0, 0, 1])),
         address => normalized_host(address)

@@ -157,6 +157,10 @@ fn addresses(config: &Config) -> String {
     config.bind.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
+fn yes_or_no(is_yes: bool) -> String {
+    if is_yes { "yes" } else { "no" }.to_owned()
+}
+
 fn path_text(path: Option<&Path>) -> String {
     path.map(|path| path.display().to_string()).unwrap_or_default()
 }
@@ -229,7 +233,12 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("bind", addresses),
     started_with("unixsocket", |config| path_text(config.unixsocket.as_deref())),
     started_with("unixsocketperm", |config| format!("{:o}", config.unixsocketperm)),
-    started_with("dir", |config| config.data_dir.display().to_string()).or("data-dir"),
+    started_with("dir", |config| config.dir.as_ref().unwrap_or(&config.data_dir).display().to_string()),
+    started_with("data-dir", |config| config.data_dir.display().to_string()),
+    started_with("logfile", |config| path_text(config.logfile.as_deref())),
+    started_with("pidfile", |config| path_text(config.pidfile.as_deref())),
+    started_with("daemonize", |config| yes_or_no(config.daemonize)),
+    started_with("supervised", |config| config.supervised.to_string()),
     started_with("appendfsync", |config| config.appendfsync.to_string()),
     started_with("cluster-announce-ip", |config| config.announce_host.clone().unwrap_or_default()).or("announce-host"),
     started_with("cluster-announce-port", |config| config.announce_port.unwrap_or(0).to_string()).or("announce-port"),
@@ -252,7 +261,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("replicas", |config| config.replica_count().to_string()),
     started_with("groups", |config| config.group_count().to_string()),
     started_with("read-mode", |config| config.read_mode.to_string()),
-    started_with("cluster-enabled", |config| if config.cluster_enabled { "yes" } else { "no" }.to_owned()),
+    started_with("cluster-enabled", |config| yes_or_no(config.cluster_enabled)),
     started_with("replica-read-staleness-max", |config| config.replica_read_staleness_max.to_string()),
     started_with("heartbeat-ms", |config| config.heartbeat_ms.to_string()),
     started_with("election-timeout-min-ms", |config| config.election_timeout_min_ms.to_string()),
@@ -261,10 +270,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     // How Kvorum works, in Redis's words.
     row("tcp-backlog", Kind::Text, Initial::Setting(|_| TCP_BACKLOG.to_string()), Change::Immutable),
     fixed("databases", "16"),
-    fixed("daemonize", "no"),
-    fixed("supervised", "no"),
-    fixed("logfile", ""),
-    fixed("pidfile", ""),
     fixed("appenddirname", "log"),
     fixed("cluster-config-file", "node.kvn"),
     fixed("aclfile", ""),

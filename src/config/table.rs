@@ -12,14 +12,15 @@ use clap::ValueEnum;
 use parking_lot::Mutex;
 
 use super::keyspace_events::KeyspaceEvents;
-use super::load::text_flags;
+use super::load::{check_redis_text, text_flags};
 use super::options::Config;
 use super::parameters::{
     Change, Kind, MAXMEMORY, OUTPUT_LIMIT, OUTPUT_LIMIT_MAX, OUTPUT_LIMIT_MIN, OUTPUT_LIMITS, PARAMETERS, Parameter,
     redis_hard_limit,
 };
-use super::rewrite::rewritten;
+use super::syntax::Syntax;
 use super::units::{ByteSize, EvictionPolicy, LogLevel, MemoryLimit, Secret, YesNo, percentiles};
+use super::{rewrite, rewrite_redis};
 
 /// Longest text of a parameter; keeps one CONFIG SET from holding 512 MB for ever.
 const TEXT_LEN_MAX: usize = 64 << 10;
@@ -86,12 +87,23 @@ pub struct ConfigTable {
     clients_max: u32,
     /// The memory that a percentage in `maxmemory` refers to; 0 if unknown.
     memory_bytes: u64,
+    /// Of the config file.
+    syntax: Syntax,
 }
 
 impl ConfigTable {
     pub fn new(config: &Config) -> Self {
-        let values: Values =
+        let mut values: Values =
             PARAMETERS.iter().map(|parameter| (parameter.name, parameter.initial_text(config))).collect();
+        for (name, text) in &config.parameters {
+            // What CONFIG SET would refuse is not shown either, such as `save 900 1`.
+            if let Ok(row) = find(name)
+                && row.change == Change::Allowed
+                && let Ok(text) = row.kind.normalized(&text.0, &values[row.name])
+            {
+                values.insert(row.name, text);
+            }
+        }
         let tunables = ArcSwap::from_pointee(Tunables::from_values(&values, 0));
         let keyspace_events = AtomicU16::new(config.notify_keyspace_events.0);
         Self {
@@ -101,6 +113,7 @@ impl ConfigTable {
             keyspace_events,
             clients_max: u32::MAX,
             memory_bytes: 0,
+            syntax: config.syntax,
         }
     }
 
@@ -190,7 +203,7 @@ impl ConfigTable {
     }
 
     /// The config file's text with every setting that has changed since the start written into it; comments and order
-    /// stay. Remembered parameters have no key in the file and are left out. An error says why the file would not load.
+    /// stay. A TOML file has no keys for remembered parameters. An error says why the file would not load.
     pub fn rewritten(&self, file_text: &str) -> Result<String, String> {
         self.rewrite(file_text).map(|(text, _)| text)
     }
@@ -199,12 +212,19 @@ impl ConfigTable {
     pub(crate) fn rewrite(&self, file_text: &str) -> Result<(String, ClusterValues), String> {
         let values = self.values.lock();
         let changed = self.changed.lock();
-        let with_key = PARAMETERS
-            .iter()
-            .filter(|parameter| changed.contains(parameter.name))
-            .filter_map(|parameter| Some((parameter.file_key?, parameter.kind.file_value(&values[parameter.name]))));
-        let text = rewritten(file_text, with_key).map_err(|error| error.to_string())?;
-        text_flags(&text)?;
+        let rows = PARAMETERS.iter().filter(|row| changed.contains(row.name));
+        let changes = rows.map(|row| (row, values[row.name].as_str()));
+        let text = match self.syntax {
+            Syntax::Toml => {
+                let with_key = changes.filter_map(|(row, value)| Some((row.file_key?, row.kind.file_value(value))));
+                let text = rewrite::rewritten(file_text, with_key).map_err(|error| error.to_string())?;
+                text_flags(&text).map(|_| text)?
+            }
+            Syntax::Redis => {
+                let text = rewrite_redis::rewritten(file_text, changes);
+                check_redis_text(&text).map(|()| text)?
+            }
+        };
         let shared = cluster_wide().filter(|row| changed.contains(row.name));
         Ok((text, shared.map(|row| (row.name.to_owned(), values[row.name].clone())).collect()))
     }
@@ -334,9 +354,7 @@ fn align_output_limits(values: &mut Values, set: &str) {
     let mut limits: Vec<String> = values[OUTPUT_LIMITS].split_whitespace().map(str::to_string).collect();
     match set {
         OUTPUT_LIMITS => {
-            // 0 is none.
-            let hard = limits[1].parse().ok().filter(|hard| *hard > 0).unwrap_or(OUTPUT_LIMIT_MAX);
-            values.insert(OUTPUT_LIMIT, hard.clamp(OUTPUT_LIMIT_MIN, OUTPUT_LIMIT_MAX).to_string());
+            values.insert(OUTPUT_LIMIT, output_limit_of(&limits[1]).to_string());
         }
         OUTPUT_LIMIT => {
             let hard = values[OUTPUT_LIMIT].parse().map_or(0, redis_hard_limit);
@@ -345,6 +363,17 @@ fn align_output_limits(values: &mut Values, set: &str) {
         }
         _ => (),
     }
+}
+
+/// The `client-output-limit` for a hard limit in bytes, where 0 is none.
+fn output_limit_of(hard: &str) -> u64 {
+    hard.parse().ok().filter(|hard| *hard > 0).unwrap_or(OUTPUT_LIMIT_MAX).clamp(OUTPUT_LIMIT_MIN, OUTPUT_LIMIT_MAX)
+}
+
+/// Checks a value of `client-output-buffer-limit`, and returns the `client-output-limit` that it sets, if any.
+pub(super) fn normal_output_limit(text: &str) -> Result<Option<u64>, String> {
+    let limits = output_limits(text, "normal unset 0 0 slave 0 0 0 pubsub 0 0 0")?;
+    Ok(limits.split(' ').nth(1).filter(|hard| *hard != "unset").map(output_limit_of))
 }
 
 /// `class hard soft seconds` for one class or more.
@@ -417,7 +446,7 @@ impl Tunables {
 
 /// Redis's glob without classes of characters beyond `[..]`: `*`, `?`, `[a-z]`, `[^..]`, `\x`. Backtracks to the last
 /// `*` only, so its time is bounded by the product of the lengths.
-fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
+pub(super) fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut position) = (0, 0);
     let mut star: Option<(usize, usize)> = None;
     while position < text.len() {

@@ -71,6 +71,14 @@ pub enum LogFormat {
     Json,
 }
 
+/// Whether a service manager is told that the node has started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Supervised {
+    No,
+    Systemd,
+    Auto,
+}
+
 /// `yes` or `no`, as everywhere in redis.conf; TOML's `true` and `false` mean the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum YesNo {
@@ -285,7 +293,7 @@ macro_rules! display_as_clap_word {
     )*};
 }
 
-display_as_clap_word!(Appendfsync, ReadMode, LogLevel, LogFormat, YesNo, EvictionPolicy);
+display_as_clap_word!(Appendfsync, ReadMode, LogLevel, LogFormat, Supervised, YesNo, EvictionPolicy);
 
 #[cfg(test)]
 mod tests {
