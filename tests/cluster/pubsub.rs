@@ -43,7 +43,7 @@ pub fn wait_for_info(node: &Node, field: &str) {
     eventually(LIMIT, || format!("{field} in\n{}", info()), || info().contains(&format!("\n{field}\r")));
 }
 
-fn subscriber(node: &Node, command: &str, name: &str) -> Connection {
+pub fn subscriber(node: &Node, command: &str, name: &str) -> Connection {
     let mut connection = node.connect();
     check(&mut connection, &format!("{command} {name}"), &[&format!("{command} {name} 1")]);
     connection

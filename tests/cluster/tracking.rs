@@ -9,7 +9,7 @@ use super::pubsub::{check, next, say, send, wait_for_info};
 const LIMIT: Duration = Duration::from_secs(30);
 const EVERYTHING: &str = ">invalidate (nil)";
 
-fn tracker(node: &Node, options: &str) -> Connection {
+pub fn tracker(node: &Node, options: &str) -> Connection {
     let mut connection = node.connect();
     connection.set_timeout(LIMIT);
     send(&mut connection, "HELLO 3");
@@ -19,7 +19,7 @@ fn tracker(node: &Node, options: &str) -> Connection {
 }
 
 /// All pushes that have been sent so far.
-fn pushes(connection: &mut Connection) -> Vec<String> {
+pub fn pushes(connection: &mut Connection) -> Vec<String> {
     send(connection, "PING");
     std::iter::repeat_with(|| next(connection)).take_while(|push| push != "PONG").collect()
 }

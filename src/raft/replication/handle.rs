@@ -170,6 +170,11 @@ impl Replication {
         self.transport.publish(parts, is_for);
     }
 
+    /// See [`Transport::send_record`].
+    pub fn send_record(&self, node: NodeId, parts: &[&[u8]]) -> bool {
+        self.transport.send_record(node, parts)
+    }
+
     /// See [`Transport::published`].
     pub async fn published(&self) -> Records {
         self.transport.published().await

@@ -308,6 +308,12 @@ impl Transport {
         }
     }
 
+    /// Sends one peer a record that travels with the published messages. False if it is dropped.
+    pub fn send_record(&self, node: NodeId, parts: &[&[u8]]) -> bool {
+        let link = self.shared.link(node).filter(|link| link.protocol > PROTOCOL_OLDEST);
+        link.is_some_and(|link| link.send_message(encode_record(parts)))
+    }
+
     /// The next messages that peers have published. For one task. Cancel-safe.
     pub async fn published(&self) -> Records {
         self.shared.messages.next().await

@@ -4,7 +4,7 @@
 //! record    len u32 | body                                                                     little-endian
 //! ```
 //! The records of a link form one byte stream, which is cut into frames of kind `Messages` wherever a frame is full. The
-//! layer above gives the body its meaning.
+//! layer above gives the body its meaning, and numbers the records whose loss it must notice.
 //!
 //! § Messages never hold up Raft. They have a queue of their own on either side, a full queue drops them, and a write to
 //! a peer takes at most one frame of them, behind Raft's frames.

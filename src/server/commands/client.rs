@@ -60,7 +60,7 @@ async fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandCo
             client.switches.no_touch.store(on_or_off(&args[2])?, Ordering::Relaxed);
             context.reply.ok();
         }
-        ClientCommand::Tracking => tracking::tracking(args, context)?,
+        ClientCommand::Tracking => tracking::tracking(args, context).await?,
         ClientCommand::Trackinginfo => tracking::trackinginfo(context),
         ClientCommand::Getredir => context.reply.integer(client.switches.shown_redirect()),
         ClientCommand::Caching => tracking::caching(&args[2], context)?,

@@ -23,16 +23,20 @@ pub fn publish(kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<
     }
 }
 
-pub fn run(command: PubsubCommand, setting: Setting, args: &Args<'_>, context: &mut CommandContext<'_>) {
+pub async fn run(command: PubsubCommand, setting: Setting, args: &Args<'_>, context: &mut CommandContext<'_>) {
     if let Err(error) = answer(command, setting, args, context) {
         error.reply(context.reply);
+    } else if matches!(command, PubsubCommand::Subscribe(_) | PubsubCommand::Unsubscribe(_)) {
+        // § The confirmations leave after this, so a client that has read them is counted on all nodes.
+        context.shared.tell_peers().await;
     }
 }
 
 /// As in Redis, a second MONITOR gets no reply.
-pub fn monitor(context: &mut CommandContext<'_>) {
+pub async fn monitor(context: &mut CommandContext<'_>) {
     if !context.session.client.is_monitor() {
         context.shared.monitors.add(&context.session.client);
+        context.shared.tell_peers().await;
         context.reply.ok();
     }
 }
@@ -92,7 +96,7 @@ fn answer(
                 reply.integer(shared.pubsub.subscriber_count(kind, channel) as i64);
             }
         }
-        PubsubCommand::Numpat => reply.integer(shared.pubsub.figures().patterns as i64),
+        PubsubCommand::Numpat => reply.integer(shared.pubsub.names(SubscriptionKind::Pattern, None)?.len() as i64),
     }
     Ok(())
 }
@@ -101,7 +105,7 @@ fn list_channels(kind: ChannelKind, args: &Args<'_>, shared: &Shared, reply: &mu
     if args.len() > 3 {
         return Err(WireError::UnknownSubcommandOrArity { name: WireError::echo(&args[1]), container: "PUBSUB" });
     }
-    let channels = shared.pubsub.channels(kind, args.get(2).unwrap_or(b"*"))?;
+    let channels = shared.pubsub.names(kind.into(), args.get(2))?;
     if channels.iter().map(|channel| channel.len()).sum::<usize>() > whole_reply_bytes_max(shared) {
         return Err(PubsubError::TooManyChannels.into());
     }

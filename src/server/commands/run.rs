@@ -111,9 +111,9 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
 /// [`run_alone`] for a command outside a transaction. Only there are subscriptions confirmed by pushes, and is MONITOR allowed.
 pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     if let NodeCommand::Pubsub(which) = command {
-        pubsub::run(which, Setting::TopLevel, args, context);
+        pubsub::run(which, Setting::TopLevel, args, context).await;
     } else if command == NodeCommand::Monitor {
-        pubsub::monitor(context);
+        pubsub::monitor(context).await;
     } else {
         return run_alone(command, args, context).await;
     }
@@ -127,7 +127,7 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Hello => connection::hello(args, context),
         NodeCommand::Reset => connection::reset(context),
         NodeCommand::Monitor => WireError::from(PubsubError::MonitorInTransaction).reply(context.reply),
-        NodeCommand::Pubsub(which) => pubsub::run(which, Setting::Transaction, args, context),
+        NodeCommand::Pubsub(which) => pubsub::run(which, Setting::Transaction, args, context).await,
         NodeCommand::Select => connection::select(args, context),
         NodeCommand::Watch => watch::watch(args, context).await,
         NodeCommand::Unwatch => watch::unwatch(context),

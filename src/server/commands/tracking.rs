@@ -1,8 +1,8 @@
 //! CLIENT TRACKING, CACHING, TRACKINGINFO and GETREDIR.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ use crate::command::{TrackingError, WireError, parse_integer};
 use crate::protocol::Args;
 use crate::server::client::SessionTracking;
 use crate::server::commands::context::CommandContext;
-use crate::server::state::{Client, ClientFilter, Shared, TrackingMode, TrackingOptions};
+use crate::server::state::{ClientFilter, Redirect, Shared, TrackingMode, TrackingOptions};
 
 /// The most prefixes of one client, and the longest prefix.
 const PREFIX_COUNT_MAX: usize = 1024;
@@ -19,7 +19,7 @@ const PREFIX_BYTES_MAX: usize = 1024;
 /// The options of CLIENT TRACKING, as they were given.
 #[derive(Default)]
 struct Request<'a> {
-    redirect: Option<(u64, Weak<Client>)>,
+    redirect: Option<u64>,
     prefixes: Vec<&'a [u8]>,
     is_broadcast: bool,
     is_opt_in: bool,
@@ -27,13 +27,20 @@ struct Request<'a> {
     skips_own_writes: bool,
 }
 
-pub fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
+pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let (shared, session) = (context.shared, &mut *context.session);
-    let request = Request::parse(args, shared)?;
+    let request = Request::parse(args)?;
+    let redirect = match request.redirect {
+        Some(id) => Some((id, find_target(id, shared).await?)),
+        None => None,
+    };
     if args[2].eq_ignore_ascii_case(b"off") {
         session.stop_tracking(shared);
     } else if args[2].eq_ignore_ascii_case(b"on") {
-        let options = request.added_to(shared.tracker.options(&session.client))?;
+        let options = TrackingOptions { redirect, ..request.added_to(shared.tracker.options(&session.client))? };
+        // § The peers report before the client starts. If a leader's reports begin later, the client drops all keys then.
+        let _starting = shared.relay.start_tracker();
+        shared.tell_peers().await;
         let TrackingOptions { mode, skips_own_writes, .. } = options;
         session.tracking = Some(SessionTracking { mode, skips_own_writes, has_exception: false });
         shared.tracker.start(&session.client, options);
@@ -85,8 +92,15 @@ pub fn trackinginfo(context: &mut CommandContext<'_>) {
     prefixes.iter().for_each(|prefix| reply.bulk(prefix));
 }
 
+async fn find_target(id: u64, shared: &Shared) -> Result<Redirect, TrackingError> {
+    match shared.clients.select(&ClientFilter { ids: Some([id].into()), ..ClientFilter::default() }).pop() {
+        Some(client) => Ok(Redirect::Here(Arc::downgrade(&client))),
+        None => shared.find_target(id).await.map(Redirect::Peer).ok_or(TrackingError::NoSuchRedirect),
+    }
+}
+
 impl<'a> Request<'a> {
-    fn parse(args: &Args<'a>, shared: &Shared) -> Result<Self, WireError> {
+    fn parse(args: &Args<'a>) -> Result<Self, WireError> {
         let (mut request, mut words) = (Self::default(), args.iter().skip(3));
         while let Some(word) = words.next() {
             match &word.to_ascii_lowercase()[..] {
@@ -100,10 +114,7 @@ impl<'a> Request<'a> {
                     if request.redirect.is_some() {
                         return Err(TrackingError::SeveralRedirects.into());
                     }
-                    let id = parse_integer(id).ok_or(WireError::NotAnInteger)?.cast_unsigned();
-                    let found =
-                        shared.clients.select(&ClientFilter { ids: Some([id].into()), ..ClientFilter::default() });
-                    request.redirect = Some((id, Arc::downgrade(found.first().ok_or(TrackingError::NoSuchRedirect)?)));
+                    request.redirect = Some(parse_integer(id).ok_or(WireError::NotAnInteger)?.cast_unsigned());
                 }
                 _ => return Err(WireError::Syntax),
             }
@@ -111,7 +122,7 @@ impl<'a> Request<'a> {
         Ok(request)
     }
 
-    /// The options of a client that has had `old` so far. It keeps its prefixes, and nothing else.
+    /// The options, except REDIRECT, of a client that has had `old` so far. It keeps its prefixes, and nothing else.
     fn added_to(self, old: Option<TrackingOptions>) -> Result<TrackingOptions, TrackingError> {
         let old_mode = old.as_ref().map(|old| old.mode);
         if !self.is_broadcast && !self.prefixes.is_empty() {
@@ -134,7 +145,7 @@ impl<'a> Request<'a> {
         if self.is_broadcast && self.prefixes.is_empty() {
             prefixes.insert(Bytes::new());
         }
-        Ok(TrackingOptions { mode, skips_own_writes: self.skips_own_writes, redirect: self.redirect, prefixes })
+        Ok(TrackingOptions { mode, skips_own_writes: self.skips_own_writes, redirect: None, prefixes })
     }
 }
 

@@ -223,7 +223,7 @@ impl ScriptHost<'_, '_, '_> {
     }
 
     fn publish(&mut self, kind: ChannelKind, args: &Args<'_>, reply: &mut Reply) -> Result<(), NotRun> {
-        if kind == ChannelKind::Shard {
+        if kind == ChannelKind::Shard && self.running.caller.shared.config.cluster_enabled {
             let key_slot = self.target_of(table::resolve(args)?, args)?.key_slot;
             self.running.place.as_ref().ok_or(Interruption::NeedsKeys(key_slot))?;
         }

@@ -3,6 +3,7 @@
 //! § A call is sent again only if it is known not to have happened, or if it changes nothing. If a write gets no
 //! response, its outcome is unknown and the client's connection is closed.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
@@ -13,7 +14,7 @@ use crate::protocol::Protocol;
 use crate::raft::{Channel, ChannelSender, Route};
 use crate::server::client::Session;
 use crate::server::forward::messages::{Call, CallHead, CallWriter, Opening, Response, Written, seal, unseal};
-use crate::server::state::Shared;
+use crate::server::state::{Client, FeedMark, Shared};
 use crate::slot::KeySlot;
 
 /// A call that is under way. It holds the session's channel to the leader, so dropping it ends the remote session, and a
@@ -25,6 +26,9 @@ pub struct Exchange {
     is_write: bool,
     /// Set once a newer leader is known.
     give_up: Option<Instant>,
+    client: Arc<Client>,
+    /// A response that waits for the pushes that its call has caused.
+    arrived: Option<(Bytes, (Response, FeedMark))>,
 }
 
 /// What a call was routed by.
@@ -53,7 +57,7 @@ impl Exchange {
                 channel
             }
         };
-        Some(Self { node, channel, is_write, give_up: None })
+        Some(Self { node, channel, is_write, give_up: None, client: session.client.clone(), arrived: None })
     }
 
     /// Identifies the remote session.
@@ -84,14 +88,26 @@ impl Exchange {
     }
 
     /// Waits for the next response. `None` if it will never come. Cancel-safe.
-    ///
-    /// § A leader that is paused or cut off does not break its links. Once all subjects have a newer leader, a write
-    /// waits for one more election timeout, and a read does not wait at all.
     pub async fn receive(
         &mut self,
         subjects: impl Iterator<Item = Subject> + Clone,
         shared: &Shared,
     ) -> Option<Received> {
+        if self.arrived.is_none() {
+            self.arrived = self.next_message(subjects, shared).await.and_then(unseal);
+        }
+        let (_, (_, mark)) = self.arrived.as_ref()?;
+        shared.catch_up(self.node, *mark, &self.client).await;
+        self.arrived.take().map(|(data, (response, _))| (data, response))
+    }
+
+    /// § A leader that is paused or cut off does not break its links. Once all subjects have a newer leader, a write
+    /// waits for one more election timeout, and a read does not wait at all.
+    async fn next_message(
+        &mut self,
+        subjects: impl Iterator<Item = Subject> + Clone,
+        shared: &Shared,
+    ) -> Option<Bytes> {
         let mut changes = shared.replication.changes();
         let give_up = loop {
             if let Some(give_up) = self.give_up {
@@ -104,11 +120,11 @@ impl Exchange {
             }
             tokio::select! {
                 biased;
-                message = self.channel.receive() => return unseal(message?),
+                message = self.channel.receive() => return message,
                 Ok(()) = changes.changed() => (),
             }
         };
-        unseal(tokio::time::timeout_at(give_up, self.channel.receive()).await.ok()??)
+        tokio::time::timeout_at(give_up, self.channel.receive()).await.ok()?
     }
 
     /// Waits for the call's only response. One that never comes counts as `NotDone` for a read, and `Unknown` for a write.

@@ -5,7 +5,8 @@
 //! command   word count u32 | (length u32 | word) for each word
 //! ```
 //! The first message is an [`Opening`]. After it the origin sends calls, whose data is commands and whose trailer is a
-//! [`CallHead`]. The leader sends responses, whose data is replies in RESP and whose trailer is a [`Response`].
+//! [`CallHead`]. The leader sends responses, whose data is replies in RESP and whose trailer is a [`Response`] and a
+//! `FeedMark`.
 
 use std::net::SocketAddr;
 

@@ -157,6 +157,12 @@ impl Turn<'_, '_> {
             return Err(TransactionError::NotAllowed.into());
         }
         match target_of(row, args, self.shared) {
+            // In plain mode, shard channels belong to no slot.
+            _ if !self.shared.config.cluster_enabled
+                && matches!(row.run, Run::Node(NodeCommand::Pubsub(_) | NodeCommand::Publish(_))) =>
+            {
+                ()
+            }
             Ok(target) => match self.shared.replication.route(target.key_slot) {
                 Route::Local(group) => refusal_at(&group, target, args, self.shared).map_or(Ok(()), Err)?,
                 Route::Moved(address) if self.shared.config.cluster_enabled => {

@@ -1,12 +1,10 @@
-//! Publishing a message on this node and on its peers, and delivering the peers' messages. Hot path.
+//! Publishing a message on this node and on its peers. Hot path.
 //!
 //! Between nodes a message is the body of one record (`raft/transport/messages.rs`):
 //!
 //! ```text
 //! kind u8 (0 plain, 1 shard) | channel length u32, little-endian | channel | message
 //! ```
-
-use std::sync::Arc;
 
 use crate::command::{ChannelKind, PubsubError};
 use crate::raft::PUBLISHED_BYTES_MAX;
@@ -23,7 +21,14 @@ const RELAY_BURST_DIVISOR: usize = 16;
 
 const _: () = assert!(1 + 4 + NAME_BYTES_MAX + MESSAGE_BYTES_MAX <= PUBLISHED_BYTES_MAX);
 
-/// Publishes a message, and returns the number of its receivers on this node. After an error nobody has got it.
+/// The peers' messages that have been delivered since other tasks last ran.
+#[derive(Debug, Default)]
+pub struct Burst {
+    message_count: usize,
+}
+
+/// Publishes a message, and returns the number of its receivers on this node and on the peers that are in plain mode.
+/// After an error nobody has got it.
 ///
 /// § The caller must wait until the writes that precede the message on its connection have committed.
 pub fn publish(shared: &Shared, kind: ChannelKind, channel: &[u8], message: &[u8]) -> Result<usize, PubsubError> {
@@ -35,10 +40,12 @@ pub fn publish(shared: &Shared, kind: ChannelKind, channel: &[u8], message: &[u8
         ChannelKind::Plain => shared.replication.publish(&[&[PLAIN], &length, channel, message], |_| true),
         ChannelKind::Shard => {
             let nodes = ReplicaNodes::of(KeySlot::of_key(channel), shared);
-            shared.replication.publish(&[&[SHARD], &length, channel, message], |node| nodes.contains(node));
+            let plain_nodes = shared.remote_listeners.origins();
+            let is_for = |node| !shared.config.cluster_enabled || nodes.contains(node) || plain_nodes.contains(&node);
+            shared.replication.publish(&[&[SHARD], &length, channel, message], is_for);
         }
     }
-    Ok(count)
+    Ok(count + shared.remote_listeners.sum(|counts| counts.receiver_count(kind, channel)))
 }
 
 /// Checks the sizes of a message that is to be published.
@@ -52,28 +59,19 @@ pub fn check_message(channel: &[u8], message: &[u8]) -> Result<(), PubsubError> 
     Ok(())
 }
 
-/// Delivers the messages of other nodes to this node's subscribers. Runs until aborted.
-pub async fn relay_messages(shared: Arc<Shared>) {
-    let mut burst = 0;
-    loop {
-        let records = shared.replication.published().await;
-        for body in records.bodies() {
-            let Some((kind, channel, message)) = decode(body) else {
-                shared.pubsub.metrics.messages_dropped.increment(1);
-                continue;
-            };
-            shared.pubsub.deliver_or_drop(kind, channel, message);
-            burst += 1;
-            if burst * RELAY_BURST_DIVISOR > shared.pubsub.burst_max(channel.len()) {
-                burst = 0;
-                tokio::task::yield_now().await;
-            }
+impl Burst {
+    /// Counts one message, and lets other tasks run if the burst is long enough.
+    pub async fn count(&mut self, channel: &[u8], shared: &Shared) {
+        self.message_count += 1;
+        if self.message_count * RELAY_BURST_DIVISOR > shared.pubsub.burst_max(channel.len()) {
+            self.message_count = 0;
+            tokio::task::yield_now().await;
         }
-        tokio::task::consume_budget().await;
     }
 }
 
-fn decode(body: &[u8]) -> Option<(ChannelKind, &[u8], &[u8])> {
+/// `None` for anything but a published message.
+pub fn decode(body: &[u8]) -> Option<(ChannelKind, &[u8], &[u8])> {
     let (kind, rest) = match body.split_first()? {
         (&PLAIN, rest) => (ChannelKind::Plain, rest),
         (&SHARD, rest) => (ChannelKind::Shard, rest),

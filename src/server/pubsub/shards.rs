@@ -2,6 +2,8 @@
 //!
 //! Clients are sent to the group's leader, as for a key. Messages go to all replicas, so a subscription survives a change of
 //! leader. It ends with `sunsubscribe` once this node has no replica of the slot.
+//!
+//! In plain mode every node serves every shard channel.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -56,6 +58,9 @@ pub fn route_shard_command(
     shared: &Shared,
     client: &Client,
 ) -> ShardRoute {
+    if !shared.config.cluster_enabled {
+        return ShardRoute::Here;
+    }
     let key_slot = match command::key_slot_of(row, args) {
         Ok(Some(key_slot)) => key_slot,
         Ok(None) => return ShardRoute::Here,
@@ -77,6 +82,9 @@ pub fn route_shard_command(
 
 /// Ends the subscriptions to shard channels whose messages no longer come to this node. Runs until aborted.
 pub async fn end_moved_subscriptions(shared: Arc<Shared>) {
+    if !shared.config.cluster_enabled {
+        return std::future::pending().await;
+    }
     let mut changes = shared.replication.changes();
     while !matches!(tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await, Ok(Err(_))) {
         for slot in shared.pubsub.subscribed_slots() {

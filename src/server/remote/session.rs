@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::cluster::GroupId;
+use crate::cluster::{GroupId, NodeId};
 use crate::command::{Flag, table};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
@@ -30,6 +30,7 @@ type Responded = (BytesMut, Response);
 struct RemoteSession<'a> {
     shared: &'a Arc<Shared>,
     channel: Channel,
+    origin: Option<NodeId>,
     session: Session,
     stretch: Stretch,
     reply: Reply,
@@ -44,7 +45,8 @@ pub async fn serve(mut channel: Channel, shared: Arc<Shared>) {
     shared.stats.node.remote_sessions.increment(1.0);
     let _counted = Counted(&shared);
     let (session, reply) = (Session::new(shared.clients.stand_in(id, address), false), Reply::default());
-    let mut remote = RemoteSession { shared: &shared, channel, session, stretch: Stretch::default(), reply };
+    let origin = shared.node_of_client(id);
+    let mut remote = RemoteSession { shared: &shared, channel, origin, session, stretch: Stretch::default(), reply };
     let mut commands = Requests::default();
     while let Some((data, head)) = remote.channel.receive().await.and_then(unseal::<CallHead>) {
         if read_commands(&data, &mut commands).is_none() || remote.answer(head, &commands, &data).await.is_none() {
@@ -88,9 +90,10 @@ impl RemoteSession<'_> {
     }
 
     fn respond(&self, (data, response): Responded) {
-        let message = Some(seal(data, &response)).filter(|message| message.len() <= CHANNEL_BYTES_MAX);
+        let mark = self.origin.map(|origin| self.shared.remote_listeners.mark(origin)).unwrap_or_default();
+        let message = Some(seal(data, &(response, mark))).filter(|message| message.len() <= CHANNEL_BYTES_MAX);
         // An origin that is gone needs no response.
-        self.channel.sender().send(message.unwrap_or_else(|| seal(BytesMut::new(), &Response::Unknown)));
+        self.channel.sender().send(message.unwrap_or_else(|| seal(BytesMut::new(), &(Response::Unknown, mark))));
     }
 
     fn replied(&self, reply: BytesMut) -> Responded {

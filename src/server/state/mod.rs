@@ -5,6 +5,7 @@
 //! have requested or announced. `scan_marks` remembers which groups each SCAN began with.
 //! `large_requests` limits how many large requests are in memory at once.
 //! `mailbox` holds the pushes that wait for a client; `subscriptions` and `monitors` post most of them.
+//! `feeds` connects those, and the `tracker`, to the other nodes in plain mode.
 //! `functions` finds a function by its name, and `running_scripts` lists the scripts that KILL can stop.
 //! `client_ids` numbers the clients, and `script_flushes` remembers the latest SCRIPT FLUSH of any node.
 //! `admission` says whether a group can take a command.
@@ -12,6 +13,7 @@
 mod admission;
 mod client_ids;
 mod clients;
+mod feeds;
 mod functions;
 mod large_requests;
 mod mailbox;
@@ -32,6 +34,9 @@ mod tracker;
 
 pub use admission::{argument_bytes, refusal_at, target_of};
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
+pub use feeds::{
+    FeedHeader, FeedItem, FeedMark, FeedProgress, FeedRecord, Interests, Probe, RECORD_BYTES, RecordKind, Relay,
+};
 pub use functions::{flags_of, to_stored};
 pub use large_requests::{LARGE_BYTES_MIN, Reservation};
 pub use mailbox::{Mailbox, Push};
@@ -44,5 +49,5 @@ pub use scan_marks::{LedGroup, ScanMarks};
 pub use script_flushes::FlushStamp;
 pub use shared::{Meeting, Shared};
 pub use slot_intents::Stay;
-pub use subscriptions::{Confirm, NAME_BYTES_MAX, SubscriptionFigures};
-pub use tracker::{TrackingFigures, TrackingMode, TrackingOptions};
+pub use subscriptions::{Confirm, CountCursor, NAME_BYTES_MAX, SubscriptionFigures};
+pub use tracker::{Redirect, TrackingFigures, TrackingMode, TrackingOptions};

@@ -1,4 +1,4 @@
-//! MONITOR: the clients that watch this node's commands, and the lines that they get.
+//! MONITOR: this node's monitors, and the lines that they get. Monitors on peers in plain mode get the lines too.
 //!
 //! ```text
 //! +1700000000.000123 [0 127.0.0.1:50000] "set" "key" "a\r\n"
@@ -15,6 +15,7 @@ use crate::command::{self, Flag};
 use crate::config::ConfigTable;
 use crate::protocol::Args;
 use crate::server::state::clients::Client;
+use crate::server::state::feeds::RemoteListeners;
 use crate::server::state::mailbox::Push;
 use crate::server::stats::is_secret;
 
@@ -30,26 +31,33 @@ pub enum Source {
 
 #[derive(Debug)]
 pub struct Monitors {
-    is_in_use: AtomicBool,
+    has_clients: AtomicBool,
+    remote: Arc<RemoteListeners>,
     clients: RwLock<Vec<Arc<Client>>>,
     parameters: Arc<ConfigTable>,
 }
 
 impl Monitors {
-    pub fn new(parameters: Arc<ConfigTable>) -> Self {
-        Self { is_in_use: AtomicBool::new(false), clients: RwLock::default(), parameters }
+    pub fn new(parameters: Arc<ConfigTable>, remote: Arc<RemoteListeners>) -> Self {
+        Self { has_clients: AtomicBool::new(false), remote, clients: RwLock::default(), parameters }
+    }
+
+    /// Whether this node's commands have to be shown.
+    #[inline]
+    pub fn is_in_use(&self) -> bool {
+        self.has_clients() || self.remote.has_monitors()
     }
 
     #[inline]
-    pub fn is_in_use(&self) -> bool {
-        self.is_in_use.load(Ordering::Relaxed)
+    pub fn has_clients(&self) -> bool {
+        self.has_clients.load(Ordering::Relaxed)
     }
 
     pub fn add(&self, client: &Arc<Client>) {
         let mut clients = self.clients.write();
         clients.push(client.clone());
         client.set_monitor(true);
-        self.is_in_use.store(true, Ordering::Relaxed);
+        self.has_clients.store(true, Ordering::Relaxed);
     }
 
     /// No line is posted to the client after this returns.
@@ -58,7 +66,7 @@ impl Monitors {
             let mut clients = self.clients.write();
             clients.retain(|other| other.id != client.id);
             client.set_monitor(false);
-            self.is_in_use.store(!clients.is_empty(), Ordering::Relaxed);
+            self.has_clients.store(!clients.is_empty(), Ordering::Relaxed);
         }
     }
 
@@ -83,7 +91,13 @@ impl Monitors {
         }
         append_words(args, &mut line);
         line.extend_from_slice(b"\r\n");
-        let mut push = Push::new(&self.parameters, |reply| reply.append_raw(&line));
+        self.show_here(&line);
+        self.remote.show(&line);
+    }
+
+    /// Posts a finished line to this node's monitors.
+    pub fn show_here(&self, line: &[u8]) {
+        let mut push = Push::new(&self.parameters, |reply| reply.append_raw(line));
         self.clients.read().iter().for_each(|client| client.push_to_listener(&mut push));
     }
 }

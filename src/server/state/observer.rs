@@ -1,6 +1,9 @@
 //! What the node does with its leaders' reports: keyspace notifications, and invalidations for tracking clients.
+//! Peers in plain mode get both for their own clients.
 
 use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
 
 use crate::keyspace::{Change, EventClass};
 use crate::raft::{Observation, Observer};
@@ -13,10 +16,11 @@ impl Shared {
         self.replication.set_observer(observer);
     }
 
-    fn publish_notifications(&self, observations: &[Observation]) {
-        let events = self.parameters.keyspace_events();
+    /// The channel and the message of each notification.
+    fn notifications_of(&self, observations: &[Observation]) -> Vec<(Bytes, Bytes)> {
+        let (events, mut notifications) = (self.parameters.keyspace_events(), Vec::new());
         if !events.is_on() {
-            return;
+            return notifications;
         }
         for observation in observations {
             let Observation::Changed { change, .. } = observation else { continue };
@@ -29,22 +33,27 @@ impl Shared {
             };
             if events.has('K') {
                 let channel = [format!("__keyspace@{database}__:").as_bytes(), key].concat();
-                self.pubsub.publish_here(&channel, name.as_bytes());
+                notifications.push((channel.into(), name.into()));
             }
             if events.has('E') {
-                self.pubsub.publish_here(format!("__keyevent@{database}__:{name}").as_bytes(), key);
+                notifications.push((format!("__keyevent@{database}__:{name}").into(), key.clone()));
             }
         }
+        notifications
     }
 }
 
 impl Observer for Shared {
     fn is_interested(&self) -> bool {
-        self.tracker.is_in_use() || self.parameters.keyspace_events().is_on() && self.pubsub.figures().clients > 0
+        let has_subscribers = || self.remote_listeners.has_subscribers() || self.pubsub.figures().clients > 0;
+        let has_trackers = self.tracker.is_in_use() || self.remote_listeners.has_trackers();
+        has_trackers || self.parameters.keyspace_events().is_on() && has_subscribers()
     }
 
     fn observe(&self, observations: Vec<Observation>) {
-        self.publish_notifications(&observations);
+        let notifications = self.notifications_of(&observations);
+        notifications.iter().for_each(|(channel, message)| self.pubsub.publish_here(channel, message));
+        self.remote_listeners.report(&observations, &notifications, self);
         if self.tracker.is_in_use() {
             self.tracker.observe(observations);
         }

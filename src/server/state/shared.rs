@@ -16,6 +16,7 @@ use crate::raft::{Group, Replication};
 use crate::script::{Program, Scripts};
 use crate::server::state::client_ids::{self, ClientIds};
 use crate::server::state::clients::{Client, ClientFilter, Clients};
+use crate::server::state::feeds::{Relay, RemoteListeners};
 use crate::server::state::functions::Functions;
 use crate::server::state::large_requests::LargeRequests;
 use crate::server::state::migrations::Migrations;
@@ -51,6 +52,9 @@ pub struct Shared {
     pub tracker: Tracker,
     pub pubsub: Subscriptions,
     pub monitors: Monitors,
+    /// The two ends of the feeds between nodes in plain mode.
+    pub relay: Arc<Relay>,
+    pub remote_listeners: Arc<RemoteListeners>,
     pub stats: Stats,
     pub rates: Rates,
     pub slowlog: SlowLog,
@@ -106,14 +110,18 @@ impl Shared {
         let meta_replica =
             replication.topology().meta_replica_on(replication.node()).filter(|_| !config.cluster_enabled);
         let ids = meta_replica.map(|replica| ClientIds::unique(replica, Timestamp::wall_now())).unwrap_or_default();
+        let (relay, remote_listeners) = (Arc::<Relay>::default(), Arc::new(RemoteListeners::new(replication.clone())));
+        let plain_relay = (!config.cluster_enabled).then(|| relay.clone());
         Self {
             replication,
             parking: Parking::new(config.park_bytes_max.as_usize()),
             computing: Arc::new(Semaphore::new(COMPUTING_MAX)),
-            pubsub: Subscriptions::new(parameters.clone()),
-            monitors: Monitors::new(parameters.clone()),
+            pubsub: Subscriptions::new(parameters.clone(), plain_relay, remote_listeners.clone()),
+            monitors: Monitors::new(parameters.clone(), remote_listeners.clone()),
             scripting: Arc::new(Semaphore::new(SCRIPTS_WITHOUT_KEYS_MAX)),
-            tracker: Tracker::new(parameters.clone()),
+            tracker: Tracker::new(parameters.clone(), relay.clone()),
+            relay,
+            remote_listeners,
             config,
             parameters,
             config_file,

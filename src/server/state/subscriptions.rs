@@ -1,11 +1,13 @@
 //! Who on this node subscribes to what, and delivery to those clients. Hot path.
 //!
-//! Messages for other nodes and the routing of shard channels are in `server/pubsub/`.
+//! Messages for other nodes and the routing of shard channels are in `server/pubsub/`. The counts that clients ask for
+//! include the subscribers of peers in plain mode (`feeds/`).
 //!
 //! § Messages are posted under the registry's read lock, and confirmations under its write lock. So a client gets no message
 //! before `subscribe` or after `unsubscribe`, where a RESP2 client would take the message for a reply.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -16,6 +18,7 @@ use crate::config::ConfigTable;
 use crate::metrics::PubsubMetrics;
 use crate::protocol::Reply;
 use crate::server::state::clients::Client;
+use crate::server::state::feeds::{Relay, RemoteListeners};
 use crate::server::state::mailbox::Push;
 use crate::slot::{KeySlot, Slot};
 
@@ -30,20 +33,29 @@ const NODE_BYTES_MAX: usize = 1 << 30;
 /// About what a channel's first subscription takes beside the name.
 const SUBSCRIPTION_BYTES: usize = 320;
 /// Steps of pattern matching for one message: about ten milliseconds.
-const MATCH_STEPS_MAX: usize = 1 << 23;
+pub const MATCH_STEPS_MAX: usize = 1 << 23;
 /// Deliveries that a task may make before it lets others run: a few milliseconds.
 const BURST_DELIVERIES_MAX: usize = 1 << 17;
 /// So many steps of pattern matching take as long as one delivery.
 const STEPS_PER_DELIVERY: usize = 16;
 
-type Name = Arc<[u8]>;
+pub type Name = Arc<[u8]>;
 /// By client id.
 type Subscribers = BTreeMap<u64, Arc<Client>>;
 
 pub struct Subscriptions {
     registry: RwLock<Registry>,
     parameters: Arc<ConfigTable>,
+    remote: Arc<RemoteListeners>,
     pub metrics: PubsubMetrics,
+}
+
+/// A position in the list of all names with subscribers. The default is its start.
+#[derive(Debug, Default)]
+pub struct CountCursor {
+    /// The index of a [`SubscriptionKind`].
+    kind: usize,
+    after: Option<Name>,
 }
 
 /// Where the confirmations of SUBSCRIBE, UNSUBSCRIBE and their variants go.
@@ -75,6 +87,9 @@ struct Registry {
     bytes: usize,
     /// The lengths of the patterns of all subscriptions, each plus one.
     pattern_bytes: usize,
+    /// In plain mode: the names whose counts the peers have yet to be told, and the task that tells them.
+    changed: [BTreeSet<Name>; 3],
+    relay: Option<Arc<Relay>>,
 }
 
 impl std::fmt::Debug for Subscriptions {
@@ -84,8 +99,10 @@ impl std::fmt::Debug for Subscriptions {
 }
 
 impl Subscriptions {
-    pub fn new(parameters: Arc<ConfigTable>) -> Self {
-        Self { registry: RwLock::default(), parameters, metrics: PubsubMetrics::default() }
+    /// `relay` is given in plain mode.
+    pub fn new(parameters: Arc<ConfigTable>, relay: Option<Arc<Relay>>, remote: Arc<RemoteListeners>) -> Self {
+        let registry = RwLock::new(Registry { relay, ..Registry::default() });
+        Self { registry, parameters, remote, metrics: PubsubMetrics::default() }
     }
 
     /// Subscribes to all `names`, or to none if that would pass a limit.
@@ -176,33 +193,73 @@ impl Subscriptions {
         self.deliver_or_drop(ChannelKind::Plain, channel, message);
     }
 
-    /// The count that [`Self::deliver`] would return now; 0 if it would fail.
+    /// How many subscribers a message to this channel would reach now.
     pub fn receiver_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
+        let remote = self.remote.sum(|counts| counts.receiver_count(kind, channel));
         let registry = self.registry.read();
-        registry.receivers(kind, channel).map_or(0, |all| all.map(|(_, subscribers)| subscribers.len()).sum())
+        registry.receivers(kind, channel).map_or(0, |all| remote + all.map(|(_, clients)| clients.len()).sum::<usize>())
     }
 
     /// How many messages to channels with names of this length a task may deliver before it lets other tasks run.
     pub fn burst_max(&self, channel_bytes: usize) -> usize {
+        let remote_bytes = self.remote.sum(|counts| counts.pattern_bytes());
         let registry = self.registry.read();
-        let steps_max = registry.pattern_bytes.saturating_mul(channel_bytes + STEPS_PER_DELIVERY);
+        let steps_max = (registry.pattern_bytes + remote_bytes).saturating_mul(channel_bytes + STEPS_PER_DELIVERY);
         BURST_DELIVERIES_MAX / (1 + registry.by_client.len() + steps_max / STEPS_PER_DELIVERY)
     }
 
     /// Subscribers of exactly this channel; patterns do not count.
     pub fn subscriber_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
-        self.registry.read().by_name[SubscriptionKind::from(kind) as usize].get(channel).map_or(0, BTreeMap::len)
+        let remote = self.remote.sum(|counts| counts.subscriber_count(kind, channel));
+        remote + self.registry.read().count(kind.into(), channel)
     }
 
-    /// The channels with subscribers that match `pattern`.
-    pub fn channels(&self, kind: ChannelKind, pattern: &[u8]) -> Result<Vec<Name>, WireError> {
-        let (mut steps, mut channels) = (GLOB_STEPS_MAX, Vec::new());
-        for channel in self.registry.read().by_name[SubscriptionKind::from(kind) as usize].keys() {
-            if glob_matches(pattern, channel, &mut steps)? {
-                channels.push(channel.clone());
+    /// The names with subscribers, each once; with a `pattern`, those that match it.
+    pub fn names(&self, kind: SubscriptionKind, pattern: Option<&[u8]>) -> Result<BTreeSet<Name>, WireError> {
+        let (mut steps, mut names) = (GLOB_STEPS_MAX, BTreeSet::new());
+        let mut add = |name: &Name| -> Result<(), WireError> {
+            if pattern.map_or(Ok(true), |pattern| glob_matches(pattern, name, &mut steps))? {
+                names.insert(name.clone());
+            }
+            Ok(())
+        };
+        self.registry.read().by_name[kind as usize].keys().try_for_each(&mut add)?;
+        self.remote.visit(|counts| counts.names(kind).try_for_each(&mut add))?;
+        Ok(names)
+    }
+
+    /// Passes on this node's counts that have changed, for as long as `take` returns true. False if it has stopped early.
+    pub fn take_changed_counts(&self, mut take: impl FnMut(SubscriptionKind, &[u8], usize) -> bool) -> bool {
+        if self.registry.read().changed.iter().all(BTreeSet::is_empty) {
+            return true;
+        }
+        let mut registry = self.registry.write();
+        for kind in SubscriptionKind::ALL {
+            while let Some(name) = registry.changed[kind as usize].pop_first() {
+                if !take(kind, &name, registry.count(kind, &name)) {
+                    return false;
+                }
             }
         }
-        Ok(channels)
+        true
+    }
+
+    /// Passes on this node's counts from the cursor on. If `take` returns false, the result is where to continue.
+    pub fn list_counts(
+        &self,
+        cursor: &CountCursor,
+        mut take: impl FnMut(SubscriptionKind, &[u8], usize) -> bool,
+    ) -> Option<CountCursor> {
+        let (registry, mut after) = (self.registry.read(), cursor.after.as_deref());
+        for kind in SubscriptionKind::ALL.into_iter().skip(cursor.kind) {
+            let start = after.take().map_or(Bound::Unbounded, Bound::Excluded);
+            for (name, subscribers) in registry.by_name[kind as usize].range::<[u8], _>((start, Bound::Unbounded)) {
+                if !take(kind, name, subscribers.len()) {
+                    return Some(CountCursor { kind: kind as usize, after: Some(name.clone()) });
+                }
+            }
+        }
+        None
     }
 
     pub fn figures(&self) -> SubscriptionFigures {
@@ -250,6 +307,17 @@ impl Registry {
         Ok(direct.map(|subscribers| (None, subscribers)).into_iter().chain(matching))
     }
 
+    fn count(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
+        self.by_name[kind as usize].get(name).map_or(0, BTreeMap::len)
+    }
+
+    fn note_change(&mut self, kind: SubscriptionKind, name: &Name) {
+        if let Some(relay) = &self.relay {
+            self.changed[kind as usize].insert(name.clone());
+            relay.wake.notify_one();
+        }
+    }
+
     fn names_of(&self, client: &Client, kind: SubscriptionKind) -> Vec<Name> {
         self.by_client.get(&client.id).map_or_else(Vec::new, |own| own[kind as usize].iter().cloned().collect())
     }
@@ -280,6 +348,7 @@ impl Registry {
         if by_name.entry(name.clone()).or_default().insert(client.id, client.clone()).is_some() {
             return;
         }
+        self.note_change(kind, &name);
         self.bytes += name.len() + SUBSCRIPTION_BYTES;
         match kind {
             SubscriptionKind::Channel => (),
@@ -295,14 +364,13 @@ impl Registry {
 
     fn remove(&mut self, client: &Client, kind: SubscriptionKind, name: &[u8]) {
         let Some(own) = self.by_client.get_mut(&client.id) else { return };
-        if !own[kind as usize].remove(name) {
-            return;
-        }
+        let Some(removed) = own[kind as usize].take(name) else { return };
         client.subscriptions[kind as usize].fetch_sub(1, Ordering::Relaxed);
         if own.iter().all(BTreeSet::is_empty) {
             self.by_client.remove(&client.id);
             client.set_subscriber(false);
         }
+        self.note_change(kind, &removed);
         self.bytes -= name.len() + SUBSCRIPTION_BYTES;
         if kind == SubscriptionKind::Pattern {
             self.pattern_bytes -= name.len() + 1;

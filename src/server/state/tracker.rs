@@ -11,11 +11,13 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::cluster::NodeId;
 use crate::config::ConfigTable;
 use crate::keyspace::{Change, Event};
 use crate::protocol::{Protocol, Reply};
 use crate::raft::Observation;
 use crate::server::state::clients::Client;
+use crate::server::state::feeds::Relay;
 use crate::server::state::mailbox::Push;
 use crate::server::state::tracked_keys::TrackedKeys;
 
@@ -43,10 +45,23 @@ pub struct TrackingOptions {
     pub mode: TrackingMode,
     /// NOLOOP.
     pub skips_own_writes: bool,
-    /// The id of the connection that gets the invalidations, and that connection while it lasts.
-    pub redirect: Option<(u64, Weak<Client>)>,
+    /// The id of the connection that gets the invalidations, and where that connection is.
+    pub redirect: Option<(u64, Redirect)>,
     /// None of them begins with another, except with the empty prefix.
     pub prefixes: BTreeSet<Bytes>,
+}
+
+#[derive(Debug, Clone)]
+pub enum Redirect {
+    Here(Weak<Client>),
+    /// In plain mode only.
+    Peer(NodeId),
+}
+
+/// The keys that a client has to drop, or without any all keys, and the push that says so.
+pub struct Invalidation<'a, F> {
+    keys: Option<&'a [&'a [u8]]>,
+    pub push: Push<F>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -62,6 +77,7 @@ pub struct Tracker {
     state: Mutex<State>,
     /// Some client tracks.
     is_in_use: AtomicBool,
+    relay: Arc<Relay>,
 }
 
 #[derive(Debug)]
@@ -78,16 +94,17 @@ struct Tracking {
     client: Arc<Client>,
     options: TrackingOptions,
     invalidation_count: u64,
+    relay: Arc<Relay>,
 }
 
 /// The changed keys under each prefix, with the author of each if all its changes had the same.
 type Broadcasts = BTreeMap<Bytes, BTreeMap<Bytes, Option<u64>>>;
 
 impl Tracker {
-    pub fn new(parameters: Arc<ConfigTable>) -> Self {
+    pub fn new(parameters: Arc<ConfigTable>, relay: Arc<Relay>) -> Self {
         let state =
             State { parameters, clients: BTreeMap::new(), keys: TrackedKeys::default(), prefixes: BTreeMap::new() };
-        Self { state: Mutex::new(state), is_in_use: AtomicBool::new(false) }
+        Self { state: Mutex::new(state), is_in_use: AtomicBool::new(false), relay }
     }
 
     #[inline]
@@ -106,7 +123,8 @@ impl Tracker {
         switches.broadcast.store(options.mode == TrackingMode::Broadcast, Ordering::Relaxed);
         switches.redirect.store(options.redirect.as_ref().map_or(0, |(id, _)| *id), Ordering::Relaxed);
         switches.broken_redirect.store(false, Ordering::Relaxed);
-        state.clients.insert(client.id, Tracking { client: client.clone(), options, invalidation_count: 0 });
+        let tracking = Tracking { client: client.clone(), options, invalidation_count: 0, relay: self.relay.clone() };
+        state.clients.insert(client.id, tracking);
         self.is_in_use.store(true, Ordering::Release);
     }
 
@@ -156,6 +174,27 @@ impl Tracker {
         state.send(client.id, &mut push);
     }
 
+    /// Has the targets of redirections on this peer drop all keys.
+    pub fn invalidate_redirected_to(&self, node: NodeId) {
+        let State { clients, parameters, .. } = &mut *self.state.lock();
+        let mut push = invalidation(parameters, None);
+        let redirected = clients.values_mut().filter(|tracking| tracking.target_on(node).is_some());
+        redirected.for_each(|tracking| tracking.send(&mut push, parameters));
+    }
+
+    /// Tells the clients that redirect to this client of the peer, or without a `target` to any, that it is out of reach.
+    pub fn break_redirects(&self, node: NodeId, target: Option<u64>) {
+        let state = self.state.lock();
+        for tracking in state.clients.values() {
+            let is_told = tracking.client.switches.broken_redirect.load(Ordering::Relaxed);
+            if let Some(id) =
+                tracking.target_on(node).filter(|id| !is_told && target.is_none_or(|target| target == *id))
+            {
+                tracking.break_redirect(id, &state.parameters);
+            }
+        }
+    }
+
     /// Evicts keys after `tracking-table-max-keys` has been lowered.
     pub fn trim(&self) {
         self.state.lock().trim();
@@ -169,8 +208,7 @@ impl Tracker {
                     keys.into_iter().for_each(|key| state.keys.add(key, client));
                 }
                 Observation::Changed { change: Change::Key { event, key, .. }, author } if event.is_modification() => {
-                    // An op may come across a key that has expired, but its client has not deleted that key.
-                    let author = author.filter(|_| !matches!(event, Event::Expired | Event::Hexpired));
+                    let author = author_of(event, author);
                     state.invalidate(&key, author);
                     state.note_broadcast(key, author, &mut broadcasts);
                 }
@@ -242,7 +280,7 @@ impl State {
         }
     }
 
-    fn send<F: Fn(&mut Reply)>(&mut self, client: u64, push: &mut Push<F>) {
+    fn send<F: Fn(&mut Reply)>(&mut self, client: u64, push: &mut Invalidation<'_, F>) {
         if let Some(tracking) = self.clients.get_mut(&client) {
             tracking.send(push, &self.parameters);
         }
@@ -278,20 +316,32 @@ impl State {
 }
 
 impl Tracking {
-    fn send<F: Fn(&mut Reply)>(&mut self, push: &mut Push<F>, parameters: &ConfigTable) {
+    fn send<F: Fn(&mut Reply)>(
+        &mut self,
+        Invalidation { keys, push }: &mut Invalidation<'_, F>,
+        parameters: &ConfigTable,
+    ) {
         self.invalidation_count += 1;
         match &self.options.redirect {
-            Some((_, target)) if let Some(target) = target.upgrade() => target.push(push),
-            Some((id, _)) => {
-                self.client.switches.broken_redirect.store(true, Ordering::Relaxed);
-                self.push_in_resp3(&mut Push::new(parameters, |reply: &mut Reply| {
-                    reply.push(2);
-                    reply.bulk(b"tracking-redir-broken");
-                    reply.integer(id.cast_signed());
-                }));
-            }
+            Some((_, Redirect::Here(target))) if let Some(target) = target.upgrade() => target.push(push),
+            Some((id, Redirect::Here(_))) => self.break_redirect(*id, parameters),
+            Some((id, Redirect::Peer(node))) => self.relay.redirect(*node, *id, *keys),
             None => self.push_in_resp3(push),
         }
+    }
+
+    fn target_on(&self, node: NodeId) -> Option<u64> {
+        let (id, redirect) = self.options.redirect.as_ref()?;
+        matches!(redirect, Redirect::Peer(peer) if *peer == node).then_some(*id)
+    }
+
+    fn break_redirect(&self, target: u64, parameters: &ConfigTable) {
+        self.client.switches.broken_redirect.store(true, Ordering::Relaxed);
+        self.push_in_resp3(&mut Push::new(parameters, |reply: &mut Reply| {
+            reply.push(2);
+            reply.bulk(b"tracking-redir-broken");
+            reply.integer(target.cast_signed());
+        }));
     }
 
     /// A RESP2 client could only get these pushes while it is a subscriber, and would not expect them then.
@@ -302,9 +352,17 @@ impl Tracking {
     }
 }
 
-/// The push that invalidates these keys, or without any all keys. In RESP2 it is a message.
-fn invalidation<'a>(parameters: &ConfigTable, keys: Option<&'a [&'a [u8]]>) -> Push<impl Fn(&mut Reply) + use<'a>> {
-    Push::new(parameters, move |reply: &mut Reply| {
+/// Who has caused an event of `author`'s op. An op may come across a key that has expired, but has not deleted that key.
+pub fn author_of(event: Event, author: Option<u64>) -> Option<u64> {
+    author.filter(|_| !matches!(event, Event::Expired | Event::Hexpired))
+}
+
+/// In RESP2 the push is a message.
+pub fn invalidation<'a>(
+    parameters: &ConfigTable,
+    keys: Option<&'a [&'a [u8]]>,
+) -> Invalidation<'a, impl Fn(&mut Reply) + use<'a>> {
+    let push = Push::new(parameters, move |reply: &mut Reply| {
         let words: &[&[u8]] = match reply.protocol() {
             Protocol::Resp2 => &[b"message", b"__redis__:invalidate"],
             Protocol::Resp3 => &[b"invalidate"],
@@ -314,5 +372,6 @@ fn invalidation<'a>(parameters: &ConfigTable, keys: Option<&'a [&'a [u8]]>) -> P
         let Some(keys) = keys else { return reply.null() };
         reply.array(keys.len());
         keys.iter().for_each(|key| reply.bulk(key));
-    })
+    });
+    Invalidation { keys, push }
 }

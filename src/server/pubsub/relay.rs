@@ -1,0 +1,59 @@
+//! The task that takes in what the peers send beside Raft, published messages and feeds, and keeps this node's feeds.
+
+use std::sync::Arc;
+
+use tokio::time::MissedTickBehavior;
+
+use crate::raft::Records;
+use crate::server::pubsub::feeds::Feeds;
+use crate::server::pubsub::messages::{Burst, decode};
+use crate::server::state::{FeedRecord, RecordKind, Relay, Shared};
+
+/// After so many bytes of records, the peer links, which share the thread, go next.
+const BURST_BYTES: usize = 16 << 10;
+
+/// Runs until aborted.
+pub async fn relay_messages(shared: Arc<Shared>) {
+    let (mut feeds, mut burst) = (Feeds::new(shared.clone()), Burst::default());
+    let (mut changes, mut tick) = (shared.replication.changes(), tokio::time::interval(Relay::INTERVAL));
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::task::consume_budget().await;
+        // Not biased: neither a stream of messages nor a stream of subscriptions may starve the other.
+        let is_sweep_due = tokio::select! {
+            records = shared.replication.published() => {
+                receive(&records, &mut feeds, &mut burst, &shared).await;
+                continue;
+            }
+            () = shared.relay.wake.notified() => false,
+            Ok(()) = changes.changed() => true,
+            _ = tick.tick() => true,
+        };
+        let reachable = shared.replication.reachable();
+        if is_sweep_due {
+            shared.remote_listeners.sweep(&reachable, &shared);
+        }
+        if !shared.config.cluster_enabled {
+            feeds.send_updates(&reachable);
+        }
+    }
+}
+
+async fn receive(records: &Records, feeds: &mut Feeds, burst: &mut Burst, shared: &Shared) {
+    for body in records.bodies() {
+        if let Some((kind, channel, message)) = decode(body) {
+            shared.pubsub.deliver_or_drop(kind, channel, message);
+            burst.count(channel, shared).await;
+        } else if let Some(record) = FeedRecord::decode(body) {
+            match record.header.kind {
+                RecordKind::Update => shared.remote_listeners.update(record, shared),
+                RecordKind::Report | RecordKind::Refusal => feeds.receive(record, burst).await,
+            }
+        } else {
+            shared.pubsub.metrics.messages_dropped.increment(1);
+        }
+    }
+    if records.bodies().map(<[u8]>::len).sum::<usize>() >= BURST_BYTES {
+        tokio::task::yield_now().await;
+    }
+}

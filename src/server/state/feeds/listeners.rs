@@ -1,0 +1,301 @@
+//! The feeds that this node serves: who listens on the other nodes, and the reports for those nodes. Hot path.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::cluster::NodeId;
+use crate::command::SubscriptionKind;
+use crate::keyspace::Change;
+use crate::metrics::PubsubMetrics;
+use crate::raft::{Observation, Replication};
+use crate::server::state::clients::{Client, ClientFilter};
+use crate::server::state::feeds::counts::Counts;
+use crate::server::state::feeds::records::{FeedHeader, FeedItem, FeedRecord, Interests, RECORD_BYTES, RecordKind};
+use crate::server::state::shared::Shared;
+use crate::server::state::tracker::{author_of, invalidation};
+
+/// A feed without an update for so long is dropped although its link is up: its origin is in cluster mode now.
+const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub struct RemoteListeners {
+    replication: Arc<Replication>,
+    /// By origin.
+    feeds: RwLock<BTreeMap<NodeId, Feed>>,
+    /// Whether some origin has such clients. Written under the lock of `feeds`, and read without.
+    has_subscribers: AtomicBool,
+    has_trackers: AtomicBool,
+    has_monitors: AtomicBool,
+    messages_dropped: metrics::Counter,
+}
+
+/// How far a node had reported to an origin at some moment. The default means that there is nothing to wait for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedMark {
+    pub feed: u64,
+    pub number: u64,
+}
+
+#[derive(Debug)]
+struct Feed {
+    origin: NodeId,
+    id: u64,
+    update_count: u64,
+    /// § Locked while a report is queued, so that reports leave in the order of their numbers.
+    report_count: Mutex<u64>,
+    /// The number of the last report that had something for clients.
+    mark: AtomicU64,
+    updated_at: Instant,
+    /// The targets have been told that updates are overdue.
+    is_silent: bool,
+    interests: Interests,
+    counts: Counts,
+    /// This node's clients to which the origin's clients redirect their invalidations.
+    targets: BTreeMap<u64, Weak<Client>>,
+}
+
+impl RemoteListeners {
+    pub fn new(replication: Arc<Replication>) -> Self {
+        Self {
+            replication,
+            feeds: RwLock::default(),
+            has_subscribers: AtomicBool::new(false),
+            has_trackers: AtomicBool::new(false),
+            has_monitors: AtomicBool::new(false),
+            messages_dropped: PubsubMetrics::default().messages_dropped,
+        }
+    }
+
+    #[inline]
+    pub fn has_subscribers(&self) -> bool {
+        self.has_subscribers.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    pub fn has_trackers(&self) -> bool {
+        self.has_trackers.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    pub fn has_monitors(&self) -> bool {
+        self.has_monitors.load(Ordering::Acquire)
+    }
+
+    /// The peers that have a feed here, and so are in plain mode.
+    pub fn origins(&self) -> Vec<NodeId> {
+        self.feeds.read().keys().copied().collect()
+    }
+
+    /// The sum of a figure over the subscriptions of all origins.
+    pub fn sum(&self, figure: impl Fn(&Counts) -> usize) -> usize {
+        if self.has_subscribers() { self.feeds.read().values().map(|feed| figure(&feed.counts)).sum() } else { 0 }
+    }
+
+    /// Visits the subscriptions of each origin, until an error.
+    pub fn visit<E>(&self, mut visit: impl FnMut(&Counts) -> Result<(), E>) -> Result<(), E> {
+        self.feeds.read().values().try_for_each(|feed| visit(&feed.counts))
+    }
+
+    /// For the response to a forwarded request, once the request has run. See [`Shared::catch_up`].
+    pub fn mark(&self, origin: NodeId) -> FeedMark {
+        if !self.has_subscribers() && !self.has_trackers() && !self.has_monitors() {
+            return FeedMark::default();
+        }
+        let mark_of = |feed: &Feed| FeedMark { feed: feed.id, number: feed.mark.load(Ordering::Acquire) };
+        self.feeds.read().get(&origin).map(mark_of).unwrap_or_default()
+    }
+
+    /// Sends each origin what its clients need. A notification is a channel and a message.
+    pub fn report(&self, observations: &[Observation], notifications: &[(Bytes, Bytes)], shared: &Shared) {
+        if !self.has_trackers() && (notifications.is_empty() || !self.has_subscribers()) {
+            return;
+        }
+        for feed in self.feeds.read().values() {
+            let mut items = Vec::new();
+            let mut add = |item: FeedItem<'_>| {
+                item.append_to(&mut items);
+                if items.len() >= RECORD_BYTES {
+                    self.send_for_clients(feed, &std::mem::take(&mut items));
+                }
+            };
+            for (channel, message) in notifications.iter().filter(|(channel, _)| feed.counts.may_receive(channel)) {
+                add(FeedItem::Notification { channel, message });
+            }
+            if feed.interests.tracking {
+                observations.iter().for_each(|observation| feed.translate(observation, shared, &mut add));
+            }
+            if !items.is_empty() {
+                self.send_for_clients(feed, &items);
+            }
+        }
+    }
+
+    /// Sends a line to the origins that have monitors.
+    pub fn show(&self, line: &[u8]) {
+        if self.has_monitors() {
+            let mut items = Vec::with_capacity(line.len() + 8);
+            FeedItem::MonitorLine(line).append_to(&mut items);
+            let feeds = self.feeds.read();
+            feeds.values().filter(|feed| feed.interests.monitors).for_each(|feed| self.send_for_clients(feed, &items));
+        }
+    }
+
+    /// Puts an origin's update in force, and answers it.
+    pub fn update(&self, FeedRecord { from, header, items }: FeedRecord<'_>, shared: &Shared) {
+        let mut feeds = self.feeds.write();
+        let follows = |feed: &Feed| feed.id == header.feed && feed.update_count + 1 == header.number;
+        if !feeds.get(&from).is_some_and(follows) {
+            feeds.remove(&from).iter().for_each(|feed| feed.invalidate_targets(shared));
+            if header.number != 1 {
+                self.sum_up(&feeds);
+                FeedHeader { kind: RecordKind::Refusal, ..header }.send(from, &[], &self.replication);
+                return;
+            }
+        }
+        let feed = feeds.entry(from).or_insert_with(|| Feed::new(from, header.feed));
+        let (was_tracking, mut answers) = (feed.interests.tracking, Vec::new());
+        (feed.update_count, feed.updated_at, feed.is_silent) = (header.number, Instant::now(), false);
+        items.into_iter().filter_map(|item| feed.apply(item, shared)).for_each(|item| item.append_to(&mut answers));
+        let starts_tracking = feed.interests.tracking && !was_tracking;
+        self.sum_up(&feeds);
+        drop(feeds);
+        // § The echo tells the origin that every later change is reported.
+        if starts_tracking {
+            self.replication.groups().iter().for_each(|group| group.observe_at_once());
+        }
+        self.send(&self.feeds.read()[&from], &answers);
+    }
+
+    /// Drops the feeds of origins that have gone, and tells the others of targets that have.
+    ///
+    /// § A target drops all keys when its origin falls silent, because invalidations for it may be held up there.
+    pub fn sweep(&self, reachable: &BTreeSet<NodeId>, shared: &Shared) {
+        if self.feeds.read().is_empty() {
+            return;
+        }
+        let mut feeds = self.feeds.write();
+        feeds.retain(|origin, feed| {
+            let silence = feed.updated_at.elapsed();
+            let is_kept = reachable.contains(origin) && silence < ABANDONED_AFTER.max(shared.feed_lag_max());
+            if (!is_kept || silence > shared.feed_lag_max()) && !std::mem::replace(&mut feed.is_silent, true) {
+                feed.invalidate_targets(shared);
+            }
+            let mut items = Vec::new();
+            let gone = feed.targets.extract_if(.., |_, client| client.strong_count() == 0);
+            gone.for_each(|(id, _)| FeedItem::Gone(id).append_to(&mut items));
+            if !items.is_empty() {
+                self.send(feed, &items);
+            }
+            is_kept
+        });
+        self.sum_up(&feeds);
+    }
+
+    fn send_for_clients(&self, feed: &Feed, items: &[u8]) {
+        feed.mark.fetch_max(self.send(feed, items), Ordering::AcqRel);
+    }
+
+    /// Returns the report's number. § A report that is dropped keeps its number, so the origin finds the gap.
+    fn send(&self, feed: &Feed, items: &[u8]) -> u64 {
+        let mut count = feed.report_count.lock();
+        *count += 1;
+        let header = FeedHeader { kind: RecordKind::Report, feed: feed.id, number: *count };
+        if !header.send(feed.origin, &[items], &self.replication) {
+            self.messages_dropped.increment(1);
+        }
+        *count
+    }
+
+    fn sum_up(&self, feeds: &BTreeMap<NodeId, Feed>) {
+        self.has_subscribers.store(feeds.values().any(|feed| !feed.counts.is_empty()), Ordering::Release);
+        self.has_trackers.store(feeds.values().any(|feed| feed.interests.tracking), Ordering::Release);
+        self.has_monitors.store(feeds.values().any(|feed| feed.interests.monitors), Ordering::Release);
+    }
+}
+
+impl Feed {
+    fn new(origin: NodeId, id: u64) -> Self {
+        Self {
+            origin,
+            id,
+            update_count: 0,
+            report_count: Mutex::new(0),
+            mark: AtomicU64::new(0),
+            updated_at: Instant::now(),
+            is_silent: false,
+            interests: Interests::default(),
+            counts: Counts::default(),
+            targets: BTreeMap::new(),
+        }
+    }
+
+    /// Applies one item of an update, and returns the answer to it.
+    fn apply(&mut self, item: FeedItem<'_>, shared: &Shared) -> Option<FeedItem<'static>> {
+        match item {
+            FeedItem::Probe(probe) => {
+                self.interests = probe.interests;
+                Some(FeedItem::Probe(probe))
+            }
+            FeedItem::Count { kind, name, count } => {
+                self.counts.set(*SubscriptionKind::ALL.get(usize::from(kind))?, name, count);
+                None
+            }
+            // Only in plain mode are the ids of clients unique in the cluster.
+            FeedItem::Find(_) if shared.config.cluster_enabled => None,
+            FeedItem::Find(id) => self.target(id, shared).map(|_| FeedItem::Found(id)),
+            FeedItem::Invalidate { target, keys } => {
+                let Some(client) = self.target(target, shared) else { return Some(FeedItem::Gone(target)) };
+                client.push(&mut invalidation(&shared.parameters, keys.as_deref()).push);
+                None
+            }
+            FeedItem::Found(_)
+            | FeedItem::Gone(_)
+            | FeedItem::Read { .. }
+            | FeedItem::Changed { .. }
+            | FeedItem::Interrupted
+            | FeedItem::Notification { .. }
+            | FeedItem::MonitorLine(_) => None,
+        }
+    }
+
+    /// Passes on what the origin's tracker needs of an observation.
+    fn translate(&self, observation: &Observation, shared: &Shared, add: &mut impl FnMut(FeedItem<'_>)) {
+        match observation {
+            // § A client's node may be too new for this node's topology. An origin ignores the reads of others' clients.
+            Observation::Read { client, keys }
+                if shared.node_of_client(*client).is_none_or(|node| node == self.origin) =>
+            {
+                keys.iter().for_each(|key| add(FeedItem::Read { client: *client, key }));
+            }
+            Observation::Changed { change: Change::Key { event, key, .. }, author } if event.is_modification() => {
+                add(FeedItem::Changed { author: author_of(*event, *author), key });
+            }
+            Observation::Read { .. } | Observation::Changed { change: Change::Key { .. }, .. } => (),
+            Observation::Changed { change: Change::Flushed(_) | Change::Swapped(_) | Change::Overflowed, .. }
+            | Observation::Interrupted => add(FeedItem::Interrupted),
+        }
+    }
+
+    /// This node's client with this id, which is a target from now on.
+    fn target(&mut self, id: u64, shared: &Shared) -> Option<Arc<Client>> {
+        if let Some(known) = self.targets.get(&id) {
+            return known.upgrade();
+        }
+        let client =
+            shared.clients.select(&ClientFilter { ids: Some([id].into()), ..ClientFilter::default() }).pop()?;
+        self.targets.insert(id, Arc::downgrade(&client));
+        Some(client)
+    }
+
+    fn invalidate_targets(&self, shared: &Shared) {
+        let mut push = invalidation(&shared.parameters, None).push;
+        self.targets.values().filter_map(Weak::upgrade).for_each(|client| client.push(&mut push));
+    }
+}
