@@ -1,4 +1,4 @@
-"""Transactions, scripts, functions, pub/sub, notifications and client-side caching through redis-py's RedisCluster.
+"""Transactions, scripts, pub/sub, notifications, client-side caching and replica reads with redis-py's RedisCluster.
 
 Usage: redis_py_features.py PROTOCOL PORT...   failover.py describes its input and output.
 """
@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing
 from failover import TAG
 from redis.backoff import NoBackoff
 from redis.cache import CacheConfig, DefaultCache
-from redis.cluster import ClusterNode, RedisCluster
+from redis.cluster import ClusterNode, LoadBalancingStrategy, RedisCluster
 from redis.exceptions import NoScriptError, ResponseError, WatchError
 from redis.retry import Retry
 from stages import NotYet, Worker, eventually, serve, wait_until
@@ -230,6 +230,18 @@ def check_notifications(client):
     assert events == ["hset", "expire", "expired"], events
 
 
+def check_replica_reads(client: RedisCluster) -> None:
+    """A client that is set to read from replicas finds them, and sees each acknowledged write there."""
+    key = f"{PREFIX}replica:{uuid.uuid4()}"
+    with closing(connect(load_balancing_strategy=LoadBalancingStrategy.ROUND_ROBIN_REPLICAS)) as reader:
+        for _ in range(10):
+            written = client.incr(key)
+            assert int(reader.get(key)) == written
+        followers = reader.nodes_manager.slots_cache[reader.keyslot(key)][1:]
+        if not any(reader.get_redis_connection(node).info("stats")["replica_reads"] for node in followers):
+            raise NotYet("no follower has answered")
+
+
 class Checks:
     def __init__(self):
         self.client = connect()
@@ -240,6 +252,7 @@ class Checks:
         self.cache.check(stage)
         for check in (check_watch, check_errors_in_exec, check_new_script, check_channels, check_notifications):
             eventually(check, self.client)
+        eventually(check_replica_reads, self.client)
         if stage == "back":
             eventually(check_shard_subscriber_is_told, self.client, *self.shard_subscription)
         self.shard_subscription = eventually(check_shard_channel, self.client)
