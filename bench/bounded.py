@@ -132,7 +132,7 @@ class Node:
 
 
 @contextmanager
-def cluster(options: Options, count: int, flags: list[str]) -> Iterator[list[Node]]:
+def cluster(options: Options, count: int, flags: list[str], has_slot_map: bool = True) -> Iterator[list[Node]]:
     directory = tempfile.mkdtemp(prefix="kvorum-bounded-")
     ports = range(options.port, options.port + count)
     peers = ["--initial-cluster", ",".join(f"127.0.0.1:{port}" for port in ports)] if count > 1 else []
@@ -143,9 +143,11 @@ def cluster(options: Options, count: int, flags: list[str]) -> Iterator[list[Nod
             command = [options.binary, "server", "--port", str(port), "--data-dir", place, *peers, *flags]
             command += ["--peer-port", str(port + 10), "--http-port", str(port + 20)]
             nodes.append(Node(command + options.flags, port, place + ".log"))
-        if not wait_for(lambda: all("cluster_state:ok" in ask(port, "cluster", "info") for port in ports), 60):
+        info = ["cluster", "info"] if has_slot_map else ["cluster", "kvorum", "info"]
+        if not wait_for(lambda: all("cluster_state:ok" in ask(port, *info) for port in ports), 60):
             sys.exit("bounded: the cluster did not form")
-        wait_for(lambda: len(set(leaders(nodes))) == count, 20)
+        if has_slot_map:
+            wait_for(lambda: len(set(leaders(nodes))) == count, 20)
         yield nodes
     finally:
         for node in nodes:

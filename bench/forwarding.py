@@ -1,0 +1,164 @@
+"""Forwarded GETs and SETs beside direct ones, and how long plain clients wait after `kill -9` of the leader.
+
+Three nodes run with `--cluster-enabled no` and one group. bench/load drives 50 clients, once on the leader (direct) and
+once on another node (forwarded). The cases take turns, and each ratio is the median of the rounds' ratios.
+
+Then the leader is killed and started again several times, while a client on each other node repeats a SET, and another
+a GET. A kill's figure is the time until all four have had a reply to a request that they sent after the kill.
+"""
+
+import argparse
+import json
+import os
+import socket
+import statistics
+import subprocess
+import sys
+import threading
+import time
+
+from bounded import Node, Options, ask, cluster, encode, exchange, wait_for
+from systems import load_binary
+
+CLIENTS = 50
+KEYS = 100_000
+CASES = [(command, pipeline) for pipeline in (1, 16) for command in ("GET", "SET")]
+RATIO_TARGET = 0.6
+OUTAGE_MS_TARGET = 1000
+PATIENCE_SECONDS = 60
+# A probe's request and its reply, which is one line: the key that the GET reads does not exist.
+PROBES = [(encode(b"SET", b"probe", b"1"), b"+OK\r\n"), (encode(b"GET", b"absent"), b"$-1\r\n")]
+
+
+def roles(nodes: list[Node]) -> tuple[Node, list[Node]]:
+    """The leader and the other nodes."""
+    leaders: list[Node] = []
+
+    def has_one_leader() -> bool:
+        leaders[:] = [node for node in nodes if "role=leader" in ask(node.port, "info")]
+        return len(leaders) == 1
+
+    if not wait_for(has_one_leader, PATIENCE_SECONDS):
+        sys.exit(f"forwarding: expected one leading node, found {len(leaders)}")
+    return leaders[0], [node for node in nodes if node is not leaders[0]]
+
+
+def rate(port: int, flags: list[str]) -> float:
+    program = [load_binary(), "--port", str(port), "--clients", str(CLIENTS)]  # type: ignore[no-untyped-call]
+    figures = json.loads(subprocess.check_output([*program, "--keys", str(KEYS), *flags]))
+    if figures["failed"] or figures["missing"] or figures["moved"]:
+        sys.exit(f"forwarding: {flags} on port {port} met errors, missing keys or redirections: {figures}")
+    return float(figures["rps"])
+
+
+def measure_pair(nodes: list[Node], case: tuple[str, int], seconds: float, turn: int) -> tuple[float, float]:
+    """The forwarded rate and the direct rate. Which is measured first depends on `turn`."""
+    command, pipeline = case
+    flags = ["--pipeline", str(pipeline), "--seconds", str(seconds)]
+    flags += ["--sets", str(int(command == "SET")), "--gets", str(int(command == "GET"))]
+    for _ in range(3):
+        leader, others = roles(nodes)
+        follower = others[0]
+        terms = leader.groups("term")
+        rates = {node: rate(node.port, flags) for node in ([leader, follower] if turn % 2 else [follower, leader])}
+        if leader.groups("term") == terms:
+            return rates[follower], rates[leader]
+        print("there was an election; measuring that pair again", flush=True)
+    sys.exit("forwarding: the leader keeps changing")
+
+
+def compare_rates(nodes: list[Node], rounds: int, seconds: float) -> None:
+    rate(roles(nodes)[0].port, ["--fill", "yes", "--pipeline", "16"])
+    pairs: dict[tuple[str, int], list[tuple[float, float]]] = {case: [] for case in CASES}
+    for turn in range(rounds):
+        for case in CASES:
+            pairs[case].append(measure_pair(nodes, case, seconds, turn))
+        latest = ("{} P={} {:.0f}/s of {:.0f}/s".format(*case, *pairs[case][-1]) for case in CASES)
+        print(", ".join(latest), flush=True)
+    for (command, pipeline), rates in pairs.items():
+        ratios = [forwarded / direct for forwarded, direct in rates]
+        forwarded, direct = (statistics.median(side) for side in zip(*rates, strict=True))
+        spread = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f}), target {RATIO_TARGET}"
+        print(f"{command} P={pipeline:<2} {forwarded:8.0f}/s forwarded against {direct:8.0f}/s direct: {spread}")
+
+
+class Probe(threading.Thread):
+    """A plain client that repeats one request until one that it sent after the kill succeeds."""
+
+    def __init__(self, port: int, request: bytes, reply: bytes) -> None:
+        super().__init__(daemon=True)
+        self.port, self.request, self.reply = port, request, reply
+        self.is_working = threading.Event()
+        self.dead_at, self.served_at = float("inf"), float("inf")
+        self.errors = self.disconnections = 0
+        self.start()
+
+    def run(self) -> None:
+        while self.served_at == float("inf"):
+            try:
+                with socket.create_connection(("127.0.0.1", self.port), PATIENCE_SECONDS) as connection:
+                    self.repeat(connection)
+            except OSError:
+                self.disconnections += 1
+                time.sleep(0.001)
+
+    def repeat(self, connection: socket.socket) -> None:
+        while True:
+            sent_at = time.monotonic()
+            if exchange(connection, self.request, 1) != self.reply:
+                self.errors += 1
+            elif sent_at > self.dead_at:
+                self.served_at = time.monotonic()
+                return
+            else:
+                self.is_working.set()
+            time.sleep(0.001)
+
+
+def measure_kill(nodes: list[Node]) -> float:
+    """Milliseconds from the signal until all probes are served."""
+    leader, others = roles(nodes)
+    probes = [Probe(node.port, request, reply) for node in others for request, reply in PROBES]
+    if not all(probe.is_working.wait(PATIENCE_SECONDS) for probe in probes) or roles(nodes)[0] is not leader:
+        sys.exit("forwarding: the cluster is not steady before the kill")
+    killed_at = time.monotonic()
+    leader.kill()
+    for probe in probes:
+        probe.dead_at = time.monotonic()
+    if not wait_for(lambda: not any(probe.is_alive() for probe in probes), PATIENCE_SECONDS):
+        sys.exit("forwarding: the clients were not served again")
+    outage_ms = 1000 * (max(probe.served_at for probe in probes) - killed_at)
+    errors, closed = sum(probe.errors for probe in probes), sum(probe.disconnections for probe in probes)
+    print(f"kill of port {leader.port}: {outage_ms:.0f} ms, {errors} errors, {closed} connections closed", flush=True)
+    leader.start()
+    applied = max(max(node.groups("applied")) for node in others)
+    if not wait_for(lambda: max(leader.groups("applied"), default=0) >= applied, PATIENCE_SECONDS):
+        sys.exit("forwarding: the killed node did not catch up")
+    # A node that has just started does not vote at once.
+    time.sleep(2)
+    return outage_ms
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--kvorum", required=True, help="the binary")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=3, help="of each case, direct and forwarded, in each round")
+    parser.add_argument("--kills", type=int, default=10)
+    parser.add_argument("--port", type=int, default=19300)
+    given = parser.parse_args()
+    load_binary()  # type: ignore[no-untyped-call]  # Built first: a compiler beside the nodes causes elections.
+    options = Options(os.path.abspath(given.kvorum), given.port, 0, "noeviction", 0, [])
+    with cluster(options, 3, ["--cluster-enabled", "no"], has_slot_map=False) as nodes:
+        # The scheduler would hand the leadership back to a node that has returned.
+        pause = [options.binary, "cluster", "pause-rebalance", "--node", f"127.0.0.1:{options.port}"]
+        subprocess.run(pause, stdout=subprocess.DEVNULL, check=True)
+        if given.rounds:
+            compare_rates(nodes, given.rounds, given.seconds)
+        if outages := [measure_kill(nodes) for _ in range(given.kills)]:
+            spread = f"{statistics.median(outages):.0f} ms ({min(outages):.0f} to {max(outages):.0f})"
+            print(f"served again after kill -9 of the leader: {spread}, target {OUTAGE_MS_TARGET}")
+
+
+if __name__ == "__main__":
+    main()
