@@ -42,7 +42,8 @@ async function produce() {
 
 await Promise.all(workers.map((worker) => worker.waitUntilReady()));
 await Promise.all(Array.from({ length: PRODUCERS }, produce));
-await until(async () => (await queue.getJobCountByTypes('waiting', 'active')) === 0, 'no job is left in the queue');
+const isDrained = async () => (await queue.getJobCountByTypes('waiting', 'active')) === 0;
+await until(isDrained, 'no job is left in the queue', () => new Set(runs).size);
 await Promise.all([queue, ...workers].map((part) => part.close()));
 
 const run = new Set(runs);

@@ -71,7 +71,7 @@ def main():
         workers.keep_running()
         until(workers_answer, "both workers answer")
         acknowledged = send_all()
-        until(lambda: workers.keep_running() and is_drained(), "no task is left in the broker")
+        until(lambda: workers.keep_running() and is_drained(), "no task is left in the broker", lambda: set(runs()))
     # The workers have finished their tasks and ended.
     lost, repeated = acknowledged - set(runs()), len(runs()) - len(set(runs()))
     cut_off = sum("Connection to broker lost" in read(f"{name}.log") for name in WORKERS)

@@ -8,9 +8,11 @@ export const PATIENCE_MS = 120_000;
 if (!process.env.SERVER_PORT) throw new Error('SERVER_PORT is not set');
 export const address = { host: '127.0.0.1', port: Number(process.env.SERVER_PORT) };
 
-export async function until(condition, what) {
-  const deadline = Date.now() + PATIENCE_MS;
+/** The patience starts anew whenever `progress` returns a new value. */
+export async function until(condition, what, progress = () => 0) {
+  let [deadline, reached] = [Date.now() + PATIENCE_MS, progress()];
   while (!(await condition())) {
+    if (progress() !== reached) [deadline, reached] = [Date.now() + PATIENCE_MS, progress()];
     if (Date.now() > deadline) throw new Error(`gave up waiting until ${what}`);
     await sleep(25);
   }

@@ -16,10 +16,12 @@ def url(database):
     return f"redis://127.0.0.1:{os.environ['SERVER_PORT']}/{database}"
 
 
-def until(condition, what):
-    """Returns the condition's first true value."""
-    deadline = time.monotonic() + PATIENCE
+def until(condition, what, progress=lambda: None):
+    """Returns the condition's first true value. The patience starts anew whenever `progress` returns a new value."""
+    deadline, reached = time.monotonic() + PATIENCE, progress()
     while not (value := condition()):
+        if (latest := progress()) != reached:
+            deadline, reached = time.monotonic() + PATIENCE, latest
         if time.monotonic() > deadline:
             raise TimeoutError(f"gave up waiting until {what}")
         time.sleep(0.05)
