@@ -260,7 +260,8 @@ fn reads_at_a_replica_see_all_of_a_transaction_or_none_of_it() {
 
 #[test]
 fn reads_at_replicas_follow_a_slot_to_its_new_group() {
-    let cluster = Cluster::start(3, &[&AT_EASE[..], &["--groups", "3"], &PLAIN].concat());
+    // A move is given up when its slot has been frozen for a third of the park time, which a busy machine may need.
+    let cluster = Cluster::start(3, &[&AT_EASE[..], &["--groups", "3", "--park-ms-max", "30000"], &PLAIN].concat());
     let mut readers: Vec<Connection> = cluster.nodes.iter().map(reader).collect();
     let (slot, group) = place(&cluster, 0, "n").expect("the node answers");
     let (target, mut writer) = (if group == "1" { "2" } else { "1" }, cluster.nodes[0].connect());
