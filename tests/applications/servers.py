@@ -45,15 +45,19 @@ class Nodes(restarts.Cluster):
             self.wait_ready()
         except BaseException:
             self.close()
+            print(*map(self.log, self.ports), sep="\n", file=sys.stderr)
             raise
         return self
 
     def __exit__(self, *_):
         crashed = [port for port, node in self.nodes.items() if node.poll() is not None]
         self.close()
-        for port in crashed:
-            with open(os.path.join(self.directory, f"node-{port}.log")) as log:
-                raise RuntimeError(f"the node on port {port} has ended:\n{log.read()[-4000:]}")
+        if crashed:
+            raise RuntimeError(f"a node has ended\n{self.log(crashed[0])}")
+
+    def log(self, port):
+        with open(os.path.join(self.directory, f"node-{port}.log")) as log:
+            return f"--- the node on port {port}\n{log.read()[-4000:]}"
 
     def start(self, port):
         data = os.path.join(self.directory, f"node-{port}")
@@ -63,6 +67,12 @@ class Nodes(restarts.Cluster):
             env = {**PATIENT_ELECTIONS, **env}
         with open(data + ".log", "a") as log:
             self.nodes[port] = subprocess.Popen(command, env=env, stdout=log, stderr=log)
+
+    def is_ready(self, port):
+        # Without this, a node that could not listen would be waited for, or mistaken for the port's owner.
+        if self.nodes[port].poll() is not None:
+            raise RuntimeError(f"the node on port {port} did not start")
+        return super().is_ready(port)
 
     def leader(self):
         """The port of the node that leads the only group."""
