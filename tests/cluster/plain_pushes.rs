@@ -1,5 +1,6 @@
 //! With `--cluster-enabled no`, three nodes look like one server to subscribers, caching clients and monitors.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::harness::{Cluster, Connection, Node, eventually};
@@ -13,10 +14,20 @@ const LONG_LEASE: &[&str] = &["--election-timeout-max-ms", "4000"];
 
 /// The cluster, its leader and the two other nodes.
 fn start(flags: &[&str]) -> (Cluster, [usize; 3]) {
-    let cluster = Cluster::start(3, &[&["--cluster-enabled", "no", "--appendfsync", "everysec"], flags].concat());
+    let mut cluster = Cluster::prepare(3, &[&["--cluster-enabled", "no", "--appendfsync", "everysec"], flags].concat());
+    for node in &mut cluster.nodes {
+        std::fs::create_dir(failpoints_of(node)).expect("a new directory");
+        node.set_environment("_KVORUM_HALTS", &failpoints_of(node).display().to_string());
+        node.start();
+    }
+    cluster.wait_ready();
     wait_for_links(&cluster);
     let leader = cluster.leader_of("k");
     (cluster, [0, 1, 2].map(|step| (leader + step) % 3))
+}
+
+fn failpoints_of(node: &Node) -> PathBuf {
+    node.directory.with_extension("halts")
 }
 
 fn wait_for_links(cluster: &Cluster) {
@@ -245,11 +256,52 @@ fn a_cache_is_dropped_whenever_the_leader_goes_and_tracking_goes_on() {
 
 #[test]
 fn a_node_that_hears_nobody_drops_its_clients_caches() {
-    let (cluster, [leader, origin, other]) = start(&[]);
+    let (cluster, [leader, origin, other]) = start(&["--election-timeout-max-ms", "1500"]);
     let client = &mut tracker(&cluster.nodes[origin], "");
     cache_k(client);
     [leader, other].iter().for_each(|node| cluster.nodes[*node].signal("STOP"));
     assert_eq!(next(client), EVERYTHING);
+}
+
+#[test]
+fn a_change_that_is_made_while_the_link_is_down_drops_the_cache() {
+    let (cluster, [leader, origin, _]) = start(LONG_LEASE);
+    let client = &mut tracker(&cluster.nodes[origin], "");
+    cache_k(client);
+    let _witness = subscriber(&cluster.nodes[origin], "subscribe", "c");
+    cluster.nodes[origin].signal("STOP");
+    wait_for_reply(&cluster.nodes[leader], "PUBSUB NUMSUB c", "c 0");
+    assert_eq!(say(&cluster.nodes[leader], "SET k 1"), "OK");
+    cluster.nodes[origin].signal("CONT");
+    assert_eq!(next(client), EVERYTHING);
+    wait_for_reply(&cluster.nodes[leader], "PUBSUB NUMSUB c", "c 1");
+}
+
+#[test]
+fn a_change_that_a_full_queue_loses_drops_the_cache() {
+    // So long that the feed never counts as late.
+    let (cluster, [leader, origin, _]) = start(&["--election-timeout-max-ms", "20000"]);
+    let (origin, writer) = (&cluster.nodes[origin], &mut cluster.nodes[leader].connect());
+    let (client, halt) = (&mut tracker(origin, "BCAST"), failpoints_of(origin).join("messages"));
+    std::fs::write(&halt, "").unwrap();
+    eventually(LIMIT, || "delivery is held".to_owned(), || halt.with_extension("reached").exists());
+    let dropped = || {
+        let page = origin.ask_http("/metrics");
+        let value = page.lines().find_map(|line| line.strip_prefix("kvorum_pubsub_messages_dropped_total "));
+        value.map_or(0.0, |value| value.parse::<f64>().unwrap())
+    };
+    let before = dropped();
+    // The queue takes 128 MiB. These leave room for the small records, but not for the key.
+    let (message, key) = ("m".repeat(1 << 20), "k".repeat(2 << 20));
+    for _ in 0..127 {
+        assert_eq!(writer.call(&["PUBLISH", "c", &message]).unwrap().text(), "0");
+    }
+    let is_lost = || writer.call(&["SET", &key, "v"]).unwrap().text() == "OK" && dropped() > before;
+    eventually(LIMIT, || "a report is lost".to_owned(), is_lost);
+    std::fs::remove_file(&halt).unwrap();
+    assert!(next(client) == EVERYTHING);
+    let is_tracked_again = || say(origin, "SET k 1") == "OK" && pushes(client) == [">invalidate k"];
+    eventually(LIMIT, || "tracking goes on".to_owned(), is_tracked_again);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::errors::LinkError;
+use crate::raft::failpoints;
 
 /// The largest body of a record.
 pub const PUBLISHED_BYTES_MAX: usize = 65 << 20;
@@ -154,6 +155,7 @@ impl MessageInbox {
     /// For one task. Cancel-safe.
     pub async fn next(&self) -> Records {
         loop {
+            failpoints::before("messages", 0).await;
             if let Some(records) = self.queue.lock().pop(usize::MAX) {
                 return Records(records);
             }

@@ -87,6 +87,8 @@ impl Feeds {
                 peer.feed = None;
             }
         }
+        // These nodes have no link.
+        outbox.redirected.keys().for_each(|node| shared.tracker.break_redirects(*node, None));
         self.publish_progress();
     }
 

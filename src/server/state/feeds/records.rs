@@ -6,7 +6,7 @@
 //! The items are [`FeedItem`]s in postcard's encoding, one after the other.
 
 use bytes::Buf;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::cluster::NodeId;
 use crate::raft::Replication;
@@ -80,19 +80,23 @@ pub enum FeedItem<'a> {
     Gone(u64),
     Read {
         client: u64,
+        #[serde(serialize_with = "in_one_piece")]
         key: &'a [u8],
     },
     Changed {
         author: Option<u64>,
+        #[serde(serialize_with = "in_one_piece")]
         key: &'a [u8],
     },
     /// Any key may have changed.
     Interrupted,
     Notification {
+        #[serde(serialize_with = "in_one_piece")]
         channel: &'a [u8],
+        #[serde(serialize_with = "in_one_piece")]
         message: &'a [u8],
     },
-    MonitorLine(&'a [u8]),
+    MonitorLine(#[serde(serialize_with = "in_one_piece")] &'a [u8]),
 }
 
 impl FeedHeader {
@@ -131,6 +135,11 @@ impl<'a> FeedRecord<'a> {
     }
 }
 
+/// Serde would write a slice byte by byte, which is slow for a large key. The encoding is the same.
+fn in_one_piece<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,6 +149,7 @@ mod tests {
         let (from, header) = (NodeId([7; 20]), FeedHeader { kind: RecordKind::Update, feed: u64::MAX, number: 2 });
         let items = vec![
             FeedItem::Count { kind: 1, name: b"news.*", count: 300 },
+            FeedItem::Changed { author: Some(4), key: b"\0key" },
             FeedItem::Invalidate { target: 9, keys: None },
             FeedItem::Invalidate { target: 9, keys: Some(vec![b"", b"\xffkey"]) },
         ];
