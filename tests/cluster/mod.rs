@@ -29,6 +29,7 @@ mod moves;
 mod notifications;
 mod open_files;
 mod passwords;
+mod plain_keyspace;
 mod plain_pushes;
 mod plain_server;
 mod portable;

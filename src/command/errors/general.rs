@@ -189,6 +189,9 @@ pub enum WireError {
     Moved { key_slot: u16, host: String, port: u16 },
     #[error("CROSSSLOT Keys in request don't hash to the same slot")]
     CrossSlot,
+    /// Our own advice, behind the error of a request that would work with a single group.
+    #[error("{0}; to allow this, use one group: kvorum cluster set-groups 1")]
+    SeveralGroups(Box<WireError>),
     #[error("CLUSTERDOWN The cluster is down")]
     ClusterDown,
     #[error("ERR This instance has cluster support disabled")]
@@ -386,6 +389,11 @@ pub enum WireError {
 const ECHO_BYTES_MAX: usize = 128;
 
 impl WireError {
+    /// Whether it is CROSSSLOT, with or without advice.
+    pub fn is_cross_slot(&self) -> bool {
+        matches!(self, Self::SeveralGroups(error) if error.is_cross_slot()) || *self == Self::CrossSlot
+    }
+
     /// For a request whose name is in no row.
     pub fn unknown_command(args: &Args<'_>) -> Self {
         let mut echoed = String::new();

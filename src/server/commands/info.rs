@@ -29,9 +29,7 @@ fn wanted<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> BTreeSet<Sectio
 }
 
 pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
-    let mut words = args.iter();
-    words.next();
-    let sections = wanted(words);
+    let sections = wanted(args.behind(1).iter());
     let mut figures = Figures::gather(&sections, context.shared);
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Keyspace) {
         figures.cluster_keys = Some(across::key_counts_for_info(context.shared, context.session).await);
@@ -42,6 +40,14 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
         figures.clients.awaited_keys += all;
         figures.clients.needed_keys += needed;
     }
+    context.reply.verbatim("txt", info_text::render(&sections, &figures).as_bytes());
+}
+
+/// INFO inside a script, which cannot wait for other nodes.
+pub fn info_at_once(args: &Args<'_>, context: &mut CommandContext<'_>) {
+    let sections = wanted(args.behind(1).iter());
+    let mut figures = Figures::gather(&sections, context.shared);
+    figures.cluster_keys = (!context.shared.config.cluster_enabled).then(|| across::local_key_counts(context.shared));
     context.reply.verbatim("txt", info_text::render(&sections, &figures).as_bytes());
 }
 

@@ -38,8 +38,9 @@ mod tracking;
 mod wait;
 mod watch;
 
-pub use across::is_full_elsewhere;
+pub use across::{is_full_elsewhere, run_split};
 pub use context::{CommandContext, REDIS_VERSION};
+pub use info::info_at_once;
 pub use keyspace::is_flush_mode;
 pub use node_questions::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX};
 pub use peer_answers::answer_peers;

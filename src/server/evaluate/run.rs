@@ -178,7 +178,7 @@ impl Running<'_, '_> {
         };
         let target = match target_of(row, &args, shared) {
             Ok(target) => target,
-            Err(WireError::CrossSlot) => return Err(Interruption::Refused(WireError::CrossSlot)),
+            Err(error) if error.is_cross_slot() => return Err(Interruption::Refused(error)),
             Err(_) if is_script => return Ok(Step::Script),
             Err(error) => return Ok(Step::Malformed(error)),
         };
@@ -193,14 +193,15 @@ impl Running<'_, '_> {
     /// With several groups, all keys of a request must have one key slot.
     pub fn check_slot(&self, target: Target) -> Result<(), WireError> {
         let is_own = !target.is_joint && self.place.as_ref().is_none_or(|place| place.key_slot == target.key_slot);
-        if is_own || self.caller.shared.has_single_group() { Ok(()) } else { Err(WireError::CrossSlot) }
+        let shared = &self.caller.shared;
+        if is_own || shared.has_single_group() { Ok(()) } else { Err(shared.advise(WireError::CrossSlot)) }
     }
 
     fn holds(&mut self, watched: &Watched) -> Result<bool, Interruption> {
         let Place { group, key_slot, evaluation } = self.place.as_mut().expect("a watched key routes the transaction");
         let is_own = !watched.has_several_slots && watched.key_slot == Some(*key_slot);
         if !is_own && !self.caller.shared.has_single_group() {
-            return Err(Interruption::Refused(WireError::CrossSlot));
+            return Err(Interruption::Refused(self.caller.shared.advise(WireError::CrossSlot)));
         }
         for watch in &watched.watches {
             if !watch.holds(group, evaluation)? {

@@ -213,8 +213,8 @@ impl ScriptHost<'_, '_, '_> {
     fn target_of(&self, row: &'static Row, args: &Args<'_>) -> Result<Target, WireError> {
         let shared = &self.running.caller.shared;
         let target = target_of(row, args, shared).and_then(|target| self.running.check_slot(target).map(|()| target));
-        let target =
-            target.map_err(|error| if error == WireError::CrossSlot { EvalError::CrossSlot.into() } else { error })?;
+        let target = target
+            .map_err(|error| if error.is_cross_slot() { shared.advise(EvalError::CrossSlot.into()) } else { error })?;
         match self.running.place.as_ref().and_then(|place| refusal_at(place.group, target, args, shared)) {
             Some(WireError::OutOfMemory) if self.ignores_oom => Ok(target),
             Some(error) => Err(error),
@@ -251,7 +251,8 @@ impl ScriptHost<'_, '_, '_> {
             },
             NodeCommand::Publish(kind) => self.publish(kind, args, reply)?,
             // The script's writes are not replicated yet.
-            NodeCommand::Wait => reply.integer(0),
+            NodeCommand::Wait if row.name == "wait" => reply.integer(0),
+            NodeCommand::Wait => reply.append_raw(b"*2\r\n:0\r\n:0\r\n"),
             // A script may be evaluated twice or be discarded, so it must not change the cluster.
             _ if row.has(Flag::Admin) => return Err(EvalError::NotAllowed.into()),
             _ => {
@@ -259,7 +260,9 @@ impl ScriptHost<'_, '_, '_> {
                 (session.protocol, session.database) = (reply.protocol(), self.running.database);
                 let (mark, mut context) =
                     (reply.len(), CommandContext { shared: &caller.shared, session: &mut session, reply });
-                if commands::run_alone(command, args, &mut context).now_or_never().is_none() {
+                if command == NodeCommand::Info {
+                    commands::info_at_once(args, &mut context);
+                } else if commands::run_alone(command, args, &mut context).now_or_never().is_none() {
                     reply.truncate(mark);
                     return Err(EvalError::NotAllowed.into());
                 }

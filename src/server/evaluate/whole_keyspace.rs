@@ -17,7 +17,7 @@ impl Running<'_, '_> {
     /// § An entry belongs to one group. With several, these commands would silently miss the keys of the others.
     pub fn check_whole(&self, row: &'static Row) -> Result<(), WireError> {
         if !self.caller.shared.has_single_group() {
-            return Err(TransactionError::NeedsSingleGroup(row.name).into());
+            return Err(self.caller.shared.advise(TransactionError::NeedsSingleGroup(row.name).into()));
         }
         let is_full = row.has(Flag::Write) && self.place.as_ref().is_some_and(|place| place.group.refuses_writes());
         if is_full { Err(WireError::DiskFull) } else { Ok(()) }

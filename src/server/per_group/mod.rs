@@ -11,6 +11,7 @@ mod reads;
 mod slices;
 
 pub use answer::answer_for_group;
+pub use keyed::Merge;
 pub use progress::{Durability, Progress, progress_of};
 pub use question::{AtLeader, Covered, DatabaseCounts, Drawn, Question, Task, decode_answer};
 pub use reads::{ReadAllError, draw_key, read_leading, read_led};

@@ -64,7 +64,7 @@ impl Stretch {
                 return;
             }
             self.route_again(&again, pass, patience, backoff).await;
-            again.retain(|step| self.steps[*step].place == Place::Pending);
+            again.retain(|step| self.is_pending(*step));
             self.execute_all(&again, pass);
             backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
         }
@@ -211,14 +211,23 @@ impl Stretch {
         }
     }
 
+    /// False also for a step that was cut off the batch.
+    fn is_pending(&self, step: usize) -> bool {
+        self.steps.get(step).is_some_and(|step| step.place == Place::Pending)
+    }
+
     async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, give_up: Instant) {
-        for step in again.iter().filter(|step| self.steps[**step].place == Place::Pending).copied().collect::<Vec<_>>()
-        {
+        for step in again.iter().filter(|step| self.is_pending(**step)).copied().collect::<Vec<_>>() {
             let Some(target) = self.steps[step].task.target() else { continue };
             let routed = wait_for_route(target.key_slot, pass.bytes.len(), pass.shared, give_up).await;
             let args = pass.requests.get(self.steps[step].request, pass.bytes);
+            let refusal =
+                if let Routed::Local(group) = &routed { refusal_at(group, target, &args, pass.shared) } else { None };
+            if self.cut_for_split(step, target, pass.shared) {
+                return;
+            }
             let error = match routed {
-                Routed::Local(group) if let Some(error) = refusal_at(&group, target, &args, pass.shared) => error,
+                _ if let Some(error) = refusal => error,
                 Routed::Local(group) if Instant::now() < give_up => {
                     self.steps[step].task =
                         Task::Keyed { target, load: self.load_of(group, pass.shared, pass.session) };

@@ -11,6 +11,7 @@ use crate::protocol::Args;
 use crate::raft::{Group, Route};
 use crate::server::client::{Session, Transaction};
 use crate::server::commands;
+use crate::server::pipeline::splitting::is_splittable;
 use crate::server::pubsub::{ShardRoute, route_shard_command};
 use crate::server::state::{Paused, Shared, argument_bytes, moved, refusal_at, target_of};
 use crate::slot::KeySlot;
@@ -51,6 +52,8 @@ pub enum Dispatch {
         target: Target,
         node: NodeId,
     },
+    /// A command that is divided among several groups; it stands alone.
+    Split(&'static Row),
     /// A command that may wait for its keys; it stands alone.
     Blocking(Target),
     /// The group has no leader that is known: waits.
@@ -103,7 +106,12 @@ fn dispatch_in_transaction(row: &'static Row, transaction: &Transaction, paused:
 fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
     match row.run {
         Run::Read(_) if let Some(keyed) = at_replica(row, args, shared, session) => Dispatch::AtReplica(keyed),
-        Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => dispatch_keyed(row, args, shared),
+        Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => match dispatch_keyed(row, args, shared) {
+            Dispatch::Refused { error, .. } if !shared.config.cluster_enabled && is_splittable(row, &error) => {
+                Dispatch::Split(row)
+            }
+            dispatch => dispatch,
+        },
         Run::Node(command @ (NodeCommand::Publish(_) | NodeCommand::Pubsub(_))) => {
             match route_shard_command(row, command, args, shared, &session.client) {
                 ShardRoute::Refused(error) => Dispatch::Refused { row: Some(row), error },
@@ -133,6 +141,7 @@ fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Sess
             | Dispatch::Keyed(_)
             | Dispatch::AtReplica(_)
             | Dispatch::Forwarded { .. }
+            | Dispatch::Split(_)
             | Dispatch::Blocking(_)
             | Dispatch::Transactional(_)
     );

@@ -5,6 +5,7 @@
 //! waits for commits, ReadIndex and leaders. `blocking` and `waiter` serve blocking commands, `transaction` and `proposal`
 //! transactions and scripts. `forwarding` sends a batch's commands to other leaders, where `remote_batch` runs them.
 //! `replica_reads` answers the reads of READONLY connections at followers.
+//! `splitting` serves the commands that are divided among several groups.
 
 mod blocking;
 mod completion;
@@ -15,6 +16,7 @@ mod remote_batch;
 mod replica_reads;
 mod request_batch;
 mod request_pipeline;
+mod splitting;
 mod transaction;
 mod waiter;
 

@@ -12,6 +12,7 @@ use crate::server::client::Place;
 use crate::server::forward::Remainder;
 use crate::server::pipeline::dispatch::{Dispatch, dispatch_keyed};
 use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
+use crate::server::pipeline::splitting::is_splittable;
 
 /// With so many bytes of replies, the reads at the end of a batch are left for the origin's next call.
 const RESPONSE_BYTES: usize = 1 << 20;
@@ -60,6 +61,8 @@ impl Stretch {
             };
             match dispatch {
                 Dispatch::Refused { error: WireError::Moved { .. } | WireError::ClusterDown, .. } => return,
+                // The origin splits it, once it knows that there are several groups.
+                Dispatch::Refused { row: Some(row), error } if is_splittable(row, &error) => return,
                 // A delete ahead of it may make the room.
                 Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => return,
                 Dispatch::Refused { row, error } => self.push(request, Task::Refused { row, error }),

@@ -45,6 +45,7 @@ pub(super) enum Stop {
         command: NodeCommand,
     },
     AtReplica,
+    Split(&'static Row),
     Blocking(Target),
     Parked(KeySlot),
     Paused(&'static Row),
@@ -83,6 +84,10 @@ impl Turn<'_, '_> {
                         }
                         next += 1;
                     }
+                    Stop::Split(row) => match self.run_split(next, row).await {
+                        Flow::Close => return Ok(Flow::Close),
+                        Flow::Continue => (next, patience) = (next + 1, Patience::default()),
+                    },
                     Stop::Blocking(target) => {
                         if self.run_blocking(next, target).await? == Flow::Close {
                             return Ok(Flow::Close);
@@ -179,6 +184,7 @@ impl Turn<'_, '_> {
                 }
                 Dispatch::Alone { row, command } => Stop::Alone { row, command },
                 Dispatch::AtReplica(_) => Stop::AtReplica,
+                Dispatch::Split(row) => Stop::Split(row),
                 Dispatch::Blocking(target) => Stop::Blocking(target),
                 Dispatch::Park(key_slot) => Stop::Parked(key_slot),
                 Dispatch::Paused(row) => Stop::Paused(row),
@@ -230,6 +236,8 @@ impl Turn<'_, '_> {
                     return Ok((answered, Flow::Close));
                 }
             }
+            // The request whose reply is to be skipped has not run yet.
+            ReplyMode::SkipNext if answered == 0 => (),
             ReplyMode::Off | ReplyMode::SkipNext | ReplyMode::SkipThis => self.mute(mark),
         }
         self.stretch.buffers.clear();

@@ -172,7 +172,7 @@ impl Turn<'_, '_> {
                 // EXEC waits for a leader, or is forwarded.
                 Route::Moved(_) | Route::Park => (),
             },
-            Err(WireError::CrossSlot) => return Err(WireError::CrossSlot),
+            Err(error) if error.is_cross_slot() => return Err(error),
             // It has no keys, or it will answer with its own error.
             Err(_) => (),
         }
@@ -299,8 +299,11 @@ impl Turn<'_, '_> {
     async fn run_queued(&mut self, Queued { row, args }: &Queued) -> Flow {
         let Run::Node(command) = row.run else { unreachable!("commands with keys are evaluated") };
         // Nothing waits inside a transaction.
-        let brief =
-            (command == NodeCommand::Wait).then(|| OwnedArgs::from_words(&[&b"wait"[..], &args.args()[1], b"1"]));
+        let brief = (command == NodeCommand::Wait).then(|| {
+            let mut words: Vec<&[u8]> = args.args().iter().collect();
+            *words.last_mut().expect("the timeout is the last word") = b"1";
+            OwnedArgs::from_words(&words)
+        });
         let (args, mark) = (brief.as_ref().unwrap_or(args).args(), self.output.reply.len());
         let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
         let flow = Box::pin(commands::run_alone(command, &args, &mut context)).await;

@@ -17,7 +17,7 @@ pub fn target_of(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Result<
         (Err(error), _) => return Err(error),
     };
     if !shared.has_single_group() {
-        return Err(refusal);
+        return Err(shared.advise(refusal));
     }
     let key_slots = command::key_slots_of(row, args)?;
     // A redirect names the slot of the first key, which is the one that the client routed by.
@@ -39,7 +39,7 @@ pub fn argument_bytes(args: &Args<'_>) -> usize {
 #[inline]
 pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Shared) -> Option<WireError> {
     if target.is_joint && !shared.has_single_group() {
-        Some(WireError::CrossSlot)
+        Some(shared.advise(WireError::CrossSlot))
     } else if finds_no_space(target.row, args, group, shared) {
         Some(WireError::DiskFull)
     } else if is_write(target.row) && group.lacks_memory(|| command::needed_bytes(target.row, args)) {

@@ -11,6 +11,7 @@ use tokio::sync::{Semaphore, broadcast, watch};
 
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::{Address, NodeId};
+use crate::command::WireError;
 use crate::config::{Config, ConfigTable};
 use crate::raft::{Group, Replication};
 use crate::script::{Program, Scripts};
@@ -168,6 +169,12 @@ impl Shared {
     /// The node that the client with this id connected to. `None` if no member hands out such ids.
     pub fn node_of_client(&self, id: u64) -> Option<NodeId> {
         client_ids::node_of(id, self.replication.node(), &self.replication.topology())
+    }
+
+    /// The error for a request that needs a single group. A client that knows nothing of clusters is told how to get one.
+    #[cold]
+    pub fn advise(&self, error: WireError) -> WireError {
+        if self.config.cluster_enabled { error } else { WireError::SeveralGroups(error.into()) }
     }
 
     /// A sample for LATENCY, if it took as long as `latency-monitor-threshold` asks for.

@@ -15,6 +15,7 @@ commands! { [Connection]
     "readwrite"  1 [Loading Stale Fast] node(Readwrite);
     "asking"     1 [Fast] node(Asking);
     "wait"       3 [Blocking] tips(ToAllLeaders Min) node(Wait);
+    "waitaof"    4 [Blocking] tips(ToAllLeaders Min) node(Wait);
 
     "command"                 -1 [Loading Stale] tips(Unordered) node(Command(All));
     "command|count"            2 [Loading Stale] node(Command(Count));

@@ -75,7 +75,12 @@ pub async fn key_counts_for_info(shared: &Arc<Shared>, session: &mut Session) ->
     if have_leaders && let Ok(Ok(counts)) = tokio::time::timeout(INFO_WAIT_MAX, count_keys(shared, session)).await {
         return counts;
     }
-    let groups = replication.groups();
+    local_key_counts(shared)
+}
+
+/// The keys of all replicas on this node, led or not.
+pub fn local_key_counts(shared: &Shared) -> DatabaseCounts {
+    let groups = shared.replication.groups();
     sum(groups.iter().map(|group| std::array::from_fn(|database| group.keyspace().key_counts(database as u8))))
 }
 

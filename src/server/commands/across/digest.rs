@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::command::WireError;
 use crate::server::client::Session;
-use crate::server::commands::across::gather::ask_once;
+use crate::server::commands::across::asking::ask_once;
 use crate::server::per_group::{Durability, Progress, Question};
 use crate::server::state::Shared;
 

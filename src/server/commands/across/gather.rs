@@ -15,8 +15,9 @@ use crate::cluster::GroupId;
 use crate::command::WireError;
 use crate::protocol::OwnedArgs;
 use crate::server::client::Session;
-use crate::server::forward::{AtLeader, ask_leader};
-use crate::server::per_group::{Covered, Question, decode_answer};
+use crate::server::commands::across::asking::ask_each;
+use crate::server::forward::AtLeader;
+use crate::server::per_group::{Covered, decode_answer};
 use crate::server::state::Shared;
 use crate::slot::SlotSet;
 
@@ -71,21 +72,6 @@ pub async fn write_slots<T: DeserializeOwned>(
     }
 }
 
-/// Asks one group a question that changes no key. `None` if no answer has come within `wait`.
-pub async fn ask_once<T: DeserializeOwned>(
-    shared: &Arc<Shared>,
-    session: &mut Session,
-    group: GroupId,
-    question: Question<'_>,
-    wait: Duration,
-) -> Option<T> {
-    let (words, give_up) = (question.words(&[]), Instant::now() + wait);
-    match tokio::time::timeout_at(give_up, ask_leader(shared, session, group, &words.args(), false, give_up)).await {
-        Ok(AtLeader::Done(reply)) => decode_answer(&reply).ok(),
-        Ok(AtLeader::NotDone | AtLeader::Unknown) | Err(_) => None,
-    }
-}
-
 /// Gives up with CLUSTERDOWN when no slot has been covered for as long as a request may be parked.
 async fn gather<T: DeserializeOwned>(
     shared: &Arc<Shared>,
@@ -98,24 +84,29 @@ async fn gather<T: DeserializeOwned>(
     let (mut give_up, mut backoff) = (Instant::now() + shared.config.park_time_max(), BACKOFF_MIN);
     loop {
         let (mut changes, before) = (shared.replication.changes(), left);
-        for (group, slots) in by_group(&left, shared) {
-            let part: Covered<T> =
-                match ask_leader(shared, session, group, &words(slots).args(), is_write, give_up).await {
-                    AtLeader::Done(reply) => match decode_answer(&reply) {
-                        Ok(part) => part,
-                        Err(WireError::Misunderstood) if is_write => return Err(WriteError::Unknown),
-                        Err(error) => return Err(WriteError::Refused(error)),
-                    },
-                    AtLeader::Unknown if is_write => return Err(WriteError::Unknown),
-                    AtLeader::NotDone | AtLeader::Unknown => continue,
-                };
-            if is_write {
-                session.note_write(group);
+        let questions = by_group(&left, shared).into_iter().map(|(group, slots)| (group, words(slots))).collect();
+        let mut refusal = None;
+        for (group, outcome) in ask_each(shared, session, questions, is_write, give_up).await {
+            match outcome {
+                AtLeader::Done(reply) => match decode_answer::<Covered<T>>(&reply) {
+                    Ok(part) if part.slots.is_empty() => (),
+                    Ok(part) => {
+                        if is_write {
+                            session.note_write(group);
+                        }
+                        left = left.without(&part.slots);
+                        parts.push(part);
+                    }
+                    Err(WireError::Misunderstood) if is_write => return Err(WriteError::Unknown),
+                    Err(error) => refusal = Some(error),
+                },
+                AtLeader::Unknown if is_write => return Err(WriteError::Unknown),
+                AtLeader::NotDone | AtLeader::Unknown => (),
             }
-            if !part.slots.is_empty() {
-                left = left.without(&part.slots);
-                parts.push(part);
-            }
+        }
+        // § Only after all outcomes have been seen: an unknown one outweighs a refusal.
+        if let Some(error) = refusal {
+            return Err(WriteError::Refused(error));
         }
         if left.is_empty() {
             return Ok(());

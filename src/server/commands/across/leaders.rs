@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::command::{self, Row};
 use crate::protocol::Args;
 use crate::server::client::Session;
-use crate::server::commands::across::gather::ask_once;
+use crate::server::commands::across::asking::ask_once;
 use crate::server::per_group::Question;
 use crate::server::state::{Shared, target_of};
 

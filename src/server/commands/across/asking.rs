@@ -1,0 +1,98 @@
+//! Puts questions to the leaders of several groups at the same time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::cluster::{GroupId, NodeId};
+use crate::protocol::OwnedArgs;
+use crate::server::client::Session;
+use crate::server::forward::{AtLeader, ask_leader};
+use crate::server::per_group::{Question, decode_answer};
+use crate::server::state::Shared;
+
+/// Questions that are asked one after another. A client has one channel to each other node, which carries one call at a
+/// time, so the groups that such a node leads share a lane. Every other group has its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Lane {
+    Node(NodeId),
+    Group(GroupId),
+}
+
+/// Asks one group a question that changes no key. `None` if no answer has come within `wait`.
+pub async fn ask_once<T: DeserializeOwned>(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    group: GroupId,
+    question: Question<'_>,
+    wait: Duration,
+) -> Option<T> {
+    let (words, give_up) = (question.words(&[]), Instant::now() + wait);
+    match tokio::time::timeout_at(give_up, ask_leader(shared, session, group, &words.args(), false, give_up)).await {
+        Ok(AtLeader::Done(reply)) => decode_answer(&reply).ok(),
+        Ok(AtLeader::NotDone | AtLeader::Unknown) | Err(_) => None,
+    }
+}
+
+/// Makes one attempt for each question. The outcomes are in no particular order.
+pub async fn ask_each(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    questions: Vec<(GroupId, OwnedArgs)>,
+    is_write: bool,
+    give_up: Instant,
+) -> Vec<(GroupId, AtLeader)> {
+    if let [(group, words)] = &questions[..] {
+        return vec![(*group, ask_leader(shared, session, *group, &words.args(), is_write, give_up).await)];
+    }
+    // § As after any forwarded call, a later read at a replica must be no older than these answers.
+    session.last_forwarded = None;
+    let mut lanes = BTreeMap::<Lane, Vec<_>>::new();
+    for (group, words) in questions {
+        let node = shared.replication.leader_of_group(group).filter(|node| *node != shared.replication.node());
+        lanes.entry(node.map_or(Lane::Group(group), Lane::Node)).or_default().push((group, words));
+    }
+    let asking = lanes.into_iter().map(|(lane, questions)| {
+        let mut borrowed = lane.borrow_from(session);
+        async move {
+            let mut outcomes = Vec::new();
+            for (group, words) in questions {
+                outcomes
+                    .push((group, ask_leader(shared, &mut borrowed, group, &words.args(), is_write, give_up).await));
+            }
+            (lane, borrowed, outcomes)
+        }
+    });
+    let mut all = Vec::new();
+    for (lane, borrowed, outcomes) in join_all(asking).await {
+        lane.give_back(borrowed, session);
+        all.extend(outcomes);
+    }
+    all
+}
+
+impl Lane {
+    /// A session with the client's settings, which takes over the lane's channel.
+    fn borrow_from(self, session: &mut Session) -> Session {
+        let mut borrowed = Session::new(session.client.clone(), false);
+        (borrowed.protocol, borrowed.database) = (session.protocol, session.database);
+        (borrowed.tracking, borrowed.written) = (session.tracking, session.written.clone());
+        borrowed.channels.extend(session.channels.extract_if(.., |(node, _)| self == Self::Node(*node)));
+        borrowed
+    }
+
+    /// § A channel that was opened to another node, because a leader has changed, is closed. The session may have one to
+    /// that node already, and its watches depend on that one.
+    fn give_back(self, borrowed: Session, session: &mut Session) {
+        session.channels.extend(borrowed.channels.into_iter().filter(|(node, _)| self == Self::Node(*node)));
+        for (group, entry) in borrowed.written {
+            if let Some(entry) = entry.filter(|entry| session.answered_by(group) < Some(*entry)) {
+                session.note_answer(group, entry);
+            }
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! MGET, MSET, DEL, UNLINK, EXISTS and TOUCH with keys in several groups: one part for each group, and one merged reply.
+
+use bytes::Bytes;
+
+use crate::command::{self, Row, Run, WireError, parse_integer};
+use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
+use crate::server::client::Flow;
+use crate::server::commands::across::gather::{WriteError, read_slots, write_slots};
+use crate::server::commands::context::CommandContext;
+use crate::server::per_group::{Covered, Merge, Question, Task};
+use crate::slot::{KeySlot, SlotSet};
+
+/// Answers a command that has a [`Merge`], with any number of groups.
+pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
+    let mark = context.reply.len();
+    match answer(row, args, context).await {
+        Ok(()) => (),
+        Err(WriteError::Refused(error)) => {
+            context.reply.truncate(mark);
+            error.reply(context.reply);
+        }
+        Err(WriteError::Unknown) => return Flow::Close,
+    }
+    Flow::Continue
+}
+
+async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WriteError> {
+    let merge = Merge::of(row).expect("the command is splittable");
+    // § A malformed command is refused before any part of it runs.
+    if !(args.len() - 1).is_multiple_of(merge.words_per_key()) {
+        return Err(WriteError::Refused(WireError::WrongArity(row.name)));
+    }
+    let slots = command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();
+    let words = |slots: SlotSet| Question::Slots(slots, Task::Command).words(&merge.part(args, &slots));
+    let parts: Vec<Covered<Bytes>> = if matches!(row.run, Run::Read(_)) {
+        read_slots(context.shared, context.session, slots, words).await.map_err(WriteError::Refused)?
+    } else {
+        write_slots(context.shared, context.session, row.name, slots, words).await?
+    };
+    match merge {
+        Merge::Ok => context.reply.ok(),
+        // The parts have happened, so an error would be untrue.
+        Merge::Sum => context.reply.integer(sum(&parts).ok_or(WriteError::Unknown)?),
+        Merge::Values => merge_values(&args.behind(1), &parts, context.reply).map_err(WriteError::Refused)?,
+    }
+    Ok(())
+}
+
+fn sum(parts: &[Covered<Bytes>]) -> Option<i64> {
+    parts.iter().map(|part| parse_integer(part.value.strip_prefix(b":")?.trim_ascii_end())).sum()
+}
+
+/// Each part is an array with the values of its own keys, in their order. They are put back into the order of `keys`.
+fn merge_values(keys: &Args<'_>, parts: &[Covered<Bytes>], reply: &mut Reply) -> Result<(), WireError> {
+    if parts.iter().map(|part| part.value.len()).sum::<usize>() > REPLY_BYTES_MAX {
+        return Err(WireError::ReplyTooLarge);
+    }
+    let behind_header = |array: &[u8]| line_length(array).ok_or(WireError::Misunderstood);
+    let mut offsets = parts.iter().map(|part| behind_header(&part.value)).collect::<Result<Vec<_>, _>>()?;
+    reply.array(keys.len());
+    for key in keys.iter() {
+        let slot = KeySlot::of_key(key).slot();
+        let part = parts.iter().position(|part| part.slots.contains(slot)).expect("every slot was covered");
+        let value = first_value(&parts[part].value[offsets[part]..]).ok_or(WireError::Misunderstood)?;
+        reply.append_raw(value);
+        offsets[part] += value.len();
+    }
+    Ok(())
+}
+
+/// The bulk string or null at the start of `bytes`, in RESP2 or RESP3.
+fn first_value(bytes: &[u8]) -> Option<&[u8]> {
+    let header = &bytes[..line_length(bytes)?];
+    match header {
+        b"$-1\r\n" | b"_\r\n" => Some(header),
+        _ => {
+            let length = usize::try_from(parse_integer(header.strip_prefix(b"$")?.trim_ascii_end())?).ok()?;
+            bytes.get(..header.len() + length + 2)
+        }
+    }
+}
+
+fn line_length(bytes: &[u8]) -> Option<usize> {
+    bytes.iter().position(|byte| *byte == b'\n').map(|end| end + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::{OwnedArgs, Protocol};
+
+    fn merged(of_foo: &'static str, of_bar: &'static str) -> Result<String, WireError> {
+        let part = |key: &str, value: &'static str| Covered {
+            slots: [KeySlot::of_key(key.as_bytes()).slot()].into_iter().collect(),
+            value: Bytes::from(value),
+        };
+        let (keys, mut reply) = (OwnedArgs::from_words(&["bar", "foo", "{bar}2"]), Reply::new(Protocol::Resp2));
+        merge_values(&keys.args(), &[part("foo", of_foo), part("bar", of_bar)], &mut reply)?;
+        Ok(String::from_utf8_lossy(&reply.take()).into_owned())
+    }
+
+    #[test]
+    fn values_return_to_the_order_of_their_keys() {
+        let resp2 = merged("*1\r\n$3\r\n\r\n$\r\n", "*2\r\n$-1\r\n$0\r\n\r\n");
+        assert_eq!(resp2.unwrap(), "*3\r\n$-1\r\n$3\r\n\r\n$\r\n$0\r\n\r\n");
+        assert_eq!(merged("*1\r\n_\r\n", "*2\r\n$1\r\na\r\n_\r\n").unwrap(), "*3\r\n$1\r\na\r\n_\r\n_\r\n");
+    }
+
+    #[test]
+    fn a_part_that_is_too_short_is_an_error() {
+        for short in ["", "*1\r\n", "*1\r\n$5\r\nab", "*1\r\n:1\r\n"] {
+            assert_eq!(merged(short, "*2\r\n_\r\n_\r\n"), Err(WireError::Misunderstood), "{short:?}");
+        }
+    }
+}
