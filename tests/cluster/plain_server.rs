@@ -47,8 +47,8 @@ fn call(node: &Node, words: &[&str]) -> String {
 
 fn named(node: &Node, name: &str) -> (Connection, String) {
     let mut connection = connect(node);
-    assert_eq!(connection.call(&["CLIENT", "SETNAME", name]).unwrap().text(), "OK");
-    let id = connection.call(&["CLIENT", "ID"]).unwrap().text();
+    assert_eq!(connection.call(&["CLIENT", "SETNAME", name]).expect("the node answers").text(), "OK");
+    let id = connection.call(&["CLIENT", "ID"]).expect("the node answers").text();
     (connection, id)
 }
 
@@ -58,7 +58,10 @@ fn field<'a>(line: &'a str, name: &str) -> &'a str {
 
 fn cached_scripts(node: &Node) -> usize {
     let info = call(node, &["INFO", "memory"]);
-    info.lines().find_map(|line| line.strip_prefix("number_of_cached_scripts:")).unwrap().parse().unwrap()
+    info.lines()
+        .find_map(|line| line.strip_prefix("number_of_cached_scripts:"))
+        .and_then(|count| count.parse().ok())
+        .expect("INFO has the count")
 }
 
 #[test]
