@@ -58,6 +58,12 @@ pub enum Bug {
     EntryChangedAfterEvaluation,
     /// A watch still counts when its replica leads again after another one has led.
     WatchOutlivesLeadership,
+    /// A forwarded write whose link has broken is sent again, like a read.
+    ForwardedWriteSentAgain,
+    /// A watched EXEC runs although the remote session that held its watch has ended.
+    WatchOutlivesRemoteSession,
+    /// An origin goes on waiting for a silent leader although it knows a newer one.
+    SilentLeaderIsAwaited,
     /// A node with an empty directory founds a cluster although its peers have one.
     WipedNodeFounds,
     /// Who is to create a group stays named, whatever becomes of its node.

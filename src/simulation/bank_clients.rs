@@ -1,12 +1,10 @@
 //! Simulated clients that run the workloads of `bank/`. Each has one request under way, on a connection that it keeps.
 
-use bytes::BytesMut;
-use tokio::sync::mpsc;
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::protocol::{Frame, decode_frame, encode_command};
-use crate::server::SimulatedConnection;
-use crate::simulation::bank::{Answer, Bank, Request, Role};
+use crate::protocol::{Frame, decode_frame};
+use crate::simulation::bank::{Answer, Bank, ClientKind, Request, Role};
+use crate::simulation::kept_connection::{KeptConnection, Replies};
 use crate::simulation::network::node_of;
 use crate::simulation::queue_calls::pick;
 use crate::simulation::queue_clients::flatten;
@@ -17,13 +15,9 @@ const ASK_MS_MAX: u64 = 20_000;
 /// A request that takes longer than one of these is given up: its outcome is unknown, and it may happen yet.
 const PATIENCES_MS: [u64; 2] = [1500, 15_000];
 
-/// Reaches the task that owns a connection. The task ends with its node.
-type Connection = mpsc::Sender<(Vec<u8>, oneshot::Sender<BytesMut>)>;
-
-#[derive(Default)]
 pub struct BankClient {
     node: usize,
-    connection: Option<Connection>,
+    connection: Option<KeptConnection>,
     sent: Option<Sent>,
     /// The transaction that follows a WATCH on this connection.
     watched: Option<Request>,
@@ -32,11 +26,15 @@ pub struct BankClient {
 struct Sent {
     request: Request,
     give_up_ms: u64,
-    /// Closed without a reply if the connection is closed or its node ends.
-    replies: oneshot::Receiver<BytesMut>,
+    replies: Replies,
 }
 
 impl BankClient {
+    /// A plain client stays at this node. A cluster client only starts there.
+    pub fn at(node: usize) -> Self {
+        Self { node, connection: None, sent: None, watched: None }
+    }
+
     pub fn is_idle(&self) -> bool {
         self.sent.is_none()
     }
@@ -68,7 +66,9 @@ impl BankClient {
         let request = self.sent.take().expect("it was there").request;
         self.watched = bank.enter(request, &answers).map_err(|error| format!("at {} ms: {error}", world.now_ms))?;
         let error = answers.iter().find_map(|answer| answer.as_ref().err());
-        if answers.is_empty() || error.is_some() {
+        if world.scenario.clients == ClientKind::Plain {
+            self.connection.take_if(|_| answers.is_empty());
+        } else if answers.is_empty() || error.is_some() {
             let named = error.and_then(|error| node_of(error.strip_prefix("MOVED ")?.split([' ', ':']).nth(1)?));
             (self.node, self.connection) = (named.unwrap_or((self.node + 1) % world.machines.len()), None);
         }
@@ -88,7 +88,7 @@ impl BankClient {
 
     /// Reads all keys of the bank, and checks them against all that its clients were told.
     pub fn audit(bank: &mut Bank, world: &mut World) -> Result<(), String> {
-        let (mut client, until_ms) = (Self::default(), world.now_ms + ASK_MS_MAX);
+        let (mut client, until_ms) = (Self::at(0), world.now_ms + ASK_MS_MAX);
         while world.now_ms < until_ms {
             world.step(false)?;
             if client.connect(world) {
@@ -101,35 +101,20 @@ impl BankClient {
         Err("the audit does not succeed although there are no faults".to_owned())
     }
 
-    /// False if the node is down. The client then turns to the next one.
+    /// False if the node is down. A cluster client then turns to the next one.
     fn connect(&mut self, world: &World) -> bool {
         if self.connection.as_ref().is_some_and(|connection| !connection.is_closed()) {
             return true;
         }
-        self.watched = None;
-        let Some(shared) = world.machines[self.node].shared() else {
+        (self.watched, self.connection) = (None, KeptConnection::open(&world.machines[self.node]));
+        if self.connection.is_none() && world.scenario.clients == ClientKind::Cluster {
             self.node = (self.node + 1) % world.machines.len();
-            return false;
-        };
-        let (connection, mut requests): (Connection, _) = mpsc::channel(1);
-        world.machines[self.node].spawn(async move {
-            let mut connection = SimulatedConnection::open(shared);
-            while let Some((bytes, sender)) = requests.recv().await {
-                let Some(replies) = connection.turn(&bytes).await else { return };
-                drop(sender.send(replies));
-            }
-        });
-        self.connection = Some(connection);
-        true
+        }
+        self.connection.is_some()
     }
 
     fn send(&mut self, request: Request, world: &mut World) {
-        let (mut bytes, (sender, replies)) = (Vec::new(), oneshot::channel());
-        for words in &request.commands {
-            encode_command(&words.iter().map(String::as_bytes).collect::<Vec<_>>(), &mut bytes);
-        }
-        let connection = self.connection.as_ref().expect("the caller has connected");
-        connection.try_send((bytes, sender)).expect("the connection is open and idle");
+        let replies = self.connection.as_ref().expect("the caller has connected").send(&request.commands);
         self.sent = Some(Sent { request, give_up_ms: world.now_ms + pick(&PATIENCES_MS, &mut world.chance), replies });
     }
 }

@@ -10,7 +10,7 @@ use crate::command::{Target, key_slot_of, table};
 use crate::keyspace::{Keyspace, Time};
 use crate::protocol::{OwnedArgs, Protocol, Reply};
 use crate::raft::{set_interleaving, set_probe};
-use crate::simulation::bank::{Bank, CLIENT_ROLES, Role, view_of};
+use crate::simulation::bank::{Bank, CLIENT_ROLES, ClientKind, Role, view_of};
 use crate::simulation::bank_clients::{BankClient, answers_of};
 use crate::simulation::faults::{self, FAULT_MS_MAX};
 use crate::simulation::scenario::Scenario;
@@ -24,11 +24,15 @@ pub const JOINT_BANK: Scenario =
 /// Several groups, between which the slot of one hash tag keeps moving.
 pub const MOVING_BANK: Scenario =
     Scenario { name: "moving-bank", disturb: |world| run(world, TAG), ..Scenario::drawn() };
+/// The same two with plain clients at all nodes.
+pub const PLAIN_JOINT_BANK: Scenario = Scenario { name: "plain-joint-bank", clients: ClientKind::Plain, ..JOINT_BANK };
+pub const PLAIN_MOVING_BANK: Scenario =
+    Scenario { name: "plain-moving-bank", disturb: MOVING_BANK.disturb, ..Scenario::plain() };
 /// Between WATCH and EXEC the leadership or the slot leaves, other clients write, and it comes back.
 pub const RETURNING_WATCH: Scenario =
     Scenario { name: "returning-watch", disturb: returning_watch, ..Scenario::drawn() };
 
-const TAG: &str = "{bank}";
+pub const TAG: &str = "{bank}";
 /// Without tokio's seed, as in a plain `cargo test`, a short run has to do.
 const FAULTS_MS: u64 = if cfg!(tokio_unstable) { 20_000 } else { 8_000 };
 const FAULT_GAP_MS_MAX: u64 = 3000;
@@ -39,7 +43,7 @@ const SETTLE_MS_MAX: u64 = 60_000;
 /// Enough for two accounts to be changed almost certainly.
 const TRANSFERS_MEANWHILE: usize = 20;
 /// For the others to elect a leader, or for a node that is back to hear of that leader.
-const ELECTION_MS: u64 = 3000;
+pub const ELECTION_MS: u64 = 3000;
 const RETRY_PAUSE_MS: u64 = 50;
 
 /// What a reader on another thread would have met between the ops of the leader's entries.
@@ -58,7 +62,7 @@ enum Absence {
 }
 
 fn run(world: &mut World, tag: &'static str) -> Result<(), String> {
-    let (mut bank, probed) = (Bank::new(tag), Rc::new(RefCell::new(Probed::default())));
+    let (mut bank, probed) = (Bank::new(tag, world.scenario.clients), Rc::new(RefCell::new(Probed::default())));
     let (read, shared) = (OwnedArgs::from_words(&bank.read_command().split(' ').collect::<Vec<_>>()), probed.clone());
     set_probe(Some(Box::new(move |keyspace: &Keyspace, time: Time| shared.borrow_mut().read(&read, keyspace, time))));
     set_interleaving(true);
@@ -81,7 +85,8 @@ fn run(world: &mut World, tag: &'static str) -> Result<(), String> {
 
 /// Returns when the faults are over, every workload has succeeded since, and all requests have ended.
 fn load(world: &mut World, bank: &mut Bank) -> Result<(), String> {
-    let mut clients = CLIENT_ROLES.map(|role| (role, BankClient::default()));
+    let nodes = (0..world.scenario.nodes).cycle();
+    let mut clients: Vec<_> = CLIENT_ROLES.into_iter().zip(nodes.map(BankClient::at)).collect();
     let mut step = |world: &mut World, bank: &mut Bank| {
         world.step(false)?;
         for (role, client) in &mut clients {
@@ -117,11 +122,11 @@ fn load(world: &mut World, bank: &mut Bank) -> Result<(), String> {
 }
 
 fn returning_watch(world: &mut World) -> Result<(), String> {
-    let mut bank = Bank::new(TAG);
+    let mut bank = Bank::new(TAG, world.scenario.clients);
     // A watch on a missing key would be broken by the key's creation alone.
-    transfer_some(world, &mut bank)?;
+    transfer_some(world, &mut bank, 0)?;
     for absence in [Absence::HandOver, Absence::Isolation, Absence::SlotMove] {
-        let mut watcher = BankClient::default();
+        let mut watcher = BankClient::at(0);
         until(world, "a client watches", |world| {
             watcher.begin(Role::Watcher, &mut bank, world);
             watcher.finish(&mut bank, world).map(|_| watcher.is_watching())
@@ -136,7 +141,7 @@ fn returning_watch(world: &mut World) -> Result<(), String> {
             }
             Absence::SlotMove => move_to(world, GroupId(group.0 % 3 + 1))?,
         }
-        transfer_some(world, &mut bank)?;
+        transfer_some(world, &mut bank, 0)?;
         world.network.mend();
         world.idle(ELECTION_MS)?;
         move_to(world, group)?;
@@ -151,8 +156,8 @@ fn returning_watch(world: &mut World) -> Result<(), String> {
     BankClient::audit(&mut bank, world)
 }
 
-fn transfer_some(world: &mut World, bank: &mut Bank) -> Result<(), String> {
-    let (mut client, mut count) = (BankClient::default(), 0);
+pub fn transfer_some(world: &mut World, bank: &mut Bank, node: usize) -> Result<(), String> {
+    let (mut client, mut count) = (BankClient::at(node), 0);
     until(world, "transfers succeed", |world| {
         let is_transfer = client.is_watching();
         client.begin(Role::Watcher, bank, world);
@@ -162,7 +167,7 @@ fn transfer_some(world: &mut World, bank: &mut Bank) -> Result<(), String> {
     })
 }
 
-fn hand_over(world: &mut World, group: GroupId, to: usize) -> Result<(), String> {
+pub fn hand_over(world: &mut World, group: GroupId, to: usize) -> Result<(), String> {
     until(world, "the leadership is handed over", |world| {
         let replica = |node: usize| world.machines[node].shared()?.replication.group(group);
         let Some(leader) = world.leader(group) else { return Ok(false) };
@@ -180,7 +185,7 @@ fn hand_over(world: &mut World, group: GroupId, to: usize) -> Result<(), String>
     })
 }
 
-fn move_to(world: &mut World, group: GroupId) -> Result<(), String> {
+pub fn move_to(world: &mut World, group: GroupId) -> Result<(), String> {
     until(world, "the slot moves", |world| {
         let has_arrived = world.owner(slot()) == Some(group);
         if !has_arrived {
@@ -192,7 +197,7 @@ fn move_to(world: &mut World, group: GroupId) -> Result<(), String> {
 }
 
 /// Repeats an attempt until it returns true.
-fn until(
+pub fn until(
     world: &mut World,
     what: &str,
     mut attempt: impl FnMut(&mut World) -> Result<bool, String>,
@@ -207,7 +212,7 @@ fn until(
     Ok(())
 }
 
-fn slot() -> Slot {
+pub fn slot() -> Slot {
     KeySlot::of_key(TAG.as_bytes()).slot()
 }
 

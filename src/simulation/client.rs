@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use crate::random::simulated::Chance;
 use crate::server::SimulatedConnection;
+use crate::simulation::bank::ClientKind;
 use crate::simulation::history::{Call, History, Outcome};
 use crate::simulation::network::node_of;
 use crate::simulation::node::Machine;
@@ -50,11 +51,14 @@ struct Waiting {
 
 pub struct Client {
     index: usize,
+    kind: ClientKind,
     node: usize,
     connection: Option<Connection>,
     waiting: Option<Waiting>,
     calls: u64,
     owned: Owned,
+    /// An error reply that this kind of client must never get.
+    wrong_error: Option<String>,
 }
 
 pub struct Clients {
@@ -63,21 +67,29 @@ pub struct Clients {
     /// How often all was given up.
     era: u64,
     pub history: History,
-    /// An owned value that was not there any more.
-    pub expired: Option<String>,
+    /// An owned value that was not there any more, or a wrong error reply.
+    pub violation: Option<String>,
 }
 
 impl Clients {
-    pub fn new(count: usize, nodes: usize) -> Self {
+    pub fn new(count: usize, nodes: usize, kind: ClientKind) -> Self {
         let client = |index| Client {
             index,
+            kind,
             node: index % nodes,
             connection: None,
             waiting: None,
             calls: 0,
             owned: Owned::default(),
+            wrong_error: None,
         };
-        Self { clients: (0..count).map(client).collect(), calls: 0, era: 0, history: History::default(), expired: None }
+        Self {
+            clients: (0..count).map(client).collect(),
+            calls: 0,
+            era: 0,
+            history: History::default(),
+            violation: None,
+        }
     }
 
     /// What was acknowledged may be gone: other keys from here on. No call is under way, since no node is up.
@@ -122,9 +134,10 @@ impl Clients {
         for client in &mut self.clients {
             match client.finish(now_ms, machines.len()) {
                 Some(Finished::Call(call)) => self.history.record(call),
-                Some(Finished::Expired(text)) => self.expired = Some(text),
+                Some(Finished::Expired(text)) => self.violation = Some(text),
                 Some(Finished::Owned) | None => (),
             }
+            self.violation = self.violation.take().or(client.wrong_error.take());
             if begin && client.waiting.is_none() && chance.below(4) == 0 {
                 self.calls += 1;
                 let key = key_of(self.era, self.calls, chance);
@@ -154,13 +167,15 @@ impl Owned {
 
 impl Client {
     fn begin(&mut self, key: String, machines: &[Machine], now_ms: u64, chance: &mut Chance) {
-        if chance.below(20) == 0 {
+        if self.kind == ClientKind::Cluster && chance.below(20) == 0 {
             self.node = chance.below(machines.len() as u64) as usize;
             self.connection = None;
         }
         let machine = &machines[self.node];
         let Some(shared) = machine.shared() else {
-            self.node = (self.node + 1) % machines.len();
+            if self.kind == ClientKind::Cluster {
+                self.node = (self.node + 1) % machines.len();
+            }
             self.connection = None;
             return;
         };
@@ -268,7 +283,12 @@ impl Client {
         Finished::Owned
     }
 
+    /// A plain client keeps its connection after an error.
     fn follow(&mut self, error: &str, nodes: usize) {
+        if self.kind == ClientKind::Plain {
+            self.wrong_error = self.wrong_error.take().or(self.kind.check_error(error).err());
+            return;
+        }
         let host = error.strip_prefix("MOVED ").and_then(|moved| moved.split_whitespace().nth(1));
         let named = host.and_then(|address| node_of(address.split(':').next().unwrap_or_default()));
         self.node = named.unwrap_or((self.node + 1) % nodes);

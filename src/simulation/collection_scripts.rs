@@ -5,6 +5,7 @@
 
 use crate::cluster::GroupId;
 use crate::raft::set_interleaving;
+use crate::simulation::bank::ClientKind;
 use crate::simulation::faults::{self, FAULT_MS_MAX};
 use crate::simulation::queue_calls::{Call, Effect, pick};
 use crate::simulation::queue_clients::QueueClients;
@@ -20,6 +21,12 @@ pub const JOINT_COLLECTIONS: Scenario =
 /// Several groups, between which the slots of two hash tags keep moving.
 pub const MOVING_COLLECTIONS: Scenario =
     Scenario { name: "moving-collections", disturb: |world| run(world, &["{x}", "{y}"]), ..Scenario::drawn() };
+
+/// The same two with plain clients at all nodes.
+pub const PLAIN_JOINT_COLLECTIONS: Scenario =
+    Scenario { name: "plain-joint-collections", clients: ClientKind::Plain, ..JOINT_COLLECTIONS };
+pub const PLAIN_MOVING_COLLECTIONS: Scenario =
+    Scenario { name: "plain-moving-collections", disturb: MOVING_COLLECTIONS.disturb, ..Scenario::plain() };
 
 const LOAD_MS: u64 = 19_000;
 /// The load's last part has no new faults, so that some clients are blocked at its end.

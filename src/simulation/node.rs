@@ -23,6 +23,7 @@ use crate::random;
 use crate::random::simulated::Chance;
 use crate::rebalance;
 use crate::server::Shared;
+use crate::simulation::bank::ClientKind;
 use crate::simulation::forming::Forming;
 use crate::simulation::network::{Network, SimulatedWire, host_of};
 use crate::simulation::scenario::Scenario;
@@ -93,6 +94,7 @@ impl Machine {
             maxmemory: maxmemory.to_string().parse().expect("a number of bytes"),
             maxmemory_policy,
             join: if self.index < nodes { Vec::new() } else { founders().collect() },
+            cluster_enabled: self.scenario.clients == ClientKind::Cluster,
             node_down_after,
             read_mode,
             replica_read_staleness_max: self.scenario.replica_staleness_ms,

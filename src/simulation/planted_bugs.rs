@@ -9,6 +9,7 @@ use crate::simulation::eviction_scripts::EVICTIONS;
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::member_scripts::MEMBER_CRASHES;
 use crate::simulation::move_scripts::MOVE_CRASHES;
+use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH};
 use crate::simulation::replica_reads::REPLICA_READS;
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scripts::{
@@ -16,6 +17,7 @@ use crate::simulation::scripts::{
     PAUSED_READS, READ_INDEX, SLOW_CLOCK, SOLE_VOTERS, WIPE,
 };
 use crate::simulation::seeds::{alone, is_fixed, print_report, report_of, seed_asked_for, text_of};
+use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::total::{add, print};
 use crate::simulation::world::{Report, run};
 
@@ -41,6 +43,8 @@ const HALF_SEEN: &str = "a read between two ops: the accounts sum to ";
 const COUNTED_TWICE: &str = ": the counter repeats itself: ";
 const DELIVERED_TWICE: &str = ": delivered twice: ";
 const UNBALANCED: &str = ": the accounts sum to ";
+/// Of forwarding.
+const STILL_WAITING: &str = ": (still waiting), not ";
 /// Of replicas.
 const OTHER_ENTRY: &str = " where (LogId";
 const OTHER_STATE: &str = " holds (";
@@ -111,6 +115,9 @@ const BUGS: &[Row] = &[
     row(Bug::ReadInsideTransaction, JOINT_BANK, 1, &[HALF_SEEN]),
     row(Bug::EntryChangedAfterEvaluation, MOVING_BANK, 1, &[COUNTED_TWICE, DELIVERED_TWICE]),
     row(Bug::WatchOutlivesLeadership, RETURNING_WATCH, 1, &[UNBALANCED]),
+    row(Bug::ForwardedWriteSentAgain, BROKEN_LINKS, 1, &[TWICE]),
+    row(Bug::WatchOutlivesRemoteSession, BROKEN_WATCH, 1, &[UNBALANCED]),
+    row(Bug::SilentLeaderIsAwaited, SILENT_LEADER, 1, &[STILL_WAITING]),
     row(Bug::WipedNodeFounds, WIPE, 1, &[OTHER_TOPOLOGY]),
     row(Bug::LostInitializerStays, LOST_FOUNDER, 1, &[NOT_LED]),
     row(Bug::VoterDoesNotBegin, LOST_FOUNDER, 22, &[NOT_LED]),

@@ -5,6 +5,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::protocol::{Frame, decode_frame, encode_command};
 use crate::server::SimulatedConnection;
+use crate::simulation::bank::ClientKind;
 use crate::simulation::history::Outcome;
 use crate::simulation::queue_calls::{Call, Effect, Role, pick};
 use crate::simulation::queues::{ELEMENT_PREFIX, Kind, Ledger, Place};
@@ -37,6 +38,7 @@ struct Client {
 
 struct Sent {
     call: Call,
+    client: ClientKind,
     /// Closed without a reply if the connection is closed or its node ends.
     reply: oneshot::Receiver<BytesMut>,
 }
@@ -123,16 +125,18 @@ impl QueueClients {
 }
 
 impl Sent {
-    /// Sends the call on a new connection, mostly to a node that believes that it leads the keys' group.
+    /// Sends the call on a new connection. A cluster client mostly picks a node that believes that it leads the keys'
+    /// group, and a plain client any node.
     fn new(call: Call, world: &mut World) -> Self {
         let owner = world.owner(KeySlot::of_key(call.tag.as_bytes()).slot());
-        let leader = owner.and_then(|group| world.leader(group)).filter(|_| world.chance.below(8) > 0);
+        let (client, leader) = (world.scenario.clients, owner.and_then(|group| world.leader(group)));
+        let leader = leader.filter(|_| client == ClientKind::Cluster && world.chance.below(8) > 0);
         let open: Vec<usize> = (0..world.machines.len()).filter(|node| world.is_open(*node)).collect();
         let node = leader.or_else(|| (!open.is_empty()).then(|| pick(&open, &mut world.chance)));
         let (sender, reply) = oneshot::channel();
         let Some((node, shared)) = node.and_then(|node| Some((node, world.machines[node].shared()?))) else {
             sender.send(BytesMut::from("-CLUSTERDOWN no node is up\r\n")).expect("the receiver is here");
-            return Self { call, reply };
+            return Self { call, client, reply };
         };
         let (select, command) = (encode(&format!("SELECT {}", call.database)), encode(&call.command));
         world.machines[node].spawn(async move {
@@ -145,7 +149,7 @@ impl Sent {
                 drop(sender.send(replies));
             }
         });
-        Self { call, reply }
+        Self { call, client, reply }
     }
 
     fn poll(&mut self) -> Result<Option<Ended>, String> {
@@ -161,7 +165,7 @@ impl Sent {
             Ok(Some((Frame::Error(error), _))) if WRONG_ERRORS.iter().any(|code| error.starts_with(code)) => {
                 return Err(self.describe(&error));
             }
-            Ok(Some((Frame::Error(_), _))) => Outcome::Refused,
+            Ok(Some((Frame::Error(error), _))) => self.client.check_error(&error).map(|()| Outcome::Refused)?,
             Ok(Some((frame, taken))) if taken == bytes.len() => {
                 flatten(frame, &mut values);
                 Outcome::Done

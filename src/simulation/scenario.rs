@@ -2,6 +2,7 @@
 
 use crate::config::{EvictionPolicy, ReadMode};
 use crate::raft::Fsync;
+use crate::simulation::bank::ClientKind;
 use crate::simulation::faults;
 use crate::simulation::world::World;
 
@@ -15,6 +16,7 @@ pub struct Scenario {
     /// One for each node if none.
     pub groups: Option<u32>,
     pub replicas: u32,
+    pub clients: ClientKind,
     pub election_ms_max: u64,
     pub fsync: Fsync,
     pub read_mode: ReadMode,
@@ -43,6 +45,7 @@ impl Scenario {
             spares: 0,
             groups: None,
             replicas: 3,
+            clients: ClientKind::Cluster,
             election_ms_max: 400,
             fsync: Fsync::Always,
             read_mode: ReadMode::Lease,
@@ -55,9 +58,14 @@ impl Scenario {
         }
     }
 
+    /// Three nodes with three groups that forward the requests of plain clients, and any faults.
+    pub const fn plain() -> Self {
+        Self { clients: ClientKind::Plain, groups: Some(3), ..Self::drawn() }
+    }
+
     /// Of the seeds that are run for what they may find, every fifth has a log that is not synced before each acknowledgement: a power loss
     /// of one node may lose what it alone has, and that node must join anew. Every tenth has no leases: the invariants that ask for one hold of themselves then, and reads
-    /// are judged by what clients were told alone.
+    /// are judged by what clients were told alone. Three in ten have plain clients, one of these with a single group.
     pub const fn of_seed(seed: u64) -> Self {
         let fsync = match seed % 10 {
             4 => Fsync::No,
@@ -65,6 +73,11 @@ impl Scenario {
             _ => Fsync::Always,
         };
         let read_mode = if seed % 10 == 6 { ReadMode::ReadIndex } else { ReadMode::Lease };
-        Self { fsync, read_mode, ..Self::drawn() }
+        let cluster = match seed % 10 {
+            3 | 5 => Self::plain(),
+            8 => Self { groups: Some(1), ..Self::plain() },
+            _ => Self::drawn(),
+        };
+        Self { fsync, read_mode, ..cluster }
     }
 }

@@ -4,21 +4,25 @@ use crate::clock::simulated;
 use crate::cluster::GroupId;
 use crate::config::ReadMode;
 use crate::raft::Fsync;
-use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
-use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
+use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
+use crate::simulation::collection_scripts::{
+    JOINT_COLLECTIONS, MOVING_COLLECTIONS, PLAIN_JOINT_COLLECTIONS, PLAIN_MOVING_COLLECTIONS,
+};
 use crate::simulation::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
 use crate::simulation::load_scripts::HOT_SLOTS;
 use crate::simulation::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
 use crate::simulation::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
+use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::simulation::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
 use crate::simulation::scenario::Scenario;
+use crate::simulation::silent_leader::SILENT_LEADER;
 use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 37] = [
+pub const SCRIPTS: [Scenario; 45] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -56,6 +60,14 @@ pub const SCRIPTS: [Scenario; 37] = [
     JOINT_BANK,
     MOVING_BANK,
     RETURNING_WATCH,
+    PLAIN_JOINT_COLLECTIONS,
+    PLAIN_MOVING_COLLECTIONS,
+    PLAIN_JOINT_BANK,
+    PLAIN_MOVING_BANK,
+    BROKEN_LINKS,
+    BROKEN_WATCH,
+    PLAIN_HAND_OVERS,
+    SILENT_LEADER,
 ];
 
 pub const FIRST: GroupId = GroupId(1);

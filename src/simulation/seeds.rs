@@ -7,15 +7,17 @@ use std::time::{Duration, Instant};
 
 use crate::admin;
 use crate::config::Config;
-use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
+use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
 use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
 #[cfg(tokio_unstable)]
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
 #[cfg(tokio_unstable)]
 use crate::simulation::member_scripts::MEMBER_CRASHES;
+use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::simulation::scenario::{DRAWN, Scenario};
 use crate::simulation::scripts::SCRIPTS;
+use crate::simulation::silent_leader::SILENT_LEADER;
 #[cfg(tokio_unstable)]
 use crate::simulation::total::{add, add_violation};
 use crate::simulation::total::{check, print};
@@ -31,6 +33,10 @@ const FOUNDINGS: u64 = 20;
 /// The scripts of transactions, and how many seeds each of them gets.
 const BANKS: [Scenario; 3] = [JOINT_BANK, MOVING_BANK, RETURNING_WATCH];
 const BANK_SEEDS: u64 = if cfg!(tokio_unstable) { 4 } else { 1 };
+
+/// The scripts of forwarding that every `cargo test` runs, each with as many seeds as those of transactions.
+const FORWARDING: [Scenario; 6] =
+    [PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS, SILENT_LEADER];
 
 /// Before a run's report as JSON, for the process that has started it.
 const REPORT: &str = "report ";
@@ -108,8 +114,8 @@ fn number(name: &str) -> Option<u64> {
 /// Whether the seed is run anyhow.
 #[cfg(tokio_unstable)]
 pub fn is_fixed(seed: u64, scenario: Scenario) -> bool {
-    let Scenario { fsync, read_mode, .. } = Scenario::of_seed(seed);
-    let is_same = (fsync, read_mode) == (scenario.fsync, scenario.read_mode);
+    let Scenario { fsync, read_mode, clients, .. } = Scenario::of_seed(seed);
+    let is_same = (fsync, read_mode, clients) == (scenario.fsync, scenario.read_mode, scenario.clients);
     let drawn = scenario.name == DRAWN && seed <= FIXED_SEEDS && is_same;
     drawn || (scenario.name != DRAWN && seed == 1)
 }
@@ -145,7 +151,7 @@ fn no_fresh_seed_breaks_an_invariant() {
 fn no_script_breaks_an_invariant() {
     // These have tests of their own, beside this one.
     let apart = [GROWTH, MEMBER_CRASHES, LOST_FOUNDER, JOINT_COLLECTIONS, MOVING_COLLECTIONS];
-    let here = |script: &Scenario| apart.iter().chain(&BANKS).all(|other| other.name != script.name);
+    let here = |script: &Scenario| apart.iter().chain(&BANKS).chain(&FORWARDING).all(|other| other.name != script.name);
     SCRIPTS.into_iter().filter(here).for_each(|script| run_seed(1, script.name));
     print();
 }
@@ -182,6 +188,12 @@ fn no_element_of_a_collection_is_lost_or_delivered_twice() {
 #[test]
 fn transactions_and_scripts_are_atomic_isolated_and_durable() {
     (1..=BANK_SEEDS).for_each(|seed| BANKS.iter().for_each(|script| run_seed(seed, script.name)));
+    print();
+}
+
+#[test]
+fn forwarded_requests_are_linearizable_and_done_at_most_once() {
+    (1..=BANK_SEEDS).for_each(|seed| FORWARDING.iter().for_each(|script| run_seed(seed, script.name)));
     print();
 }
 

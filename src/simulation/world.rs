@@ -115,7 +115,7 @@ impl World {
             chance: Chance(number),
             network,
             machines,
-            clients: Clients::new(CLIENTS, scenario.nodes),
+            clients: Clients::new(CLIENTS, scenario.nodes, scenario.clients),
             scenario,
             old_moves: OldMoves::default(),
             invariants: Invariants::default(),
@@ -180,8 +180,8 @@ impl World {
             (0..self.machines.len()).for_each(|node| self.ask_standing(node));
         }
         self.clients.step(&self.machines, self.now_ms, &mut self.chance, begin);
-        if let Some(expired) = self.clients.expired.take() {
-            return Err(expired);
+        if let Some(violation) = self.clients.violation.take() {
+            return Err(violation);
         }
         if let Some(panic) = PANICKED.take() {
             return Err(format!("at {} ms: {panic}", self.now_ms));

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::command::table;
+use crate::planted::{self, Bug};
 use crate::protocol::{Args, Requests};
 use crate::server::client::{Queued, Watched};
 use crate::server::evaluate::request::{Answer, Request, Work};
@@ -49,7 +50,8 @@ pub fn decode_requests(
     for Outline { key_slot, command_count, watch_count } in postcard::from_bytes::<Vec<Outline>>(outlines).ok()? {
         let watched = watched.take_if(|_| watch_count > 0);
         // § A remote session that began after a WATCH has not seen every change since.
-        if watched.as_deref().map_or(0, Watched::count) != watch_count {
+        if watched.as_deref().map_or(0, Watched::count) != watch_count && !planted::is(Bug::WatchOutlivesRemoteSession)
+        {
             return requests.is_empty().then_some(Err(WatchLost));
         }
         let (row, work) = match command_count {

@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use crate::cluster::{GroupId, NodeId};
+use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
 use crate::raft::{Channel, ChannelSender, Route};
 use crate::server::client::Session;
@@ -113,7 +114,9 @@ impl Exchange {
             if let Some(give_up) = self.give_up {
                 break give_up;
             }
-            if subjects.clone().all(|subject| self.is_superseded(subject, shared)) {
+            if subjects.clone().all(|subject| self.is_superseded(subject, shared))
+                && !planted::is(Bug::SilentLeaderIsAwaited)
+            {
                 let patience = self.is_write.then(|| shared.config.election_timeout_max());
                 self.give_up = Some(Instant::now() + patience.unwrap_or_default());
                 continue;
@@ -141,7 +144,8 @@ impl Exchange {
     /// Takes in the call's last response, and gives the channel back to the session if there is one.
     pub fn end(self, received: Option<Received>, session: &mut Session) -> Received {
         let Some(received) = received else {
-            return (Bytes::new(), if self.is_write { Response::Unknown } else { Response::NotDone });
+            let is_unknown = self.is_write && !planted::is(Bug::ForwardedWriteSentAgain);
+            return (Bytes::new(), if is_unknown { Response::Unknown } else { Response::NotDone });
         };
         if let (_, Response::Replied { written } | Response::Batch { written, .. } | Response::Evaluated { written }) =
             &received

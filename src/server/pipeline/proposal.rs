@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::cluster::NodeId;
 use crate::command::WireError;
+use crate::planted::{self, Bug};
 use crate::protocol::Reply;
 use crate::raft::{ChunkOutcome, Group, Route};
 use crate::server::client::Session;
@@ -82,7 +83,9 @@ pub async fn forward(
     let may_write = requests.iter().any(|(request, _)| request.may_write());
     let Some(exchange) = Exchange::begin(node, may_write, shared, session) else { return Outcome::Again };
     // § The watched keys may have changed unseen, unless the leader has kept this very remote session.
-    if requests[0].0.watched().is_some_and(|watched| !watched.is_kept_by(exchange.sender())) {
+    if requests[0].0.watched().is_some_and(|watched| !watched.is_kept_by(exchange.sender()))
+        && !planted::is(Bug::WatchOutlivesRemoteSession)
+    {
         exchange.keep(session);
         return Outcome::Answered(vec![answer_with(session, Reply::null_array)]);
     }

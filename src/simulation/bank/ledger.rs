@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::accounts::{ACCOUNTS, Accounts};
+use super::client_kind::ClientKind;
 use super::counter::Counter;
 use super::pools::{Elements, POOLS, Pool};
 use super::requests::{Call, Effect, Form, Request, SEPARATOR};
@@ -46,6 +47,7 @@ pub struct Known {
 pub struct Bank {
     /// The hash tag with which all keys start. Empty if each key has its own slot.
     pub(super) tag: &'static str,
+    clients: ClientKind,
     pub(super) accounts: Accounts,
     pub(super) counter: Counter,
     pub(super) pools: [Elements; POOLS.len()],
@@ -58,9 +60,9 @@ pub fn number_of(word: &str) -> Result<i64, String> {
 }
 
 impl Bank {
-    pub fn new(tag: &'static str) -> Self {
+    pub fn new(tag: &'static str, clients: ClientKind) -> Self {
         let (accounts, counter, pools, successes) = Default::default();
-        Self { tag, accounts, counter, pools, successes }
+        Self { tag, clients, accounts, counter, pools, successes }
     }
 
     /// Judges the answers to a request. If the connection was lost, the missing ones have unknown outcomes.
@@ -71,7 +73,8 @@ impl Bank {
             WRONG_ERRORS.iter().any(|code| error.starts_with(code))
                 && !TIME_LIMITS.iter().any(|words| error.contains(words))
         };
-        if let Some(error) = answers.iter().filter_map(|answer| answer.as_ref().err()).find(is_wrong) {
+        let mut errors = answers.iter().filter_map(|answer| answer.as_ref().err());
+        if let Some(error) = errors.find(|error| is_wrong(error) || self.clients.check_error(error).is_err()) {
             return Err(format!("{error}, in reply to {:?}", request.commands));
         }
         let mut known = request.known;

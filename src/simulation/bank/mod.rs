@@ -11,11 +11,13 @@
 //! `counter` and `pools`.
 
 mod accounts;
+mod client_kind;
 mod counter;
 mod ledger;
 mod pools;
 mod requests;
 
 pub use accounts::view_of;
+pub use client_kind::ClientKind;
 pub use ledger::{Answer, Bank};
 pub use requests::{CLIENT_ROLES, Request, Role};
