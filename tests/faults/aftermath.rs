@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::bank::ClientKind;
 use super::moves::status;
 use super::nodes::{BULK_PREFIX, Nodes};
 use crate::cluster::harness::{Node, Reply};
@@ -19,8 +20,14 @@ type Check<'a> = &'a dyn Fn() -> Result<String, String>;
 
 /// What does not come true in time.
 pub fn troubles(nodes: &Nodes, keys: &BTreeSet<Arc<str>>) -> Vec<String> {
-    let checks: [Check<'_>; 3] = [&|| one_owner(nodes), &|| each_key_once(nodes, keys), &|| same_everywhere(nodes)];
-    checks.into_iter().filter_map(wait).collect()
+    let mut troubles = Vec::new();
+    match nodes.clients {
+        ClientKind::Cluster => {
+            troubles.extend([wait(&|| one_owner(nodes)), wait(&|| each_key_once(&nodes.nodes, keys))])
+        }
+        ClientKind::Plain => troubles.extend(nodes.nodes.chunks(1).map(|node| wait(&|| each_key_once(node, keys)))),
+    }
+    troubles.into_iter().flatten().chain(unequal_replicas(nodes)).collect()
 }
 
 /// How the replicas differ, if they do not become equal in time.
@@ -87,10 +94,11 @@ fn check_runs(mut runs: Vec<(i64, i64, String)>) -> Result<(), String> {
     if next == KEY_SLOTS { Ok(()) } else { Err(format!("key slots from {next} on have no owner: {runs:?}")) }
 }
 
-/// Each node tells the keys of the groups that it leads. All of `keys` exist, and beside them what was written in bulk.
-fn each_key_once(nodes: &Nodes, keys: &BTreeSet<Arc<str>>) -> Result<String, String> {
+/// Each node tells the keys of the groups that it leads, or to a plain client all keys. All of `keys` exist, and
+/// beside them what was written in bulk.
+fn each_key_once(nodes: &[Node], keys: &BTreeSet<Arc<str>>) -> Result<String, String> {
     let (mut listed, mut counted) = (Vec::new(), 0);
-    for node in &nodes.nodes {
+    for node in nodes {
         let (Reply::Array(own), Reply::Integer(count)) = (node.ask(&["KEYS", "*"]), node.ask(&["DBSIZE"])) else {
             return Err(format!("{} does not tell its keys", node.address()));
         };

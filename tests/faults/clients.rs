@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use kvorum::slot::KeySlot;
 
+use super::bank::ClientKind;
 use super::history::{Answer, Call, Op, Outcome};
 use super::random::Random;
 use crate::cluster::harness::{Connection, Reply};
@@ -49,6 +50,7 @@ pub fn slot_of(key: &str) -> u16 {
 
 struct Shared {
     nodes: Vec<SocketAddr>,
+    kind: ClientKind,
     started: Instant,
     stop: AtomicBool,
     /// With the number of this choice.
@@ -65,10 +67,11 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn start(nodes: Vec<SocketAddr>, seed: u64, keys: HotKeys) -> Self {
+    pub fn start(nodes: Vec<SocketAddr>, kind: ClientKind, seed: u64, keys: HotKeys) -> Self {
         let counts = || (0..CLIENTS).map(|_| AtomicU64::new(0)).collect::<Vec<_>>();
         let shared = Arc::new(Shared {
             nodes,
+            kind,
             started: Instant::now(),
             stop: AtomicBool::new(false),
             keys: Mutex::new((0, keys)),
@@ -217,12 +220,16 @@ impl Client {
         self.call_with(key, op, &words)
     }
 
-    /// Follows redirects, and tries other nodes while nothing was sent.
+    /// Tries other nodes while nothing was sent. A cluster client follows redirects, and a plain client begins each
+    /// call at its own node.
     fn call_with(&mut self, key: &Arc<str>, op: Op, words: &[Vec<u8>]) -> Call {
         let asked = self.shared.started.elapsed();
         let any = self.random.below(self.shared.nodes.len());
         let is_stray = self.random.below(STRAY) == 0;
-        let mut node = self.leaders.get(key).copied().filter(|_| !is_stray).unwrap_or(any);
+        let mut node = match self.shared.kind {
+            ClientKind::Cluster => self.leaders.get(key).copied().filter(|_| !is_stray).unwrap_or(any),
+            ClientKind::Plain => self.number % self.shared.nodes.len(),
+        };
         let mut attempt = 0;
         loop {
             attempt += 1;
@@ -256,7 +263,7 @@ impl Client {
 
     /// Where to go with a call that was not done; `None` if the error is the answer.
     fn elsewhere(&mut self, error: &str, node: usize) -> Option<usize> {
-        if let Some(moved) = error.strip_prefix("MOVED ") {
+        if let Some(moved) = error.strip_prefix("MOVED ").filter(|_| self.shared.kind == ClientKind::Cluster) {
             let address: SocketAddr =
                 moved.split(' ').nth(1).and_then(|address| address.parse().ok()).expect("an address");
             return Some(self.shared.nodes.iter().position(|node| *node == address).expect("MOVED names a node"));

@@ -12,6 +12,7 @@ mod members;
 mod moves;
 mod net;
 mod nodes;
+mod plain;
 mod protected;
 pub mod random;
 mod report;

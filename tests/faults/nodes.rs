@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
+use super::bank::ClientKind;
 use super::net::{BadLink, Net};
 use crate::cluster::disks::Disk;
 use crate::cluster::harness::{Connection, Node, Reply, eventually, free_ports};
@@ -23,6 +24,20 @@ pub const BULK_PREFIX: &str = "bulk:";
 const NOTED_MS: &str = "10";
 const REDIS_NODE_TIMEOUT_MS: &str = "1000";
 
+/// How a cluster of Kvorum is founded.
+#[derive(Debug, Clone, Copy)]
+pub struct Layout {
+    pub clients: ClientKind,
+    /// Slots move only if there are several.
+    pub groups: Groups,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Groups {
+    One,
+    Several,
+}
+
 /// Dropped in this order: what runs, what it stands on.
 pub struct Nodes {
     pub nodes: Vec<Node>,
@@ -33,6 +48,7 @@ pub struct Nodes {
     pub net: Option<Net>,
     /// One for each node; none where there is no compiler.
     pub shims: Vec<Shim>,
+    pub clients: ClientKind,
     /// Of logs, by power losses.
     pub lost_bytes: u64,
     directory: tempfile::TempDir,
@@ -43,8 +59,14 @@ impl Nodes {
         Self::kvorum_in(FOUNDERS, &[])
     }
 
-    pub fn kvorum_with_one_group() -> Self {
-        Self::kvorum_in(FOUNDERS, &["--groups", "1"])
+    pub fn kvorum_as(layout: Layout) -> Self {
+        let flags: &[&str] = match (layout.clients, layout.groups) {
+            (ClientKind::Cluster, Groups::Several) => &[],
+            (ClientKind::Cluster, Groups::One) => &["--groups", "1"],
+            (ClientKind::Plain, Groups::Several) => &["--cluster-enabled", "no", "--groups", "3"],
+            (ClientKind::Plain, Groups::One) => &["--cluster-enabled", "no"],
+        };
+        Self { clients: layout.clients, ..Self::kvorum_in(FOUNDERS, flags) }
     }
 
     pub fn kvorum_with_spare() -> Self {
@@ -132,7 +154,16 @@ impl Nodes {
             }
             nodes.push(node);
         }
-        Self { nodes, spare: None, disks, net, shims: Vec::new(), lost_bytes: 0, directory }
+        Self {
+            nodes,
+            spare: None,
+            disks,
+            net,
+            shims: Vec::new(),
+            clients: ClientKind::Cluster,
+            lost_bytes: 0,
+            directory,
+        }
     }
 
     pub fn addresses(&self) -> Vec<SocketAddr> {
@@ -164,15 +195,18 @@ impl Nodes {
         }
     }
 
-    /// The node that answers for a key.
+    /// The node that leads the group of a key.
     pub fn leader_of(&self, key: &str) -> usize {
         let mut leader = None;
         let answers = |node: &Node| matches!(node.ask(&["GET", key]), Reply::Bulk(_) | Reply::Null);
+        // A plain node also answers for keys that it does not lead.
+        let is_named =
+            |node: &Node| node.ask(&["CLUSTER", "HASHSLOT", key]).text().ends_with(&node.address().to_string());
         eventually(
             READY_WAIT,
             || format!("{key} has a leader"),
             || {
-                leader = self.nodes.iter().position(answers);
+                leader = self.nodes.iter().position(|node| (!node.is_plain() || is_named(node)) && answers(node));
                 leader.is_some()
             },
         );

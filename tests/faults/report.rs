@@ -103,6 +103,8 @@ pub struct Report {
     pub violations: Vec<String>,
     /// Keys that have lost an acknowledged write, by their writes alone.
     pub keys_with_loss: usize,
+    /// Plain clients stay at a node that stops until it closes their connections, so each of them may meet that end.
+    pub has_plain_clients: bool,
     /// How long it was to be.
     pub seconds: u64,
     /// Why the run does not count, or fails for another reason than a violation.
@@ -194,7 +196,11 @@ impl Report {
         for (fault, row) in &self.rows {
             texts.extend(row.unanswered.iter().map(|call| format!("{fault:?}: no answer to {call}")));
             let stops = !matches!(fault, Fault::Nothing | Fault::Transfers);
-            let excused = if !stops { 0 } else { CROSSED_MAX + row.faults / CROSSED_PART };
+            let excused = match (stops, self.has_plain_clients) {
+                (false, _) => 0,
+                (true, false) => CROSSED_MAX + row.faults / CROSSED_PART,
+                (true, true) => CLIENTS * row.faults,
+            };
             if row.crossed > excused {
                 texts.push(format!("{fault:?}: {} requests met the end of their connections", row.crossed));
             }
@@ -244,7 +250,7 @@ impl Report {
         }
         // So long a run has the time for these, too.
         let all_came = Fault::ALL.iter().all(|kind| self.rows.contains_key(kind));
-        if all_came && (self.snapshots == 0 || self.left == 0) {
+        if all_came && (self.snapshots == 0 || (self.left == 0 && !self.has_plain_clients)) {
             let Self { snapshots, left, .. } = self;
             objections
                 .push(format!("{snapshots} snapshots installed, {left} nodes came and left: too little was tried"));

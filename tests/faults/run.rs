@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::aftermath;
+use super::bank::ClientKind;
 use super::clients::{CLIENTS, Clients, HotKeys, slot_of};
 use super::history::{Call, Outcome};
 use super::linearizable::{Checker, lost_write};
 use super::members::{self, Members};
 use super::moves::{Mover, Moves};
-use super::nodes::{FOUNDERS, Nodes};
+use super::nodes::{FOUNDERS, Groups, Nodes};
 use super::random::Random;
 use super::report::{Report, has_two_leaders};
 use super::schedule::{Fault, SNAPSHOT_INSTALLED, Schedule};
@@ -61,29 +62,8 @@ fn every_key_is_linearizable_through_every_fault() {
     let named = from_environment("KVORUM_FAULT_SECONDS").map(|seconds| format!(" KVORUM_FAULT_SECONDS={seconds}"));
     println!("replay: KVORUM_FAULT_SEED={seed}{}", named.unwrap_or_default());
     let nodes = if members::wanted() { Nodes::kvorum_with_spare() } else { Nodes::kvorum() };
-    let kinds = possible_kinds(&nodes);
-    let mut run = Run::new(nodes, seed);
-    run.report.seconds = seconds;
-    // § RedisRaft's first bugs showed in a healthy cluster: here not even a slot moves yet.
-    run.round(Fault::Nothing);
-    run.judge(Fault::Nothing);
-    run.start_moves(seed);
-    let (mut schedule, mut order) = (Schedule::new(kinds.clone()), Random::new(seed));
-    let until = Instant::now() + Duration::from_secs(seconds);
-    while (Instant::now() < until || run.report.lacks_faults(&kinds)) && run.report.violations.is_empty() {
-        let fault = schedule.next(&mut order);
-        // How often a round draws depends on how long it takes.
-        run.random = Random::new(order.next());
-        run.round(fault);
-        run.change_every_leader();
-        run.move_every_slot();
-        run.judge(fault);
-        run.change_members();
-    }
-    let report = run.finish(Aftermath::Checked);
-    println!("{report}");
-    let objections = report.objections();
-    assert!(objections.is_empty(), "KVORUM_FAULT_SEED={seed}\n{}", objections.join("\n\n"));
+    let kinds = possible_kinds(&nodes, Groups::Several);
+    Run::new(nodes, seed).prove(Schedule::new(kinds), Groups::Several, seed, seconds);
 }
 
 #[test]
@@ -112,8 +92,9 @@ fn the_control_finds_the_writes_that_a_redis_cluster_loses() {
 
 impl Run {
     pub fn new(nodes: Nodes, seed: u64) -> Self {
-        let clients = Clients::start(nodes.all_addresses(), seed, hot_keys(0));
-        let (random, report) = (Random::new(seed), Report::default());
+        let clients = Clients::start(nodes.all_addresses(), nodes.clients, seed, hot_keys(0));
+        let (random, mut report) = (Random::new(seed), Report::default());
+        report.has_plain_clients = nodes.clients == ClientKind::Plain;
         Self {
             nodes,
             clients,
@@ -125,6 +106,34 @@ impl Run {
             rounds: 0,
             host: Host::look(),
         }
+    }
+
+    /// Strikes with faults for `seconds`, and panics if anything is wrong.
+    pub fn prove(mut self, mut schedule: Schedule, groups: Groups, seed: u64, seconds: u64) {
+        self.report.seconds = seconds;
+        // § RedisRaft's first bugs showed in a healthy cluster: here not even a slot moves yet.
+        self.round(Fault::Nothing);
+        self.judge(Fault::Nothing);
+        if groups == Groups::Several {
+            self.start_moves(seed);
+        }
+        let (until, mut order) = (Instant::now() + Duration::from_secs(seconds), Random::new(seed));
+        while (schedule.is_beginning() || Instant::now() < until || self.report.lacks_faults(&schedule.kinds))
+            && self.report.violations.is_empty()
+        {
+            let fault = schedule.next(&mut order);
+            // How often a round draws depends on how long it takes.
+            self.random = Random::new(order.next());
+            self.round(fault);
+            self.change_every_leader();
+            self.move_every_slot();
+            self.judge(fault);
+            self.change_members();
+        }
+        let report = self.finish(Aftermath::Checked);
+        println!("{report}");
+        let objections = report.objections();
+        assert!(objections.is_empty(), "KVORUM_FAULT_SEED={seed}\n{}", objections.join("\n\n"));
     }
 
     /// From now on the slots of the hot keys move between groups.
@@ -224,6 +233,11 @@ impl Run {
         for text in self.nodes.broken() {
             self.report.violations.push(format!("{fault:?}: {text}"));
         }
+        let redirect = calls.iter().find_map(|(_, call)| match &call.outcome {
+            Outcome::NotDone(error) => self.nodes.clients.check_error(error).err(),
+            Outcome::Ok(_) | Outcome::Unknown(_) => None,
+        });
+        self.report.violations.extend(redirect.map(|text| format!("{fault:?}: {text}")));
         let mut by_key: BTreeMap<Arc<str>, Vec<Call>> = BTreeMap::new();
         calls.into_iter().for_each(|(key, call)| by_key.entry(key).or_default().push(call));
         for (key, calls) in by_key {
@@ -291,9 +305,9 @@ pub fn from_environment(name: &str) -> Option<u64> {
 }
 
 /// Says what is left out and why. A run that somebody asked for as root is to leave out nothing.
-pub fn possible_kinds(nodes: &Nodes) -> Vec<Fault> {
-    let (kinds, left_out): (Vec<Fault>, Vec<Fault>) =
-        chosen_kinds().into_iter().partition(|kind| kind.lacks(nodes).is_none());
+pub fn possible_kinds(nodes: &Nodes, groups: Groups) -> Vec<Fault> {
+    let chosen = chosen_kinds().into_iter().filter(|kind| groups == Groups::Several || !kind.needs_moves());
+    let (kinds, left_out): (Vec<Fault>, Vec<Fault>) = chosen.partition(|kind| kind.lacks(nodes).is_none());
     for kind in &left_out {
         println!("left out: {kind:?}, for want of {}", kind.lacks(nodes).expect("it lacks something"));
     }

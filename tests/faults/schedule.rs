@@ -125,6 +125,15 @@ impl Fault {
     /// What a Redis Cluster loses acknowledged writes by. Hardly by a kill: what a primary has answered, it has sent to its replica.
     pub const CONTROL: [Self; 2] = [Self::LeaderAlone, Self::PauseLeader];
 
+    /// Every run with plain clients begins with these: the link to the leader breaks, falls silent, and is cut for one
+    /// origin alone.
+    pub const FORWARDING: [Self; 3] = [Self::KillLeader, Self::PauseLeader, Self::Bridge];
+
+    /// Whether it waits for a slot move, which takes several groups.
+    pub fn needs_moves(self) -> bool {
+        matches!(self, Self::KillSource | Self::KillTarget | Self::KillMeta | Self::KillMovers | Self::PauseMovers)
+    }
+
     /// What this machine has not, and the fault needs.
     pub fn lacks(self, nodes: &Nodes) -> Option<&'static str> {
         let (is_there, what) = match self {
@@ -220,16 +229,31 @@ impl Fault {
 
 /// Every kind once, in an order of its own, then again: rare kinds do not exist.
 pub struct Schedule {
-    kinds: Vec<Fault>,
+    pub kinds: Vec<Fault>,
     left: Vec<Fault>,
+    /// In reverse order.
+    first: Vec<Fault>,
 }
 
 impl Schedule {
     pub fn new(kinds: Vec<Fault>) -> Self {
-        Self { kinds, left: Vec::new() }
+        Self { kinds, left: Vec::new(), first: Vec::new() }
+    }
+
+    /// Puts those of `first` that are among its kinds ahead of the drawn ones.
+    pub fn beginning_with(self, first: &[Fault]) -> Self {
+        Self { first: first.iter().rev().copied().filter(|kind| self.kinds.contains(kind)).collect(), ..self }
+    }
+
+    /// Whether a fault that it begins with is yet to come.
+    pub fn is_beginning(&self) -> bool {
+        !self.first.is_empty()
     }
 
     pub fn next(&mut self, random: &mut Random) -> Fault {
+        if let Some(fault) = self.first.pop() {
+            return fault;
+        }
         if self.left.is_empty() {
             self.left.clone_from(&self.kinds);
         }

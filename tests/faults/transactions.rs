@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use super::aftermath;
-use super::bank::{Answer, Bank, CLIENT_ROLES, Request, Role};
+use super::bank::{Answer, Bank, CLIENT_ROLES, ClientKind, Request, Role};
 use super::clients::HotKeys;
 use super::moves::Mover;
-use super::nodes::Nodes;
+use super::nodes::{Groups, Layout, Nodes};
 use super::random::Random;
 use super::run::{from_environment, possible_kinds, seed};
 use super::schedule::{Fault, Schedule};
@@ -20,11 +20,9 @@ use crate::cluster::harness::{Connection, Reply, encode, eventually};
 use crate::host::VIOLATION;
 
 const DEFAULT_SECONDS: u64 = 12;
-/// Every run begins with these. Drawn faults follow: at least one, and more while there is time.
 const FIRST_FAULTS: [Fault; 3] = [Fault::KillLeader, Fault::LeaderAlone, Fault::Transfers];
-/// These wait for a slot move.
-const MOVE_FAULTS: [Fault; 5] =
-    [Fault::KillSource, Fault::KillTarget, Fault::KillMeta, Fault::KillMovers, Fault::PauseMovers];
+/// With several groups all keys have this hash tag, and its slot keeps moving.
+const TAG: &str = "{bank}";
 /// For every workload to succeed again, once nothing is broken any more.
 const HEAL_WAIT: Duration = Duration::from_secs(60);
 const PAUSE_MS_MAX: usize = 12;
@@ -37,6 +35,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 
 struct Shared {
     nodes: Vec<SocketAddr>,
+    clients: ClientKind,
     stop: AtomicBool,
     bank: Mutex<Bank>,
     violation: Mutex<Option<String>>,
@@ -47,41 +46,51 @@ struct Stop<'a>(&'a AtomicBool);
 
 #[test]
 fn transactions_over_several_slots_hold_through_faults() {
-    let mut nodes = Nodes::kvorum_with_one_group();
-    let kinds = possible_kinds(&nodes).into_iter().filter(|kind| !MOVE_FAULTS.contains(kind)).collect();
-    run(&mut nodes, "", kinds, seed());
-    check_replicas(&nodes);
+    prove(Layout { clients: ClientKind::Cluster, groups: Groups::One }, &FIRST_FAULTS, seconds());
 }
 
 #[test]
 fn transactions_in_a_moving_slot_hold_through_faults() {
-    let (mut nodes, seed, tag) = (Nodes::kvorum(), seed(), "{bank}");
-    let mover = Mover::start(nodes.addresses(), seed, &HotKeys { texts: vec![Arc::from(tag)], counters: Vec::new() });
-    let kinds = possible_kinds(&nodes);
-    run(&mut nodes, tag, kinds, seed);
-    let unmoved = mover.unmoved();
-    mover.finish();
-    assert_eq!(unmoved, 0, "the slot has never moved");
+    prove(Layout { clients: ClientKind::Cluster, groups: Groups::Several }, &FIRST_FAULTS, seconds());
+}
+
+/// Strikes with the faults of `first`, and then with drawn ones: at least one, and more until `seconds` are over.
+pub fn prove(layout: Layout, first: &[Fault], seconds: u64) {
+    let (mut nodes, seed) = (Nodes::kvorum_as(layout), seed());
+    println!("replay: KVORUM_FAULT_SEED={seed}");
+    let schedule = Schedule::new(possible_kinds(&nodes, layout.groups)).beginning_with(first);
+    if layout.groups == Groups::One {
+        run(&mut nodes, "", schedule, seed, seconds);
+    } else {
+        let keys = HotKeys { texts: vec![Arc::from(TAG)], counters: Vec::new() };
+        let mover = Mover::start(nodes.addresses(), seed, &keys);
+        run(&mut nodes, TAG, schedule, seed, seconds);
+        let unmoved = mover.unmoved();
+        mover.finish();
+        assert_eq!(unmoved, 0, "the slot has never moved");
+    }
     check_replicas(&nodes);
 }
 
-fn run(nodes: &mut Nodes, tag: &'static str, kinds: Vec<Fault>, seed: u64) {
-    println!("replay: KVORUM_FAULT_SEED={seed}");
-    let seconds = from_environment("KVORUM_TRANSACTION_SECONDS").unwrap_or(DEFAULT_SECONDS);
-    let (stop, bank, violation) = (AtomicBool::new(false), Mutex::new(Bank::new(tag)), Mutex::new(None));
-    let shared = &Shared { nodes: nodes.addresses(), stop, bank, violation };
+fn seconds() -> u64 {
+    from_environment("KVORUM_TRANSACTION_SECONDS").unwrap_or(DEFAULT_SECONDS)
+}
+
+fn run(nodes: &mut Nodes, tag: &'static str, mut schedule: Schedule, seed: u64, seconds: u64) {
+    let (stop, bank, violation) = (AtomicBool::new(false), Mutex::new(Bank::new(tag, nodes.clients)), Mutex::new(None));
+    let shared = &Shared { nodes: nodes.addresses(), clients: nodes.clients, stop, bank, violation };
     std::thread::scope(|scope| {
         let _stop = Stop(&shared.stop);
         for (number, role) in CLIENT_ROLES.into_iter().enumerate() {
             let random = Random::new(seed ^ (number as u64 + 1) << 32);
-            scope.spawn(move || shared.run_client(role, TIMEOUTS[number % TIMEOUTS.len()], random));
+            scope.spawn(move || shared.run_client(number, role, random));
         }
         shared.await_successes(nodes, Fault::Nothing);
-        let first: Vec<Fault> = FIRST_FAULTS.into_iter().filter(|kind| kinds.contains(kind)).collect();
-        let (mut schedule, mut order) = (Schedule::new(kinds), Random::new(seed));
-        let until = Instant::now() + Duration::from_secs(seconds);
-        for round in (0..).take_while(|round| *round <= first.len() || Instant::now() < until) {
-            let fault = first.get(round).copied().unwrap_or_else(|| schedule.next(&mut order));
+        let (until, mut order) = (Instant::now() + Duration::from_secs(seconds), Random::new(seed));
+        let mut has_drawn = false;
+        while !has_drawn || Instant::now() < until {
+            has_drawn = !schedule.is_beginning();
+            let fault = schedule.next(&mut order);
             let leader = nodes.leader_of(&format!("{tag}counter"));
             println!("{fault:?} of node {leader}");
             fault.strike(nodes, leader, &mut Random::new(order.next()));
@@ -135,16 +144,20 @@ impl Shared {
         assert_eq!(violation, None, "{VIOLATION}");
     }
 
-    /// After any error the client connects anew: to the node that a redirect names, or else to any.
-    fn run_client(&self, role: Role, timeout: Duration, mut random: Random) {
+    /// After any error a cluster client connects anew: to the node that a redirect names, or else to any. A plain
+    /// client stays at its node, and keeps its connection as long as it gets replies.
+    fn run_client(&self, number: usize, role: Role, mut random: Random) {
         let mut named = None;
         while !self.stop.load(Ordering::Relaxed) {
             let node = named.take().unwrap_or_else(|| {
                 std::thread::sleep(RECONNECT_PAUSE);
-                self.nodes[random.below(self.nodes.len())]
+                match self.clients {
+                    ClientKind::Cluster => self.nodes[random.below(self.nodes.len())],
+                    ClientKind::Plain => self.nodes[number % self.nodes.len()],
+                }
             });
             if let Ok(mut connection) = Connection::open_at(node) {
-                connection.set_timeout(timeout);
+                connection.set_timeout(TIMEOUTS[number % TIMEOUTS.len()]);
                 named = self.use_connection(role, &mut connection, &mut random);
             }
         }
@@ -165,7 +178,8 @@ impl Shared {
                 Ok(next) => watched = next,
                 Err(violation) => drop(self.violation().get_or_insert(violation)),
             }
-            let error = answers.iter().find_map(|answer| answer.as_ref().err());
+            let error =
+                answers.iter().find_map(|answer| answer.as_ref().err()).filter(|_| self.clients == ClientKind::Cluster);
             if error.is_some() || !is_complete {
                 return error?.strip_prefix("MOVED ")?.split(' ').nth(1)?.parse().ok();
             }

@@ -1,0 +1,148 @@
+//! What plain clients notice when the leader hands over, restarts, crashes or stands still. `plain_load.rs` has the
+//! busy clients; those here are connected throughout and mostly silent.
+
+use std::net::SocketAddr;
+
+use super::harness::{Cluster, Connection, Node, eventually};
+use super::plain_load::{Load, WAIT_MAX};
+use super::pubsub::{check, next, say, send, wait_for_info};
+
+/// The node that is harmed. The clients that must not notice are at the other two.
+const VICTIM: usize = 0;
+/// A busy machine must not cause an election that the test has not planned.
+const PATIENT: [&str; 4] = ["--election-timeout-min-ms", "750", "--election-timeout-max-ms", "1500"];
+
+/// Connections of one node that stay silent through a test.
+struct Bystanders {
+    idle: Connection,
+    subscriber: Connection,
+    stream_waiter: Connection,
+    list_waiter: Connection,
+    /// Ends their keys and their channel.
+    port: u16,
+}
+
+#[test]
+fn hand_overs_and_restarts_cost_plain_clients_nothing() {
+    hand_over_and_restart("1");
+}
+
+#[test]
+fn hand_overs_and_restarts_of_several_groups_cost_plain_clients_nothing() {
+    hand_over_and_restart("3");
+}
+
+#[test]
+fn a_killed_leader_costs_only_the_connections_with_a_write_or_a_pop_in_flight() {
+    lose_leader(Node::kill);
+}
+
+/// The leader is never resumed, so its links stay open and silent.
+#[test]
+fn a_paused_leader_costs_only_the_connections_with_a_write_or_a_pop_in_flight() {
+    lose_leader(|node| {
+        node.signal("STOP");
+        node.wait_stopped();
+    });
+}
+
+fn hand_over_and_restart(groups: &str) {
+    let mut cluster = start(&[&["--groups", groups][..], &PATIENT].concat());
+    let bystanders: Vec<_> = survivors(&cluster).map(Bystanders::connect).collect();
+
+    // A hand-over spares the old leader's own clients too.
+    let load = Load::start("hand-overs", cluster.nodes.iter().map(Node::address).collect());
+    for node in [1, 2, 0, 2, 1, 0] {
+        take_leadership(&cluster.nodes[node]);
+        load.wait_served();
+    }
+    assert_eq!(load.finish(), [], "hand-overs have closed these");
+
+    let load = Load::start("restarts", addresses_of_survivors(&cluster));
+    for _ in 0..2 {
+        take_leadership(&cluster.nodes[VICTIM]);
+        load.wait_served();
+        assert_eq!(cluster.nodes[VICTIM].stop(), Some(0));
+        load.wait_served();
+        cluster.nodes[VICTIM].start();
+        wait_linked(&cluster);
+    }
+    load.wait_served();
+    assert_eq!(load.finish(), [], "restarts have closed these");
+
+    for mut bystanders in bystanders {
+        bystanders.check_served(&cluster.nodes[1]);
+        let queue = format!("queue{}", bystanders.port);
+        assert_eq!(say(&cluster.nodes[1], &format!("RPUSH {queue} job")), "1");
+        assert_eq!(next(&mut bystanders.list_waiter), format!("{queue} job"));
+    }
+}
+
+fn lose_leader(fault: fn(&mut Node)) {
+    let mut cluster = start(&[]);
+    take_leadership(&cluster.nodes[VICTIM]);
+    let bystanders: Vec<_> = survivors(&cluster).map(Bystanders::connect).collect();
+    let load = Load::start("crash", addresses_of_survivors(&cluster));
+    // The group goes back to its preferred leader after a while, which a slow start may have let pass.
+    take_leadership(&cluster.nodes[VICTIM]);
+    load.wait_served();
+    fault(&mut cluster.nodes[VICTIM]);
+    load.wait_served();
+    // The load itself checks that only clients which write or pop are closed.
+    println!("closed: {:?}", load.finish());
+    for mut bystanders in bystanders {
+        bystanders.check_served(&cluster.nodes[1]);
+        // The old leader may have popped an element for it, so the pop must not be sent again.
+        eventually(WAIT_MAX, || "the blocked pop is closed".to_owned(), || bystanders.list_waiter.is_closed());
+        assert!(bystanders.list_waiter.receive().is_err(), "an unknown outcome has no reply");
+    }
+}
+
+fn start(flags: &[&str]) -> Cluster {
+    // No request gives up on a leader because the machine is busy.
+    let cluster = Cluster::start(3, &[&["--cluster-enabled", "no", "--park-ms-max", "30000"], flags].concat());
+    wait_linked(&cluster);
+    cluster
+}
+
+/// Messages are dropped for a node without a link, and a cluster is ready before all links are up.
+fn wait_linked(cluster: &Cluster) {
+    cluster.wait_ready();
+    cluster.nodes.iter().for_each(|node| wait_for_info(node, "cluster_connections:2"));
+}
+
+fn survivors(cluster: &Cluster) -> impl Iterator<Item = &Node> {
+    cluster.nodes[VICTIM + 1..].iter()
+}
+
+fn addresses_of_survivors(cluster: &Cluster) -> Vec<SocketAddr> {
+    survivors(cluster).map(Node::address).collect()
+}
+
+/// A node that is catching up is refused at first.
+fn take_leadership(node: &Node) {
+    eventually(WAIT_MAX, || format!("the node leads\n{}", node.log()), || say(node, "CLUSTER FAILOVER") == "OK");
+}
+
+impl Bystanders {
+    fn connect(node: &Node) -> Self {
+        let port = node.port;
+        let [mut idle, mut subscriber, mut stream_waiter, mut list_waiter] = [(); 4].map(|()| node.connect());
+        check(&mut idle, &format!("SELECT 3 ; SET kept{port} value"), &["OK", "OK"]);
+        check(&mut subscriber, &format!("SUBSCRIBE news{port}"), &[&format!("subscribe news{port} 1")]);
+        send(&mut stream_waiter, &format!("XREAD BLOCK 0 STREAMS stream{port} $"));
+        send(&mut list_waiter, &format!("BLPOP queue{port} 0"));
+        wait_for_info(node, "blocked_clients:2");
+        Self { idle, subscriber, stream_waiter, list_waiter, port }
+    }
+
+    /// Checks all but the list's waiter.
+    fn check_served(&mut self, node: &Node) {
+        let port = self.port;
+        check(&mut self.idle, &format!("APPEND kept{port} ! ; GET kept{port}"), &["6", "value!"]);
+        say(node, &format!("PUBLISH news{port} hello"));
+        assert_eq!(next(&mut self.subscriber), format!("message news{port} hello"));
+        assert_eq!(say(node, &format!("XADD stream{port} 1-0 field value")), "1-0");
+        assert_eq!(next(&mut self.stream_waiter), format!("stream{port} 1-0 field value"));
+    }
+}
