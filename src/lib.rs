@@ -30,6 +30,9 @@
 //! `docs/architecture.md` has the glossary, the life of a SET, the long-lived tasks and the file formats.
 //! `docs/contributing.md` shows how to add a command.
 
+// The futures of a connection nest deeper than the default allows for computing their layout.
+#![recursion_limit = "256"]
+
 pub mod admin;
 pub mod clock;
 pub mod cluster;

@@ -12,6 +12,7 @@ mod pages;
 mod password;
 mod resident;
 mod rollback;
+mod serving;
 mod surroundings;
 
 use std::net::SocketAddr;
@@ -19,10 +20,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
+use self::serving::Serving;
 use crate::admin::{self, Health, NodeError};
 use crate::cluster::{GroupCount, NodeId, Topology, WantedSettings};
 use crate::config::{Appendfsync, Config, ConfigTable, LoadedConfig};
@@ -34,7 +36,7 @@ use crate::raft::{
     Transport,
 };
 use crate::rebalance;
-use crate::server::{Listener, Shared, end_moved_subscriptions, notify_clients, relay_messages, serve_peers};
+use crate::server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
 use crate::workers::Workers;
 
 pub use assembly::{Ground, formation_config, start_replication};
@@ -138,12 +140,7 @@ async fn serve(
     if is_restart {
         replication.catch_up_config().await;
     }
-    let listener = Listener::bind(shared.clone(), workers.handles().to_vec())?;
-    let (stop_clients, clients_stopped) = watch::channel(false);
-    let serving = tokio::spawn(listener.run(clients_stopped, DRAIN_MAX));
-    let (stop_peers, peers_stopped) = oneshot::channel();
-    let peers =
-        (stop_peers, tokio::spawn(serve_peers(shared.clone(), workers.handles().to_vec(), peers_stopped.map(drop))));
+    let serving = Serving::start(&shared, workers.handles(), DRAIN_MAX)?;
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
     start_reporting(&mut background, &shared, health, rendered, logs);
@@ -160,7 +157,7 @@ async fn serve(
         meeting = meeting::asked(&shared) => Ok(Some(meeting)),
         error = rollback::reported(&config, &replication) => Err(error),
     };
-    let running = RunningNode { shared, coordinating, serving, peers, background, stop, stop_clients, transport, log };
+    let running = RunningNode { shared, coordinating, serving, background, stop, transport, log };
     let alone = running.stop(outcome.is_ok(), &config).await;
     let Some(meeting) = outcome? else { return Ok(End::Stop) };
     tokio::select! {
@@ -246,12 +243,9 @@ fn check_ports(config: &Config) -> Result<(), NodeError> {
 struct RunningNode {
     shared: Arc<Shared>,
     coordinating: JoinHandle<()>,
-    serving: JoinHandle<std::io::Result<()>>,
-    /// Ends the serving of forwarded requests, and the task that does it.
-    peers: (oneshot::Sender<()>, JoinHandle<()>),
+    serving: Serving,
     background: JoinSet<()>,
     stop: watch::Sender<bool>,
-    stop_clients: watch::Sender<bool>,
     transport: Transport,
     log: NodeLog,
 }
@@ -267,9 +261,7 @@ impl RunningNode {
             if self.log.failure().now_or_never().is_none() {
                 leave(&replication, &self.shared, healthy, config).await;
             }
-            self.stop_clients.send_replace(true);
-            drop(self.peers.0);
-            let _ = tokio::join!(&mut self.serving, &mut self.peers.1);
+            self.serving.stop().await;
             // Nobody writes any more.
             let alone = replication.check_alone().map(|()| replication.node());
             self.background.shutdown().await;

@@ -156,13 +156,10 @@ impl Turn<'_, '_> {
         if row.has(Flag::NoMulti) {
             return Err(TransactionError::NotAllowed.into());
         }
+        // In plain mode, shard channels belong to no slot.
+        let is_channel = matches!(row.run, Run::Node(NodeCommand::Pubsub(_) | NodeCommand::Publish(_)));
         match target_of(row, args, self.shared) {
-            // In plain mode, shard channels belong to no slot.
-            _ if !self.shared.config.cluster_enabled
-                && matches!(row.run, Run::Node(NodeCommand::Pubsub(_) | NodeCommand::Publish(_))) =>
-            {
-                ()
-            }
+            _ if is_channel && !self.shared.config.cluster_enabled => (),
             Ok(target) => match self.shared.replication.route(target.key_slot) {
                 Route::Local(group) => refusal_at(&group, target, args, self.shared).map_or(Ok(()), Err)?,
                 Route::Moved(address) if self.shared.config.cluster_enabled => {

@@ -1,0 +1,33 @@
+//! The tasks that serve requests: those of this node's clients, and those that other nodes forward.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::server::{Listener, Shared, serve_peers};
+
+pub struct Serving {
+    stop: watch::Sender<bool>,
+    clients: JoinHandle<std::io::Result<()>>,
+    peers: JoinHandle<()>,
+}
+
+impl Serving {
+    /// At the stop, clients get `drain_max` to read their last replies.
+    pub fn start(shared: &Arc<Shared>, runtimes: &[Handle], drain_max: Duration) -> std::io::Result<Self> {
+        let listener = Listener::bind(shared.clone(), runtimes.to_vec())?;
+        let (stop, mut stopped) = watch::channel(false);
+        let clients = tokio::spawn(listener.run(stopped.clone(), drain_max));
+        let stopped = async move { drop(stopped.wait_for(|stop| *stop).await) };
+        Ok(Self { stop, clients, peers: tokio::spawn(serve_peers(shared.clone(), runtimes.to_vec(), stopped)) })
+    }
+
+    /// Returns when every connection and remote session has ended.
+    pub async fn stop(&mut self) {
+        self.stop.send_replace(true);
+        let _ = tokio::join!(&mut self.clients, &mut self.peers);
+    }
+}
