@@ -86,6 +86,9 @@ impl<'a> Translator<'a> {
             // clap has the best messages for a missing value, and for a word that resembles nothing.
             if CLAP_FLAGS.contains(&&*name) || (is_setting && values.is_empty()) || name.is_empty() {
                 self.translation.flags.extend_from_slice(group);
+            } else if name == "include" {
+                // § The rules that keep a redis.conf from lowering durability do not apply to flags.
+                return Err(usage_error("--include: give the file as the first argument instead"));
             } else if is_known {
                 check_last_word(&name, &values).map_err(usage_error)?;
                 self.add(&name, &values).map_err(|refusal| match refusal {

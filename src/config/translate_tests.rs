@@ -214,7 +214,7 @@ fn included_files_are_read_in_place_and_in_order() {
     ];
     let config = start(&files, "main").unwrap().config;
     assert_eq!((config.port, config.timeout, config.maxclients), (3, 4, 1));
-    assert_eq!(start(&files, "--include|/other").unwrap().config.timeout, 4);
+    assert!(start(&files, "--include|/other").unwrap_err().to_string().contains("as the first argument"));
 
     let message = |files: &[(&str, &str)]| start(files, "a").unwrap_err().to_string();
     assert!(message(&[("a", "include b"), ("b", "\nwrong")]).starts_with("b: line 2: "));

@@ -129,3 +129,24 @@ fn waiters_of_all_nodes_are_served_in_arrival_order_and_nothing_is_taken_for_one
     let has_none = || metrics().lines().any(|line| line == "kvorum_remote_sessions 0");
     eventually(WAIT, || format!("remote sessions end with their clients:\n{}", metrics()), has_none);
 }
+
+#[test]
+fn a_plain_message_does_not_overtake_one_of_the_same_connections_forwarded_script() {
+    let (cluster, _, [origin, _]) = start();
+    let mut subscribers: Vec<Connection> = cluster.nodes.iter().map(Node::connect).collect();
+    subscribers.iter_mut().for_each(|subscriber| assert_eq!(say(subscriber, "SUBSCRIBE c"), "subscribe c 1"));
+    let script = "redis.call('set',KEYS[1],1)redis.call('publish','c',ARGV[1])";
+    let pair = |number: usize| format!("EVAL {script} 1 k {} ; PUBLISH c {}", 2 * number, 2 * number + 1);
+    say(&mut cluster.nodes[origin].connect(), &(0..100).map(pair).collect::<Vec<_>>().join(" ; "));
+    for subscriber in &mut subscribers {
+        (0..200).for_each(|number| assert_eq!(receive(subscriber), format!("message c {number}")));
+    }
+}
+
+#[test]
+fn a_pipeline_of_pops_beyond_the_output_limit_loses_no_element() {
+    let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--client-output-limit", "1mb"]);
+    let (client, element) = (&mut cluster.nodes[(cluster.leader_of("k") + 1) % 3].connect(), "e".repeat(100_000));
+    (1..=30).for_each(|count| assert_eq!(say(client, &format!("RPUSH k {element}")), count.to_string()));
+    assert!(say(client, &["LPOP k"; 30].join(" ; ")) == [&element[..]; 30].join(" ; "));
+}

@@ -49,6 +49,8 @@ pub struct Session {
     pub channels: Vec<(NodeId, Channel)>,
     /// A time after the last forwarded request was answered; `None` until a replica read needs it.
     pub last_forwarded: Option<Boottime>,
+    /// Groups whose leaders, on other nodes, have published for this connection since its last own message.
+    pub publishers: Vec<GroupId>,
     /// From MULTI until EXEC or DISCARD.
     pub transaction: Option<Transaction>,
     pub watched: Option<Box<Watched>>,
@@ -72,6 +74,7 @@ impl Session {
             written: Vec::new(),
             channels: Vec::new(),
             last_forwarded: Some(Boottime::default()),
+            publishers: Vec::new(),
             transaction: None,
             watched: None,
             notifications: None,

@@ -80,6 +80,11 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
         shared.parameters.set(&own.iter().map(|(name, value)| (&**name, &**value)).collect::<Vec<_>>())?;
         shared.tracker.trim();
         if own.iter().any(|(name, _)| name.eq_ignore_ascii_case("requirepass")) {
+            if !shared.config.cluster_enabled && shared.replication.topology().nodes().len() > 1 {
+                tracing::warn!(
+                    "requirepass has changed on this node only; every node serves all keys, so set it on the others too"
+                );
+            }
             update_password_record(shared).await;
         }
         Ok(())

@@ -3,6 +3,7 @@
 use crate::command::{self, NodeCommand, PubsubError, WireError};
 use crate::protocol::Args;
 use crate::server::client::Flow;
+use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::pubsub::{self, Setting};
 use crate::server::commands::{
@@ -158,13 +159,16 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Memory(which) => memory::run(which, context),
         NodeCommand::Debug => observe::debug(args, context).await,
         NodeCommand::Shutdown => return observe::shutdown(args, context),
+        NodeCommand::Publish(_) => {
+            across::await_earlier_messages(context.shared, context.session).await;
+            run(command, args, context);
+        }
         NodeCommand::Ping
         | NodeCommand::Echo
         | NodeCommand::Time
         | NodeCommand::Lastsave
         | NodeCommand::Asking
         | NodeCommand::Migrate
-        | NodeCommand::Publish(_)
         | NodeCommand::Help => run(command, args, context),
     }
     Flow::Continue

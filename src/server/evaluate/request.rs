@@ -47,6 +47,8 @@ pub struct Answer {
     pub pieces: Vec<Piece>,
     /// Those that the connection has to publish; see `messages.rs`.
     pub messages: Vec<Message>,
+    /// Whether it has messages that its leader publishes.
+    pub has_published: bool,
     pub tally: Tally,
     pub took: Duration,
 }

@@ -104,7 +104,9 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         Work::Transaction { commands, .. } => running.transaction(commands, request.watched(), &mut reply),
         Work::Script(call) => running.script(call.row, &call.args.args(), &mut reply),
     };
-    let messages = if result.is_ok() { running.hand_over_messages() } else { Vec::new() };
+    let has_messages = result.is_ok() && !running.messages.is_empty();
+    let messages = if has_messages { running.hand_over_messages() } else { Vec::new() };
+    let has_published = has_messages && messages.is_empty();
     let Running { place, mut pieces, tally, .. } = running;
     if let Some(Place { evaluation, .. }) = place {
         if result.is_ok() { evaluation.keep() } else { evaluation.discard() }
@@ -120,7 +122,7 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         }
     }
     pieces.push(Piece::Reply(reply.take()));
-    Ok(Answer { pieces, messages, tally, took: Boottime::now().saturating_since(began) })
+    Ok(Answer { pieces, messages, has_published, tally, took: Boottime::now().saturating_since(began) })
 }
 
 impl Running<'_, '_> {

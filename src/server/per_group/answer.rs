@@ -52,6 +52,11 @@ pub async fn answer_for_group(
             outcome_of(run_command(shared, session, group, &slots, &args.behind(1)).await)
         }
         Some(Question::Progress(index, durability)) => outcome_of(progress_of(shared, group, index, durability).await),
+        Some(Question::Messages) => {
+            // The round trip shares its lane with the messages, and so follows them.
+            shared.tell_peers().await;
+            outcome_of(Ok::<_, Failure>(()))
+        }
         Some(Question::AwaitedKeys) => {
             let keys = group.awaited_keys();
             outcome_of(Ok::<_, Failure>((keys.all, keys.needed)))

@@ -38,6 +38,8 @@ pub enum Question<'a> {
     Progress(Option<u64>, Durability),
     /// The answer is the `u64` digest of the group's data.
     Digest,
+    /// The answer is `()`, once the messages that the leader has published so far have reached the other nodes.
+    Messages,
     /// The answer is the `(all, needed)` of the group's `AwaitedKeys`.
     AwaitedKeys,
     /// The answer is whether a write that needs so many bytes would get OOM.

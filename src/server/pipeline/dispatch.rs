@@ -116,8 +116,12 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
             match route_shard_command(row, command, args, shared, &session.client) {
                 ShardRoute::Refused(error) => Dispatch::Refused { row: Some(row), error },
                 ShardRoute::Park(key_slot) => Dispatch::Park(key_slot),
-                // A subscriber gets its own message before the next reply.
-                ShardRoute::Here if commands::runs_in_place(command) && !session.client.is_listener() => {
+                // A subscriber gets its own message before the next reply, and earlier messages may have to be waited for.
+                ShardRoute::Here
+                    if commands::runs_in_place(command)
+                        && !session.client.is_listener()
+                        && session.publishers.is_empty() =>
+                {
                     Dispatch::InPlace { row, command }
                 }
                 ShardRoute::Here => Dispatch::Alone { row, command },

@@ -96,6 +96,12 @@ pub async fn forward(
         (data, Response::Evaluated { .. }) => {
             let answers = decode_answers(&data, requests.iter().map(|(request, _)| &**request));
             shared.stats.node.forwarded_requests.increment(answers.as_ref().map_or(0, Vec::len) as u64);
+            let publishing = answers.iter().flatten().zip(&requests).filter(|(answer, _)| answer.has_published);
+            for group in publishing.map(|(_, (_, key_slot))| shared.replication.topology().group_of(key_slot.slot())) {
+                if !session.publishers.contains(&group) {
+                    session.publishers.push(group);
+                }
+            }
             answers.map_or(Outcome::Unknown, Outcome::Answered)
         }
         (_, _) => Outcome::Unknown,
@@ -120,6 +126,7 @@ pub fn answer_with(session: &Session, write: impl FnOnce(&mut Reply)) -> Answer 
     Answer {
         pieces: vec![Piece::Reply(reply.take())],
         messages: Vec::new(),
+        has_published: false,
         tally: Tally::default(),
         took: Duration::ZERO,
     }

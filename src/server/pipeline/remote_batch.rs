@@ -82,18 +82,17 @@ impl Stretch {
         let mut data = BytesMut::with_capacity(bytes + 64 + 4 * self.steps.len());
         let has_effect = |step: &Step| step.place != Place::Pending && !step.changes_nothing();
         let needed_count = self.steps.iter().rposition(has_effect).map_or(0, |last| last + 1);
-        let bytes_max = pass.shared.parameters.tunables().client_output_limit.min(REPLY_BYTES_MAX);
         for (index, step) in self.steps.iter().enumerate() {
             if index >= needed_count && data.len() >= RESPONSE_BYTES {
                 break;
             }
             match step.place {
                 Place::Pending => (),
-                Place::Own { start, end } if data.len() <= bytes_max => own.append_to(&mut data, start..end),
-                Place::Foreign { buffer, start, end } if data.len() <= bytes_max => {
+                Place::Own { start, end } if data.len() <= REPLY_BYTES_MAX => own.append_to(&mut data, start..end),
+                Place::Foreign { buffer, start, end } if data.len() <= REPLY_BYTES_MAX => {
                     self.buffers[buffer as usize].append_to(&mut data, start as usize..end as usize);
                 }
-                // As in Redis, a client whose replies pass the output limit loses its connection.
+                // Replies that do not fit a response are lost, so the client must lose its connection.
                 Place::Unknown | Place::Own { .. } | Place::Foreign { .. } => {
                     remainder = Remainder::Unknown;
                     break;

@@ -268,6 +268,9 @@ impl Turn<'_, '_> {
         self.output.reply.append_raw(&before);
         let mark = self.output.reply.len();
         answer.tally.add_to(&self.shared.stats);
+        if !answer.messages.is_empty() {
+            commands::await_earlier_messages(self.shared, self.session).await;
+        }
         answer.messages.iter().for_each(|message| message.publish(self.shared));
         for piece in answer.pieces {
             match piece {

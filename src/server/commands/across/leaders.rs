@@ -10,7 +10,7 @@ use crate::server::commands::across::asking::ask_once;
 use crate::server::per_group::Question;
 use crate::server::state::{Shared, target_of};
 
-/// Neither question is worth a longer wait.
+/// None of these questions is worth a longer wait.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The number of keys that clients wait for at other nodes, and of those among them whose deletion ends a wait.
@@ -40,4 +40,12 @@ pub async fn is_full_elsewhere(
     let (group, bytes) = (replication.topology().group_of(target.key_slot.slot()), || command::needed_bytes(row, args));
     let seems_full = replication.group(group).is_some_and(|replica| !replica.leads() && replica.lacks_memory(bytes));
     seems_full && ask_once(shared, session, group, Question::LacksMemory(bytes()), WAIT_MAX).await.unwrap_or(false)
+}
+
+/// § To be called before this node publishes for the connection. The messages of its forwarded transactions and scripts
+/// have left from their leaders, and must not be overtaken.
+pub async fn await_earlier_messages(shared: &Arc<Shared>, session: &mut Session) {
+    for group in std::mem::take(&mut session.publishers) {
+        ask_once::<()>(shared, session, group, Question::Messages, WAIT_MAX).await;
+    }
 }

@@ -12,5 +12,5 @@ mod split;
 pub use all_keys::{count_keys, find_keys, flush, key_counts_for_info, local_key_counts, random_key, scan_slice};
 pub use asking::ask_once;
 pub use digest::digest_elsewhere;
-pub use leaders::{awaited_keys_elsewhere, is_full_elsewhere};
+pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, is_full_elsewhere};
 pub use split::run_split;
