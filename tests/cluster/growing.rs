@@ -231,7 +231,10 @@ fn a_removal_that_is_taken_back_leaves_the_cluster_as_it_was() {
     let waits = || all[3].ask(&["CLIENT", "LIST"]).text().contains("cmd=cluster|reset");
     eventually(LIMIT, || "RESET waits".to_owned(), waits);
     let refusal = all[0].ask(&["CLUSTER", "KVORUM", "MOVE", "0", "4"]).text();
-    assert!(refusal.contains("group 4 is to be dissolved, as there are more groups than nodes"), "{refusal}");
+    assert!(
+        refusal.contains("group 4 is to be dissolved, as there are more groups than the cluster should have"),
+        "{refusal}"
+    );
     let cancel = || operate(all[0], &["remove-node", &leaving, "--cancel"]);
     let told = cancel().unwrap_or_else(|error| panic!("{error}"));
     assert!(told.contains(&format!("{leaving} stays")), "{told}");

@@ -233,7 +233,8 @@ fn a_scan_goes_on_through_a_failover_and_info_answers_without_a_quorum() {
     client.set_timeout(LIMIT);
     cluster.nodes[other].kill();
     let client_error = |reply: Reply| matches!(reply, Reply::Error(text) if text.starts_with("CLUSTERDOWN"));
-    assert!(client_error(call(client, "DBSIZE")));
+    // If this node leads, it answers until its lease has run out.
+    eventually(LIMIT, || "DBSIZE fails".to_owned(), || client_error(call(client, "DBSIZE")));
 }
 
 /// The node that leads the only group.

@@ -14,11 +14,10 @@ fn eval(connection: &mut Connection, script: &str, keys: &[&str]) -> String {
 
 /// Starts [`ENDLESS`] on `k`, and returns when it has written.
 fn start_endless(node: &Node) -> Connection {
-    let mut runner = node.connect();
-    assert_eq!(say(&mut runner, "CONFIG RESETSTAT"), "OK");
+    let (mut runner, mut monitor) = (node.connect(), node.connect());
+    assert_eq!(say(&mut monitor, "MONITOR"), "OK");
     runner.send(&["EVAL", ENDLESS, "1", "k"]).expect("sends");
-    let statistics = || node.ask(&["INFO", "commandstats"]).text();
-    eventually(Duration::from_secs(30), statistics, || statistics().contains("cmdstat_set:"));
+    while !monitor.receive().expect("the script runs").text().contains(r#"lua] "set""#) {}
     runner
 }
 
