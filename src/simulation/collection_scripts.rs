@@ -83,7 +83,8 @@ fn load(world: &mut World, clients: &mut QueueClients, tags: &[&str]) -> Result<
     };
     if !clients.step_until(world, SETTLE_MS_MAX, is_settled)? {
         let (calls, moves) = (clients.calls_under_way().collect::<Vec<_>>(), world.moves());
-        return Err(format!("the cluster does not settle: {moves} moves and these calls are under way: {calls:?}"));
+        let readiness: Vec<_> = world.machines.iter().map(|machine| machine.readiness()).collect();
+        return Err(format!("the cluster does not settle: {moves} moves, readiness {readiness:?}, calls {calls:?}"));
     }
     Ok(())
 }
