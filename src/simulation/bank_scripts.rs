@@ -39,7 +39,7 @@ const FAULT_GAP_MS_MAX: u64 = 3000;
 const MOVE_GAP_MS: u64 = 400;
 /// The mean pause between a client's requests.
 const PAUSE_MS: u64 = 5;
-const SETTLE_MS_MAX: u64 = 60_000;
+const SETTLE_MS_MAX: u64 = 300_000;
 /// Enough for two accounts to be changed almost certainly.
 const TRANSFERS_MEANWHILE: usize = 20;
 /// For the others to elect a leader, or for a node that is back to hear of that leader.

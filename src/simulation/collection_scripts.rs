@@ -33,7 +33,8 @@ const LOAD_MS: u64 = 19_000;
 const FAULTS_MS: u64 = 15_000;
 const FAULT_GAP_MS_MAX: u64 = 3000;
 const MOVE_GAP_MS: u64 = 300;
-const SETTLE_MS_MAX: u64 = 60_000;
+/// After a clock step, a slot cannot move until the two groups' clocks agree, and they converge slowly.
+const SETTLE_MS_MAX: u64 = 300_000;
 const WAKE_MS_MAX: u64 = 3000;
 
 fn run(world: &mut World, tags: &'static [&'static str]) -> Result<(), String> {

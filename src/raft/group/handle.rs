@@ -153,6 +153,12 @@ impl Group {
         limit_bytes > 0 && bytes().is_some_and(|bytes| self.memory.refuses(self.id(), bytes, limit_bytes))
     }
 
+    /// Whether a snapshot is being installed. The data is then cleared or partial, whatever the applied index says.
+    #[cfg(test)]
+    pub fn is_installing(&self) -> bool {
+        self.state.progress.read_outside_installs(|| ()).is_none()
+    }
+
     /// So many cannot write that nothing is proposed for reads either that find a key past due. Meant for a leader.
     pub fn refuses_expiry(&self) -> bool {
         self.state.has_no_space()

@@ -33,9 +33,9 @@ impl EqualReplicas {
             let replicas =
                 || all.iter().filter_map(|seen| Some((seen, seen.groups.iter().find(|group| group.id() == *id)?)));
             let own = replicas().find(|(seen, group)| seen.node == *node && group.replica() == *replica);
-            let Some((_, own)) = own else { continue };
+            let Some((_, own)) = own.filter(|(_, own)| !own.is_installing()) else { continue };
             let level = |(seen, group): &(&Seen, &Arc<Group>)| {
-                seen.node != *node && group.applied_index() == own.applied_index()
+                seen.node != *node && group.applied_index() == own.applied_index() && !group.is_installing()
             };
             if let Some((other, group)) = replicas().find(level) {
                 compare_group(*id, &[(other.node, &**group), (*node, &**own)])?;
@@ -58,7 +58,8 @@ pub fn compare(all: &[Seen], replicas: usize) -> Option<Result<(), String>> {
     }
     let level = |members: &Vec<(usize, &Group)>| {
         let index = members[0].1.applied_index();
-        members.len() == replicas && members.iter().all(|(_, group)| group.applied_index() == index)
+        members.len() == replicas
+            && members.iter().all(|(_, group)| group.applied_index() == index && !group.is_installing())
     };
     groups.values().all(level).then(|| groups.iter().try_for_each(|(id, members)| compare_group(*id, members)))
 }
