@@ -22,7 +22,6 @@ const CASES: &[Cases] = &[
         "XRANGE $key $odd_id $odd_id",
         "XDEL $key $id $id*",
         "XTRIM $key $trim $trim?",
-        "XSETID $key $id $figure*",
         "XGROUP CREATE $key $group $group_id MKSTREAM",
         "XGROUP CREATE $key $group 0",
         "XGROUP SETID $key $group $group_id",
@@ -43,6 +42,8 @@ const CASES: &[Cases] = &[
         "XAUTOCLAIM $key $group $consumer $idle $stream_bound $autoclaim_option*",
     ])
     .since(&[Redis(7, 4), Valkey(9, 0)]),
+    // Redis 7.0 does not compare the id with the greatest deleted one.
+    Cases::new(&["XSETID $key $id $figure*"]).since(&[Redis(7, 4), Valkey(9, 0)]),
     Cases::new(&["XPENDING $key $group $idle_option? $stream_range $count $consumer?"]).compared(without_idle_times),
     Cases::new(&["XINFO STREAM $key", "XINFO CONSUMERS $key $group"])
         .compared(described)
