@@ -13,6 +13,7 @@ mod logging;
 mod moving;
 mod operate;
 mod password_record;
+mod progress;
 mod service;
 mod settings;
 mod signals;
