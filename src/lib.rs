@@ -7,7 +7,7 @@
 //! # What belongs where
 //!
 //! A module imports only from lower layers, which `tests/tidy/layers.rs` checks. Layers 0 to 2 are pure: apart from
-//! `clock`, `workers` and two timers of `script`, they use no clock, task, socket or file.
+//! `clock`, `workers`, `tls` and two timers of `script`, they use no clock, task, socket or file.
 //!
 //! | Layer | Module | Holds |
 //! |---|---|---|
@@ -18,6 +18,7 @@
 //! | 1 | [`protocol`] | RESP2 and RESP3: bytes to requests, replies to bytes |
 //! | 1 | [`keyspace`] | one group's keys and values in memory |
 //! | 1 | [`cluster`] | the topology, the rules for changing it, routing |
+//! | 1 | [`tls`] | certificates and encrypted connections |
 //! | 2 | [`command`] | the command table, each command's function, the op codec, error replies |
 //! | 2 | [`script`] | Lua: the sandbox, the `redis` API, the script cache |
 //! | 3 | [`raft`] | groups, log, snapshots, leases, transport; the only user of openraft |
@@ -54,4 +55,5 @@ pub mod server;
 #[cfg(test)]
 mod simulation;
 pub mod slot;
+pub mod tls;
 pub mod workers;

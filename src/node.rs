@@ -37,6 +37,7 @@ use crate::raft::{
 };
 use crate::rebalance;
 use crate::server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
+use crate::tls::Tls;
 use crate::workers::Workers;
 
 pub use assembly::{Ground, formation_config, start_replication};
@@ -110,6 +111,7 @@ async fn serve(
     let (health, health_seen) = watch::channel(Health { ready: false, reason: "starting".to_owned() });
     let (stop, stopped) = watch::channel(false);
     let mut signal = Box::pin(admin::watch_shutdown(config.exit_with_parent)?);
+    let tls = Tls::new(&config)?;
     let mut from_start = JoinSet::new();
     from_start.spawn(admin::ignore_hangups()?);
 
@@ -121,7 +123,7 @@ async fn serve(
     let mut service = begin_service(&loaded, &opened.1.record).await?;
     let suspect = rollback::suspect(&config, &opened)?;
     let is_restart = opened.1.record.is_member();
-    let formation = formation_config(&config, opened.1.record.info());
+    let formation = FormationConfig { tls: tls.clone(), ..formation_config(&config, opened.1.record.info()) };
     let found = find_unless_stopped(&config, opened, &formation, &health, &mut signal).await?;
     let Some((log, file, topology)) = found else { return Ok(End::Stop) };
     check_settings(&config, &formation, &topology)?;
@@ -130,7 +132,8 @@ async fn serve(
     let (failed, mut failures) = mpsc::channel(FAILURES_MAX);
     let (runtimes, wire, disk) = (workers.handles().to_vec(), Arc::new(Tcp), Arc::new(RealDisk));
     let (known, log_used) = (parameters.clone(), log.clone());
-    let ground = Ground { file, parameters: known, topology, log: log_used, failed, started, runtimes, wire, disk };
+    let ground =
+        Ground { file, parameters: known, topology, log: log_used, failed, started, runtimes, wire, tls, disk };
     let (coordinator, replication, transport, mut background) = start_replication(&config, ground).await?;
     rollback::check_at_start(&config, suspect, &replication, &transport, &log).await?;
     flags.start(&replication, &mut background).await;
@@ -173,7 +176,7 @@ async fn begin_service(loaded: &LoadedConfig, record: &raft::NodeRecord) -> Resu
     loaded.names_bind.then(|| bind_file::keep(config)).transpose()?;
     let mut service = admin::Service::begin(config);
     // The node may have to wait for others, which a script starts only after this start has returned.
-    if config.initial_cluster.len() > 1 || !config.join.is_empty() {
+    if config.names_peers() {
         service.report_started();
     }
     Ok(service)

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
+use super::access::{Access, AccessError, AccessFlags};
 use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
-use super::settings::{arguments_as_text, client_password, load_settings, settings_without_flags};
+use super::settings::{arguments_as_text, load_settings, settings_without_flags};
 use super::{client, local, moving, service, status};
 use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo};
 use crate::raft::power_loss;
@@ -141,20 +142,18 @@ struct NodeFlags {
     /// Client address of the node to ask.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
     node: HostPort,
-    /// The cluster's password. Prefer KVORUM_REQUIREPASS, because flags are visible in process lists.
-    #[arg(long)]
-    password: Option<String>,
+    #[command(flatten)]
+    access: AccessFlags,
 }
 
 #[derive(Debug, Args)]
 struct HealthFlags {
-    /// Client address of the node to ask [default: the address and password that the KVORUM_ variables and the file in
+    /// Client address of the node to ask [default: the address and access that the KVORUM_ variables and the file in
     /// KVORUM_CONFIG give to a node on this machine, else 127.0.0.1:6379].
     #[arg(long, value_name = "HOST:PORT")]
     node: Option<HostPort>,
-    /// The cluster's password. Prefer KVORUM_REQUIREPASS, because flags are visible in process lists.
-    #[arg(long)]
-    password: Option<String>,
+    #[command(flatten)]
+    access: AccessFlags,
 }
 
 #[derive(Debug, Args)]
@@ -249,7 +248,7 @@ struct AcceptLossFlags {
 
 impl ClusterCommand {
     /// The flags that say which node to ask, if the command asks one.
-    fn node_flags(&mut self) -> Option<&mut NodeFlags> {
+    fn node_flags(&self) -> Option<&NodeFlags> {
         match self {
             Self::Status(StatusFlags { node, .. })
             | Self::Events(StatusFlags { node, .. })
@@ -286,31 +285,26 @@ pub fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
     match Cli::parse_from(&words).command {
         Command::Server(_) => unreachable!("`server_flags` recognizes every spelling of this command"),
         Command::Local(flags) => local::run_local(&flags),
-        Command::Cluster(mut command) => {
-            if let Some(flags) = command.node_flags() {
-                match client_password(flags.password.take()) {
-                    Ok(password) => flags.password = password,
-                    Err(error) => return wrong_usage(&error),
-                }
-            }
-            told(run_cluster(command))
-        }
+        Command::Cluster(command) => match command.node_flags().map(|flags| flags.access.resolve()).transpose() {
+            Ok(access) => told(run_cluster(command, &access.unwrap_or_default())),
+            Err(error) => wrong_usage(&error),
+        },
         Command::Health(flags) => match health_target(flags) {
-            Ok(NodeFlags { node, password }) => {
-                told(client::check_health(&node, password.as_deref(), HEALTH_TIME_MAX).map(|()| "ok\n".to_string()))
+            Ok((node, access)) => {
+                told(client::check_health(&node, &access, HEALTH_TIME_MAX).map(|()| "ok\n".to_string()))
             }
             Err(error) => wrong_usage(&error),
         },
     }
 }
 
-fn health_target(HealthFlags { node, password }: HealthFlags) -> Result<NodeFlags, ConfigError> {
+fn health_target(HealthFlags { node, access }: HealthFlags) -> Result<(HostPort, Access), AccessError> {
     if let Some(node) = node {
-        return Ok(NodeFlags { node, password: client_password(password)? });
+        return Ok((node, access.resolve()?));
     }
     let config = settings_without_flags()?.config;
     let node = HostPort { host: config.local_host().to_string(), port: config.port };
-    Ok(NodeFlags { node, password: client_password(password.or(Some(config.requirepass.0)))? })
+    Ok((node, access.resolve_with(&config)?))
 }
 
 fn wrong_usage(error: &dyn Display) -> ExitCode {
@@ -318,12 +312,10 @@ fn wrong_usage(error: &dyn Display) -> ExitCode {
     ExitCode::from(WRONG_USAGE)
 }
 
-fn run_cluster(command: ClusterCommand) -> Result<String, String> {
-    let members = |NodeFlags { node, password }| Members::new(node, password);
+fn run_cluster(command: ClusterCommand, access: &Access) -> Result<String, String> {
+    let members = |flags: NodeFlags| Members::new(flags.node, access.clone());
     match command {
-        ClusterCommand::Status(StatusFlags { node, json }) => {
-            status::cluster_status(&node.node, node.password.as_deref(), json)
-        }
+        ClusterCommand::Status(StatusFlags { node, json }) => status::cluster_status(&node.node, access, json),
         ClusterCommand::Events(StatusFlags { node, json }) => operate::events(&members(node), json),
         ClusterCommand::AddNode(AddNodeFlags { node, address }) => operate::add_node(members(node), &address),
         ClusterCommand::RemoveNode(RemoveNodeFlags { node, leaving, cancel: true, .. }) => {
@@ -338,17 +330,17 @@ fn run_cluster(command: ClusterCommand) -> Result<String, String> {
         ClusterCommand::Rebalance(RebalanceFlags { node, dry_run }) => operate::rebalance(&members(node), dry_run),
         ClusterCommand::PauseRebalance(node) => operate::pause(&members(node)),
         ClusterCommand::ResumeRebalance(node) => operate::resume(&members(node)),
-        ClusterCommand::MoveSlots(flags) => move_slots(&flags),
+        ClusterCommand::MoveSlots(flags) => move_slots(&flags, access),
         ClusterCommand::SetGroups(SetGroupsFlags { node, count }) => operate::set_groups(members(node), count),
         ClusterCommand::AcceptLoss(flags) => accept_loss(&flags),
     }
 }
 
-fn move_slots(flags: &MoveSlotsFlags) -> Result<String, String> {
-    let (node, password) = (&flags.node.node, flags.node.password.as_deref());
+fn move_slots(flags: &MoveSlotsFlags, access: &Access) -> Result<String, String> {
+    let node = &flags.node.node;
     match flags.to {
-        Some(to) => moving::move_slots(node, password, &flags.slots, to),
-        None => moving::cancel(node, password, &flags.slots),
+        Some(to) => moving::move_slots(node, access, &flags.slots, to),
+        None => moving::cancel(node, access, &flags.slots),
     }
 }
 

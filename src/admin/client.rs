@@ -7,8 +7,10 @@ use std::time::Duration;
 use redis_protocol::resp2::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
+use super::access::Access;
 use crate::command::WireError;
 use crate::config::HostPort;
+use crate::tls::BlockingStream;
 
 /// Largest reply that is read.
 const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -30,12 +32,12 @@ pub enum ClientError {
 
 pub struct NodeClient {
     address: HostPort,
-    stream: TcpStream,
+    stream: BlockingStream,
 }
 
 impl NodeClient {
-    /// Connects and, if there is a password, authenticates.
-    pub fn connect(address: &HostPort, password: Option<&str>, timeout: Duration) -> Result<Self, ClientError> {
+    /// Connects and, if there is a user or a password, authenticates.
+    pub fn connect(address: &HostPort, access: &Access, timeout: Duration) -> Result<Self, ClientError> {
         let io = |source| ClientError::Io { address: address.clone(), source };
         let mut last = ClientError::Unresolved(address.clone());
         for resolved in (address.host.as_str(), address.port).to_socket_addrs().map_err(io)? {
@@ -43,16 +45,30 @@ impl NodeClient {
                 Ok(stream) => {
                     stream.set_read_timeout(Some(timeout)).map_err(io)?;
                     stream.set_write_timeout(Some(timeout)).map_err(io)?;
+                    stream.set_nodelay(true).map_err(io)?;
+                    let stream = access.tls.secure(&address.host, stream).map_err(io)?;
                     let mut client = Self { address: address.clone(), stream };
-                    if let Some(password) = password {
-                        client.request(&["AUTH", password])?;
-                    }
+                    client.authenticate(access)?;
                     return Ok(client);
                 }
                 Err(source) => last = io(source),
             }
         }
         Err(last)
+    }
+
+    fn authenticate(&mut self, access: &Access) -> Result<(), ClientError> {
+        match (access.user.as_deref(), access.password.as_ref().map(|password| password.0.as_str())) {
+            (None, None) => Ok(()),
+            (None, Some(password)) => self.request(&["AUTH", password]).map(drop),
+            // A user with `nopass` accepts any password.
+            (Some(user), password) => self.request(&["AUTH", user, password.unwrap_or_default()]).map(drop),
+        }
+    }
+
+    /// The authenticated connection, for callers that speak the protocol themselves. Its timeouts stay set.
+    pub fn into_stream(self) -> BlockingStream {
+        self.stream
     }
 
     /// Sends one command and returns its reply as text; an error reply is an `Err`.
@@ -99,8 +115,8 @@ impl NodeClient {
 }
 
 /// Fails unless the node answers PING and says that all key slots are served.
-pub fn check_health(address: &HostPort, password: Option<&str>, timeout: Duration) -> Result<(), String> {
-    let mut client = NodeClient::connect(address, password, timeout).map_err(|error| error.to_string())?;
+pub fn check_health(address: &HostPort, access: &Access, timeout: Duration) -> Result<(), String> {
+    let mut client = NodeClient::connect(address, access, timeout).map_err(|error| error.to_string())?;
     client.request(&["PING"]).map_err(|error| error.to_string())?;
     // Release 0.1 knows only the first form, and a node with `--cluster-enabled no` answers only the second.
     let info = match client.request(&["CLUSTER", "INFO"]) {
@@ -139,7 +155,8 @@ mod tests {
     }
 
     fn check(replies: &[&str], password: Option<&str>) -> Result<(), String> {
-        check_health(&node_that_answers(replies), password, Duration::from_secs(5))
+        let password = password.map(|password| crate::config::Secret(password.to_owned()));
+        check_health(&node_that_answers(replies), &Access { password, ..Access::default() }, Duration::from_secs(5))
     }
 
     #[test]

@@ -16,6 +16,7 @@ use tokio::process::{Child, ChildStderr, Command};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::access::{Access, AccessError, AccessFlags};
 use super::cli::LocalFlags;
 use super::client::check_health;
 use super::local_directory::{self, DirectoryError, Wanted, node_directory_name};
@@ -42,6 +43,8 @@ enum LocalError {
     Settings(#[from] ConfigError),
     #[error(transparent)]
     Used(#[from] DirectoryError),
+    #[error(transparent)]
+    Access(#[from] AccessError),
     #[error("cannot start a node: {0}")]
     Spawn(io::Error),
     #[error("cannot watch signals: {0}")]
@@ -80,11 +83,11 @@ pub fn run_local(flags: &LocalFlags) -> ExitCode {
 async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     let dir = flags.dir.clone();
     let mut plans = plan_nodes(flags, &dir);
-    // Wrong flags are told once, here, and not by each node; the password is needed to ask the nodes how they are.
+    // Wrong flags are told once, here, and not by each node.
     let given = load_settings(&plans[0].flags)?.config;
     spread_ports(&mut plans, &given);
     spread_files(&mut plans, &given);
-    let password = given.requirepass.0;
+    let access = AccessFlags::default().resolve_with(&given)?;
     let removed = || local_directory::check(&dir, Wanted { nodes: flags.nodes, first_port: flags.port });
     for number in removed()? {
         say(&format!("node-{number} | was removed from the cluster, and is not started"));
@@ -104,7 +107,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     }
     announce(&plans, &dir, given.cluster_enabled);
     let outcome = tokio::select! {
-        outcome = watch_nodes(&plans, &mut nodes, &password, || removed().unwrap_or_default()) => outcome,
+        outcome = watch_nodes(&plans, &mut nodes, &access, || removed().unwrap_or_default()) => outcome,
         signal = shutdown_signal(false) => signal.map_err(LocalError::Signals).map(|_| say("\nStopping ...")),
     };
     // The receivers are gone when all nodes have ended.
@@ -258,13 +261,13 @@ fn announce(plans: &[NodePlan], dir: &Path, cluster_enabled: bool) {
 async fn watch_nodes(
     plans: &[NodePlan],
     nodes: &mut JoinSet<(u16, io::Result<ExitStatus>)>,
-    password: &str,
+    access: &Access,
     removed: impl Fn() -> Vec<u16>,
 ) -> Result<(), LocalError> {
     let plan_of = |number: u16| plans.iter().find(|plan| plan.number == number).expect("it was started by one");
     let started = Instant::now();
     tokio::select! {
-        ready = wait_until_ready(plans, password) => ready?,
+        ready = wait_until_ready(plans, access) => ready?,
         Some(Ok((number, status))) = nodes.join_next() => {
             let log = plan_of(number).log.clone();
             return Err(LocalError::Died { number, status: outcome_text(status), tail: tail(&log), log });
@@ -289,10 +292,10 @@ async fn watch_nodes(
     Err(LocalError::AllDead)
 }
 
-async fn wait_until_ready(plans: &[NodePlan], password: &str) -> Result<(), LocalError> {
+async fn wait_until_ready(plans: &[NodePlan], access: &Access) -> Result<(), LocalError> {
     let deadline = Instant::now() + READY_TIME_MAX;
     for plan in plans {
-        while let Err(reason) = health_of(plan.address.clone(), password.to_string()).await {
+        while let Err(reason) = health_of(plan.address.clone(), access.clone()).await {
             if Instant::now() > deadline {
                 return Err(LocalError::NotReady { reason: format!("node {}: {reason}", plan.number) });
             }
@@ -302,9 +305,8 @@ async fn wait_until_ready(plans: &[NodePlan], password: &str) -> Result<(), Loca
     Ok(())
 }
 
-async fn health_of(address: HostPort, password: String) -> Result<(), String> {
-    let password = (!password.is_empty()).then_some(password);
-    let check = move || check_health(&address, password.as_deref(), HEALTH_TIME_MAX);
+async fn health_of(address: HostPort, access: Access) -> Result<(), String> {
+    let check = move || check_health(&address, &access, HEALTH_TIME_MAX);
     tokio::task::spawn_blocking(check).await.unwrap_or_else(|error| Err(error.to_string()))
 }
 

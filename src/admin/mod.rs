@@ -2,6 +2,7 @@
 //!
 //! Below the server: nothing here executes a client's command. `main` gives [`run`] the function that runs a node.
 
+mod access;
 mod cli;
 mod client;
 mod config_file;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use super::access::Access;
 use super::client::NodeClient;
 use super::status::troubles;
 use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress};
@@ -42,12 +43,12 @@ struct Journey {
     partial: bool,
 }
 
-pub fn move_slots(node: &HostPort, password: Option<&str>, slots: &str, to: u32) -> Result<String, String> {
-    let (began, before) = (Instant::now(), look(node, password)?);
+pub fn move_slots(node: &HostPort, access: &Access, slots: &str, to: u32) -> Result<String, String> {
+    let (began, before) = (Instant::now(), look(node, access)?);
     let there = owned_by(&before, to);
     let going: BTreeSet<u16> = numbers(slots)?.into_iter().filter(|slot| !there.contains(slot)).collect();
-    let bytes = size_of(node, password, &going);
-    request(node, password, &["CLUSTER", "KVORUM", "MOVE", slots, &to.to_string()])?;
+    let bytes = size_of(node, access, &going);
+    request(node, access, &["CLUSTER", "KVORUM", "MOVE", slots, &to.to_string()])?;
     let mut journey = Journey {
         to,
         slots: going,
@@ -61,7 +62,7 @@ pub fn move_slots(node: &HostPort, password: Option<&str>, slots: &str, to: u32)
     let terminal = std::io::stdout().is_terminal();
     let mut failures = 0;
     loop {
-        match look(node, password) {
+        match look(node, access) {
             Ok(status) => {
                 failures = 0;
                 let (line, over) = journey.look(&status);
@@ -80,10 +81,10 @@ pub fn move_slots(node: &HostPort, password: Option<&str>, slots: &str, to: u32)
     }
 }
 
-pub fn cancel(node: &HostPort, password: Option<&str>, slots: &str) -> Result<String, String> {
-    let (wanted, before) = (numbers(slots)?, look(node, password)?);
-    request(node, password, &["CLUSTER", "KVORUM", "MOVE", slots])?;
-    let after = look(node, password);
+pub fn cancel(node: &HostPort, access: &Access, slots: &str) -> Result<String, String> {
+    let (wanted, before) = (numbers(slots)?, look(node, access)?);
+    request(node, access, &["CLUSTER", "KVORUM", "MOVE", slots])?;
+    let after = look(node, access);
     let after = after.map_err(|error| format!("cancelled, but how many slots stay cannot be told: {error}"))?;
     Ok(cancelled(&wanted, &before, &after))
 }
@@ -113,20 +114,20 @@ fn numbers(slots: &str) -> Result<BTreeSet<u16>, String> {
     Ok(parsed.0.into_iter().map(Slot::get).collect())
 }
 
-fn request(node: &HostPort, password: Option<&str>, words: &[&str]) -> Result<String, String> {
-    let mut client = NodeClient::connect(node, password, REPLY_TIME_MAX).map_err(|error| error.to_string())?;
+fn request(node: &HostPort, access: &Access, words: &[&str]) -> Result<String, String> {
+    let mut client = NodeClient::connect(node, access, REPLY_TIME_MAX).map_err(|error| error.to_string())?;
     client.request(words).map_err(|error| error.to_string())
 }
 
-fn look(node: &HostPort, password: Option<&str>) -> Result<ClusterStatus, String> {
-    let reply = request(node, password, &["CLUSTER", "KVORUM", "STATUS"])?;
+fn look(node: &HostPort, access: &Access) -> Result<ClusterStatus, String> {
+    let reply = request(node, access, &["CLUSTER", "KVORUM", "STATUS"])?;
     serde_json::from_str(&reply).map_err(|error| format!("{node} is not a Kvorum of this version: {error}"))
 }
 
 /// Without it the time left is guessed from the slots that are there.
-fn size_of(node: &HostPort, password: Option<&str>, slots: &BTreeSet<u16>) -> Option<u64> {
+fn size_of(node: &HostPort, access: &Access, slots: &BTreeSet<u16>) -> Option<u64> {
     let listed = slots.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
-    let reply = request(node, password, &["CLUSTER", "KVORUM", "SIZE", &listed]).ok()?;
+    let reply = request(node, access, &["CLUSTER", "KVORUM", "SIZE", &listed]).ok()?;
     serde_json::from_str(&reply).ok()?
 }
 

@@ -7,6 +7,7 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
+use super::access::Access;
 use super::client::{ClientError, NodeClient};
 use super::status::{PAUSED, group_count_text, held, hindrance};
 use crate::clock::Timestamp;
@@ -31,17 +32,17 @@ const ONLY_WATCHING: &str = "The cluster does this by itself; this command only 
 /// Asks one member, and if that is gone another that it has told of.
 pub struct Members {
     addresses: Vec<HostPort>,
-    password: Option<String>,
+    access: Access,
 }
 
 impl Members {
-    pub fn new(node: HostPort, password: Option<String>) -> Self {
-        Self { addresses: vec![node], password }
+    pub fn new(node: HostPort, access: Access) -> Self {
+        Self { addresses: vec![node], access }
     }
 
     /// `CLUSTER KVORUM` with these words, of the node that was named.
     fn ask(&self, words: &[&str]) -> Result<String, ClientError> {
-        ask_at(&self.addresses[0], self.password.as_deref(), words)
+        ask_at(&self.addresses[0], &self.access, words)
     }
 
     fn order(&self, words: &[&str]) -> Result<String, String> {
@@ -60,7 +61,7 @@ impl Members {
     fn status_without(&mut self, leaving: Option<&str>) -> Result<ClusterStatus, String> {
         let mut last = String::new();
         for address in self.addresses.clone() {
-            let answer = ask_at(&address, self.password.as_deref(), &["STATUS"]).map_err(|error| error.to_string());
+            let answer = ask_at(&address, &self.access, &["STATUS"]).map_err(|error| error.to_string());
             let status = answer.and_then(|text| parse::<ClusterStatus>(&address, &text));
             match status {
                 Ok(status) if leaving == Some(&status.asked) => last = "only the leaving node answers".to_owned(),
@@ -80,7 +81,7 @@ impl Members {
     fn wait_for_epoch(&self, epoch: u64) {
         let began = Instant::now();
         let is_behind = |address: &HostPort| {
-            let client = NodeClient::connect(address, self.password.as_deref(), SPREAD_TIME_MAX);
+            let client = NodeClient::connect(address, &self.access, SPREAD_TIME_MAX);
             let text = client.and_then(|mut client| client.request(&["CLUSTER", "KVORUM", "STATUS"]));
             text.is_ok_and(|text| parse::<ClusterStatus>(address, &text).is_ok_and(|status| status.epoch < epoch))
         };
@@ -92,8 +93,8 @@ impl Members {
     }
 }
 
-fn ask_at(address: &HostPort, password: Option<&str>, words: &[&str]) -> Result<String, ClientError> {
-    let mut client = NodeClient::connect(address, password, REPLY_TIME_MAX)?;
+fn ask_at(address: &HostPort, access: &Access, words: &[&str]) -> Result<String, ClientError> {
+    let mut client = NodeClient::connect(address, access, REPLY_TIME_MAX)?;
     client.request(&[&["CLUSTER", "KVORUM"], words].concat())
 }
 
@@ -220,7 +221,7 @@ fn watch_plan(members: &Members, mut epoch: u64) -> Result<String, String> {
 fn plan(members: &Members) -> Result<Plan, String> {
     let mut last = String::new();
     for address in &members.addresses {
-        match ask_at(address, members.password.as_deref(), &["PLAN"]) {
+        match ask_at(address, &members.access, &["PLAN"]) {
             Ok(text) => return parse(address, &text),
             Err(error) => last = error.to_string(),
         }

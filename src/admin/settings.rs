@@ -9,14 +9,15 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use crate::config::{
-    ConfigError, Files, LoadedConfig, Syntax, is_setting_variable, load_unchecked, load_with, setting_in,
-    unknown_variables,
+    Config, ConfigError, Files, LoadedConfig, Secret, Syntax, is_setting_variable, load_unchecked, load_with,
+    password_in, unknown_variables,
 };
 
 const NOT_UTF8: &str = "the value is not valid UTF-8";
 const FILE_BYTES_MAX: u64 = 16 << 20;
-const FILES: Files<'static> = Files { read: &read_config_file, list: &list_directory };
-const PASSWORD_VARIABLE: &str = "KVORUM_REQUIREPASS";
+/// A client that has not logged in cannot send a longer word.
+const PASSWORD_BYTES_MAX: u64 = 16 << 10;
+const FILES: Files<'static> = Files { read: &read_config_file, read_secret: &read_secret_file, list: &list_directory };
 
 /// The arguments as text, program name first.
 pub(super) fn arguments_as_text(arguments: Vec<OsString>) -> Result<Vec<String>, String> {
@@ -52,13 +53,22 @@ pub(super) fn settings_without_flags() -> Result<LoadedConfig, ConfigError> {
     load_unchecked(&[], &variable, FILES)
 }
 
-/// The password that an operator command sends: the flag's, else the environment's. An empty password is none.
-pub(super) fn client_password(flag: Option<String>) -> Result<Option<String>, ConfigError> {
-    if flag.is_some() {
-        return Ok(flag.filter(|password| !password.is_empty()));
+/// The settings that some of the environment's variables give. A mistake in the others does not matter.
+pub(super) fn settings_from_variables(is_used: impl Fn(&str) -> bool) -> Result<Config, ConfigError> {
+    check_variables(&is_used)?;
+    Ok(load_unchecked(&[], &|name| variable(name).filter(|_| is_used(name)), FILES)?.config)
+}
+
+pub(super) fn read_password(path: &Path) -> Result<Secret, ConfigError> {
+    password_in(path, &read_secret_file)
+}
+
+fn read_secret_file(path: &Path) -> io::Result<String> {
+    let mut text = String::new();
+    if File::open(path)?.take(PASSWORD_BYTES_MAX + 1).read_to_string(&mut text)? as u64 > PASSWORD_BYTES_MAX {
+        return Err(io::Error::other(format!("a password file may have at most {} KB", PASSWORD_BYTES_MAX >> 10)));
     }
-    check_variables(|name| name == PASSWORD_VARIABLE)?;
-    Ok(setting_in(&variable, "requirepass"))
+    Ok(text)
 }
 
 /// Call [`check_variables`] first: a value that is not UTF-8 looks unset here.

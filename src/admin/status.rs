@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use super::access::Access;
 use super::client::NodeClient;
 use crate::cluster::{
     ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, ReplicaStatus,
@@ -13,8 +14,8 @@ use crate::config::HostPort;
 const REPLY_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The text to print.
-pub fn cluster_status(node: &HostPort, password: Option<&str>, json: bool) -> Result<String, String> {
-    let mut client = NodeClient::connect(node, password, REPLY_TIME_MAX).map_err(|error| error.to_string())?;
+pub fn cluster_status(node: &HostPort, access: &Access, json: bool) -> Result<String, String> {
+    let mut client = NodeClient::connect(node, access, REPLY_TIME_MAX).map_err(|error| error.to_string())?;
     let reply = client.request(&["CLUSTER", "KVORUM", "STATUS"]).map_err(|error| error.to_string())?;
     let status: ClusterStatus =
         serde_json::from_str(&reply).map_err(|error| format!("{node} is not a Kvorum of this version: {error}"))?;

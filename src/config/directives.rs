@@ -14,6 +14,8 @@ pub(super) enum Rule {
     List,
     /// Like `Renamed`, but the listed values ask for the setting's default.
     OrDefault(&'static str, &'static [&'static str]),
+    /// Like `Renamed`, but 0 leaves the setting as it is.
+    UnlessZero(&'static str),
     Include,
     Appendonly,
     Databases,
@@ -34,7 +36,8 @@ const fn refused_unless(harmless: &'static str, advice: &'static str) -> Rule {
     Rule::Refused { harmless: Some(harmless), advice }
 }
 
-const NO_TLS: &str = "Kvorum has no TLS; put a TLS proxy in front of the client port, and remove the tls- directives";
+const CIPHERS: &str =
+    "Kvorum offers only AES-GCM and ChaCha20 with forward secrecy, and the list is fixed; remove this";
 const NO_ACL: &str = "Kvorum has no ACL users; remove this, and give all clients one password with requirepass";
 const NO_MODULES: &str = "Kvorum cannot load modules; remove this, or keep the data that needs the module in Redis";
 const ONE_ADDRESS: &str = "clients and nodes are told the same address; set it with announce-host and announce-port";
@@ -47,10 +50,11 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
         "port unixsocket unixsocketperm protected-mode requirepass maxclients timeout tcp-keepalive dir appendfsync
          cluster-enabled proto-max-bulk-len client-query-buffer-limit maxmemory maxmemory-policy maxmemory-samples
          tracking-table-max-keys slowlog-log-slower-than slowlog-max-len latency-monitor-threshold
-         notify-keyspace-events logfile pidfile daemonize supervised",
+         notify-keyspace-events logfile pidfile daemonize supervised tls-port tls-cert-file tls-key-file
+         tls-ca-cert-file tls-auth-clients tls-client-cert-file tls-client-key-file",
         Rule::Same,
     ),
-    ("bind latency-tracking-info-percentiles initial-cluster join", Rule::List),
+    ("bind latency-tracking-info-percentiles initial-cluster join tls-protocols", Rule::List),
     ("loglevel", Rule::Renamed("log-level")),
     ("io-threads", Rule::Renamed("threads")),
     ("cluster-announce-ip", Rule::Renamed("announce-host")),
@@ -58,6 +62,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("commandlog-slow-execution-max-len", Rule::Renamed("slowlog-max-len")),
     ("cluster-port", Rule::OrDefault("peer-port", &["0"])),
     ("cluster-announce-port", Rule::OrDefault("announce-port", &["0"])),
+    ("cluster-announce-tls-port", Rule::UnlessZero("announce-port")),
     ("cluster-announce-bus-port", Rule::OrDefault("announce-peer-port", &["0"])),
     ("shutdown-timeout", Rule::OrDefault("shutdown-timeout", &["0"])),
     ("log-format", Rule::OrDefault("log-format", &["legacy", "logfmt"])),
@@ -79,9 +84,10 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
         refused_unless("0", "every write waits for a majority of its copies; remove this, and set replicas if needed"),
     ),
     ("loadmodule search-* bf-* cf-* ts-*", refused(NO_MODULES)),
-    ("tls-port cluster-announce-tls-port cluster-announce-client-tls-port", refused_unless("0", NO_TLS)),
-    ("tls-cluster tls-replication", refused_unless("no", NO_TLS)),
-    ("tls-*", refused(NO_TLS)),
+    ("tls-key-file-pass tls-client-key-file-pass", refused_unless("", "decrypt the key with `openssl pkey`")),
+    ("tls-ca-cert-dir", refused_unless("", "put the certificates into one file, and name it in tls-ca-cert-file")),
+    ("tls-ciphers tls-ciphersuites", refused_unless("", CIPHERS)),
+    ("tls-auth-clients-user", refused_unless("off", "a certificate does not select a user; have clients send AUTH")),
     ("aclfile", refused_unless("", NO_ACL)),
     // Redis's CONFIG REWRITE adds this user to every file. `sanitize-payload` is ignored in the comparison.
     ("user", refused_unless("default on nopass ~* &* +@all", NO_ACL)),
@@ -98,9 +104,15 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("socket-mark-id", refused_unless("0", "Kvorum does not mark its sockets; match its user or cgroup instead")),
     ("cluster-preferred-endpoint-type", refused_unless("ip", ONE_ADDRESS)),
     ("cluster-announce-client-ipv4 cluster-announce-client-ipv6", refused_unless("", ONE_ADDRESS)),
-    ("cluster-announce-client-port", refused_unless("0", ONE_ADDRESS)),
+    ("cluster-announce-client-port cluster-announce-client-tls-port", refused_unless("0", ONE_ADDRESS)),
     ("client-default-resp", refused_unless("2", "connections start in RESP2; have clients send HELLO 3")),
     ("import-mode", refused_unless("no", "Kvorum cannot suspend expiry and eviction; remove this")),
+    // Without effect: TLS covers all ports or none, sessions are not resumed, and changed files are always reloaded.
+    (
+        "tls-cluster tls-replication tls-session-caching tls-session-cache-size tls-session-cache-timeout
+         tls-prefer-server-ciphers tls-dh-params-file tls-auto-reload-interval",
+        Rule::NoEffect,
+    ),
     // Without effect: snapshots and the append-only file. Kvorum logs every write and takes its own snapshots.
     (
         "save dbfilename appendfilename appenddirname stop-writes-on-bgsave-error no-appendfsync-on-rewrite

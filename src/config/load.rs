@@ -16,7 +16,9 @@ use toml_edit::{DocumentMut, TomlError, Value};
 use super::environment::{Environment, is_of_others, setting_in, setting_of, variable_of};
 use super::options::{Config, parse_bind};
 use super::syntax::Syntax;
+use super::tls::TlsAuthClients;
 use super::translate::{Files, NO_STANDARD_INPUT, Translation, Translator, usage_error};
+use super::units::Secret;
 
 /// Settings that only make sense as flags. `dir` is here because a KVORUM_DIR that was set for another purpose would
 /// move the data directory.
@@ -89,7 +91,7 @@ pub fn load(
     read_file: &ConfigFile<'_>,
 ) -> Result<LoadedConfig, ConfigError> {
     let list = |_: &Path| Err(io::ErrorKind::Unsupported.into());
-    load_with(flags, environment, Files { read: read_file, list: &list })
+    load_with(flags, environment, Files { read: read_file, read_secret: read_file, list: &list })
 }
 
 /// Like [`load`], and can also follow an `include` with wildcards.
@@ -140,14 +142,15 @@ pub(crate) fn load_unchecked(
     let given = given_in(&matches);
     let names_bind = given.contains("bind");
     let parameters = [from_file.parameters, typed.parameters].concat();
-    let config = Config { syntax, parameters, ..config_of(&matches)? };
+    let mut config = Config { syntax, parameters, ..config_of(&matches)? };
+    let mut warnings = Vec::new();
+    settle_security(&mut config, &given, files, &mut warnings)?;
     // An empty flag beside a password from elsewhere is more likely an unset variable in a script than a decision.
     let is_password = |flag: &String| flag.strip_prefix("--requirepass=").is_some_and(|password| !password.is_empty());
     let removes_password = given_in(&matches_of(&[], flags)?).contains("requirepass")
         && config.requirepass.0.is_empty()
         && !layered.iter().any(is_password);
 
-    let mut warnings = Vec::new();
     let without_effect: Vec<&str> = from_file.without_effect.union(&typed.without_effect).map(String::as_str).collect();
     if !without_effect.is_empty() {
         let names = without_effect.join(", ");
@@ -157,6 +160,43 @@ pub(crate) fn load_unchecked(
         warnings.push("the config file has no bind; unlike Redis, Kvorum does not listen on every address then".into());
     }
     Ok(LoadedConfig { config, file, given, overriding, names_bind, removes_password, warnings })
+}
+
+/// Reads `requirepass-file`, and resolves Redis's way of asking for TLS.
+fn settle_security(
+    config: &mut Config,
+    given: &BTreeSet<String>,
+    files: Files<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<(), ConfigError> {
+    if let Some(path) = &config.requirepass_file {
+        let password = password_in(path, files.read_secret)?;
+        if given.contains("requirepass") && config.requirepass != password {
+            warnings.push("requirepass is ignored, because requirepass-file is set".to_owned());
+        }
+        config.requirepass = password;
+    }
+    config.settle_tls_port(given.contains("port"));
+    // § Redis demands client certificates by default, and they may be all that protects the server of this file.
+    if config.tls && config.syntax == Syntax::Redis && !given.contains("tls-auth-clients") {
+        config.tls_auth_clients = TlsAuthClients::Yes;
+    }
+    if !config.tls && config.tls_files().next().is_some() {
+        warnings.push("certificate files are set, but TLS is off; turn it on with --tls yes".to_owned());
+    }
+    Ok(())
+}
+
+/// The password in a file, without the line break at its end. § An empty file is refused, because a secret that failed
+/// to mount must not leave the node open.
+pub(crate) fn password_in(path: &Path, read: &ConfigFile<'_>) -> Result<Secret, ConfigError> {
+    let text = read(path).map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
+    let password = text.trim_end_matches(['\r', '\n']);
+    if password.is_empty() || password.contains('\n') {
+        let message = "a password file must hold the password on one line".to_owned();
+        return Err(ConfigError::File { path: path.to_owned(), message });
+    }
+    Ok(Secret(password.to_owned()))
 }
 
 fn read_file(path: &Path, syntax_if_empty: Syntax, files: Files<'_>) -> Result<(Syntax, Translation), ConfigError> {
@@ -197,7 +237,7 @@ pub(super) fn check_redis_text(text: &str) -> Result<(), String> {
     if Syntax::of(Path::new(""), text) == Some(Syntax::Toml) {
         return Err("the file would be read as TOML, because its first setting has an '='".to_owned());
     }
-    let files = Files { read: &|_| Ok(String::new()), list: &|_| Ok(Vec::new()) };
+    let files = Files { read: &|_| Ok(String::new()), read_secret: &|_| Ok(String::new()), list: &|_| Ok(Vec::new()) };
     Translator::new(files).file(Path::new("the config file"), text).map(drop).map_err(|error| error.to_string())
 }
 
@@ -219,7 +259,17 @@ fn config_of(matches: &ArgMatches) -> Result<Config, clap::Error> {
     let optional = addresses.filter(|address| address.trim().starts_with('-'));
     config.optional_bind = optional.filter_map(|address| parse_bind(address).ok()).collect();
     let dir = config.dir.clone().unwrap_or_default();
-    for path in [&mut config.unixsocket, &mut config.logfile, &mut config.pidfile] {
+    for path in [
+        &mut config.unixsocket,
+        &mut config.logfile,
+        &mut config.pidfile,
+        &mut config.requirepass_file,
+        &mut config.tls_cert_file,
+        &mut config.tls_key_file,
+        &mut config.tls_ca_cert_file,
+        &mut config.tls_client_cert_file,
+        &mut config.tls_client_key_file,
+    ] {
         *path = path.take().filter(|path| !path.as_os_str().is_empty()).map(|path| dir.join(path));
     }
     // A directory of its own, because `dir` often holds other files, such as an application's `log`.

@@ -17,17 +17,19 @@ mod rewrite;
 mod rewrite_redis;
 mod syntax;
 mod table;
+mod tls;
 mod translate;
 mod units;
 
 pub use environment::{Environment, setting_in};
 pub use keyspace_events::KeyspaceEvents;
 pub use load::{ConfigError, ConfigFile, LoadedConfig, load, unknown_variables};
-pub(crate) use load::{is_setting_variable, load_unchecked, load_with};
+pub(crate) use load::{is_setting_variable, load_unchecked, load_with, password_in};
 pub use options::Config;
 pub use parameters::TCP_BACKLOG;
 pub use syntax::Syntax;
 pub use table::{BufferLimit, ConfigTable, Tunables};
+pub use tls::{TlsAuthClients, TlsProtocols};
 pub(crate) use translate::Files;
 pub use units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, Supervised,

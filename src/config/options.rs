@@ -10,6 +10,7 @@ use clap::{Args, ValueEnum, value_parser};
 
 use super::keyspace_events::KeyspaceEvents;
 use super::syntax::Syntax;
+use super::tls::{TlsAuthClients, TlsProtocols};
 use super::units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, Supervised,
     YesNo, is_wildcard, normalized_host, percentiles,
@@ -102,6 +103,42 @@ pub struct Config {
     /// --requirepass "".
     #[arg(long, default_value = "", value_name = "PASSWORD", hide_default_value = true, help_heading = "Network")]
     pub requirepass: Secret,
+    /// Read the password from this file, such as a mounted secret. It overrides --requirepass.
+    #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "Network")]
+    pub requirepass_file: Option<PathBuf>,
+
+    /// Use TLS on the client, peer and HTTP ports. Use the same value on every node.
+    #[arg(long, default_value = "no", value_name = "YES|NO", action = clap::ArgAction::Set,
+          value_parser = parse_yes_no, help_heading = "TLS")]
+    pub tls: bool,
+    /// Redis's spelling: --port 0 --tls-port N means --tls yes --port N.
+    #[arg(long, default_value_t = 0, value_name = "PORT", help_heading = "TLS")]
+    pub tls_port: u16,
+    /// The node's certificate, in PEM format. All TLS files are read again when they change, and on SIGHUP.
+    #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "TLS")]
+    pub tls_cert_file: Option<PathBuf>,
+    /// The private key of that certificate, without a passphrase.
+    #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "TLS")]
+    pub tls_key_file: Option<PathBuf>,
+    /// The authorities that sign the certificates of nodes and clients.
+    #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "TLS")]
+    pub tls_ca_cert_file: Option<PathBuf>,
+    /// Whether clients must present a certificate; nodes always must. With a redis.conf the default is yes.
+    #[arg(long, value_enum, default_value = "optional", value_name = "WHEN", help_heading = "TLS")]
+    pub tls_auth_clients: TlsAuthClients,
+    /// The certificate to present when connecting to other nodes [default: tls-cert-file].
+    #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "TLS")]
+    pub tls_client_cert_file: Option<PathBuf>,
+    /// The private key of that certificate [default: tls-key-file].
+    #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "TLS")]
+    pub tls_client_key_file: Option<PathBuf>,
+    /// Check that another node's certificate names the host at which it is reached.
+    #[arg(long, default_value = "yes", value_name = "YES|NO", action = clap::ArgAction::Set,
+          value_parser = parse_yes_no, help_heading = "TLS")]
+    pub tls_verify_host: bool,
+    /// The versions of TLS to speak.
+    #[arg(long, default_value = "TLSv1.2 TLSv1.3", value_name = "VERSIONS", help_heading = "TLS")]
+    pub tls_protocols: TlsProtocols,
 
     /// Directory for the log, snapshots and the node's identity.
     #[arg(long, default_value = "./kvorum-data", value_name = "DIR", help_heading = "Storage")]
@@ -272,14 +309,7 @@ pub(super) fn parse_yes_no(text: &str) -> Result<bool, String> {
 }
 
 fn parse_port(text: &str) -> Result<u16, &'static str> {
-    match text.parse() {
-        Ok(0) => {
-            Err("a node always needs a TCP port, by which nodes and tools find it; to keep it private, bind it to \
-                      127.0.0.1 and set requirepass")
-        }
-        Ok(port) => Ok(port),
-        Err(_) => Err("a port is a number from 1 to 65535"),
-    }
+    text.parse().map_err(|_| "a port is a number from 1 to 65535")
 }
 
 /// Accepts an empty path, which `load` takes as none.
@@ -421,7 +451,12 @@ impl Config {
         self.announce_port.unwrap_or(self.port)
     }
 
-    fn named_host(&self) -> Option<String> {
+    /// True if the node is to found a cluster with other nodes, or to join one.
+    pub(crate) fn names_peers(&self) -> bool {
+        self.initial_cluster.len() > 1 || !self.join.is_empty()
+    }
+
+    pub(crate) fn named_host(&self) -> Option<String> {
         let mut ours = self.initial_cluster.iter().filter(|address| address.port == self.announced_port());
         let listed = match (ours.next(), ours.next()) {
             (Some(only), None) => Some(only.host.clone()),
@@ -478,6 +513,7 @@ impl Config {
     /// Rules that span several settings. The message names the settings and what to do.
     pub(super) fn check(&self) -> Result<(), String> {
         self.check_timers()?;
+        self.check_tls()?;
         self.check_ports()?;
         self.check_sizes()?;
         if self.bind.is_empty() || self.bind.len() > 16 {
@@ -526,6 +562,13 @@ impl Config {
     }
 
     fn check_ports(&self) -> Result<(), String> {
+        if self.port == 0 {
+            return Err(
+                "port: a node always needs a TCP port, by which nodes and tools find it; give tls-port, or to \
+                        keep the node private, bind it to 127.0.0.1 and set requirepass"
+                    .to_owned(),
+            );
+        }
         let http = self.http_port.unwrap_or(0);
         let defaults =
             [("peer-port", self.peer_port, PEER_PORT_OFFSET), ("http-port", self.http_port, HTTP_PORT_OFFSET)];

@@ -28,6 +28,8 @@ pub(super) const NO_STANDARD_INPUT: &str = "settings cannot be read from standar
 #[derive(Clone, Copy)]
 pub(crate) struct Files<'a> {
     pub read: &'a ConfigFile<'a>,
+    /// Reads `requirepass-file`. Its errors never quote the file.
+    pub read_secret: &'a ConfigFile<'a>,
     /// The names in a directory, for an `include` with wildcards.
     pub list: &'a dyn Fn(&Path) -> io::Result<Vec<String>>,
 }
@@ -148,7 +150,8 @@ impl<'a> Translator<'a> {
     fn add(&mut self, name: &str, values: &[String]) -> Result<(), Refusal> {
         match rule_of(name).unwrap_or(Rule::Same) {
             Rule::Same => self.set(name, single(values)?)?,
-            Rule::Renamed(setting) => self.set(setting, single(values)?)?,
+            Rule::UnlessZero(_) if values == ["0"] => (),
+            Rule::Renamed(setting) | Rule::UnlessZero(setting) => self.set(setting, single(values)?)?,
             Rule::List => self.set(name, &list(values))?,
             Rule::OrDefault(setting, defaults) => {
                 let value = single(values)?;

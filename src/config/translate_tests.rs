@@ -16,7 +16,7 @@ fn start(files: &[(&str, &str)], words: &str) -> Result<LoadedConfig, ConfigErro
         Ok(inside.map(|name| name.display().to_string()).collect())
     };
     let words: Vec<String> = words.split('|').map(str::to_owned).collect();
-    load_with(&words, &|_| None, Files { read: &read, list: &list })
+    load_with(&words, &|_| None, Files { read: &read, read_secret: &read, list: &list })
 }
 
 fn from_file(text: &str) -> LoadedConfig {

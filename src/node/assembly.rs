@@ -21,6 +21,7 @@ use crate::raft::{
     Replication, SnapshotTurns, Space, Start, Timers, Transport, TransportConfig, Wire, promise,
 };
 use crate::random;
+use crate::tls::Tls;
 
 /// Hints and questions of peers that wait for the coordinator.
 const INBOX_MAX: usize = 1024;
@@ -29,7 +30,7 @@ const PEER_SILENT_MAX: Duration = Duration::from_secs(2);
 /// Peers of release 0.1 compare the ahash of this text in the handshake.
 const HASH_TEST_TEXT: &[u8] = b"kvorum hash test vector";
 
-/// `registered`: what the others know of this node, if it is a member.
+/// `registered`: what the others know of this node, if it is a member. The caller sets `tls`.
 pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> FormationConfig {
     let known = registered.filter(|info| info.is_known());
     let mut announced = known.map_or_else(|| config.announce(), |info| config.announce_again(&info.host));
@@ -59,7 +60,16 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
     let waits = watch::Sender::new("asking the other nodes".to_owned());
     let election_timeout = config.election_timeout_max();
     let intent = Intent { addresses, settings };
-    FormationConfig { info, intent, groups: config.groups, purpose, password, election_timeout, waits }
+    FormationConfig {
+        info,
+        intent,
+        groups: config.groups,
+        purpose,
+        password,
+        election_timeout,
+        waits,
+        tls: Tls::default(),
+    }
 }
 
 /// The address of this machine that another sees, for a node that listens on all of them and was not told.
@@ -106,12 +116,13 @@ pub struct Ground {
     pub started: Instant,
     pub runtimes: Vec<Handle>,
     pub wire: Arc<dyn Wire>,
+    pub tls: Tls,
     /// Where snapshots are.
     pub disk: Arc<dyn Disk>,
 }
 
 pub async fn start_replication(config: &Config, ground: Ground) -> Result<Running, NodeError> {
-    let Ground { file, parameters, topology, log, failed, started, runtimes, wire, disk } = ground;
+    let Ground { file, parameters, topology, log, failed, started, runtimes, wire, tls, disk } = ground;
     let (hints, hints_received) = mpsc::channel(INBOX_MAX);
     let (questions, questions_received) = mpsc::channel(INBOX_MAX);
     let (connections, connections_received) = mpsc::channel(INBOX_MAX);
@@ -165,6 +176,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         topology,
         seed,
         transport: transport.clone(),
+        tls,
         parameters,
         runtimes,
         sightings: sightings_received,

@@ -290,6 +290,7 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
         failed,
         started: Instant::now(),
         runtimes: vec![runtime],
+        tls: Default::default(),
         wire,
         disk,
     };

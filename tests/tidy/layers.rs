@@ -18,6 +18,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("protocol", 1),
     ("keyspace", 1),
     ("cluster", 1),
+    ("tls", 1),
     ("command", 2),
     ("script", 2),
     ("raft", 3),
@@ -79,7 +80,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
 /// Layers 0 to 2 know neither tasks nor sockets nor files; these crates would bring them in.
 const PURE_LAYER_MAX: u32 = 2;
 const IMPURE: &[&str] = &["tokio::", "std::fs", "std::net::Tcp", "std::net::Udp", "hyper::"];
-const IMPURE_EXCEPTIONS: &[&str] = &["platform", "workers"];
+const IMPURE_EXCEPTIONS: &[&str] = &["platform", "tls", "workers"];
 
 fn layer(module: &str) -> Option<u32> {
     LAYERS.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer)

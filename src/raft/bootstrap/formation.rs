@@ -27,6 +27,7 @@ use crate::raft::bootstrap::join_requirements::{ASK_TERMS, check_terms};
 use crate::raft::disk::{Membership, NodeFile};
 use crate::raft::level::known_level;
 use crate::random;
+use crate::tls::Tls;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -58,6 +59,7 @@ pub struct FormationConfig {
     pub election_timeout: Duration,
     /// Hears what this node waits for.
     pub waits: watch::Sender<String>,
+    pub tls: Tls,
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -31,6 +31,7 @@ use crate::raft::replication::proposal_parts::ProposalParts;
 use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::transport::Transport;
+use crate::tls::Tls;
 
 /// Hints are sent at every change, and this often for peers that missed one.
 const HINT_INTERVAL: Duration = Duration::from_millis(500);
@@ -51,6 +52,7 @@ pub struct Start {
     pub topology: Topology,
     pub seed: ReplicaSeed,
     pub transport: Transport,
+    pub tls: Tls,
     pub parameters: Arc<ConfigTable>,
     /// Where replicas run, in turn.
     pub runtimes: Vec<Handle>,
@@ -130,8 +132,8 @@ fn no_longer_member() -> io::Error {
 impl Coordinator {
     /// Starts the meta replica and returns; data replicas follow in `run`.
     pub async fn start(start: Start) -> io::Result<Self> {
-        let Start { file, announced, topology, seed, transport, parameters, runtimes, sightings, hints, connections } =
-            start;
+        let Start { file, announced, topology, seed, transport, parameters, runtimes, .. } = start;
+        let Start { sightings, hints, connections, .. } = start;
         let (node, topology) = (file.record.node, Arc::new(topology));
         let replica = topology.meta_replica_on(node).ok_or_else(no_longer_member)?;
         set_peers(&transport, &topology);
@@ -148,6 +150,7 @@ impl Coordinator {
             meta: meta.state.clone(),
             transport,
             parameters,
+            tls: start.tls,
             config: ConfigInForce::default(),
             proposal_parts: ProposalParts::default(),
             server_questions: Default::default(),

@@ -36,6 +36,7 @@ use crate::raft::replication::stalls::GroupProgress;
 use crate::raft::state_machine::{Held, Observer, ObserverCell};
 use crate::raft::transport::{Channel, PeerState, Records, Transport};
 use crate::slot::{KeySlot, Slot};
+use crate::tls::Tls;
 
 /// A node without a connection for so long is shown as failed: a fifth of Redis's cluster-node-timeout, and longer than a restart's
 /// or a network's hiccup that nobody should see.
@@ -63,6 +64,7 @@ pub struct Replication {
     pub(super) meta_acks: Arc<Acks>,
     pub(super) meta: Arc<MetaState>,
     pub(super) transport: Transport,
+    pub(super) tls: Tls,
     pub(super) parameters: Arc<ConfigTable>,
     pub(super) config: ConfigInForce,
     pub(super) topology: ArcSwap<Topology>,
@@ -116,6 +118,10 @@ impl std::fmt::Debug for Replication {
 impl Replication {
     pub fn node(&self) -> NodeId {
         self.node
+    }
+
+    pub fn tls(&self) -> &Tls {
+        &self.tls
     }
 
     pub fn topology(&self) -> Arc<Topology> {

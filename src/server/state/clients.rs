@@ -129,6 +129,8 @@ pub struct Client {
     pub laddr: SocketAddr,
     /// Set for a client of the Unix socket, whose `addr` is a loopback address with port 0.
     pub socket_path: std::sync::OnceLock<Box<std::path::Path>>,
+    /// The client presented a TLS certificate that our authorities have signed. Set before its first request.
+    pub has_verified_certificate: AtomicBool,
     pub fd: i32,
     pub switches: ClientSwitches,
     pub memory: ClientMemory,
@@ -451,6 +453,7 @@ impl Clients {
             addr,
             laddr,
             socket_path: Default::default(),
+            has_verified_certificate: AtomicBool::new(false),
             fd,
             switches: ClientSwitches::default(),
             memory: ClientMemory::default(),

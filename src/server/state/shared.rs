@@ -31,6 +31,7 @@ use crate::server::state::slot_intents::SlotIntents;
 use crate::server::state::subscriptions::Subscriptions;
 use crate::server::state::tracker::Tracker;
 use crate::server::stats::{Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
+use crate::tls::Tls;
 
 /// Long computations at a time on a node, all clients together: each may take half a gigabyte.
 const COMPUTING_MAX: usize = 2;
@@ -102,6 +103,10 @@ pub struct Meeting {
 }
 
 impl Shared {
+    pub fn tls(&self) -> &Tls {
+        self.replication.tls()
+    }
+
     pub fn new(
         replication: Arc<Replication>,
         config: Config,

@@ -1,0 +1,81 @@
+//! One reading of a node's certificate files, as the configurations that rustls needs. Everything here blocks.
+
+use std::sync::Arc;
+
+use rustls::pki_types::ServerName;
+use rustls::version::{TLS12, TLS13};
+use rustls::{CertificateError, ClientConfig, Error, ServerConfig};
+use sha2::{Digest, Sha256};
+
+use super::error::TlsError;
+use super::files::{IdentityFiles, read, read_certificates};
+use super::trust::{HostCheck, Trust, Versions};
+use crate::config::{Config, TlsAuthClients, TlsProtocols};
+
+/// Nodes offer this ALPN name. A client port then asks for their certificate even with `tls-auth-clients no`.
+pub(super) const NODE_PROTOCOL: &[u8] = b"kvorum-node";
+
+pub(super) struct Credentials {
+    pub for_clients: Arc<ServerConfig>,
+    /// Always demands a certificate.
+    pub for_nodes: Arc<ServerConfig>,
+    pub to_nodes: Arc<ClientConfig>,
+    /// Why a node with the same authorities would refuse this one. A single node can serve clients all the same.
+    pub objection: Option<TlsError>,
+}
+
+impl Credentials {
+    /// `host` is the name by which other nodes reach this one.
+    pub fn load(config: &Config, host: &ServerName<'_>) -> Result<Self, TlsError> {
+        let files = IdentityFiles::of_server(config).zip(IdentityFiles::of_client(config));
+        let (server_files, client_files) = files.ok_or(TlsError::NoIdentity)?;
+        let (server, client) = (server_files.load()?, client_files.load()?);
+        let host_check = HostCheck::of_setting(config.tls_verify_host);
+        let (trust, auth_clients) = match &config.tls_ca_cert_file {
+            Some(path) => (Trust::new(read_certificates(path)?, path, host_check)?, config.tls_auth_clients),
+            // § Only our own certificate, not its chain: a public authority signs for anybody.
+            None => {
+                let is_demanded = config.tls_auth_clients == TlsAuthClients::Yes;
+                let trust = Trust::new(server.cert[..1].to_vec(), &server_files.certificate, host_check)?;
+                (trust, if is_demanded { TlsAuthClients::Yes } else { TlsAuthClients::No })
+            }
+        };
+        let checked = (trust.check_server(&server, host).map_err(|reason| (server_files.certificate, reason)))
+            .and_then(|()| trust.check_client(&client).map_err(|reason| (client_files.certificate, reason)));
+        let objection = match checked {
+            Ok(()) => None,
+            Err((path, reason)) if is_about_dates(&reason) => return Err(TlsError::Unusable { path, reason }),
+            Err((path, reason)) => Some(TlsError::Untrusted { path, reason }),
+        };
+        let versions: Versions<'_> = match config.tls_protocols {
+            TlsProtocols::Both => &[&TLS13, &TLS12],
+            TlsProtocols::Only12 => &[&TLS12],
+            TlsProtocols::Only13 => &[&TLS13],
+        };
+        let mut to_nodes = trust.client_config(Some(client), versions);
+        to_nodes.alpn_protocols = vec![NODE_PROTOCOL.to_vec()];
+        Ok(Self {
+            for_clients: Arc::new(trust.server_config(server.clone(), auth_clients, versions)),
+            for_nodes: Arc::new(trust.server_config(server, TlsAuthClients::Yes, versions)),
+            to_nodes: Arc::new(to_nodes),
+            objection,
+        })
+    }
+}
+
+/// A hash of the contents of all the files. Unlike modification times, it also notices a swapped symbolic link.
+pub(super) fn fingerprint(config: &Config) -> [u8; 32] {
+    let mut hash = Sha256::new();
+    for path in config.tls_files() {
+        hash.update(Sha256::digest(read(path).unwrap_or_default()));
+    }
+    hash.finalize().into()
+}
+
+fn is_about_dates(error: &Error) -> bool {
+    use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
+    matches!(
+        error,
+        Error::InvalidCertificate(Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. })
+    )
+}

@@ -1,0 +1,21 @@
+//! TLS for the client, peer and HTTP ports, and for the operator commands. The cryptography is rustls's.
+//!
+//! * [`Tls`] is a node's handle. It accepts and makes connections, and reloads the certificates.
+//! * [`Connector`] makes blocking connections for the command line.
+//!
+//! Both default to TLS being off, and then pass TCP streams through unchanged. `trust.rs` decides which certificates
+//! are accepted, and `docs/tls.md` is the operator's guide.
+
+mod blocking;
+mod credentials;
+mod error;
+mod files;
+mod handle;
+mod stream;
+mod trust;
+
+pub use blocking::{BlockingStream, Connector};
+pub use error::TlsError;
+pub use files::IdentityFiles;
+pub use handle::Tls;
+pub use stream::Stream;
