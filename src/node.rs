@@ -217,6 +217,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(warn_of_loopback(config.clone(), replication.clone()));
     background.spawn(raft::watch_stalls(replication.clone()));
     background.spawn(raft::report_rollbacks(replication.clone()));
+    background.spawn(replication.clone().roll_out_key());
     background.spawn(relay_messages(shared.clone()));
     background.spawn(end_moved_subscriptions(shared.clone()));
     background.spawn(meeting::answer(shared.clone()));
@@ -391,7 +392,7 @@ async fn find_cluster(
     opened: (NodeLog, NodeFile, Recovered),
     formation: &FormationConfig,
 ) -> Result<(NodeLog, NodeFile, Topology), NodeError> {
-    raft::check_no_copy(&opened.1.record).await?;
+    raft::check_no_copy_over(&formation.tls, &opened.1.record).await?;
     let listen = config.listen_addresses(config.port);
     let (log, mut file) = settle_power_loss(config, opened, formation, &listen).await?;
     let formed = raft::form(&mut file, formation, &listen).await?;
@@ -493,7 +494,7 @@ mod tests {
         let (log, file, _) = open_data(&config).unwrap();
         log.close();
         drop((log, file));
-        let record = NodeRecord { node: NodeId::random(), membership: Membership::Empty };
+        let record = NodeRecord { node: NodeId::random(), membership: Membership::Empty, key: None };
         power_loss::set_aside(directory.path(), &record).unwrap();
         // As it is after the log was moved, and nothing else.
         let (now, aside) = (|name| directory.path().join(name), |name| directory.path().join("set-aside").join(name));

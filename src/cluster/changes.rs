@@ -364,6 +364,7 @@ impl Topology {
         }
         if self.level < super::CONFIG_LEVEL {
             self.config.await_leader();
+            self.key_rollout = Some(super::KeyRollout::Needed);
         }
         self.level = level;
         MetaOutcome::Changed

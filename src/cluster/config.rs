@@ -107,13 +107,15 @@ impl Topology {
         if self.config == ClusterConfig::default() && self.group_policy == GroupPolicy::default() {
             return Vec::new();
         }
-        postcard::to_stdvec(&(&self.config, &*self.libraries, &self.group_policy)).expect("numbers and texts encode")
+        postcard::to_stdvec(&(&self.config, &*self.libraries, &self.group_policy, self.key_rollout))
+            .expect("numbers and texts encode")
     }
 
     /// Restores what [`Self::encode_trailer`] wrote. Ignores further bytes, which a later release may append.
     pub fn decode_trailer(&mut self, bytes: &[u8]) -> Result<(), postcard::Error> {
         if !bytes.is_empty() {
-            let (config, libraries, group_policy) = postcard::from_bytes(bytes)?;
+            let (config, libraries, group_policy, key_rollout) = postcard::from_bytes(bytes)?;
+            self.key_rollout = key_rollout;
             (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);
         }
         Ok(())

@@ -190,6 +190,8 @@ impl Topology {
             MetaOp::RaiseLevel { level } => {
                 (format!("entries are written at feature level {level}"), "every node's version knows it")
             }
+            MetaOp::OfferKey(_) => ("a cluster key is handed to the members".to_owned(), "all are upgraded"),
+            MetaOp::RequireKey { .. } => ("peers must prove the cluster key".to_owned(), "every member has stored it"),
             MetaOp::Led { node, groups, .. } => (self.led(*node, groups), ""),
             MetaOp::Leaderless { groups, .. } => {
                 (format!("{} NOT SERVED", named(groups)), "the meta group's leader hears of no leader with a quorum")

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Absence, Address, CONFIG_LEVEL, ClusterId, ConfigChange, Epoch, FIRST_LEVEL, FoundingPlan, GroupCount, GroupId,
-    GroupInfo, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, WantedSettings,
-    events,
+    Absence, Address, CONFIG_LEVEL, ClusterId, ClusterKey, ConfigChange, Epoch, FIRST_LEVEL, FoundingPlan, GroupCount,
+    GroupId, GroupInfo, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology,
+    WantedSettings, events,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
@@ -161,6 +161,12 @@ pub enum MetaOp {
         node: NodeId,
         is_plain: bool,
     },
+    /// Gives an upgraded cluster a key, which every member is to store.
+    OfferKey(ClusterKey),
+    /// Every member in the topology of `epoch` has stored the key, so peers must prove it from now on.
+    RequireKey {
+        epoch: Epoch,
+    },
 }
 
 /// What an applied entry did.
@@ -259,7 +265,12 @@ impl MetaOp {
     pub fn level(&self) -> u16 {
         let is_new = matches!(
             self,
-            Self::Configure(_) | Self::ChangeLibraries(_) | Self::SetGroups { .. } | Self::SetMode { .. }
+            Self::Configure(_)
+                | Self::ChangeLibraries(_)
+                | Self::SetGroups { .. }
+                | Self::SetMode { .. }
+                | Self::OfferKey(_)
+                | Self::RequireKey { .. }
         );
         if is_new { CONFIG_LEVEL } else { FIRST_LEVEL }
     }
@@ -354,6 +365,8 @@ impl Topology {
             MetaOp::ChangeLibraries(change) => self.change_libraries(change)?,
             MetaOp::SetGroups { request, count } => self.set_groups(*request, *count)?,
             MetaOp::SetMode { node, is_plain } => self.set_mode(*node, *is_plain)?,
+            MetaOp::OfferKey(key) => self.offer_key(*key),
+            MetaOp::RequireKey { epoch } => self.require_key(*epoch)?,
         };
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);

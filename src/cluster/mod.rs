@@ -13,6 +13,7 @@ mod founding_tests;
 mod group_count;
 mod hints;
 mod ids;
+mod key;
 mod libraries;
 mod meta;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason}
 pub use group_count::GroupCount;
 pub use hints::{Ballot, DiskSpace, Hints, HintsError, LeaderHint, News};
 pub use ids::{ClusterId, Epoch, GroupId, MoveId, NodeId, ReplicaId};
+pub use key::{ClusterKey, KEY_LEVEL, KeyRollout, KeyState};
 pub use libraries::{
     LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, Repeat,
     StoredFunction, StoredLibrary,

@@ -225,6 +225,7 @@ fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed
         config: ClusterConfig::default(),
         libraries: std::sync::Arc::default(),
         group_policy: GroupPolicy::default(),
+        key_rollout: None,
     };
     for node in &order {
         let replica = topology.draw_replica_id();

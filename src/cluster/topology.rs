@@ -11,8 +11,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, Libraries, Move, MoveId, NodeId, ReplicaId,
-    Settings,
+    Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, KeyRollout, Libraries, Move, MoveId, NodeId,
+    ReplicaId, Settings,
 };
 use crate::cluster::group_count::GroupPolicy;
 use crate::slot::{SLOT_COUNT, Slot};
@@ -113,6 +113,9 @@ pub struct Topology {
     /// Encoded behind `libraries`.
     #[serde(skip)]
     pub(super) group_policy: GroupPolicy,
+    /// Encoded behind `group_policy`.
+    #[serde(skip)]
+    pub(super) key_rollout: Option<KeyRollout>,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

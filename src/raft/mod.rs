@@ -8,6 +8,7 @@
 //! | `group` | one running replica: its handle and its tasks |
 //! | `memory` | the memory limit: what nodes use, and what each leader evicts |
 //! | `bootstrap` | founding or joining a cluster |
+//! | `calls` | authenticated questions at other nodes' client ports |
 //! | `state_machine` | a data group's replicated state, and applying entries to it |
 //! | `transport` | connections and messages between nodes |
 //! | `snapshot` | snapshot files |
@@ -20,6 +21,7 @@
 mod batch;
 mod blocking;
 mod bootstrap;
+mod calls;
 mod disk;
 pub mod failpoints;
 #[cfg(fuzzing)]
@@ -43,6 +45,8 @@ pub use blocking::blocking;
 pub use blocking::set_interleaving;
 pub(crate) use bootstrap::formation::demands_password;
 pub use bootstrap::{FormationConfig, FormationError, Formed, Newcomer, form, power_loss};
+pub use calls::Callee;
+pub(crate) use calls::{Answer, Call, Origin, Proof};
 pub use disk::{JOIN_ANEW, Membership, NodeFile, NodeRecord, replace_file};
 pub(crate) use disk::{is_full, named, sync_directory};
 pub use failpoints as halts;
@@ -61,8 +65,8 @@ pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Evaluati
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
     PeerInbox, Question, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions,
-    check_name, check_no_copy, find_peers, follow_config, join_other, report_memory, report_rollbacks,
-    watch_membership, watch_stalls,
+    check_name, check_no_copy, check_no_copy_over, find_peers, follow_config, join_other, report_memory,
+    report_rollbacks, watch_membership, watch_stalls,
 };
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};

@@ -138,7 +138,7 @@ impl Forming {
                 Round::Formed
             }
             Way::Lost(..) => {
-                let record = NodeRecord { node: self.node.node, membership };
+                let record = NodeRecord { node: self.node.node, membership, key: None };
                 power_loss::set_aside(self.file.directory(), &record).expect("sets aside");
                 Round::JoinedAnew
             }

@@ -250,10 +250,23 @@ pub fn call_and_say_removed(node: &Node) {
 /// As when it is removed just as it has been found again.
 #[test]
 fn a_node_hears_of_its_removal_from_a_member_that_it_does_not_know() {
-    let mut cluster = Cluster::start(2, &AT_EASE);
+    // The stand-in for that member has no cluster key, so it speaks as release 0.1 does.
+    let mut cluster = Cluster::prepare(2, &AT_EASE);
+    cluster.nodes.iter_mut().for_each(|node| node.set_environment("_KVORUM_LEVEL", "1"));
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
     cluster.nodes[1].kill();
     call_and_say_removed(&cluster.nodes[0]);
     assert_eq!(cluster.nodes[0].wait(LIMIT), Some(0), "{}", cluster.nodes[0].log());
+}
+
+#[test]
+fn a_node_does_not_believe_its_removal_from_a_caller_without_the_key() {
+    let mut cluster = Cluster::start(2, &AT_EASE);
+    cluster.nodes[1].kill();
+    // It could not ask a second time if it had believed the first answer.
+    (0..2).for_each(|_| call_and_say_removed(&cluster.nodes[0]));
+    assert!(!cluster.nodes[0].has_ended());
 }
 
 #[test]

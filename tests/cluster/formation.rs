@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually};
+use super::harness::{Cluster, ClusterClient, Connection, Node, eventually};
 
 #[test]
 fn nodes_form_a_cluster_in_any_start_order() {
@@ -280,13 +280,11 @@ fn nodes_in_protected_mode_find_each_other_and_serve_nobody_else_elsewhere() {
     cluster.wait_ready();
 
     let from_elsewhere = (own, cluster.nodes[0].port).into();
-    for words in [&["PING"][..], &["CLUSTER", "KVORUM", "STATUS"], &["CLUSTER", "KVORUM", "PROBE", "x"]] {
+    for words in [&["PING"][..], &["CLUSTER", "KVORUM", "STATUS"], &["CLUSTER", "KVORUM", "PROBE"]] {
         let mut connection = Connection::open_at(from_elsewhere).expect("accepts");
         // Lines that ask nothing are passed over.
         connection.send_raw(b"\r\n\n").expect("sends");
         std::thread::sleep(Duration::from_millis(20));
-        let answer = connection.call(&["CLUSTER", "KVORUM", "PROBE"]).expect("answers");
-        assert!(matches!(answer, Reply::Bulk(_)), "{answer:?}");
         let answer = connection.call(words).expect("answers").text();
         assert!(answer.starts_with("DENIED Kvorum is running in protected mode"), "{answer}");
         assert!(connection.receive().is_err(), "closed after a refusal");

@@ -29,6 +29,7 @@ mod moves;
 mod notifications;
 mod open_files;
 mod passwords;
+mod peer_auth;
 mod plain_keyspace;
 mod plain_load;
 mod plain_pushes;

@@ -18,7 +18,8 @@ fn wait_ready(nodes: &[&Node]) {
     }
 }
 
-fn found(net: &Net, count: usize, directory: &Path) -> Vec<Node> {
+/// The nodes know feature levels up to `level`.
+fn found(net: &Net, count: usize, level: &str, directory: &Path) -> Vec<Node> {
     let list: Vec<String> = (0..count).map(|node| SocketAddr::from((net.node(node), PORT)).to_string()).collect();
     let nodes: Vec<Node> = (0..count)
         .map(|index| {
@@ -27,6 +28,7 @@ fn found(net: &Net, count: usize, directory: &Path) -> Vec<Node> {
             let flags = ["--bind", &bind, "--initial-cluster", &list.join(","), "--data-dir", &data];
             let mut node = Node::new(PORT, place, flags.map(str::to_owned).to_vec());
             node.host = host;
+            node.set_environment("_KVORUM_LEVEL", level);
             node.program = [net.enter(index), node.program.clone()].concat();
             node.start();
             node
@@ -37,32 +39,33 @@ fn found(net: &Net, count: usize, directory: &Path) -> Vec<Node> {
 }
 
 #[test]
-fn a_wiped_node_comes_back_through_any_member() {
+fn listed_nodes_found_a_cluster_but_no_other_host_joins_in_protected_mode() {
     let Some(net) = Net::build(3) else {
         println!("skipped: network namespaces need root and `ip`");
         return;
     };
     let directory = tempfile::tempdir().expect("a directory");
-    let mut nodes = found(&net, 3, directory.path());
-    // The first founded the cluster and leads the meta group. Started again it does not, and it is the first that others ask.
-    nodes[0].kill();
-    wait_ready(&[&nodes[1], &nodes[2]]);
-    nodes[0].start();
-    wait_ready(&[&nodes[0]]);
+    let mut nodes = found(&net, 3, "2", directory.path());
     nodes[2].kill();
     nodes[2].wipe();
     nodes[2].start();
+    eventually(READY_WAIT, || nodes[2].log(), || nodes[2].log().contains("lets no node of another host join"));
+    // Its answer could hold a founding plan, so a forming node ignores the probes of unlisted hosts.
+    assert!(nodes[2].ask(&["CLUSTER", "KVORUM", "PROBE"]).text().starts_with("DENIED"));
+    nodes[0].kill();
+    nodes[0].flags.extend(["--protected-mode", "no"].map(str::to_owned));
+    nodes[0].start();
     wait_ready(&nodes.iter().collect::<Vec<_>>());
 }
 
 #[test]
-fn a_node_does_not_stop_on_the_word_of_an_outsider() {
+fn a_node_without_a_cluster_key_does_not_stop_on_the_word_of_an_outsider() {
     let Some(net) = Net::build(2) else {
         println!("skipped: network namespaces need root and `ip`");
         return;
     };
     let directory = tempfile::tempdir().expect("a directory");
-    let mut nodes = found(&net, 2, directory.path());
+    let mut nodes = found(&net, 2, "1", directory.path());
     nodes[1].kill();
     call_and_say_removed(&nodes[0]);
     eventually(READY_WAIT, || nodes[0].log(), || nodes[0].log().contains("is not believed in protected mode"));

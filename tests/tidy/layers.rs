@@ -50,6 +50,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "snapshot",
             "transport",
             "state_machine",
+            "calls",
             "bootstrap",
             "memory",
             "group",

@@ -182,6 +182,7 @@ pub enum ClusterCommand {
     Migrate(ClusterMigration),
     Hashslot,
     Kvorum,
+    Peer,
 }
 
 /// Subcommands of `CLUSTER` by which Redis changes the nodes of a cluster.

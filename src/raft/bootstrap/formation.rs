@@ -9,33 +9,27 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use crate::cluster::{
-    Action, Address, ClusterId, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, Intent, MetaOp, NodeInfo, PlanSeed,
-    PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings,
+    Action, Address, ClusterId, ClusterKey, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, KEY_LEVEL, KeyState,
+    MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings,
 };
-use crate::command::WireError;
-use crate::config::Secret;
-use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
+use crate::raft::bootstrap::early_answers::EarlyAnswers;
 use crate::raft::bootstrap::join_requirements::{ASK_TERMS, check_terms};
-use crate::raft::disk::{Membership, NodeFile};
+use crate::raft::bootstrap::settings::FormationConfig;
+use crate::raft::calls::{Answer, Caller};
+use crate::raft::disk::{Membership, NodeFile, NodeRecord};
 use crate::raft::level::known_level;
 use crate::random;
-use crate::tls::Tls;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
-const PROBE_WAIT_MAX: Duration = Duration::from_millis(500);
+/// A probe takes up to two connections, each with four round trips.
+const PROBE_WAIT_MAX: Duration = Duration::from_millis(1500);
 const JOIN_WAIT_MAX: Duration = Duration::from_secs(6);
-/// A topology of a thousand nodes fits many times over.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// Probing connections served at a time.
-const CONNECTIONS_MAX: usize = 256;
 /// How long a node whose list or settings differ from a peer's goes on answering, before it stops.
 const MISMATCH_SHOWN: Duration = Duration::from_secs(2);
 /// How often a wait of unchanged reason is logged.
@@ -44,22 +38,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// What a node becomes.
 pub struct Formed {
     pub topology: Topology,
-}
-
-/// What forming needs to know of the configuration.
-#[derive(Debug, Clone)]
-pub struct FormationConfig {
-    pub info: NodeInfo,
-    pub intent: Intent,
-    /// `--groups`, which a cluster that this node joins must agree with. The intent may hold a default for founding.
-    pub groups: Option<u32>,
-    pub purpose: Purpose,
-    pub password: Option<Secret>,
-    /// The greatest.
-    pub election_timeout: Duration,
-    /// Hears what this node waits for.
-    pub waits: watch::Sender<String>,
-    pub tls: Tls,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -102,17 +80,11 @@ pub async fn form(
     };
     let FormationConfig { info, intent, purpose, waits, .. } = config.clone();
     let node = FormingNode { node: file.record.node, info, intent, purpose, plan };
-    let answer = Arc::new(Mutex::new(node.answer()));
-    let others = Arc::new(move || format!("LOADING Kvorum is forming or joining its cluster: {}", *waits.borrow()));
-    let answers = Answers { probe: answer.clone(), password: config.password.clone(), others };
-    let mut answering = JoinSet::new();
-    for address in listen {
-        let listener = crate::platform::listen(*address, crate::config::TCP_BACKLOG)
-            .and_then(TcpListener::from_std)
-            .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
-        answering.spawn(answer_probes(listener, answers.clone()));
-    }
-    let formed = drive(file, config, node, &answer).await;
+    let probe = Mutex::new((node.answer(), file.record.key));
+    let others = Box::new(move || format!("LOADING Kvorum is forming or joining its cluster: {}", *waits.borrow()));
+    let answers = Arc::new(EarlyAnswers { config: config.clone(), probe, others });
+    let mut answering = answers.listen(listen)?;
+    let formed = drive(file, config, node, &answers).await;
     answering.shutdown().await;
     formed
 }
@@ -121,13 +93,14 @@ async fn drive(
     file: &mut NodeFile,
     config: &FormationConfig,
     mut node: FormingNode,
-    answer: &Mutex<Probe>,
+    answers: &EarlyAnswers,
 ) -> Result<Formed, FormationError> {
     let mut reporter = Reporter { told: Some(config.waits.clone()), ..Reporter::default() };
     let mut refusals = Reporter::default();
     loop {
-        let (probes, level) = match probe_all(&node, config.password.as_ref(), &mut refusals).await {
-            Ok(probes) => probes,
+        let caller = Caller { may_call_0_1: true, ..config.caller(file.record.key_state()) };
+        let Round { probes, level, mut keys } = match probe_all(&node, &caller, &mut refusals).await {
+            Ok(round) => round,
             Err(error) => return refused(error).await,
         };
         if let Some(plan) = founded(&node, &probes) {
@@ -139,6 +112,7 @@ async fn drive(
         let mut action = node.step(&probes, draw_seed());
         if let Action::Found(plan) = &mut action {
             plan.set_level(level);
+            keys.extend((level >= KEY_LEVEL).then(|| (plan.cluster_id(), ClusterKey(random::draw()))));
         }
         match action {
             Action::Wait(reason) => reporter.report(&reason),
@@ -146,31 +120,23 @@ async fn drive(
             Action::SendPlan(_) => (),
             Action::Found(plan) | Action::AcceptPlan(plan) => {
                 // § Durable before anyone hears of it.
-                file.update(Membership::Planned(plan.clone()))?;
+                let key = keys.remove(&plan.cluster_id());
+                file.replace(NodeRecord { node: node.node, membership: Membership::Planned(plan.clone()), key })?;
                 node.plan = Some(plan);
-                *answer.lock() = node.answer();
+                *answers.probe.lock() = (node.answer(), key);
                 continue;
             }
-            Action::Initialize => {
-                let plan = node.plan.as_ref().expect("only a founder with a plan initializes");
-                let is_default = |warning: &_| {
-                    config.groups.is_none() && matches!(warning, PlanWarning::FewerGroupsThanNodes { .. })
-                };
-                for warning in plan.warnings().into_iter().filter(|warning| !is_default(warning)) {
-                    tracing::warn!(%warning, "the cluster is founded with less than was asked for");
-                }
-                let topology = plan.topology().clone();
-                file.update_topology(&topology)?;
-                return Ok(Formed { topology });
-            }
+            Action::Initialize => return initialize(file, config, &node),
             Action::JoinThrough(address) => {
                 // § A founding node that is wiped must be able to come back while a quorum of founding nodes is all there is.
                 let newcomer = match node.purpose {
                     Purpose::FoundOrJoin => Newcomer::Returning,
                     Purpose::Join => Newcomer::Stranger,
                 };
-                match join(&join_op(&node, config), newcomer, &BTreeSet::new(), config, &address).await {
-                    Ok(topology) => return joined(file, &node, topology),
+                match join(&join_op(&node, config), newcomer, &BTreeSet::new(), config, KeyState::Missing, &address)
+                    .await
+                {
+                    Ok(welcome) => return joined(file, &node, welcome),
                     Err(JoinFailure::Refused(reason)) => return Err(FormationError::Refused(reason)),
                     Err(JoinFailure::Later(reason)) => {
                         reporter.note(&format!("cannot join through {address} yet: {reason}"))
@@ -192,14 +158,26 @@ async fn drive(
     }
 }
 
-fn joined(file: &mut NodeFile, node: &FormingNode, topology: Topology) -> Result<Formed, FormationError> {
+fn initialize(file: &mut NodeFile, config: &FormationConfig, node: &FormingNode) -> Result<Formed, FormationError> {
+    let plan = node.plan.as_ref().expect("only a founder with a plan initializes");
+    let is_default =
+        |warning: &_| config.groups.is_none() && matches!(warning, PlanWarning::FewerGroupsThanNodes { .. });
+    for warning in plan.warnings().into_iter().filter(|warning| !is_default(warning)) {
+        tracing::warn!(%warning, "the cluster is founded with less than was asked for");
+    }
+    let topology = plan.topology().clone();
+    file.update_topology(&topology)?;
+    Ok(Formed { topology })
+}
+
+fn joined(file: &mut NodeFile, node: &FormingNode, (topology, key): Welcome) -> Result<Formed, FormationError> {
     if node.purpose == Purpose::FoundOrJoin
         && let Some(difference) = list_difference(&node.intent.addresses, &topology)
     {
         tracing::warn!("--initial-cluster is not the list of the cluster that this node joined: {difference}");
     }
     // A plan that came to nothing is dropped: this node founds no cluster any more.
-    file.update(Membership::Member { topology: Box::new(topology.clone()), plan: None })?;
+    file.replace(NodeRecord::of_joiner(node.node, topology.clone(), key))?;
     Ok(Formed { topology })
 }
 
@@ -249,40 +227,52 @@ fn decode_probe(bytes: &[u8]) -> (Probe, u16) {
     (probe, postcard::from_bytes(rest).unwrap_or(FIRST_LEVEL))
 }
 
-/// The peers' answers, and the highest feature level that this node and all of them know.
-///
-/// An error if a peer refuses this node's password: the password is one for all, so that clients need only one. Other errors that are answered are
-/// logged: what answers so is no node that forms or has a cluster.
-async fn probe_all(
-    node: &FormingNode,
-    password: Option<&Secret>,
-    refusals: &mut Reporter,
-) -> Result<(BTreeMap<Address, Probe>, u16), FormationError> {
+/// What one round of probes has found.
+struct Round {
+    /// A peer that did not answer is missing.
+    probes: BTreeMap<Address, Probe>,
+    /// The highest feature level that this node and all who answered know.
+    level: u16,
+    /// The keys of the plans that peers hold.
+    keys: BTreeMap<ClusterId, ClusterKey>,
+}
+
+/// Fails if a peer refuses this node's password, because clients need one password for all nodes. Other refusals are
+/// logged, and count as no answer.
+async fn probe_all(node: &FormingNode, caller: &Caller, refusals: &mut Reporter) -> Result<Round, FormationError> {
     let own = node.info.address();
-    let mut asking = JoinSet::new();
-    for address in node.intent.addresses.iter().filter(|address| **address != own) {
-        let (address, password) = (address.clone(), password.cloned());
-        asking.spawn(async move {
-            let ask = call(&address, password.as_ref(), &[b"CLUSTER", b"KVORUM", b"PROBE"]);
-            let answer = tokio::time::timeout(PROBE_WAIT_MAX, ask).await;
-            let unreachable = (Probe::Unreachable, FIRST_LEVEL);
-            match answer {
-                Ok(Ok(Ok(bytes))) => Ok((address, decode_probe(&bytes), None)),
-                Ok(Ok(Err(text))) if is_about_password(&text) => Err(FormationError::OtherPassword { address, text }),
-                Ok(Ok(Err(text))) => Ok((address, unreachable, Some(text))),
-                Ok(Err(_)) | Err(_) => Ok((address, unreachable, None)),
+    let peers: Vec<Address> = node.intent.addresses.iter().filter(|address| **address != own).cloned().collect();
+    let calls = peers.iter().map(|address| tokio::time::timeout(PROBE_WAIT_MAX, caller.call(address, &[b"PROBE"])));
+    let answers = join_all(calls).await;
+    let mut round = Round { probes: BTreeMap::new(), level: known_level(), keys: BTreeMap::new() };
+    let mut refused = Vec::new();
+    for (address, answer) in peers.into_iter().zip(answers) {
+        match answer {
+            Ok(Ok(Answer { body: Ok(bytes), key })) => {
+                let (probe, level) = decode_probe(&bytes);
+                if let Probe::Planned { plan, .. } = &probe
+                    && plan.topology().requires_key()
+                {
+                    // § A plan without its key would make a member that demands no proof.
+                    let Some(key) = key else { continue };
+                    round.keys.insert(plan.cluster_id(), key);
+                }
+                round.level = round.level.min(level);
+                round.probes.insert(address, probe);
             }
-        });
+            Ok(Ok(Answer { body: Err(text), .. })) if is_about_password(&text) => {
+                return Err(FormationError::OtherPassword { address, text });
+            }
+            Ok(Ok(Answer { body: Err(text), .. })) => refused.push(format!("{address}: {text}")),
+            // TLS has failed, for example on a certificate.
+            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => refused.push(format!("{address}: {error}")),
+            Ok(Err(_)) | Err(_) => (),
+        }
     }
-    let answers = asking.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let refused = answers.iter().filter_map(|(address, _, text)| Some(format!("{address}: {}", text.as_ref()?)));
-    let mut refused: Vec<String> = refused.collect();
     if !refused.is_empty() {
-        refused.sort();
         refusals.note(&format!("nodes were asked for their cluster and refused: {}", refused.join("; ")));
     }
-    let level = answers.iter().map(|(_, (_, level), _)| *level).fold(known_level(), u16::min);
-    Ok((answers.into_iter().map(|(address, (probe, _), _)| (address, probe)).collect(), level))
+    Ok(round)
 }
 
 fn is_about_password(text: &str) -> bool {
@@ -307,6 +297,9 @@ impl Newcomer {
     }
 }
 
+/// What a node that joins is given: the topology to start with, and the cluster key if there is one yet.
+pub(in crate::raft) type Welcome = (Topology, Option<ClusterKey>);
+
 pub(in crate::raft) enum JoinFailure {
     /// For good: the operator has to change something.
     Refused(String),
@@ -324,23 +317,27 @@ pub(in crate::raft) async fn join(
     newcomer: Newcomer,
     held: &BTreeSet<GroupId>,
     config: &FormationConfig,
+    key: KeyState,
     address: &Address,
-) -> Result<Topology, JoinFailure> {
-    let password = config.password.as_ref();
-    let ask = async |words: &[&[u8]]| match tokio::time::timeout(JOIN_WAIT_MAX, call(address, password, words)).await {
+) -> Result<Welcome, JoinFailure> {
+    let caller = config.caller(key);
+    let ask = async |words: &[&[u8]]| match tokio::time::timeout(JOIN_WAIT_MAX, caller.call(address, words)).await {
         Ok(answer) => answer.map_err(|error| JoinFailure::Later(error.to_string())),
         Err(_) => Err(JoinFailure::Later("no answer".to_owned())),
     };
     let mut op = op.clone();
     if let MetaOp::Join { settings, .. } = &mut op {
-        let terms = ask(&ASK_TERMS).await?.map_err(JoinFailure::Later)?;
+        let terms = ask(&ASK_TERMS).await?.body.map_err(JoinFailure::Later)?;
         *settings = check_terms(&terms, *settings, config.election_timeout).map_err(JoinFailure::Refused)?;
     }
     let (body, held) = (op.encode(), postcard::to_stdvec(held).expect("numbers encode"));
-    let words: [&[u8]; 6] = [b"CLUSTER", b"KVORUM", b"JOIN", &body, &held, Newcomer::RETURNING];
+    let words: [&[u8]; 4] = [b"JOIN", &body, &held, Newcomer::RETURNING];
     let said = if newcomer == Newcomer::Returning { words.len() } else { words.len() - 1 };
-    match ask(&words[..said]).await? {
-        Ok(bytes) => Topology::decode(&bytes).map_err(|error| JoinFailure::Later(error.to_string())),
+    let Answer { body, key } = ask(&words[..said]).await?;
+    match body.map(|bytes| Topology::decode(&bytes)) {
+        Ok(Ok(topology)) if key.is_some() || !topology.requires_key() => Ok((topology, key)),
+        Ok(Ok(_)) => Err(JoinFailure::Later("the answer lacks the cluster key".to_owned())),
+        Ok(Err(error)) => Err(JoinFailure::Later(error.to_string())),
         Err(text) => match text.strip_prefix("ERR refused: ") {
             Some(reason) => Err(JoinFailure::Refused(reason.to_owned())),
             None => Err(JoinFailure::Later(text)),
@@ -348,136 +345,9 @@ pub(in crate::raft) async fn join(
     }
 }
 
-/// One command to another node's client port: the bulk it answers, or the text of its error, also of one about the password.
-pub(in crate::raft) async fn call(
-    address: &Address,
-    password: Option<&Secret>,
-    words: &[&[u8]],
-) -> io::Result<Result<Vec<u8>, String>> {
-    let mut stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
-    stream.set_nodelay(true)?;
-    let mut request = Vec::new();
-    if let Some(password) = password {
-        put_request(&mut request, &[b"AUTH", password.0.as_bytes()]);
-    }
-    put_request(&mut request, words);
-    stream.write_all(&request).await?;
-    let mut buffer = Vec::new();
-    if password.is_some() {
-        let authenticated = read_reply(&mut stream, &mut buffer).await?;
-        if authenticated.is_err() {
-            return Ok(authenticated);
-        }
-    }
-    read_reply(&mut stream, &mut buffer).await
-}
-
-/// Whether the node at this client address answers, and asks for a password.
+/// Whether the node at this client address answers, and asks for a password. For peers of release 0.1, so without TLS.
 pub(crate) async fn demands_password(address: Address) -> bool {
-    let answer = tokio::time::timeout(PROBE_WAIT_MAX, call(&address, None, &[b"ECHO", b"?"])).await;
-    matches!(answer, Ok(Ok(Err(text))) if text.starts_with("NOAUTH"))
-}
-
-fn put_request(request: &mut Vec<u8>, words: &[&[u8]]) {
-    request.extend(format!("*{}\r\n", words.len()).as_bytes());
-    for word in words {
-        request.extend(format!("${}\r\n", word.len()).as_bytes());
-        request.extend_from_slice(word);
-        request.extend_from_slice(b"\r\n");
-    }
-}
-
-/// A bulk string, a simple string or an error; anything else is not an answer to what is asked here.
-async fn read_reply(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<Result<Vec<u8>, String>> {
-    use redis_protocol::resp2::{decode::decode, types::OwnedFrame};
-    loop {
-        match decode(buffer).map_err(io::Error::other)? {
-            Some((frame, used)) => {
-                buffer.drain(..used);
-                return match frame {
-                    OwnedFrame::BulkString(bytes) | OwnedFrame::SimpleString(bytes) => Ok(Ok(bytes)),
-                    OwnedFrame::Error(text) => Ok(Err(text)),
-                    OwnedFrame::Integer(_) | OwnedFrame::Array(_) | OwnedFrame::Null => {
-                        Err(io::Error::other("an unexpected kind of reply"))
-                    }
-                };
-            }
-            None if buffer.len() > ANSWER_BYTES_MAX => return Err(io::Error::other("an answer is too large")),
-            None => {
-                if stream.read_buf(buffer).await? == 0 {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-            }
-        }
-    }
-}
-
-/// What a node answers at its client port before it serves there.
-#[derive(Clone)]
-pub(super) struct Answers {
-    pub probe: Arc<Mutex<Probe>>,
-    /// Asked for as by the real server, so that nodes with different ones find out before they share a cluster.
-    pub password: Option<Secret>,
-    /// The error that everybody else gets.
-    pub others: Arc<dyn Fn() -> String + Send + Sync>,
-}
-
-/// Answers probes, and tells everybody else why the node is not there yet.
-pub(super) async fn answer_probes(listener: TcpListener, answers: Answers) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(_) = connections.join_next() => (),
-            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => {
-                match accepted {
-                    Ok((stream, _)) => drop(connections.spawn(answer_connection(stream, answers.clone()))),
-                    // Out of file descriptors, most likely, and the connection still waits.
-                    Err(_) => tokio::time::sleep(ROUND_INTERVAL).await,
-                }
-            }
-        }
-    }
-}
-
-async fn answer_connection(mut stream: TcpStream, answers: Answers) -> io::Result<()> {
-    let mut authenticated = answers.password.is_none();
-    // One request at a time, since AUTH lifts the limits for the next one.
-    let mut reader =
-        RequestReader::new(ReadLimits { word_bytes_max: 1 << 20, request_bytes_max: 2 << 20, requests_max: 1 });
-    let (mut requests, mut buffer) = (Requests::default(), Vec::new());
-    loop {
-        if requests.is_empty() && stream.read_buf(&mut buffer).await? == 0 {
-            return Ok(());
-        }
-        requests.clear();
-        reader.set_authenticated(authenticated);
-        let Ok(consumed) = reader.decode(&buffer, &mut requests) else { return Ok(()) };
-        let mut reply = Reply::new(Protocol::Resp2);
-        for index in 0..requests.len() {
-            let args = requests.get(index, &buffer);
-            let words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_ascii_uppercase).collect();
-            match words.iter().map(Vec::as_slice).collect::<Vec<_>>().as_slice() {
-                [b"CLUSTER", b"KVORUM", b"PROBE"] if authenticated => {
-                    let probe = postcard::to_stdvec(&(&*answers.probe.lock(), known_level()));
-                    reply.bulk(&probe.expect("a probe's answer encodes"));
-                }
-                [b"AUTH", .., _] => match &answers.password {
-                    Some(password) if password.is(&args[args.len() - 1]) => {
-                        authenticated = true;
-                        reply.ok();
-                    }
-                    Some(_) => WireError::WrongPass.reply(&mut reply),
-                    None if args.len() == 2 => WireError::AuthWithoutPassword.reply(&mut reply),
-                    None => reply.ok(),
-                },
-                _ if !authenticated => WireError::NoAuth.reply(&mut reply),
-                _ => reply.error(&(answers.others)()),
-            }
-        }
-        buffer.drain(..consumed);
-        stream.write_all(reply.buffer()).await?;
-    }
+    tokio::time::timeout(PROBE_WAIT_MAX, Caller::default().finds_password_at(&address)).await.unwrap_or(false)
 }
 
 /// Logs what is waited for, once, and again from time to time.

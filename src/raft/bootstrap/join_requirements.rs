@@ -11,7 +11,7 @@ use crate::raft::level::check_level;
 use crate::raft::transport::lease_objection;
 
 /// Asked of any member, at its client port.
-pub const ASK_TERMS: [&[u8]; 3] = [b"CLUSTER", b"KVORUM", b"TERMS"];
+pub const ASK_TERMS: [&[u8]; 1] = [b"TERMS"];
 
 /// A later version may append to it, and changes nothing else: it is those who are too old that have to read it.
 #[derive(Debug, Serialize, Deserialize)]

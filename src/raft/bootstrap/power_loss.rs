@@ -24,13 +24,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
-use tokio::task::JoinSet;
 
-use crate::cluster::{Address, GroupId, MetaOp, NodeId, Probe, Topology, WantedSettings};
-use crate::raft::bootstrap::formation::{
-    Answers, FormationConfig, FormationError, JoinFailure, Newcomer, Reporter, answer_probes, join,
-};
+use crate::cluster::{Address, GroupId, KeyState, MetaOp, NodeId, Probe, Topology, WantedSettings};
+use crate::raft::bootstrap::early_answers::EarlyAnswers;
+use crate::raft::bootstrap::formation::{FormationError, JoinFailure, Newcomer, Reporter, join};
+use crate::raft::bootstrap::settings::FormationConfig;
 use crate::raft::disk::{Membership, NodeFile, NodeRecord, named, node_file, replace_file, sync_directory};
 use crate::raft::log::Recovered;
 
@@ -81,16 +79,10 @@ pub async fn resolve(
     let report = report_text(recovered);
     replace_file(&directory.join(REPORT_FILE), &[report.as_bytes()])?;
     tracing::warn!("{report}");
-    let mut answering = JoinSet::new();
-    let probe = Arc::new(Mutex::new(Probe::Member { cluster: topology.cluster_id() }));
-    let answers = Answers { probe, password: config.password.clone(), others: Arc::new(|| WAITING_TEXT.to_owned()) };
-    for address in listen {
-        let listener = crate::platform::listen(*address, crate::config::TCP_BACKLOG)
-            .and_then(TcpListener::from_std)
-            .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
-        answering.spawn(answer_probes(listener, answers.clone()));
-    }
-    let resolution = wait(directory, &held(recovered), topology, config).await;
+    let probe = Mutex::new((Probe::Member { cluster: topology.cluster_id() }, file.record.key));
+    let answers = EarlyAnswers { config: config.clone(), probe, others: Box::new(|| WAITING_TEXT.to_owned()) };
+    let mut answering = Arc::new(answers).listen(listen)?;
+    let resolution = wait(directory, &held(recovered), topology, file.record.key_state(), config).await;
     answering.shutdown().await;
     resolution
 }
@@ -99,6 +91,7 @@ async fn wait(
     directory: &Path,
     held: &BTreeSet<GroupId>,
     topology: &Topology,
+    key: KeyState,
     config: &FormationConfig,
 ) -> Result<Resolution, FormationError> {
     let settings = topology.settings();
@@ -116,11 +109,10 @@ async fn wait(
         }
         let mut reasons = Vec::new();
         for address in &peers {
-            match join(&op, Newcomer::Returning, held, config, address).await {
-                Ok(topology) => {
+            match join(&op, Newcomer::Returning, held, config, key, address).await {
+                Ok((topology, key)) => {
                     let MetaOp::Join { node, .. } = op else { unreachable!("made above") };
-                    let membership = Membership::Member { topology: Box::new(topology), plan: None };
-                    return Ok(Resolution::Replace(Box::new(NodeRecord { node, membership })));
+                    return Ok(Resolution::Replace(Box::new(NodeRecord::of_joiner(node, topology, key))));
                 }
                 Err(JoinFailure::Refused(reason)) => return Err(FormationError::Refused(reason)),
                 Err(JoinFailure::Later(reason)) => reasons.push(format!("{address}: {reason}")),
@@ -269,7 +261,7 @@ mod tests {
 
     #[test]
     fn what_is_set_aside_is_whole_after_a_crash_at_each_step() {
-        let record = NodeRecord { node: NodeId::random(), membership: Membership::Empty };
+        let record = NodeRecord { node: NodeId::random(), membership: Membership::Empty, key: None };
         for crashed in 0..=MOVED.len() {
             let (directory, old) = begun();
             let directory = directory.path();

@@ -2,7 +2,8 @@
 //! directory fsync. `node.kvn.next` takes its place when what the node had is set aside (`raft/bootstrap/power_loss.rs`).
 //!
 //! ```text
-//! "KVNODE01" | crc32 of the rest u32 | postcard of NodeRecord | a member's `Topology::encode_trailer`
+//! "KVNODE01" | crc32 of the rest u32 | postcard of NodeRecord |
+//! from feature level 2 on: postcard of the optional cluster key | a member's `Topology::encode_trailer`
 //! ```
 //!
 //! The two digits are the format version. § This file speaks for the whole directory: a start reads it first and changes
@@ -15,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{FoundingPlan, NodeId, NodeInfo, Topology};
+use crate::cluster::{ClusterKey, FIRST_LEVEL, FoundingPlan, KEY_LEVEL, KeyState, NodeId, NodeInfo, Topology};
 use crate::raft::disk::directory::{create_directory, named, replace_file, sync_directory};
 use crate::raft::level::{check_level, newer_format, version_in_magic};
 
@@ -36,6 +37,9 @@ pub const JOIN_ANEW: &str =
 pub struct NodeRecord {
     pub node: NodeId,
     pub membership: Membership,
+    /// The key of the cluster or plan in `membership`. Encoded behind what release 0.1 reads.
+    #[serde(skip)]
+    pub key: Option<ClusterKey>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -54,6 +58,25 @@ pub enum Membership {
 }
 
 impl NodeRecord {
+    /// The record of a node that has just joined a cluster, and was given this topology and key.
+    pub fn of_joiner(node: NodeId, topology: Topology, key: Option<ClusterKey>) -> Self {
+        let key = key.or(topology.offered_key());
+        Self { node, membership: Membership::Member { topology: Box::new(topology), plan: None }, key }
+    }
+
+    pub fn key_state(&self) -> KeyState {
+        let is_required = matches!(&self.membership, Membership::Member { topology, .. } if topology.requires_key());
+        self.key.map_or(KeyState::Missing, if is_required { KeyState::Required } else { KeyState::Stored })
+    }
+
+    fn level(&self) -> u16 {
+        match &self.membership {
+            Membership::Member { topology, .. } => topology.level(),
+            Membership::Planned(plan) => plan.topology().level(),
+            Membership::Empty => FIRST_LEVEL,
+        }
+    }
+
     pub fn is_member(&self) -> bool {
         matches!(self.membership, Membership::Member { .. })
     }
@@ -80,7 +103,7 @@ impl NodeFile {
         let record = match Self::read(directory)? {
             Some(record) => record,
             None => {
-                let record = NodeRecord { node: NodeId::random(), membership: Membership::Empty };
+                let record = NodeRecord { node: NodeId::random(), membership: Membership::Empty, key: None };
                 write(directory, FILE_NAME, &record)?;
                 record
             }
@@ -131,7 +154,8 @@ impl NodeFile {
     /// Returns once the topology is durable.
     pub fn update_topology(&mut self, topology: &Topology) -> io::Result<()> {
         let plan = self.plan().cloned().map(Box::new);
-        self.update(Membership::Member { topology: Box::new(topology.clone()), plan })
+        let membership = Membership::Member { topology: Box::new(topology.clone()), plan };
+        self.replace(NodeRecord { node: self.record.node, membership, key: self.record.key.or(topology.offered_key()) })
     }
 
     /// Returns once it is durable that the node is to become what `record` says.
@@ -153,7 +177,11 @@ impl NodeFile {
 
     /// Returns once the change is durable.
     pub fn update(&mut self, membership: Membership) -> io::Result<()> {
-        let record = NodeRecord { node: self.record.node, membership };
+        self.replace(NodeRecord { membership, ..self.record })
+    }
+
+    /// Returns once the record is durable.
+    pub(in crate::raft) fn replace(&mut self, record: NodeRecord) -> io::Result<()> {
         write(&self.directory, FILE_NAME, &record)?;
         self.record = record;
         Ok(())
@@ -165,11 +193,7 @@ fn check_version(path: &Path, bytes: &[u8]) -> io::Result<()> {
     if let Some(version) = version_in_magic(bytes, b"KVNODE").filter(|version| *version > VERSION) {
         return Err(newer(newer_format(path, version.into(), VERSION.into())));
     }
-    let level = match decode(bytes).map(|record| record.membership) {
-        Some(Membership::Member { topology, .. }) => topology.level(),
-        Some(Membership::Planned(plan)) => plan.topology().level(),
-        Some(Membership::Empty) | None => return Ok(()),
-    };
+    let level = decode(bytes).map_or(FIRST_LEVEL, |record| record.level());
     check_level(level).map_err(|reason| newer(format!("{} was written by a newer Kvorum: {reason}", path.display())))
 }
 
@@ -177,7 +201,10 @@ fn decode(bytes: &[u8]) -> Option<NodeRecord> {
     let rest = bytes.strip_prefix(MAGIC)?;
     let (crc, body) = rest.split_first_chunk::<4>()?;
     (crc32fast::hash(body) == u32::from_le_bytes(*crc)).then_some(())?;
-    let (mut record, trailer): (NodeRecord, _) = postcard::take_from_bytes(body).ok()?;
+    let (mut record, mut trailer): (NodeRecord, _) = postcard::take_from_bytes(body).ok()?;
+    if record.level() >= KEY_LEVEL {
+        (record.key, trailer) = postcard::take_from_bytes(trailer).ok()?;
+    }
     if let Membership::Member { topology, .. } = &mut record.membership {
         topology.decode_trailer(trailer).ok()?;
     }
@@ -186,6 +213,9 @@ fn decode(bytes: &[u8]) -> Option<NodeRecord> {
 
 fn write(directory: &Path, name: &str, record: &NodeRecord) -> io::Result<()> {
     let mut body = postcard::to_stdvec(record).map_err(io::Error::other)?;
+    if record.level() >= KEY_LEVEL {
+        body.extend(postcard::to_stdvec(&record.key).map_err(io::Error::other)?);
+    }
     if let Membership::Member { topology, .. } = &record.membership {
         body.extend(topology.encode_trailer());
     }

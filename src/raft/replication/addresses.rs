@@ -15,13 +15,14 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Address, ClusterId, MetaError, MetaOp, NodeId, NodeInfo, Topology};
-use crate::config::Secret;
-use crate::raft::bootstrap::{Reporter, formation};
+use crate::raft::bootstrap::Reporter;
+use crate::raft::calls::Caller;
 use crate::raft::disk::{Membership, NodeRecord};
 use crate::raft::group::ProposeError;
 use crate::raft::replication::discovered_peers::Witness;
 use crate::raft::replication::handle::Replication;
 use crate::raft::transport::inquire;
+use crate::tls::Tls;
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection that was lost for less is most likely made again by itself.
@@ -83,16 +84,28 @@ pub async fn check_name(info: &NodeInfo) -> Result<(), String> {
 /// § A copy of a directory has its node's id, and so has what was left behind when a node moved. Beside the node it would vote and acknowledge as the same
 /// replicas, and each of the two lack what the other has promised. While that does not answer, a copy cannot be told from a node that has moved.
 pub async fn check_no_copy(record: &NodeRecord) -> Result<(), String> {
+    check_no_copy_over(&Tls::default(), record).await
+}
+
+/// [`check_no_copy`] for a node that may use TLS.
+pub async fn check_no_copy_over(tls: &Tls, record: &NodeRecord) -> Result<(), String> {
     let (Membership::Member { topology, .. }, Some(info)) = (&record.membership, record.info()) else { return Ok(()) };
     let (cluster, own) = (topology.cluster_id(), record.node);
     let peer_address = |info: &NodeInfo| Address { host: info.host.clone(), port: info.peer_port };
-    let ask = |at: Address| async move { tokio::time::timeout(CALL_WAIT_MAX, inquire(&at, cluster, own)).await.ok()? };
+    let ask = |expected: NodeId, at: Address| async move {
+        let inquiry = async {
+            let mut stream = tls.connect(&at.host, at.port).await.ok()?;
+            inquire(&mut stream, record.key.map(|key| (key, expected)), cluster, own).await
+        };
+        tokio::time::timeout(CALL_WAIT_MAX, inquiry).await.ok()?
+    };
     let peers = topology.nodes().iter().filter(|(node, peer)| **node != own && peer.is_known());
-    let asked: FuturesUnordered<_> = peers.take(CALLS_AT_ONCE).map(|(_, peer)| ask(peer_address(peer))).collect();
+    let asked: FuturesUnordered<_> =
+        peers.take(CALLS_AT_ONCE).map(|(node, peer)| ask(*node, peer_address(peer))).collect();
     // The first answer: no start is to wait for a peer that hangs.
     let told = asked.filter_map(|answer| std::future::ready(answer.and_then(|(_, told)| told))).next().await;
     for address in told.into_iter().chain([peer_address(info)]).collect::<BTreeSet<_>>() {
-        if ask(address.clone()).await.is_some_and(|(found, _)| found == own) {
+        if ask(own, address.clone()).await.is_some_and(|(found, _)| found == own) {
             return Err(format!(
                 "node {own} runs already, at peer address {address}, and this data directory is a copy of its own: start a further node with an empty directory and --join"
             ));
@@ -142,10 +155,10 @@ async fn search(replication: &Replication, listed: &BTreeSet<Address>) {
             pause = SEARCH_PAUSE_MIN;
             continue;
         }
-        let (own, password) = (replication.presence(), replication.password());
+        let (own, caller) = (replication.presence(), replication.caller());
         let places: Vec<Address> = replication.places_to_ask(&missing, listed).into_iter().collect();
         for some in places.chunks(CALLS_AT_ONCE) {
-            let found = join_all(some.iter().map(|address| call(&own, password.as_ref(), address))).await;
+            let found = join_all(some.iter().map(|address| call(&own, &caller, address))).await;
             for (address, presence) in some.iter().zip(found).filter_map(|(address, found)| Some((address, found?))) {
                 let is_named = listed.contains(address) || replication.newest_topology().node_at(address).is_some();
                 let is_trusted = is_named || replication.hearsay.lock().is_trusted;
@@ -161,10 +174,11 @@ async fn warn_of_other_clusters(replication: &Replication, listed: &BTreeSet<Add
     let (mut unheard, mut pause) = (Vec::from_iter(listed), SEARCH_PAUSE_MIN);
     let began = tokio::time::Instant::now();
     while !unheard.is_empty() && began.elapsed() < LISTED_WAIT_MAX {
-        let (own, password) = (replication.presence(), replication.password());
+        let own = replication.presence();
+        let caller = Caller { may_call_0_1: replication.caller().may_call_0_1, ..replication.outside_caller() };
         let topology = replication.newest_topology();
         for address in std::mem::take(&mut unheard).into_iter().filter(|address| topology.node_at(address).is_none()) {
-            match call(&own, password.as_ref(), address).await {
+            match call(&own, &caller, address).await {
                 Some(found) if found.cluster != own.cluster => tracing::error!(
                     "{address}, which this node was started with, is in another cluster than this node. What clients write here does not \
                      reach it. If this node belongs there, stop it, move its data directory away and start it with the same flags"
@@ -179,11 +193,10 @@ async fn warn_of_other_clusters(replication: &Replication, listed: &BTreeSet<Add
 }
 
 /// Who is at `address`, if it is a member of a cluster and answers.
-async fn call(own: &Presence, password: Option<&Secret>, address: &Address) -> Option<Presence> {
+async fn call(own: &Presence, caller: &Caller, address: &Address) -> Option<Presence> {
     let own = postcard::to_stdvec(own).expect("an address encodes");
-    let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", b"HERE", &own];
-    let answer = tokio::time::timeout(CALL_WAIT_MAX, formation::call(address, password, &words)).await;
-    postcard::from_bytes(&answer.ok()?.ok()?.ok()?).ok()
+    let answer = tokio::time::timeout(CALL_WAIT_MAX, caller.call(address, &[b"HERE", &own])).await;
+    postcard::from_bytes(&answer.ok()?.ok()?.body.ok()?).ok()
 }
 
 impl Replication {
@@ -194,7 +207,10 @@ impl Replication {
 
     /// The node that answers at a client address, by whichever name, and the one that it announces.
     pub(super) async fn node_answering(&self, address: &Address) -> Option<(NodeId, Address)> {
-        let found = call(&self.presence(), self.password().as_ref(), address).await?;
+        let found = match call(&self.presence(), &self.caller(), address).await {
+            Some(member) => member,
+            None => call(&self.presence(), &self.outside_caller(), address).await?,
+        };
         self.hear_presence(&found, true);
         Some((found.node, found.info.address()))
     }
@@ -241,7 +257,7 @@ impl Replication {
         let Some(holder) = self.newest_topology().node_at(&address).filter(|holder| holder != node) else {
             return Ok(());
         };
-        let found = call(&self.presence(), self.password().as_ref(), &address).await;
+        let found = call(&self.presence(), &self.caller(), &address).await;
         match found.filter(|found| found.node == *node && found.cluster == self.topology().cluster_id()) {
             Some(_) => Ok(()),
             None => Err(MetaError::AddressTaken { address, holder }.into()),

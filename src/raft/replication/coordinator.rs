@@ -409,7 +409,10 @@ impl Coordinator {
         let file = self.start.file.clone();
         let written = blocking(move || file.lock().update_topology(&topology)).await;
         match written.and_then(|written| written) {
-            Ok(()) => self.unwritten = false,
+            Ok(()) => {
+                self.unwritten = false;
+                self.replication.transport.set_key_state(self.start.file.lock().record.key_state());
+            }
             Err(error) if is_full(&error) => {
                 self.untaken = true;
                 return false;

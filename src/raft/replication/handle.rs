@@ -14,10 +14,11 @@ use tokio::time::Instant;
 
 use crate::clock::Timestamp;
 use crate::cluster::{
-    self, Absent, Event, GroupId, Hints, Leaderless, MetaOp, MetaOutcome, News, NodeId, NodeInfo, ReplicaId,
+    self, Absent, Event, GroupId, Hints, KeyState, Leaderless, MetaOp, MetaOutcome, News, NodeId, NodeInfo, ReplicaId,
     RouteTable, Topology,
 };
-use crate::config::{ConfigTable, Secret};
+use crate::config::ConfigTable;
+use crate::raft::calls::Caller;
 use crate::raft::group::{
     ChangeError, Group, Late, Leaderships, MembershipStatus, MetaRaft, MetaState, ProposeError, membership, meta,
 };
@@ -156,9 +157,16 @@ impl Replication {
         self.transport.hear_address(node, &info.host, info.peer_port);
     }
 
-    /// The cluster's password, for calls to other nodes' client ports.
-    pub(super) fn password(&self) -> Option<Secret> {
-        self.parameters.tunables().requirepass.clone()
+    /// For calls to other members.
+    pub(super) fn caller(&self) -> Caller {
+        let may_call_0_1 = self.newest_topology().level() == cluster::FIRST_LEVEL;
+        Caller { key: self.transport.key_state(), may_call_0_1, ..self.outside_caller() }
+    }
+
+    /// For calls to a node outside this cluster, which an operator has named.
+    pub(super) fn outside_caller(&self) -> Caller {
+        let password = self.parameters.tunables().requirepass.clone();
+        Caller { tls: self.tls.clone(), key: KeyState::Missing, password, may_call_0_1: true }
     }
 
     pub(super) async fn ask(

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::{Address, MetaOp, NodeId, Probe, Topology, WantedSettings};
-use crate::config::Secret;
+use crate::cluster::{Address, KeyState, MetaOp, NodeId, Probe, Topology, WantedSettings};
 use crate::raft::bootstrap::{ASK_TERMS, FormationConfig, JoinFailure, Newcomer, Terms, check_terms, formation};
-use crate::raft::disk::{Membership, NodeRecord};
+use crate::raft::calls::Caller;
+use crate::raft::disk::NodeRecord;
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::peers::check_given_up;
 
@@ -170,15 +170,15 @@ impl Replication {
             None => (),
         }
         let own = self.address().to_string();
-        let words: [&[u8]; 4] = [b"CLUSTER", b"KVORUM", b"MEET", own.as_bytes()];
-        ask_at(address, self.password().as_ref(), &words).await.map(|_| found.map(|(node, _)| node))
+        let words: [&[u8]; 2] = [b"MEET", own.as_bytes()];
+        ask_at(address, &self.outside_caller(), &words).await.map(|_| found.map(|(node, _)| node))
     }
 
     /// Whether this node may leave its own cluster, of which it is the only node, for the one at `address`.
     pub async fn check_meeting(&self, address: &Address) -> Result<(), String> {
         self.check_alone()?;
-        let words: [&[u8]; 3] = [b"CLUSTER", b"KVORUM", b"PROBE"];
-        let answer = ask_at(address, self.password().as_ref(), &words).await?;
+        let words: [&[u8]; 1] = [b"PROBE"];
+        let answer = ask_at(address, &self.outside_caller(), &words).await?;
         match postcard::from_bytes(&answer) {
             Ok(Probe::Member { cluster }) if cluster == self.topology().cluster_id() => {
                 Err(format!("{address} is this node itself"))
@@ -197,7 +197,7 @@ impl Replication {
     ) -> Result<(), String> {
         let wanted = WantedSettings { groups, replicas, hash_check: self.topology().settings().hash_check };
         // One that does not tell them refuses the join itself, if it has to.
-        let Ok(terms) = ask_at(address, self.password().as_ref(), &ASK_TERMS).await else { return Ok(()) };
+        let Ok(terms) = ask_at(address, &self.outside_caller(), &ASK_TERMS).await else { return Ok(()) };
         check_terms(&terms, wanted, self.election_timeout).map(drop)
     }
 
@@ -225,11 +225,11 @@ fn leaves_already(name: &str) -> String {
     format!("{name} is leaving already (`kvorum cluster remove-node {name} --cancel` keeps it)")
 }
 
-async fn ask_at(address: &Address, password: Option<&Secret>, words: &[&[u8]]) -> Result<Vec<u8>, String> {
-    let answer = tokio::time::timeout(ANSWER_WAIT_MAX, formation::call(address, password, words)).await;
+async fn ask_at(address: &Address, caller: &Caller, words: &[&[u8]]) -> Result<Vec<u8>, String> {
+    let answer = tokio::time::timeout(ANSWER_WAIT_MAX, caller.call(address, words)).await;
     let answer = answer.map_err(|_| format!("{address} does not answer"))?;
     let answer = answer.map_err(|error| format!("{address} cannot be reached: {error}"))?;
-    answer.map_err(|text| format!("{address} answers: {}", text.strip_prefix("ERR ").unwrap_or(&text)))
+    answer.body.map_err(|text| format!("{address} answers: {}", text.strip_prefix("ERR ").unwrap_or(&text)))
 }
 
 /// Makes this node, which has given up the cluster that it was alone in, a member of the one at `address`. `replicas` as far as they were asked for:
@@ -243,24 +243,23 @@ pub async fn join_other(
     replicas: Option<u32>,
     address: &Address,
 ) -> Result<NodeRecord, String> {
-    if is_unknown_at(address, config.password.as_ref(), own).await {
-        let topology = join_as(own, config, replicas, address).await?;
+    if is_unknown_at(address, &config.caller(KeyState::Missing), own).await {
+        let record = join_as(own, config, replicas, address).await?;
         // Two copies may ask at once.
-        if topology.node(own) == Some(&config.info) {
-            return Ok(record_of(own, topology));
+        if record.info() == Some(&config.info) {
+            return Ok(record);
         }
     }
-    let node = NodeId::random();
-    Ok(record_of(node, join_as(node, config, replicas, address).await?))
+    join_as(NodeId::random(), config, replicas, address).await
 }
 
 /// Whether a member there says that its cluster has never had this node.
-async fn is_unknown_at(address: &Address, password: Option<&Secret>, node: NodeId) -> bool {
-    let probe = ask_at(address, password, &[b"CLUSTER", b"KVORUM", b"PROBE"]).await.unwrap_or_default();
+async fn is_unknown_at(address: &Address, caller: &Caller, node: NodeId) -> bool {
+    let probe = ask_at(address, caller, &[b"PROBE"]).await.unwrap_or_default();
     let Ok(Probe::Member { cluster }) = postcard::from_bytes(&probe) else { return false };
     let (cluster, node) = (cluster.to_string(), node.to_string());
-    let words: [&[u8]; 5] = [b"CLUSTER", b"KVORUM", b"STANDING", cluster.as_bytes(), node.as_bytes()];
-    ask_at(address, password, &words).await.is_ok_and(|standing| standing == b"unknown")
+    let words: [&[u8]; 3] = [b"STANDING", cluster.as_bytes(), node.as_bytes()];
+    ask_at(address, caller, &words).await.is_ok_and(|standing| standing == b"unknown")
 }
 
 async fn join_as(
@@ -268,21 +267,17 @@ async fn join_as(
     config: &FormationConfig,
     replicas: Option<u32>,
     address: &Address,
-) -> Result<Topology, String> {
+) -> Result<NodeRecord, String> {
     let settings = WantedSettings { groups: config.groups, replicas, ..config.intent.settings };
     let op = MetaOp::Join { node, info: config.info.clone(), settings };
     let mut last = String::new();
     for _ in 0..JOIN_ATTEMPTS {
-        match formation::join(&op, Newcomer::Stranger, &BTreeSet::new(), config, address).await {
-            Ok(topology) => return Ok(topology),
+        match formation::join(&op, Newcomer::Stranger, &BTreeSet::new(), config, KeyState::Missing, address).await {
+            Ok((topology, key)) => return Ok(NodeRecord::of_joiner(node, topology, key)),
             Err(JoinFailure::Refused(reason)) => return Err(reason),
             Err(JoinFailure::Later(reason)) => last = reason,
         }
         tokio::time::sleep(JOIN_PAUSE).await;
     }
     Err(last)
-}
-
-fn record_of(node: NodeId, topology: Topology) -> NodeRecord {
-    NodeRecord { node, membership: Membership::Member { topology: Box::new(topology), plan: None } }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::{Address, GroupId, NodeId, NodeInfo};
-use crate::raft::bootstrap::{Reporter, formation};
+use crate::raft::bootstrap::Reporter;
 use crate::raft::replication::addresses::check_reachable;
 use crate::raft::replication::discovered_peers::{Members, Witness};
 use crate::raft::replication::handle::Replication;
@@ -52,8 +52,8 @@ pub async fn watch_membership(replication: Arc<Replication>) {
 }
 
 async fn ask(replication: &Replication, address: &Address, question: &[&[u8]]) -> Option<Result<Vec<u8>, String>> {
-    let (words, password) = ([&[&b"CLUSTER"[..], b"KVORUM"], question].concat(), replication.password());
-    tokio::time::timeout(ANSWER_WAIT_MAX, formation::call(address, password.as_ref(), &words)).await.ok()?.ok()
+    let answer = tokio::time::timeout(ANSWER_WAIT_MAX, replication.caller().call(address, question)).await;
+    Some(answer.ok()?.ok()?.body)
 }
 
 impl Replication {

@@ -7,6 +7,7 @@
 //! | requests between nodes, other than Raft's | `peers`, `proposal_parts`, `server_questions` |
 //! | nodes that join, leave or change address | `members`, `addresses`, `membership_discovery`, `discovered_peers` |
 //! | cluster-wide settings and function libraries | `cluster_config`, `group_count`, `libraries` |
+//! | the key of an upgraded cluster | `key_rollout` |
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
 //! | moving slots | `move_calls`, `page_parts` |
@@ -20,6 +21,7 @@ mod discovered_peers;
 mod group_count;
 mod hand_over;
 mod handle;
+mod key_rollout;
 mod libraries;
 mod members;
 mod membership_discovery;
@@ -37,7 +39,7 @@ mod slot_requests;
 mod stalls;
 mod status;
 
-pub use addresses::{announce_address, check_name, check_no_copy, find_peers};
+pub use addresses::{announce_address, check_name, check_no_copy, check_no_copy_over, find_peers};
 pub use cluster_config::{ConfigureError, follow_config};
 pub use coordinator::{Coordinator, Start};
 pub use handle::{Replication, Route};

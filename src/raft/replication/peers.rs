@@ -41,6 +41,8 @@ const ASK_JOIN: u8 = 9;
 pub(super) const ASK_ROLLED_BACK: u8 = 10;
 /// The body is postcard of a list of (group, replica): what have those replicas acknowledged to leaders there?
 pub(super) const ASK_ACKNOWLEDGED: u8 = 11;
+/// The body is empty: is the cluster key on disk there?
+pub(super) const ASK_HAS_KEY: u8 = 12;
 /// The body and the answer are postcard of the cluster-wide parameters that each side knows; see `cluster_config.rs`.
 pub(super) const ASK_CONFIG: u8 = 20;
 /// The body is empty: how much memory does the data there take?
@@ -134,6 +136,7 @@ async fn answer(replication: &Arc<Replication>, kind: u8, body: &Bytes) -> Vec<u
         ASK_JOIN => encode(&join_for(replication, body).await),
         ASK_ROLLED_BACK => encode(&replication.hear_of_rollback(body)),
         ASK_ACKNOWLEDGED => encode(&replication.acknowledged(body)),
+        ASK_HAS_KEY => encode(&Ok::<_, String>(replication.key_state().key().is_some())),
         ASK_CONFIG => encode(&replication.answer_config(body).await),
         ASK_MEMORY => encode(&replication.memory()),
         ASK_LED_GROUPS => replication.encoded_led_groups().await,

@@ -28,7 +28,7 @@ use super::registry::{RaftPort, Registry, ReplicaPlace};
 use super::tasks::Tasks;
 use super::throttle::Throttle;
 use super::wire::Wire;
-use crate::cluster::{ClusterId, GroupId, NodeId, ReplicaId};
+use crate::cluster::{ClusterId, GroupId, KeyState, NodeId, ReplicaId};
 use crate::config::ConfigTable;
 use crate::keyspace::HashSecret;
 use crate::metrics::PubsubMetrics;
@@ -52,6 +52,7 @@ pub struct TransportConfig {
     pub listen: Vec<SocketAddr>,
     pub node: NodeId,
     pub cluster: ClusterId,
+    pub key: KeyState,
     /// Of the cluster.
     pub hash_secret: HashSecret,
     /// The ahash of a fixed text under the cluster's secret. Peers of release 0.1 compare it with their own.
@@ -107,6 +108,7 @@ pub struct Transport {
 pub struct Shared {
     /// What does not change between handshakes; `hello()` adds the rest.
     pub(super) hello: Hello,
+    pub(super) key: Mutex<KeyState>,
     level: Arc<AtomicU16>,
     hash_secret: HashSecret,
     parameters: Arc<ConfigTable>,
@@ -146,6 +148,7 @@ impl Transport {
         let (opened_channels, accepted_channels) = mpsc::channel(OPENED_CHANNELS_MAX);
         let shared = Arc::new(Shared {
             hello,
+            key: Mutex::new(config.key),
             level: config.level,
             hash_secret: config.hash_secret,
             parameters: config.parameters,
@@ -175,6 +178,15 @@ impl Transport {
     /// Where the transport listens; port 0 in the configuration has become a real one.
     pub fn local_addresses(&self) -> &[SocketAddr] {
         &self.local_addresses
+    }
+
+    pub fn key_state(&self) -> KeyState {
+        *self.shared.key.lock()
+    }
+
+    /// For new connections. § Call it only with what the node file says, since peers take it as stored.
+    pub fn set_key_state(&self, key: KeyState) {
+        *self.shared.key.lock() = key;
     }
 
     /// Names a peer and where it is. With an address that changed, the next connection goes there; the present one, which

@@ -23,6 +23,13 @@ pub enum LinkError {
     MessageLength(u64),
     #[error("the peer does not read its replies: the queue for it is full")]
     QueueFull,
+    #[error("the other side did not prove the cluster key, or is not the node that was dialled")]
+    NoProof,
+    #[error(
+        "the peer has a cluster key and this node has none yet. If its data directory was restored from before the upgrade, \
+         move it away and start with --join"
+    )]
+    NoKey,
     #[error("refused: {0}")]
     Refused(String),
     #[error("refused by the peer: {0}")]

@@ -1,4 +1,5 @@
-//! The first bytes on a connection. Both sides say who they are, then both say whether that will do.
+//! The greeting on a connection, after the proofs of `challenge.rs` if the cluster has a key. Both sides say who they
+//! are, then both say whether they accept the other.
 //!
 //! ```text
 //! hello    "KVPEER\r\n" 8 | version u16 | oldest u16 | cluster id 16 | node id 20 | hash of the test vector u64 |
@@ -22,10 +23,11 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 
+use super::challenge;
 use super::errors::LinkError;
-use crate::cluster::{Address, ClusterId, FIRST_LEVEL, NodeId};
+use super::wire::Duplex;
+use crate::cluster::{Address, ClusterId, ClusterKey, FIRST_LEVEL, KeyState, NodeId};
 
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Raised whenever the handshake, frames or bodies change their form.
@@ -37,7 +39,7 @@ pub const PROTOCOL_OLDEST: u16 = 6;
 const INQUIRY: u16 = 0;
 const MAGIC: &[u8; 8] = b"KVPEER\r\n";
 const HELLO_BYTES: usize = 8 + 2 + 2 + 16 + 20 + 8 + 8 + 8 + 4;
-/// What each side writes before its first frame: hello, and the verdict that accepts.
+/// What each side writes before its first frame in a simulated cluster, which has no key: hello and verdict.
 #[cfg(test)]
 pub const GREETING_BYTES: usize = HELLO_BYTES + 1 + 2 + 8;
 const CHECKED_BYTES: usize = HELLO_BYTES - 4;
@@ -182,6 +184,7 @@ pub async fn dial(
 ) -> Result<Hello, LinkError> {
     in_time(async {
         stream.write_all(&mine.encode()).await?;
+        stream.flush().await?;
         let mut theirs = read_hello(stream).await?;
         let verdict = read_verdict(stream, mine, &mut theirs).await;
         let objection = mine.objection(&theirs).or_else(|| {
@@ -204,8 +207,17 @@ pub async fn dial(
     .await
 }
 
-/// Who listens at a peer port, if it is of this cluster, and at which peer address it has `node` registered. Unlike the client port, this needs no password.
-pub async fn inquire(at: &Address, cluster: ClusterId, node: NodeId) -> Option<(NodeId, Option<Address>)> {
+/// Asks who listens at a peer port, if it is of this cluster, and at which peer address it has `node` registered.
+/// `proof` is the cluster key and the node that should answer.
+pub async fn inquire(
+    stream: &mut impl Duplex,
+    proof: Option<(ClusterKey, NodeId)>,
+    cluster: ClusterId,
+    node: NodeId,
+) -> Option<(NodeId, Option<Address>)> {
+    if let Some((key, expected)) = proof {
+        challenge::dial(stream, key, expected).await.ok()?;
+    }
     let inquiry = Hello {
         version: INQUIRY,
         oldest: INQUIRY,
@@ -216,10 +228,10 @@ pub async fn inquire(at: &Address, cluster: ClusterId, node: NodeId) -> Option<(
         election_timeout: 0,
         password_digest: 0,
     };
-    let mut stream = TcpStream::connect((at.host.as_str(), at.port)).await.ok()?;
     stream.write_all(&inquiry.encode()).await.ok()?;
-    let mut theirs = read_hello(&mut stream).await.ok().filter(|theirs| theirs.cluster == cluster)?;
-    let Err(LinkError::RefusedByPeer(text)) = read_verdict(&mut stream, &inquiry, &mut theirs).await else {
+    stream.flush().await.ok()?;
+    let mut theirs = read_hello(stream).await.ok().filter(|theirs| theirs.cluster == cluster)?;
+    let Err(LinkError::RefusedByPeer(text)) = read_verdict(stream, &inquiry, &mut theirs).await else {
         return None;
     };
     Some((theirs.node, Address::parse(&text)))
@@ -227,13 +239,14 @@ pub async fn inquire(at: &Address, cluster: ClusterId, node: NodeId) -> Option<(
 
 /// The acceptor's side: who dialled. `objection` judges a node whose hello is otherwise fine; `registered` answers an inquiry.
 pub async fn accept(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    stream: &mut impl Duplex,
     mine: &Hello,
+    key: KeyState,
     objection: impl FnOnce(NodeId) -> Option<String>,
     registered: impl FnOnce(NodeId) -> String,
 ) -> Result<Hello, LinkError> {
     in_time(async {
-        let mut theirs = read_hello(stream).await?;
+        let mut theirs = read_proved_hello(stream, key, mine.node).await?;
         let expected = (theirs.version == PROTOCOL_OLDEST).then_some(theirs.hashes);
         stream.write_all(&mine.echoing(expected).encode()).await?;
         if theirs.version == INQUIRY {
@@ -251,7 +264,21 @@ pub async fn accept(
     .await
 }
 
-async fn in_time<T>(step: impl Future<Output = Result<T, LinkError>>) -> Result<T, LinkError> {
+/// § Once the key is required, a dialler that does not prove it is told nothing, not even the reason.
+async fn read_proved_hello(stream: &mut impl Duplex, state: KeyState, own: NodeId) -> Result<Hello, LinkError> {
+    let mut magic = [0; 8];
+    stream.read_exact(&mut magic).await?;
+    if magic == *challenge::MAGIC {
+        challenge::accept(stream, state.key().ok_or(LinkError::NoKey)?, own).await?;
+        read_hello(stream).await
+    } else if state.is_required() {
+        Err(LinkError::NoProof)
+    } else {
+        read_hello(&mut (&magic[..]).chain(stream)).await
+    }
+}
+
+pub(super) async fn in_time<T>(step: impl Future<Output = Result<T, LinkError>>) -> Result<T, LinkError> {
     let timed_out = LinkError::HandshakeTimedOut(HANDSHAKE_WAIT_MAX.as_millis());
     tokio::time::timeout(HANDSHAKE_WAIT_MAX, step).await.unwrap_or(Err(timed_out))
 }
@@ -324,7 +351,13 @@ mod tests {
         let (mut a, mut b) = tokio::io::duplex(4096);
         let (dialled, accepted) = tokio::join!(
             dial(&mut a, &dialler, NodeId([expected; 20])),
-            accept(&mut b, &acceptor, |node| (node.0[0] == 9).then(|| "unknown node".to_owned()), |_| String::new()),
+            accept(
+                &mut b,
+                &acceptor,
+                KeyState::Missing,
+                |node| (node.0[0] == 9).then(|| "unknown node".to_owned()),
+                |_| String::new()
+            ),
         );
         let text = |error: Option<LinkError>| error.map(|error| error.to_string()).unwrap_or_default();
         (text(dialled.err()), text(accepted.err()))
@@ -351,7 +384,7 @@ mod tests {
             let (mut a, mut b) = tokio::io::duplex(4096);
             let (answered, dialled) = tokio::join!(
                 dial(&mut a, &dialler, acceptor.node),
-                accept(&mut b, &acceptor, |_| None, |_| String::new())
+                accept(&mut b, &acceptor, KeyState::Missing, |_| None, |_| String::new())
             );
             assert_eq!(dialler.has_other_password(&answered.unwrap()), differs);
             assert_eq!(acceptor.has_other_password(&dialled.unwrap()), differs);
@@ -363,7 +396,7 @@ mod tests {
         let old = Hello { version: 6, hashes: OTHER_BUILD, ..hello(1) };
         let (mut a, mut b) = tokio::io::duplex(4096);
         a.write_all(&[&old.encode()[..], &[0; 3]].concat()).await.unwrap();
-        accept(&mut b, &hello(2), |_| None, |_| String::new()).await.unwrap();
+        accept(&mut b, &hello(2), KeyState::Missing, |_| None, |_| String::new()).await.unwrap();
         drop(b);
         let mut answer = Vec::new();
         a.read_to_end(&mut answer).await.unwrap();
@@ -422,7 +455,10 @@ mod tests {
         }] {
             let (mut a, mut b) = tokio::io::duplex(4096);
             a.write_all(&bytes).await.unwrap();
-            assert!(matches!(accept(&mut b, &hello(2), |_| None, |_| String::new()).await, Err(LinkError::Damaged(_))));
+            assert!(matches!(
+                accept(&mut b, &hello(2), KeyState::Missing, |_| None, |_| String::new()).await,
+                Err(LinkError::Damaged(_))
+            ));
             drop(b);
             assert_eq!(a.read(&mut [0; 8]).await.unwrap(), 0);
         }

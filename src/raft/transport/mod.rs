@@ -5,7 +5,7 @@
 //! | `endpoint` | what the rest of the node uses: peers, replicas, hints, asks, shutdown |
 //! | `network` | openraft's client side: encode, queue, await the reply |
 //! | `peer` | dialling, accepting, running a connection until it ends |
-//! | `handshake` | the first bytes: who is there, and is it one of us |
+//! | `challenge`, `handshake` | the first bytes: proofs of the cluster key, then who is there |
 //! | `link` | one live connection: queue, pending requests, write loop, dead-peer watch |
 //! | `lanes` | the queue: control overtakes bulk, groups take turns, large messages are cut |
 //! | `frame`, `codec` | the format: frames and their bodies |
@@ -20,6 +20,7 @@
 //! Nothing here decides anything: a frame that cannot be delivered is refused, and Raft sends again.
 
 mod appends;
+mod challenge;
 mod channel_frames;
 mod channels;
 mod codec;

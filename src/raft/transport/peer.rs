@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::challenge;
 use super::endpoint::Shared;
 use super::errors::LinkError;
 use super::handshake::{self, BuildHashes, Hello};
@@ -146,10 +147,20 @@ async fn dial(shared: &Shared, peer: &Peer, address: Option<(String, u16)>) -> R
     let Some((host, port)) = address else {
         return Err(std::io::Error::new(std::io::ErrorKind::AddrNotAvailable, "address not known").into());
     };
-    let connect = shared.wire.connect(host, port);
-    let mut stream = tokio::time::timeout(DIAL_WAIT_MAX, connect)
-        .await
-        .unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))?;
+    let connect = || async {
+        let connected = tokio::time::timeout(DIAL_WAIT_MAX, shared.wire.connect(host.clone(), port)).await;
+        connected.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
+    };
+    let mut stream = connect().await?;
+    let state = *shared.key.lock();
+    if let Some(key) = state.key() {
+        match handshake::in_time(challenge::dial(&mut stream, key, peer.node)).await {
+            Ok(()) => (),
+            Err(error) if state.is_required() => return Err(error),
+            // The peer may not have the key yet, and gets it over this connection.
+            Err(_) => stream = connect().await?,
+        }
+    }
     let mine = shared.hello();
     let sent = mine.echoing(*peer.hashes.lock());
     let theirs = handshake::dial(&mut stream, &sent, peer.node).await?;
@@ -200,8 +211,14 @@ pub async fn accept_loop(shared: Arc<Shared>, listener: Arc<dyn Listener>) {
 
 async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place: tokio::sync::OwnedSemaphorePermit) {
     let mine = shared.hello();
-    let greeting =
-        handshake::accept(&mut stream, &mine, |node| shared.objection(node), |node| shown(shared.registered(node)));
+    let key = *shared.key.lock();
+    let greeting = handshake::accept(
+        &mut stream,
+        &mine,
+        key,
+        |node| shared.objection(node),
+        |node| shown(shared.registered(node)),
+    );
     let greeted = tokio::select! {
         biased;
         () = shared.stopping() => return,

@@ -9,7 +9,7 @@ use tokio::sync::broadcast;
 use crate::clock::Boottime;
 use crate::cluster::{Address, GroupId, NodeId};
 use crate::protocol::Protocol;
-use crate::raft::Channel;
+use crate::raft::{Callee, Channel};
 use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
 use crate::server::state::{Client, ClientNames, Shared};
@@ -60,6 +60,8 @@ pub struct Session {
     pub tracking: Option<SessionTracking>,
     /// CLUSTER MEET: this node joins the cluster there when the turn is over.
     pub meets: Option<Address>,
+    /// CLUSTER PEER.
+    pub callee: Callee,
 }
 
 impl Session {
@@ -80,6 +82,7 @@ impl Session {
             notifications: None,
             tracking: None,
             meets: None,
+            callee: Callee::default(),
         }
     }
 

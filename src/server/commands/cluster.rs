@@ -17,7 +17,7 @@ use crate::server::commands::cluster_change::{self, registered};
 use crate::server::commands::cluster_replicas::ranges_with_followers;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_led, route_in_time};
-use crate::server::commands::node_questions::answer_node;
+use crate::server::commands::node_calls::{self, Trust};
 use crate::server::commands::{cluster_migrations, cluster_slots};
 use crate::slot::{KeySlot, Slots};
 
@@ -27,6 +27,9 @@ const READ_TRIES_MAX: usize = 5;
 pub async fn run(command: ClusterCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     if !context.shared.config.cluster_enabled && !is_for_operators(command) {
         return WireError::ClusterDisabled.reply(context.reply);
+    }
+    if command == ClusterCommand::Peer {
+        return node_calls::peer(args, context).await;
     }
     // CLUSTER KVORUM gives operators the reports that a plain node keeps from clients.
     let reports = [
@@ -46,6 +49,7 @@ fn is_for_operators(command: ClusterCommand) -> bool {
     matches!(
         command,
         ClusterCommand::Kvorum
+            | ClusterCommand::Peer
             | ClusterCommand::Failover
             | ClusterCommand::Hashslot
             | ClusterCommand::Change(ClusterChange::Meet | ClusterChange::Forget)
@@ -114,6 +118,7 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
         ClusterCommand::Change(change) => cluster_change::run(change, args, context).await,
         ClusterCommand::Assign(which) => cluster_slots::run(which, args, context).await,
         ClusterCommand::Migrate(which) => cluster_migrations::run(which, args, context).await,
+        ClusterCommand::Peer => unreachable!("`run` answers it"),
         ClusterCommand::Kvorum => {
             kvorum(args, context).await;
             Ok(())
@@ -145,7 +150,7 @@ fn check_failover(args: &Args<'_>) -> Result<(), WireError> {
 
 async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let replication = context.shared.replication.clone();
-    if answer_node(args, true, &replication, context.reply).await {
+    if node_calls::answer_in_clear(args, Trust::Full, context.shared, context.reply).await {
         return;
     }
     match (args[2].to_ascii_uppercase().as_slice(), args.get(3)) {

@@ -12,7 +12,6 @@ use crate::protocol::Args;
 use crate::raft::Replication;
 use crate::rebalance;
 use crate::server::commands::context::CommandContext;
-use crate::server::state::{Meeting, Shared};
 
 const LEAVING_SEEN_WAIT: Duration = Duration::from_secs(1);
 /// Its replicas are copied to others first.
@@ -162,7 +161,7 @@ fn check_config_epoch(args: &Args<'_>, replication: &Replication) -> Result<(), 
     })
 }
 
-/// What the `kvorum` program and other nodes ask for; see `admin/operate.rs`. Answers as JSON, a node's id or OK. `None`: not a question of this file.
+/// What the `kvorum` program asks for; see `admin/operate.rs`. Answers as JSON, a node's id or OK. `None`: not a question of this file.
 pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandContext<'_>) -> Option<()> {
     let replication = context.shared.replication.clone();
     let texts: Vec<&str> = words.iter().map(|word| std::str::from_utf8(word)).collect::<Result<_, _>>().ok()?;
@@ -208,22 +207,10 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
             },
             None => Err(format!("'{address}' is not HOST:PORT")),
         },
-        (b"MEET", [address]) => match Address::parse(address) {
-            Some(address) => follow_invitation(address, context.shared).await,
-            None => Err(format!("'{address}' is not HOST:PORT")),
-        },
         _ => return None,
     };
     answer(outcome, context);
     Some(())
-}
-
-/// Who invites this node is answered before it joins, and would not hear of a refusal that comes then.
-async fn follow_invitation(address: Address, shared: &Shared) -> Result<(), String> {
-    shared.replication.check_meeting(&address).await?;
-    shared.replication.check_terms_at(&address, shared.config.groups, shared.config.replicas).await?;
-    shared.meeting.send_replace(Some(Meeting { address, asker: None }));
-    Ok(())
 }
 
 async fn remove(replication: &Replication, node: &str, successor: Option<&str>, gone: bool) -> Result<(), String> {

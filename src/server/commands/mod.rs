@@ -25,6 +25,7 @@ mod keyspace;
 mod latency_graph;
 mod led;
 mod memory;
+mod node_calls;
 pub mod node_questions;
 mod observe;
 mod peer_answers;

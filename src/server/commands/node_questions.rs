@@ -1,11 +1,7 @@
-//! Connections from elsewhere while protected mode is on: other nodes get their questions answered, everybody else Redis's refusal.
-//!
-//! Nodes find each other by these questions, at the client port: refused, they would form no cluster and a wiped one would not come back. § A node
-//! joins from the address that it is to have and from no other, or anybody could take the place of a node that is away for a moment. Beyond that
-//! nothing here does more than the peer port, which asks for no password either. A node that is alone nobody joins here.
+//! Connections from other hosts while protected mode is on. Nodes find each other at the client port, so their calls are
+//! passed to `node_calls.rs`, which decides what they may ask. Everything else gets Redis's refusal.
 
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,11 +10,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
-use crate::cluster::MetaOp;
 use crate::command::WireError;
 use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
-use crate::raft::{Newcomer, Replication, check_name};
+use crate::raft::{Callee, Origin};
+use crate::server::commands::node_calls::{self, Trust};
 use crate::server::state::Shared;
+use crate::tls::Stream;
 
 /// Such connections at a time; they do not count as clients, who would else be kept out by strangers.
 pub const QUESTIONERS_MAX: usize = 64;
@@ -49,12 +46,16 @@ pub async fn serve(
     drop(place);
 }
 
-async fn answer(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
+async fn answer(stream: TcpStream, shared: &Shared) -> io::Result<()> {
+    let (remote, local) = (stream.peer_addr()?.ip(), stream.local_addr()?.ip());
+    let mut stream = shared.tls().accept(stream).await?;
+    let origin =
+        Origin { remote, local, lacks_certificate: shared.tls().is_on() && !stream.has_verified_certificate() };
     let mut reader = RequestReader::new(ReadLimits { requests_max: 1, ..ReadLimits::default() });
     // The limits before AUTH are enough for any question.
     reader.set_authenticated(false);
     let (mut requests, mut buffer) = (Requests::default(), Vec::new());
-    let from = stream.peer_addr()?.ip();
+    let mut callee = Callee::default();
     loop {
         requests.clear();
         let mut reply = Reply::new(Protocol::Resp2);
@@ -68,95 +69,48 @@ async fn answer(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
             continue;
         }
         let args = requests.get(0, &buffer);
-        if !answer_stranger(&args, from, &shared.replication, &mut reply).await {
+        if !answer_stranger(&args, origin, &mut callee, shared, &mut reply).await {
             return refuse(stream, shared).await;
         }
         stream.write_all(reply.buffer()).await?;
+        stream.flush().await?;
         buffer.drain(..consumed);
     }
 }
 
 /// False if that is refused.
-async fn answer_stranger(args: &Args<'_>, from: IpAddr, replication: &Arc<Replication>, reply: &mut Reply) -> bool {
+async fn answer_stranger(
+    args: &Args<'_>,
+    origin: Origin,
+    callee: &mut Callee,
+    shared: &Shared,
+    reply: &mut Reply,
+) -> bool {
     let is = |index: usize, name: &[u8]| args.get(index).is_some_and(|word| word.eq_ignore_ascii_case(name));
     // A node with a password is to hear that there is none here.
     if is(0, b"auth") && args.len() == 2 {
         WireError::AuthWithoutPassword.reply(reply);
         return true;
     }
-    if !is(0, b"cluster") || !is(1, b"kvorum") {
-        return false;
+    if is(0, b"cluster") && is(1, b"peer") {
+        node_calls::answer_sealed(args, origin, callee, shared, reply).await;
+        return true;
     }
-    if is(2, b"join") {
-        let is_alone = replication.newest_topology().nodes().len() == 1;
-        if is_alone || !is_joiner(args.get(3), from).await {
-            return false;
-        }
-    }
-    answer_node(args, false, replication, reply).await
+    // Only release 0.1 asks in clear.
+    let is_of_0_1 = is(0, b"cluster")
+        && is(1, b"kvorum")
+        && !origin.lacks_certificate
+        && !shared.replication.key_state().is_required();
+    is_of_0_1 && node_calls::answer_in_clear(args, Trust::without_proof(origin, shared), shared, reply).await
 }
 
-/// § A node joins, and takes the place of one that is away, from the address that it is to have and from no other.
-async fn is_joiner(op: Option<&[u8]>, from: IpAddr) -> bool {
-    let Some(Ok(MetaOp::Join { info, .. })) = op.map(MetaOp::decode) else { return false };
-    let own = tokio::net::lookup_host((info.host.as_str(), info.port)).await;
-    own.is_ok_and(|mut addresses| addresses.any(|address| address.ip().to_canonical() == from.to_canonical()))
-}
-
-/// What nodes ask each other by CLUSTER KVORUM, beside an operator's MEET. False if it is none of that. `is_client`: protected mode lets the asker in.
-pub async fn answer_node(args: &Args<'_>, is_client: bool, replication: &Arc<Replication>, reply: &mut Reply) -> bool {
-    let words: Vec<&[u8]> = args.iter().skip(2).collect();
-    let Some((question, rest)) = words.split_first() else { return false };
-    let outcome = match (question.to_ascii_uppercase().as_slice(), rest) {
-        (b"PROBE", []) => Ok(replication.probe()),
-        (b"TERMS", []) => Ok(replication.terms()),
-        (b"HERE", [caller]) => replication.exchange_presence(caller, is_client),
-        (b"MEMBERS", []) => Ok(replication.encoded_members()),
-        (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
-        (b"JOIN", [op, held @ ..]) if held.len() <= 2 => join(op, held, replication).await,
-        _ => return false,
-    };
-    match outcome {
-        Ok(bytes) => reply.bulk(&bytes),
-        Err(error) => reply.error(&format!("ERR {error}")),
-    }
-    true
-}
-
-async fn join(op: &[u8], held: &[&[u8]], replication: &Replication) -> Result<Vec<u8>, String> {
-    if let Ok(MetaOp::Join { info, .. }) = MetaOp::decode(op) {
-        check_name(&info).await?;
-    }
-    replication.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await
-}
-
-async fn refuse(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
+async fn refuse(mut stream: Stream, shared: &Shared) -> io::Result<()> {
     count_refused(shared);
-    stream.write_all(format!("-{PROTECTED_MODE_TEXT}\r\n").as_bytes()).await
+    stream.write_all(format!("-{PROTECTED_MODE_TEXT}\r\n").as_bytes()).await?;
+    stream.shutdown().await
 }
 
 pub fn count_refused(shared: &Shared) {
     shared.clients.rejected.fetch_add(1, Ordering::Relaxed);
     shared.stats.node.connections_rejected.increment(1);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::{NodeId, NodeInfo, WantedSettings};
-
-    #[tokio::test]
-    async fn a_node_joins_from_its_own_address_only() {
-        let join = |host: &str| {
-            let info = NodeInfo { host: host.to_owned(), port: 7001, peer_port: 17001, http_port: 0 };
-            let settings = WantedSettings { groups: None, replicas: None, hash_check: 7 };
-            MetaOp::Join { node: NodeId([1; 20]), info, settings }.encode()
-        };
-        let (own, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
-        assert!(is_joiner(Some(&join("192.0.2.1")), own).await);
-        assert!(is_joiner(Some(&join("::ffff:192.0.2.1")), own).await);
-        assert!(!is_joiner(Some(&join("192.0.2.1")), other).await);
-        assert!(!is_joiner(Some(&join("no host")), own).await);
-        assert!(!is_joiner(Some(b"damaged"), own).await && !is_joiner(None, own).await);
-    }
 }

@@ -24,6 +24,7 @@ commands! { []
     "cluster|failover"              -2 [Admin Stale NoAsyncLoading] node(Cluster(Failover));
     "cluster|hashslot"               3 [Stale] node(Cluster(Hashslot));
     "cluster|kvorum"                -3 [Stale] node(Cluster(Kvorum));
+    "cluster|peer"                   4 [Noscript Stale NoAuth SkipMonitor SkipSlowlog] node(Cluster(Peer));
     "cluster|meet"                  -4 [Admin Stale NoAsyncLoading] node(Cluster(Change(Meet)));
     "cluster|forget"                 3 [Admin Stale NoAsyncLoading] node(Cluster(Change(Forget)));
     "cluster|reset"                 -2 [Admin Noscript Stale] node(Cluster(Change(Reset)));

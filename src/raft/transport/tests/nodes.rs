@@ -61,6 +61,7 @@ pub(super) fn config(number: u8) -> TransportConfig {
         listen: vec!["127.0.0.1:0".parse().unwrap()],
         node: node_id(number),
         cluster: ClusterId([7; 16]),
+        key: Default::default(),
         hash_vector: 1,
         level: Arc::new(FIRST_LEVEL.into()),
         settings_fingerprint: 2,

@@ -1,0 +1,34 @@
+//! The settings by which a node founds or joins a cluster.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::cluster::{Intent, KeyState, NodeInfo, Purpose};
+use crate::config::Secret;
+use crate::raft::calls::Caller;
+use crate::tls::Tls;
+
+/// What forming needs to know of the configuration.
+#[derive(Debug, Clone)]
+pub struct FormationConfig {
+    pub info: NodeInfo,
+    pub intent: Intent,
+    /// `--groups`, which a cluster that this node joins must agree with. The intent may hold a default for founding.
+    pub groups: Option<u32>,
+    pub purpose: Purpose,
+    pub password: Option<Secret>,
+    /// Protected mode is on, and there is no password.
+    pub is_protected: bool,
+    /// The upper bound of the election timeout.
+    pub election_timeout: Duration,
+    /// Hears what this node waits for.
+    pub waits: watch::Sender<String>,
+    pub tls: Tls,
+}
+
+impl FormationConfig {
+    pub(in crate::raft) fn caller(&self, key: KeyState) -> Caller {
+        Caller { tls: self.tls.clone(), key, password: self.password.clone(), may_call_0_1: key == KeyState::Missing }
+    }
+}

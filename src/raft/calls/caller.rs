@@ -1,0 +1,129 @@
+//! The calling node's side: chooses a proof, seals the question and opens the answer. Callers set the time limit.
+
+use std::io;
+
+use redis_protocol::resp2::decode::decode;
+use redis_protocol::resp2::types::OwnedFrame;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::callee::WRONG_KEY;
+use super::seal::{Answer, Direction, KeyPair, Proof};
+use crate::cluster::{Address, KEY_LEVEL, KeyState};
+use crate::command::WireError;
+use crate::config::Secret;
+use crate::protocol::{Protocol, Reply};
+use crate::raft::level::known_level;
+use crate::tls::{Stream, Tls};
+
+/// A topology of a thousand nodes fits many times over.
+const ANSWER_BYTES_MAX: usize = 32 << 20;
+/// How release 0.1 answers `CLUSTER PEER` if it may have a password, and if it certainly has none.
+const REPLIES_OF_0_1: [&str; 2] = ["ERR unknown subcommand", "NOAUTH"];
+const REPLIES_WITHOUT_PASSWORD: [&str; 3] = ["LOADING", "CLUSTERDOWN", "DENIED"];
+
+/// What a node can prove when it calls another.
+#[derive(Debug, Clone, Default)]
+pub struct Caller {
+    pub tls: Tls,
+    /// § Once the key is required, the password is not used at all: the address may have passed to a stranger.
+    pub key: KeyState,
+    pub password: Option<Secret>,
+    /// Whether the other node may run release 0.1, which takes the question and the password in clear.
+    pub may_call_0_1: bool,
+}
+
+struct Connection(Stream);
+
+impl Caller {
+    /// Asks the question that `words` would be after `CLUSTER KVORUM`. A refused proof is an error in the answer's body.
+    pub async fn call(&self, address: &Address, words: &[&[u8]]) -> io::Result<Answer> {
+        if let Some(key) = self.key.key() {
+            let answer = self.call_with(Proof::Key, &key.0, address, words).await?;
+            if self.key.is_required() || !answer.body.as_ref().is_err_and(|text| text == WRONG_KEY) {
+                return Ok(answer);
+            }
+        }
+        match &self.password {
+            _ if known_level() < KEY_LEVEL => self.call_in_clear(address, words).await,
+            Some(password) => self.call_with(Proof::Password, password.0.as_bytes(), address, words).await,
+            None => self.call_with(Proof::None, &[], address, words).await,
+        }
+    }
+
+    /// Whether the node at `address` answers, and asks its clients for a password.
+    pub async fn finds_password_at(&self, address: &Address) -> bool {
+        let answer = async { self.connect(address).await?.request(&[b"ECHO", b"?"]).await };
+        matches!(answer.await, Ok(Err(text)) if text.starts_with("NOAUTH"))
+    }
+
+    async fn call_with(&self, proof: Proof, secret: &[u8], address: &Address, words: &[&[u8]]) -> io::Result<Answer> {
+        let mut connection = self.connect(address).await?;
+        let mine = KeyPair::draw();
+        let theirs = match connection.request(&[b"CLUSTER", b"PEER", b"HELLO", &mine.public]).await? {
+            Ok(theirs) => theirs.try_into().map_err(|_| io::Error::other("not a Kvorum node"))?,
+            Err(text) if self.may_call_0_1 => return self.call_0_1(text, address, words).await,
+            Err(text) => return Ok(Err(text).into()),
+        };
+        let seal = mine.agree_with_callee(theirs).into_seal(secret);
+        let question = seal.close(Direction::Question, &words);
+        match connection.request(&[b"CLUSTER", b"PEER", proof.word(), &question]).await? {
+            Ok(sealed) => seal.open(Direction::Answer, &sealed).ok_or_else(|| io::Error::other("the answer is forged")),
+            Err(text) => Ok(Err(text).into()),
+        }
+    }
+
+    /// Calls in clear if `refusal`, the reply to `CLUSTER PEER`, is that of release 0.1.
+    async fn call_0_1(&self, refusal: String, address: &Address, words: &[&[u8]]) -> io::Result<Answer> {
+        let is_among = |starts: &[&str]| starts.iter().any(|start| refusal.starts_with(start));
+        if is_among(&REPLIES_WITHOUT_PASSWORD) && self.password.is_some() {
+            Ok(Err(WireError::AuthWithoutPassword.to_string()).into())
+        } else if is_among(&REPLIES_WITHOUT_PASSWORD) || is_among(&REPLIES_OF_0_1) {
+            self.call_in_clear(address, words).await
+        } else {
+            Ok(Err(refusal).into())
+        }
+    }
+
+    async fn call_in_clear(&self, address: &Address, words: &[&[u8]]) -> io::Result<Answer> {
+        let mut connection = self.connect(address).await?;
+        if let Some(password) = &self.password
+            && let refusal @ Err(_) = connection.request(&[b"AUTH", password.0.as_bytes()]).await?
+        {
+            return Ok(refusal.into());
+        }
+        Ok(connection.request(&[&[&b"CLUSTER"[..], b"KVORUM"], words].concat()).await?.into())
+    }
+
+    async fn connect(&self, address: &Address) -> io::Result<Connection> {
+        self.tls.connect(&address.host, address.port).await.map(Connection)
+    }
+}
+
+impl Connection {
+    /// The reply's string, or the text of its error.
+    async fn request(&mut self, words: &[&[u8]]) -> io::Result<Result<Vec<u8>, String>> {
+        let mut request = Reply::new(Protocol::Resp2);
+        request.array(words.len());
+        words.iter().for_each(|word| request.bulk(word));
+        self.0.write_all(request.buffer()).await?;
+        self.0.flush().await?;
+        let unexpected = || Err(io::Error::other("an unexpected kind of reply"));
+        let mut buffer = Vec::new();
+        while buffer.len() <= ANSWER_BYTES_MAX {
+            if self.0.read_buf(&mut buffer).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            // The decoder would follow nested arrays to any depth.
+            if buffer.starts_with(b"*") {
+                return unexpected();
+            }
+            match decode(&buffer).map_err(io::Error::other)?.map(|(frame, _)| frame) {
+                Some(OwnedFrame::BulkString(bytes) | OwnedFrame::SimpleString(bytes)) => return Ok(Ok(bytes)),
+                Some(OwnedFrame::Error(text)) => return Ok(Err(text)),
+                Some(OwnedFrame::Integer(_) | OwnedFrame::Array(_) | OwnedFrame::Null) => return unexpected(),
+                None => (),
+            }
+        }
+        Err(io::Error::other("an answer is too large"))
+    }
+}

@@ -1,0 +1,129 @@
+//! Answers the questions that other nodes ask at the client port (`raft/calls/`), and decides who may ask them.
+//!
+//! § A node that joins is handed all data and the cluster key. It must prove the key or the password. Without a password,
+//! protected mode admits only nodes on this host.
+
+use std::sync::atomic::Ordering;
+
+use crate::cluster::{Address, KEY_LEVEL, MetaOp};
+use crate::protocol::{Args, Reply};
+use crate::raft::{Answer, Call, Callee, Newcomer, Origin, Proof, Replication, check_name};
+use crate::server::commands::context::CommandContext;
+use crate::server::state::{Meeting, Shared};
+
+const PROTECTED: &str = "DENIED without a password, protected mode lets no node of another host join: give all nodes \
+                         the same --requirepass, or --protected-mode no";
+const RESTRICTED: &str = "NOPERM joining needs a secret that restricted clients do not have: give all nodes the same \
+                          --requirepass, and the default user another password or all permissions";
+
+/// What a caller may ask.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trust {
+    Full,
+    /// Protected mode keeps the caller out, but it may be a member of a cluster that has no key yet. It is told where
+    /// the members are, and is not believed.
+    Unproved,
+    /// Nothing, for this reason.
+    Denied(&'static str),
+}
+
+impl Trust {
+    /// For a caller that has proved nothing, at a node without `requirepass`.
+    pub fn without_proof(origin: Origin, shared: &Shared) -> Self {
+        if shared.has_password() {
+            Self::Denied(RESTRICTED)
+        } else if origin.is_same_host() || shared.is_open_to(origin.remote) {
+            Self::Full
+        } else if shared.replication.key_state().is_required() {
+            Self::Denied(PROTECTED)
+        } else {
+            Self::Unproved
+        }
+    }
+
+    fn of(call: &Call, origin: Origin, shared: &Shared) -> Self {
+        match call.proof {
+            Proof::Key | Proof::Password => Self::Full,
+            Proof::None => Self::without_proof(origin, shared),
+        }
+    }
+}
+
+/// `CLUSTER PEER` on a client's connection.
+pub async fn peer(args: &Args<'_>, context: &mut CommandContext<'_>) {
+    let client = &context.session.client;
+    let lacks_certificate = context.shared.tls().is_on() && !client.has_verified_certificate.load(Ordering::Relaxed);
+    let origin = Origin { remote: client.addr.ip(), local: client.laddr.ip(), lacks_certificate };
+    answer_sealed(args, origin, &mut context.session.callee, context.shared, context.reply).await;
+}
+
+/// Answers one step of `CLUSTER PEER`.
+pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee, shared: &Shared, reply: &mut Reply) {
+    let password = shared.parameters.tunables().requirepass.clone();
+    let key = || shared.replication.key_state().key();
+    let Some(call) = callee.receive(args, origin, key(), password.as_ref(), reply) else {
+        shared.stats.denied_auths.fetch_add(u64::from(args.get(2) == Some(b"PASSWORD")), Ordering::Relaxed);
+        return;
+    };
+    let words: Vec<&[u8]> = call.words.iter().map(Vec::as_slice).collect();
+    let body = answer(&words, Trust::of(&call, origin, shared), shared).await;
+    let body = body.unwrap_or_else(|| Err("ERR unknown question".to_owned()));
+    let key = key().filter(|_| is_join(&words) && body.is_ok());
+    call.answer(&Answer { body, key }, reply);
+}
+
+/// Answers `CLUSTER KVORUM`, by which release 0.1 asks. False if the request is no question of a node.
+pub async fn answer_in_clear(args: &Args<'_>, trust: Trust, shared: &Shared, reply: &mut Reply) -> bool {
+    let words: Vec<&[u8]> = args.iter().skip(2).collect();
+    if is_join(&words) && shared.replication.newest_topology().level() >= KEY_LEVEL {
+        reply.error("ERR refused: the cluster key is not sent in clear; upgrade this node");
+        return true;
+    }
+    match answer(&words, trust, shared).await {
+        Some(Ok(_)) if words[0].eq_ignore_ascii_case(b"MEET") => reply.ok(),
+        Some(Ok(bytes)) => reply.bulk(&bytes),
+        Some(Err(text)) => reply.error(&text.replace(['\r', '\n'], " ")),
+        None => return false,
+    }
+    true
+}
+
+fn is_join(words: &[&[u8]]) -> bool {
+    words.first().is_some_and(|word| word.eq_ignore_ascii_case(b"JOIN"))
+}
+
+/// The answer's bytes or the text of an error reply. `None` for an unknown question.
+async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result<Vec<u8>, String>> {
+    if let Trust::Denied(text) = trust {
+        return Some(Err(text.to_owned()));
+    }
+    let (replication, (question, rest)) = (&shared.replication, words.split_first()?);
+    let outcome = match (question.to_ascii_uppercase().as_slice(), rest) {
+        (b"PROBE", []) => Ok(replication.probe()),
+        (b"TERMS", []) => Ok(replication.terms()),
+        (b"HERE", [caller]) => replication.exchange_presence(caller, trust == Trust::Full),
+        (b"MEMBERS", []) => Ok(replication.encoded_members()),
+        (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
+        (b"JOIN" | b"MEET", _) if trust != Trust::Full => return Some(Err(PROTECTED.to_owned())),
+        (b"JOIN", [op, held @ ..]) if held.len() <= 2 => join(op, held, replication).await,
+        (b"MEET", [address]) => follow_invitation(&String::from_utf8_lossy(address), shared).await.map(|()| Vec::new()),
+        _ => return None,
+    };
+    Some(outcome.map_err(|error| format!("ERR {error}")))
+}
+
+async fn join(op: &[u8], held: &[&[u8]], replication: &Replication) -> Result<Vec<u8>, String> {
+    if let Ok(MetaOp::Join { info, .. }) = MetaOp::decode(op) {
+        check_name(&info).await?;
+    }
+    replication.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await
+}
+
+/// Checks everything first, because the inviting node is answered before this one joins.
+async fn follow_invitation(address: &str, shared: &Shared) -> Result<(), String> {
+    let address = Address::parse(address).ok_or_else(|| format!("'{address}' is not HOST:PORT"))?;
+    shared.replication.check_meeting(&address).await?;
+    shared.replication.check_terms_at(&address, shared.config.groups, shared.config.replicas).await?;
+    shared.meeting.send_replace(Some(Meeting { address, asker: None }));
+    Ok(())
+}
