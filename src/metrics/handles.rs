@@ -24,6 +24,13 @@ pub struct NodeMetrics {
     pub cpu_seconds: Gauge,
     pub uptime_seconds: Gauge,
     pub topology_epoch: Gauge,
+    pub ready: Gauge,
+    pub nodes: Gauge,
+    pub nodes_unreachable: Gauge,
+    pub groups_without_leader: Gauge,
+    pub replicas_stalled: Gauge,
+    pub slots_moving: Gauge,
+    pub rebalance_paused: Gauge,
     pub parked_requests: Gauge,
     pub parked_requests_total: Counter,
     pub parked_seconds_max: Gauge,
@@ -45,6 +52,10 @@ pub struct GroupMetrics {
     pub replica_read_rounds: Counter,
     pub stamps_clamped: Counter,
     pub snapshots: Counter,
+    pub slots: Gauge,
+    pub lag_entries: Gauge,
+    pub moved_keys: Counter,
+    pub moved_bytes: Counter,
     pub keys: Gauge,
     pub keys_with_ttl: Gauge,
     pub keys_expired: Counter,
@@ -82,6 +93,13 @@ impl NodeMetrics {
             cpu_seconds: gauge!(names::CPU_SECONDS),
             uptime_seconds: gauge!(names::UPTIME_SECONDS),
             topology_epoch: gauge!(names::TOPOLOGY_EPOCH),
+            ready: gauge!(names::READY),
+            nodes: gauge!(names::NODES),
+            nodes_unreachable: gauge!(names::NODES_UNREACHABLE),
+            groups_without_leader: gauge!(names::GROUPS_WITHOUT_LEADER),
+            replicas_stalled: gauge!(names::REPLICAS_STALLED),
+            slots_moving: gauge!(names::SLOTS_MOVING),
+            rebalance_paused: gauge!(names::REBALANCE_PAUSED),
             parked_requests: gauge!(names::PARKED_REQUESTS),
             parked_requests_total: counter!(names::PARKED_REQUESTS_TOTAL),
             parked_seconds_max: gauge!(names::PARKED_SECONDS_MAX),
@@ -122,6 +140,10 @@ impl GroupMetrics {
             replica_read_rounds: counter!(names::GROUP_REPLICA_READ_ROUNDS, &labels),
             stamps_clamped: counter!(names::GROUP_STAMPS_CLAMPED, &labels),
             snapshots: counter!(names::GROUP_SNAPSHOTS, &labels),
+            slots: gauge!(names::GROUP_SLOTS, &labels),
+            lag_entries: gauge!(names::GROUP_LAG_ENTRIES, &labels),
+            moved_keys: counter!(names::GROUP_MOVED_KEYS, &labels),
+            moved_bytes: counter!(names::GROUP_MOVED_BYTES, &labels),
             keys: gauge!(names::KEYS, &labels),
             keys_with_ttl: gauge!(names::KEYS_WITH_TTL, &labels),
             keys_expired: counter!(names::KEYS_EXPIRED, &labels),
@@ -133,8 +155,10 @@ impl GroupMetrics {
 
     /// The replica is not here any more: sums over a cluster's nodes must not count what it held.
     pub fn end(&self) {
-        let Self { is_leader, term, applied_index, log_bytes, keys, keys_with_ttl, .. } = self;
-        [is_leader, term, applied_index, log_bytes, keys, keys_with_ttl].iter().for_each(|gauge| gauge.set(0.0));
+        let Self { is_leader, term, applied_index, log_bytes, slots, lag_entries, keys, keys_with_ttl, .. } = self;
+        [is_leader, term, applied_index, log_bytes, slots, lag_entries, keys, keys_with_ttl]
+            .iter()
+            .for_each(|gauge| gauge.set(0.0));
     }
 }
 

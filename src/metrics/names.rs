@@ -29,6 +29,13 @@ pub(super) const DISK_FULL: &str = "kvorum_disk_full";
 pub(super) const CPU_SECONDS: &str = "kvorum_cpu_seconds";
 pub(super) const UPTIME_SECONDS: &str = "kvorum_uptime_seconds";
 pub(super) const TOPOLOGY_EPOCH: &str = "kvorum_topology_epoch";
+pub(super) const READY: &str = "kvorum_ready";
+pub(super) const NODES: &str = "kvorum_nodes";
+pub(super) const NODES_UNREACHABLE: &str = "kvorum_nodes_unreachable";
+pub(super) const GROUPS_WITHOUT_LEADER: &str = "kvorum_groups_without_leader";
+pub(super) const REPLICAS_STALLED: &str = "kvorum_replicas_stalled";
+pub(super) const SLOTS_MOVING: &str = "kvorum_slots_moving";
+pub(super) const REBALANCE_PAUSED: &str = "kvorum_rebalance_paused";
 pub(super) const KEYS: &str = "kvorum_keys";
 pub(super) const KEYS_WITH_TTL: &str = "kvorum_keys_with_ttl";
 pub(super) const KEYS_EXPIRED: &str = "kvorum_keys_expired_total";
@@ -48,6 +55,10 @@ pub(super) const GROUP_LEASE_MISSES: &str = "kvorum_lease_misses_total";
 pub(super) const GROUP_REPLICA_READ_ROUNDS: &str = "kvorum_replica_read_rounds_total";
 pub(super) const GROUP_STAMPS_CLAMPED: &str = "kvorum_stamps_clamped_total";
 pub(super) const GROUP_SNAPSHOTS: &str = "kvorum_snapshots_total";
+pub(super) const GROUP_SLOTS: &str = "kvorum_slots";
+pub(super) const GROUP_LAG_ENTRIES: &str = "kvorum_replication_lag_entries";
+pub(super) const GROUP_MOVED_KEYS: &str = "kvorum_moved_keys_total";
+pub(super) const GROUP_MOVED_BYTES: &str = "kvorum_moved_bytes_total";
 pub(super) const PARKED_REQUESTS: &str = "kvorum_parked_requests";
 pub(super) const PARKED_REQUESTS_TOTAL: &str = "kvorum_parked_requests_total";
 pub(super) const PARKED_SECONDS_MAX: &str = "kvorum_parked_seconds_max";
@@ -98,6 +109,13 @@ static METRICS: &[(&str, Described, &str)] = &[
     (CPU_SECONDS, Gauge, "User and system time of the process."),
     (UPTIME_SECONDS, Gauge, "Seconds since the process started."),
     (TOPOLOGY_EPOCH, Gauge, "Epoch of the topology this node knows."),
+    (READY, Gauge, "1 if this node has caught up and knows a leader for every group."),
+    (NODES, Gauge, "Members of the cluster."),
+    (NODES_UNREACHABLE, Gauge, "Members that this node has no connection to."),
+    (GROUPS_WITHOUT_LEADER, Gauge, "Groups for which this node knows no leader, the meta group included."),
+    (REPLICAS_STALLED, Gauge, "Replicas that are behind and store nothing, in the groups that this node leads."),
+    (SLOTS_MOVING, Gauge, "Slots that are moving to another group, or waiting to."),
+    (REBALANCE_PAUSED, Gauge, "1 while an operator has paused rebalancing."),
     (KEYS, Gauge, "Keys, by group."),
     (KEYS_WITH_TTL, Gauge, "Keys with a time to live, by group."),
     (KEYS_EXPIRED, Counter, "Keys removed because their time had come, by group."),
@@ -117,6 +135,10 @@ static METRICS: &[(&str, Described, &str)] = &[
     (GROUP_REPLICA_READ_ROUNDS, Counter, "Times that this follower asked its leader for a read index."),
     (GROUP_STAMPS_CLAMPED, Counter, "Entries whose stamp was more than a second ahead and was cut back."),
     (GROUP_SNAPSHOTS, Counter, "Snapshots built."),
+    (GROUP_SLOTS, Gauge, "Slots that the group owns."),
+    (GROUP_LAG_ENTRIES, Gauge, "Entries that the group's slowest replica lacks; 0 except on the leader."),
+    (GROUP_MOVED_KEYS, Counter, "Keys that this node has sent to other groups, by source group."),
+    (GROUP_MOVED_BYTES, Counter, "Bytes that this node has sent to other groups, by source group."),
     (PARKED_REQUESTS, Gauge, "Requests waiting for a leader to be known."),
     (PARKED_REQUESTS_TOTAL, Counter, "Requests that had to wait for a leader to be known."),
     (PARKED_SECONDS_MAX, Gauge, "Longest that a request has waited for a leader since the start."),

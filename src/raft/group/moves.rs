@@ -29,6 +29,8 @@ impl Group {
     pub fn note_moved(&self, keys: u64, bytes: u64) {
         self.state().moved.keys.fetch_add(keys, Ordering::Relaxed);
         self.state().moved.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.state().metrics.moved_keys.increment(keys);
+        self.state().metrics.moved_bytes.increment(bytes);
     }
 
     pub fn note_frozen(&self, slot: Slot, lasted: Duration) {

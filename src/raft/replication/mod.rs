@@ -11,13 +11,14 @@
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
 //! | moving slots | `move_calls`, `page_parts` |
-//! | figures for operators and the scheduler | `status`, `memory`, `slot_loads`, `slot_requests` |
+//! | figures for operators and the scheduler | `status`, `gauges`, `memory`, `slot_loads`, `slot_requests` |
 //! | memory use and access hints, for eviction | `memory_reports` |
 
 mod addresses;
 mod cluster_config;
 mod coordinator;
 mod discovered_peers;
+mod gauges;
 mod group_count;
 mod hand_over;
 mod handle;

@@ -224,6 +224,7 @@ impl Shared {
         node.memory_resident_bytes.set(process.resident_bytes as f64);
         node.uptime_seconds.set(Boottime::now().saturating_since(self.started.0).as_secs_f64());
         node.topology_epoch.set(replication.topology().epoch().0 as f64);
+        replication.sample_metrics(node);
         let (groups, hints) = (replication.groups(), replication.hints());
         let memory = replication.memory();
         self.used_bytes_max.fetch_max(memory.used_bytes, Ordering::Relaxed);
