@@ -46,6 +46,16 @@ fn wrong_usage_is_exit_status_2_with_a_hint() {
 }
 
 #[test]
+fn completions_name_commands_and_flags_for_each_shell() {
+    for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
+        let (code, script, errors) = kvorum(&["completions", shell]);
+        assert!(code == 0 && script.contains("move-slots") && script.contains("initial-cluster"), "{shell}: {errors}");
+    }
+    let (code, _, errors) = kvorum(&["completions", "csh"]);
+    assert!(code == 2 && errors.contains("bash"), "{code} {errors}");
+}
+
+#[test]
 fn an_unreadable_config_file_is_named() {
     let (code, _, errors) = kvorum(&["--config", "no-such-file.toml"]);
     assert!(code == 2 && errors.contains("cannot read no-such-file.toml"), "{code} {errors}");

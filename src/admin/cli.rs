@@ -63,6 +63,10 @@ enum Command {
     Cluster(ClusterCommand),
     /// Exit with 0 if a node answers and its cluster serves all slots, else with 1.
     Health(HealthFlags),
+    /// Print a script that completes commands and flags in a shell.
+    ///
+    /// For example, add this to ~/.bashrc: source <(kvorum completions bash)
+    Completions { shell: clap_complete::Shell },
 }
 
 #[derive(Debug, Subcommand)]
@@ -284,6 +288,7 @@ pub fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
     }
     match Cli::parse_from(&words).command {
         Command::Server(_) => unreachable!("`server_flags` recognizes every spelling of this command"),
+        Command::Completions { shell } => print_completions(shell),
         Command::Local(flags) => local::run_local(&flags),
         Command::Cluster(command) => match command.node_flags().map(|flags| flags.access.resolve()).transpose() {
             Ok(access) => told(run_cluster(command, &access.unwrap_or_default())),
@@ -305,6 +310,14 @@ fn health_target(HealthFlags { node, access }: HealthFlags) -> Result<(HostPort,
     let config = settings_without_flags()?.config;
     let node = HostPort { host: config.local_host().to_string(), port: config.port };
     Ok((node, access.resolve_with(&config)?))
+}
+
+fn print_completions(shell: clap_complete::Shell) -> ExitCode {
+    // Into memory first, because the generator panics if it cannot write.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "kvorum", &mut script);
+    super::progress::say(String::from_utf8_lossy(&script).trim_end());
+    ExitCode::SUCCESS
 }
 
 fn wrong_usage(error: &dyn Display) -> ExitCode {

@@ -1,11 +1,11 @@
 //! `kvorum cluster move-slots`: starts moves through any node, then shows how they go until they are over.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use super::access::Access;
 use super::client::NodeClient;
+use super::progress;
 use super::status::troubles;
 use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress};
 use crate::config::HostPort;
@@ -17,6 +17,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 const SEEN_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Looks that may fail in a row: the node may be restarted meanwhile.
 const FAILURES_MAX: usize = 20;
+/// The position of a full progress bar.
+const BAR_STEPS: u64 = 10_000;
 
 /// What was sent between groups, over the whole cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -59,18 +61,15 @@ pub fn move_slots(node: &HostPort, access: &Access, slots: &str, to: u32) -> Res
         last: sent(&before),
         partial: false,
     };
-    let terminal = std::io::stdout().is_terminal();
+    let bar = progress::bar(Some(BAR_STEPS));
     let mut failures = 0;
     loop {
         match look(node, access) {
             Ok(status) => {
                 failures = 0;
-                let (line, over) = journey.look(&status);
-                if over {
-                    return journey.end(&status, terminal);
-                }
-                print!("{}{line}{}", if terminal { "\r\x1b[K" } else { "" }, if terminal { "" } else { "\n" });
-                let _ = std::io::stdout().flush();
+                let Some((position, message)) = journey.advance(&status) else { return journey.end(&status) };
+                bar.set_position(position);
+                progress::report(&bar, &message);
             }
             Err(error) if failures == FAILURES_MAX => {
                 return Err(format!("{error}; the moves go on, see kvorum cluster status"));
@@ -146,8 +145,8 @@ fn sent(status: &ClusterStatus) -> Counts {
 }
 
 impl Journey {
-    /// A line on how it goes, and whether it is over.
-    fn look(&mut self, status: &ClusterStatus) -> (String, bool) {
+    /// Returns the progress bar's position and message, or `None` once the moves are over.
+    fn advance(&mut self, status: &ClusterStatus) -> Option<(u64, String)> {
         // What a leader had counted when it was first seen is of other moves.
         for (counter, now) in sent(status) {
             let last = self.last.insert(counter, now);
@@ -162,40 +161,34 @@ impl Journey {
         let left =
             if self.seen { own().filter(|slot_move| is_open(slot_move.state)).count() } else { self.slots.len() };
         let done = self.slots.len() - left;
-        let seconds = self.began.elapsed().as_secs_f64().max(0.001);
-        let part = self.part(done);
         let megabytes = self.sent.bytes as f64 / 1e6;
-        // One page in the first moment says nothing.
-        let known = self.began.elapsed() >= LOOK_INTERVAL;
-        let rest = if known && part > 0.0 { format!("{:.0} s", seconds * (1.0 - part) / part) } else { "?".to_owned() };
-        let rate = if known { format!("{:.1}", megabytes / seconds) } else { "?".to_owned() };
         let all = self.bytes.map_or(String::new(), |bytes| format!(" of about {:.1}", bytes as f64 / 1e6));
         let line = format!(
-            "{done} of {} slots moved, {} keys, {megabytes:.1}{all} MB, {rate} MB/s, {rest} left{}",
+            "{done} of {} slots moved, {} keys, {megabytes:.1}{all} MB{}",
             self.slots.len(),
             self.sent.keys,
             troubles(status).map(|trouble| format!("; {trouble}")).collect::<String>()
         );
-        (line, self.seen && own().next().is_none())
+        (!self.seen || own().next().is_some()).then(|| (self.position(done), line))
     }
 
-    /// How much of it is done: of the bytes; of the slots without any, and once more is sent than they held, as what is written meanwhile is sent as well.
-    fn part(&self, slots_done: usize) -> f64 {
+    /// Progress is measured in bytes. It is measured in slots if their size is unknown, or if writes during the move have
+    /// made the groups send more than that size.
+    fn position(&self, slots_done: usize) -> u64 {
         match self.bytes {
             Some(bytes) if self.sent.bytes < bytes && slots_done < self.slots.len() => {
-                self.sent.bytes as f64 / bytes as f64
+                BAR_STEPS * self.sent.bytes / bytes
             }
-            Some(_) | None => slots_done as f64 / self.slots.len().max(1) as f64,
+            Some(_) | None => BAR_STEPS * slots_done as u64 / self.slots.len().max(1) as u64,
         }
     }
 
-    fn end(&self, status: &ClusterStatus, terminal: bool) -> Result<String, String> {
+    fn end(&self, status: &ClusterStatus) -> Result<String, String> {
         let there = self.slots.intersection(&owned_by(status, self.to)).count();
         let Sent { keys, bytes } = self.sent;
         let (megabytes, seconds) = (bytes as f64 / 1e6, self.began.elapsed().as_secs_f64());
         let told = format!(
-            "{}moved {there} of {} slots to group {}: {}{keys} keys, {megabytes:.1} MB in {seconds:.1} s",
-            if terminal { "\r\x1b[K" } else { "" },
+            "moved {there} of {} slots to group {}: {}{keys} keys, {megabytes:.1} MB in {seconds:.1} s",
             self.slots.len(),
             self.to,
             if self.partial { "at least " } else { "" }
@@ -214,7 +207,7 @@ mod tests {
     use crate::admin::status::example;
 
     #[test]
-    fn the_time_left_is_told_before_the_first_slot_is_there() {
+    fn the_bar_advances_before_the_first_slot_is_there() {
         let mut status = example();
         let mut journey = Journey {
             to: 2,
@@ -226,11 +219,8 @@ mod tests {
             last: sent(&status),
             partial: false,
         };
-        let told = |journey: &mut Journey, status: &ClusterStatus| journey.look(status).0;
-        assert!(
-            told(&mut journey, &status)
-                .starts_with("0 of 2 slots moved, 0 keys, 0.0 of about 40.0 MB, 0.0 MB/s, ? left")
-        );
+        let told = |journey: &mut Journey, status: &ClusterStatus| journey.advance(status).unwrap();
+        assert_eq!(told(&mut journey, &status).0, 0);
         (status.groups[1].moved_bytes, status.groups[1].moved_keys) = (Some(10_000_000), Some(7));
         // A leader that counts since long ago is seen for the first time.
         let group = &mut status.groups[0];
@@ -238,18 +228,16 @@ mod tests {
         told(&mut journey, &status);
         (status.groups[0].moved_bytes, status.groups[0].moved_keys) = (Some(90_000_000), Some(90));
         status.groups[0].leader = Some("another".to_owned());
-        let line = told(&mut journey, &status);
-        assert!(line.starts_with("0 of 2 slots moved, 7 keys, 10.0 of about 40.0 MB, 1.0 MB/s, 30 s left"), "{line}");
-        assert!(journey.end(&status, false).unwrap_err().contains(": at least 7 keys"));
+        let (position, line) = told(&mut journey, &status);
+        assert_eq!(position, BAR_STEPS / 4);
+        assert!(line.starts_with("0 of 2 slots moved, 7 keys, 10.0 of about 40.0 MB"), "{line}");
+        assert!(journey.end(&status).unwrap_err().contains(": at least 7 keys"));
         // A slot that has much written to it.
         status.groups[1].moved_bytes = Some(50_000_000);
-        assert!(told(&mut journey, &status).contains("? left"));
-        let began = std::mem::replace(&mut journey.began, Instant::now() + LOOK_INTERVAL);
-        assert!(told(&mut journey, &status).contains("? MB/s"), "it has only just begun");
-        (journey.began, journey.bytes) = (began, None);
         status.moves[0].state = MoveProgress::Done;
-        let line = told(&mut journey, &status);
-        assert!(line.starts_with("1 of 2 slots moved, 7 keys, 50.0 MB") && line.contains(" 10 s left"), "{line}");
+        assert_eq!(told(&mut journey, &status).0, BAR_STEPS / 2);
+        status.moves.clear();
+        assert_eq!(journey.advance(&status), None);
     }
 
     #[test]

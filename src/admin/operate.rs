@@ -4,11 +4,13 @@
 //! Any member can be asked. What is asked for is written down by the cluster, which then sees to it by itself: these commands only watch, and
 //! one that is stopped, or loses its node, changes nothing.
 
-use std::io::Write as _;
 use std::time::{Duration, Instant};
+
+use indicatif::ProgressBar;
 
 use super::access::Access;
 use super::client::{ClientError, NodeClient};
+use super::progress::{self, say};
 use super::status::{PAUSED, group_count_text, held, hindrance};
 use crate::clock::Timestamp;
 use crate::cluster::{Address, ClusterStatus, Event, GroupCount, NodeState, NodeStatus};
@@ -27,6 +29,8 @@ const SETTLED_AFTER: Duration = REST_MAX.saturating_add(Duration::from_secs(1));
 const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
 /// For all members together to learn of a change that one of them knows.
 const SPREAD_TIME_MAX: Duration = Duration::from_secs(5);
+const STALLED: &str =
+    "Nothing has changed for a while: `kvorum cluster status` and `kvorum cluster events` may say why.";
 const ONLY_WATCHING: &str = "The cluster does this by itself; this command only watches, and may be stopped.";
 
 /// Asks one member, and if that is gone another that it has told of.
@@ -100,11 +104,6 @@ fn ask_at(address: &HostPort, access: &Access, words: &[&str]) -> Result<String,
 
 fn parse<T: serde::de::DeserializeOwned>(node: &HostPort, text: &str) -> Result<T, String> {
     serde_json::from_str(text).map_err(|error| format!("{node} is not a Kvorum of this version: {error}"))
-}
-
-/// One line to standard output, at once. Nobody may be reading any more: that is no reason to stop.
-fn say(line: &str) {
-    let _ = writeln!(std::io::stdout().lock(), "{line}");
 }
 
 pub fn events(members: &Members, json: bool) -> Result<String, String> {
@@ -190,6 +189,7 @@ pub fn set_groups(mut members: Members, count: GroupCount) -> Result<String, Str
         }
         std::thread::sleep(LOOK_INTERVAL);
     };
+    drop(progress);
     let known = status.group_count.as_ref().expect("the loop has checked it");
     if known.target > 1 {
         watch_plan(&members, status.epoch)?;
@@ -369,27 +369,26 @@ impl Stays {
     }
 }
 
-/// Tells what has changed, and when nothing has for long.
+/// A spinner with the latest state of a change. It also notices a change that stalls, and a cluster that falls silent.
 struct Progress {
-    last: String,
+    bar: ProgressBar,
     changed: Instant,
     heard: Instant,
 }
 
 impl Default for Progress {
     fn default() -> Self {
-        Self { last: String::new(), changed: Instant::now(), heard: Instant::now() }
+        Self { bar: progress::bar(None), changed: Instant::now(), heard: Instant::now() }
     }
 }
 
 impl Progress {
     fn tell(&mut self, text: &str) {
         self.heard = Instant::now();
-        if self.last != text {
-            say(text);
-            (self.last, self.changed) = (text.to_owned(), self.heard);
+        if progress::report(&self.bar, text) {
+            self.changed = self.heard;
         } else if self.changed.elapsed() > STALL {
-            say("Nothing has changed for a while: `kvorum cluster status` and `kvorum cluster events` may say why.");
+            self.bar.suspend(|| say(STALLED));
             self.changed = self.heard;
         }
     }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use comfy_table::{Table, presets};
+
 use super::access::Access;
 use super::client::NodeClient;
 use crate::cluster::{
@@ -55,7 +57,7 @@ pub fn table(status: &ClusterStatus) -> String {
         ]
     });
     let titles = ["NODE", "STATE", "LEADS", "PEER ADDRESS", "ID", "MEMORY"];
-    line(format_args!("{}", columns(&titles, nodes.collect()).trim_end()));
+    line(format_args!("{}", columns(&titles, nodes.collect())));
     for [one, other] in &status.cuts {
         line(format_args!("{one} and {other} are not connected to each other: their logs say why"));
     }
@@ -68,14 +70,14 @@ pub fn table(status: &ClusterStatus) -> String {
 
     let groups = status.groups.iter().map(|group| group_row(group, &names));
     let titles = ["GROUP", "LEADER", "TERM", "KEYS", "SLOTS", "REPLICAS (entries behind)"];
-    line(format_args!("{}", columns(&titles, groups.collect()).trim_end()));
+    line(format_args!("{}", columns(&titles, groups.collect())));
     if let Some(count) = &status.group_count {
         line(format_args!("{}", group_count_text(status, count)));
     }
     stalls(status).for_each(|stall| line(format_args!("{stall}")));
     if !status.moves.is_empty() {
         line(format_args!(""));
-        line(format_args!("{}", columns(&["SLOTS", "FROM", "TO", "MOVE"], move_rows(status)).trim_end()));
+        line(format_args!("{}", columns(&["SLOTS", "FROM", "TO", "MOVE"], move_rows(status))));
         troubles(status).for_each(|trouble| line(format_args!("{trouble}")));
     }
     if status.paused {
@@ -334,17 +336,12 @@ fn short_names(status: &ClusterStatus) -> BTreeMap<&str, &str> {
 
 /// Left-aligned columns, two blanks apart.
 fn columns(titles: &[&str], rows: Vec<Vec<String>>) -> String {
-    let titles = titles.iter().map(|title| (*title).to_string()).collect();
-    let all: Vec<Vec<String>> = std::iter::once(titles).chain(rows).collect();
-    let width = |column: usize| all.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..all[0].len()).map(width).collect();
-    let mut text = String::new();
-    for row in &all {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-        text.push('\n');
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(titles).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
     }
-    text
+    table.trim_fmt()
 }
 
 #[cfg(test)]
