@@ -4,25 +4,27 @@
 #   docker build -t kvorum .
 #   docker run -p 6379:6379 -e KVORUM_REQUIREPASS=secret -v kvorum-data:/data kvorum
 
-FROM rust:1-trixie AS build
+FROM docker.io/library/rust:1.95-trixie AS build
 WORKDIR /source
-# Dependencies first: they are built again only when the manifest changes.
+# Dependencies get a layer of their own, which a change to the source does not rebuild.
 COPY Cargo.toml Cargo.lock ./
 COPY patches patches
-RUN mkdir -p src tests && echo '//! empty' > src/lib.rs && echo 'fn main() {}' > src/main.rs && echo '' > tests/main.rs \
-    && for bench in $(sed -n 's|^path = "\(bench/.*\.rs\)"|\1|p' Cargo.toml); do \
-           mkdir -p "$(dirname "$bench")" && echo 'fn main() {}' > "$bench"; done \
-    && cargo build --profile dist --locked
-COPY . .
-RUN touch src/lib.rs src/main.rs && cargo build --profile dist --locked
+RUN mkdir src && touch src/lib.rs && cargo build --profile dist --locked --lib
+COPY src src
+# Copied files keep their times, so cargo would take the empty library for the newer one.
+RUN touch src/lib.rs && cargo build --profile dist --locked
 
-FROM debian:trixie-slim
-RUN useradd --system --uid 10001 --home-dir /data kvorum && install -d -o kvorum -g kvorum /data
+FROM docker.io/library/debian:trixie-slim
+RUN groupadd --gid 10001 kvorum && useradd --uid 10001 --gid kvorum --home-dir /data --shell /usr/sbin/nologin kvorum \
+    && install -d -o kvorum -g kvorum /data
 COPY --from=build /source/target/dist/kvorum /usr/local/bin/kvorum
-COPY conf/kvorum.toml /etc/kvorum/kvorum.toml
+COPY --chown=10001:10001 conf/kvorum.toml /etc/kvorum/kvorum.toml
 ENV KVORUM_BIND=0.0.0.0 KVORUM_DATA_DIR=/data KVORUM_CONFIG=/etc/kvorum/kvorum.toml
-USER kvorum
+# By number, so that Kubernetes can tell that it is not root.
+USER 10001:10001
+WORKDIR /data
 VOLUME /data
+# Clients, other nodes, HTTP.
 EXPOSE 6379 16379 7379
 STOPSIGNAL SIGTERM
 # Takes the node's address and password from the KVORUM_ variables and the config file.
