@@ -21,6 +21,7 @@
 //! | 1 | [`tls`] | certificates and encrypted connections |
 //! | 2 | [`command`] | the command table, each command's function, the op codec, error replies |
 //! | 2 | [`script`] | Lua: the sandbox, the `redis` API, the script cache |
+//! | 3 | [`acl`] | ACL rules and files, and the check of a request against them |
 //! | 3 | [`raft`] | groups, log, snapshots, leases, transport; the only user of openraft |
 //! | 4 | [`rebalance`] | deciding where replicas, leaders and slots belong, and moving them there |
 //! | 5 | [`admin`] | the command line and the HTTP port |
@@ -34,6 +35,7 @@
 // The futures of a connection nest deeper than the default allows for computing their layout.
 #![recursion_limit = "256"]
 
+pub mod acl;
 pub mod admin;
 pub mod clock;
 pub mod cluster;

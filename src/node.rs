@@ -14,6 +14,7 @@ mod resident;
 mod rollback;
 mod serving;
 mod surroundings;
+mod users;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -25,6 +26,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 use self::serving::Serving;
+use crate::acl::UserFile;
 use crate::admin::{self, Health, NodeError};
 use crate::cluster::{GroupCount, NodeId, Topology, WantedSettings};
 use crate::config::{Appendfsync, Config, ConfigTable, LoadedConfig};
@@ -116,6 +118,7 @@ async fn serve(
     from_start.spawn(admin::ignore_hangups()?);
 
     check_ports(&config)?;
+    let user_file = UserFile::of_config(&config)?;
     let node = Arc::new(OnceLock::new());
     serve_pages(&config, node.clone(), rendered.clone(), health_seen, stopped.clone(), &mut from_start).await?;
 
@@ -143,6 +146,7 @@ async fn serve(
     if is_restart {
         replication.catch_up_config().await;
     }
+    users::StartingUsers { file: user_file, is_restart }.start(&shared, &mut background).await;
     let serving = Serving::start(&shared, workers.handles(), DRAIN_MAX)?;
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);

@@ -15,18 +15,23 @@ pub fn rewrite_config_file(table: &ConfigTable, path: &Path) -> io::Result<()> {
 
 /// Like [`rewrite_config_file`], and returns the cluster-wide settings that it wrote.
 pub(crate) fn rewrite_settings(table: &ConfigTable, path: &Path) -> io::Result<ConfigValues> {
+    let (text, cluster_wide) = table.rewrite(&fs::read_to_string(path)?).map_err(io::Error::other)?;
+    replace_contents(path, text.as_bytes())?;
+    Ok(cluster_wide)
+}
+
+/// Replaces an operator's file in one step, and keeps its permissions. Blocks.
+pub(crate) fn replace_contents(path: &Path, contents: &[u8]) -> io::Result<()> {
     // A symbolic link stays one.
     let path = &path.canonicalize()?;
-    let (text, cluster_wide) = table.rewrite(&fs::read_to_string(path)?).map_err(io::Error::other)?;
     let directory = path.parent().unwrap_or(path);
     let fresh = path.with_added_extension("new");
     let mut file = File::create(&fresh)?;
     file.set_permissions(fs::metadata(path)?.permissions())?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(contents)?;
     file.sync_all()?;
     fs::rename(&fresh, path)?;
-    File::open(directory)?.sync_all()?;
-    Ok(cluster_wide)
+    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ mod status;
 
 pub use cli::{NodeError, RunNode, run, run_arguments};
 pub use config_file::rewrite_config_file;
-pub(crate) use config_file::rewrite_settings;
+pub(crate) use config_file::{replace_contents, rewrite_settings};
 pub(crate) use flag_record::FlagRecord;
 pub use http::{Health, HttpPages, serve_http};
 pub(crate) use logging::init_node_logging;

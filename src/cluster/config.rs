@@ -25,7 +25,7 @@ pub type ConfigValues = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterConfig {
-    /// Rises with every change of the parameters or of the function libraries.
+    /// Rises with every change of the parameters, the function libraries or the ACL users.
     version: u64,
     /// The cluster has risen to [`CONFIG_LEVEL`], and the meta leader has yet to contribute its values.
     awaits_leader: bool,
@@ -107,16 +107,17 @@ impl Topology {
         if self.config == ClusterConfig::default() && self.group_policy == GroupPolicy::default() {
             return Vec::new();
         }
-        postcard::to_stdvec(&(&self.config, &*self.libraries, &self.group_policy, self.key_rollout))
+        postcard::to_stdvec(&(&self.config, &*self.libraries, &self.group_policy, self.key_rollout, &*self.users))
             .expect("numbers and texts encode")
     }
 
     /// Restores what [`Self::encode_trailer`] wrote. Ignores further bytes, which a later release may append.
     pub fn decode_trailer(&mut self, bytes: &[u8]) -> Result<(), postcard::Error> {
         if !bytes.is_empty() {
-            let (config, libraries, group_policy, key_rollout) = postcard::from_bytes(bytes)?;
+            let (config, libraries, group_policy, key_rollout, users) = postcard::from_bytes(bytes)?;
             self.key_rollout = key_rollout;
             (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);
+            self.users = Arc::new(users);
         }
         Ok(())
     }

@@ -200,6 +200,7 @@ impl Topology {
             MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), "an operator asked for it"),
             MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), "an operator asked for it"),
             MetaOp::ChangeLibraries(_) => (bounded(&self.libraries_changed(before)?), "a client asked for it"),
+            MetaOp::ChangeUsers(_) => (self.users_changed(before)?, "an operator asked for it"),
             MetaOp::SetGroups { count, .. } => {
                 (format!("the number of groups is set to {count}"), "an operator asked for it")
             }

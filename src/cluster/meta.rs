@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Absence, Address, CONFIG_LEVEL, ClusterId, ClusterKey, ConfigChange, Epoch, FIRST_LEVEL, FoundingPlan, GroupCount,
     GroupId, GroupInfo, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology,
-    WantedSettings, events,
+    UserChange, WantedSettings, events,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
@@ -167,6 +167,8 @@ pub enum MetaOp {
     RequireKey {
         epoch: Epoch,
     },
+    /// Changes the ACL users.
+    ChangeUsers(UserChange),
 }
 
 /// What an applied entry did.
@@ -267,6 +269,7 @@ impl MetaOp {
             self,
             Self::Configure(_)
                 | Self::ChangeLibraries(_)
+                | Self::ChangeUsers(_)
                 | Self::SetGroups { .. }
                 | Self::SetMode { .. }
                 | Self::OfferKey(_)
@@ -363,6 +366,7 @@ impl Topology {
             MetaOp::Stay { node } => self.stay(*node)?,
             MetaOp::Configure(change) => self.configure(change)?,
             MetaOp::ChangeLibraries(change) => self.change_libraries(change)?,
+            MetaOp::ChangeUsers(change) => self.change_users(change)?,
             MetaOp::SetGroups { request, count } => self.set_groups(*request, *count)?,
             MetaOp::SetMode { node, is_plain } => self.set_mode(*node, *is_plain)?,
             MetaOp::OfferKey(key) => self.offer_key(*key),

@@ -29,6 +29,7 @@ mod route;
 mod settings;
 mod status;
 mod topology;
+mod users;
 mod view;
 
 pub use changes::{Absence, Draining};
@@ -60,4 +61,5 @@ pub use topology::{
     Address, FIRST_LEVEL, GroupInfo, META_VOTER_COUNT_MAX, META_VOTER_COUNT_SAFE, MetaRole, NODE_COUNT_MAX, NodeInfo,
     Topology, TopologyError,
 };
+pub use users::{FileRecord, StoredUser, StoredUsers, USERS_BYTES_MAX, UserChange, UserEdits, UserOutcome, UserRules};
 pub use view::{Absent, ClusterShard, ClusterView, Leaderless, PeerTraffic, SlotRange};

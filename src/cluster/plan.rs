@@ -224,6 +224,7 @@ fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed
         level: FIRST_LEVEL,
         config: ClusterConfig::default(),
         libraries: std::sync::Arc::default(),
+        users: std::sync::Arc::default(),
         group_policy: GroupPolicy::default(),
         key_rollout: None,
     };

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, KeyRollout, Libraries, Move, MoveId, NodeId,
-    ReplicaId, Settings,
+    ReplicaId, Settings, StoredUsers,
 };
 use crate::cluster::group_count::GroupPolicy;
 use crate::slot::{SLOT_COUNT, Slot};
@@ -116,6 +116,9 @@ pub struct Topology {
     /// Encoded behind `group_policy`.
     #[serde(skip)]
     pub(super) key_rollout: Option<KeyRollout>,
+    /// Encoded behind `key_rollout`.
+    #[serde(skip)]
+    pub(super) users: Arc<StoredUsers>,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

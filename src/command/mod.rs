@@ -33,12 +33,14 @@ mod spec;
 pub mod table;
 
 pub use errors::{
-    DumpError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError,
-    SortError, SortedSetError, StreamError, TrackingError, TransactionError, WireError,
+    AclError, Denial, DenialReason, DumpError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError,
+    ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, TrackingError, TransactionError,
+    WireError,
 };
 #[cfg(fuzzing)]
 pub use families::check_rdb_round_trip;
 pub use families::plan_expire_due;
+pub use families::sort_lookup_option;
 pub use families::{dump_libraries, open_libraries};
 pub use families::{eviction_code, plan_eviction};
 pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
@@ -49,6 +51,7 @@ pub use parse::{GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, in
 pub use request::Target;
 /// The name of [`Job`] in release 0.1.
 pub use spec::Job as LcsJob;
+pub use spec::{AclCommand, FunctionCommand, KeyFlag, ScriptCommand};
 pub use spec::{
     Apply, ApplyFn, Category, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots,
     CommandCommand, ConfigCommand, Db, Flag, Group, Job, KeyRange, LatencyCommand, MemoryCommand, NodeCommand, OpCode,
@@ -56,7 +59,6 @@ pub use spec::{
     check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
 };
 pub use spec::{ChannelKind, PubsubCommand, SubscriptionKind};
-pub use spec::{FunctionCommand, ScriptCommand};
 
 #[cfg(test)]
 mod transcripts;

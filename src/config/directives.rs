@@ -17,6 +17,7 @@ pub(super) enum Rule {
     /// Like `Renamed`, but 0 leaves the setting as it is.
     UnlessZero(&'static str),
     Include,
+    User,
     Appendonly,
     Databases,
     OutputLimits,
@@ -26,6 +27,11 @@ pub(super) enum Rule {
         harmless: Option<&'static str>,
         advice: &'static str,
     },
+}
+
+/// Whether these values of `user` are the unrestricted default user, which Redis's CONFIG REWRITE adds to every file.
+pub(super) fn is_stock_user(values: &[String]) -> bool {
+    values.join(" ").replace(" sanitize-payload", "") == "default on nopass ~* &* +@all"
 }
 
 const fn refused(advice: &'static str) -> Rule {
@@ -38,7 +44,6 @@ const fn refused_unless(harmless: &'static str, advice: &'static str) -> Rule {
 
 const CIPHERS: &str =
     "Kvorum offers only AES-GCM and ChaCha20 with forward secrecy, and the list is fixed; remove this";
-const NO_ACL: &str = "Kvorum has no ACL users; remove this, and give all clients one password with requirepass";
 const NO_MODULES: &str = "Kvorum cannot load modules; remove this, or keep the data that needs the module in Redis";
 const ONE_ADDRESS: &str = "clients and nodes are told the same address; set it with announce-host and announce-port";
 
@@ -66,6 +71,8 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("cluster-announce-bus-port", Rule::OrDefault("announce-peer-port", &["0"])),
     ("shutdown-timeout", Rule::OrDefault("shutdown-timeout", &["0"])),
     ("log-format", Rule::OrDefault("log-format", &["legacy", "logfmt"])),
+    ("aclfile acl-pubsub-default acllog-max-len", Rule::Same),
+    ("user", Rule::User),
     ("include", Rule::Include),
     ("appendonly", Rule::Appendonly),
     ("databases cluster-databases", Rule::Databases),
@@ -88,12 +95,9 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("tls-ca-cert-dir", refused_unless("", "put the certificates into one file, and name it in tls-ca-cert-file")),
     ("tls-ciphers tls-ciphersuites", refused_unless("", CIPHERS)),
     ("tls-auth-clients-user", refused_unless("off", "a certificate does not select a user; have clients send AUTH")),
-    ("aclfile", refused_unless("", NO_ACL)),
-    // Redis's CONFIG REWRITE adds this user to every file. `sanitize-payload` is ignored in the comparison.
-    ("user", refused_unless("default on nopass ~* &* +@all", NO_ACL)),
     (
         "rename-command",
-        refused("Kvorum cannot rename or disable commands; remove this, and give requirepass only to trusted clients"),
+        refused("Kvorum cannot rename commands; remove this, and deny the command with an ACL rule such as -flushall"),
     ),
     (
         "unixsocketgroup",
@@ -170,8 +174,8 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
         "syslog-enabled syslog-facility syslog-ident log-timestamp-format hide-user-data-from-log always-show-logo
          set-proc-title proc-title-template ignore-warnings crash-log-enabled crash-memcheck-enabled latency-tracking
          slowlog-entry-max-argc slowlog-entry-max-string-len commandlog-large-reply-max-len
-         commandlog-large-request-max-len commandlog-reply-larger-than commandlog-request-larger-than acllog-max-len
-         acl-pubsub-default busy-reply-threshold lua-time-limit lua-replicate-commands lua-enable-deprecated-api
+         commandlog-large-request-max-len commandlog-reply-larger-than commandlog-request-larger-than
+         busy-reply-threshold lua-time-limit lua-replicate-commands lua-enable-deprecated-api
          lua-enable-insecure-api locale-collate extended-redis-compatibility enable-debug-command enable-debug-assert
          enable-module-command enable-protected-configs debug-context req-res-logfile use-exit-on-panic watchdog-period",
         Rule::NoEffect,

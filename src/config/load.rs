@@ -142,7 +142,8 @@ pub(crate) fn load_unchecked(
     let given = given_in(&matches);
     let names_bind = given.contains("bind");
     let parameters = [from_file.parameters, typed.parameters].concat();
-    let mut config = Config { syntax, parameters, ..config_of(&matches)? };
+    let users = [from_file.users, typed.users].concat();
+    let mut config = Config { syntax, parameters, users, ..config_of(&matches)? };
     let mut warnings = Vec::new();
     settle_security(&mut config, &given, files, &mut warnings)?;
     // An empty flag beside a password from elsewhere is more likely an unset variable in a script than a decision.
@@ -263,6 +264,7 @@ fn config_of(matches: &ArgMatches) -> Result<Config, clap::Error> {
         &mut config.unixsocket,
         &mut config.logfile,
         &mut config.pidfile,
+        &mut config.aclfile,
         &mut config.requirepass_file,
         &mut config.tls_cert_file,
         &mut config.tls_key_file,

@@ -32,6 +32,6 @@ pub use table::{BufferLimit, ConfigTable, Tunables};
 pub use tls::{TlsAuthClients, TlsProtocols};
 pub(crate) use translate::Files;
 pub use units::{
-    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, Supervised,
-    YesNo,
+    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
+    Supervised, YesNo,
 };

@@ -12,8 +12,8 @@ use super::keyspace_events::KeyspaceEvents;
 use super::syntax::Syntax;
 use super::tls::{TlsAuthClients, TlsProtocols};
 use super::units::{
-    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, ReadMode, Secret, Supervised,
-    YesNo, is_wildcard, normalized_host, percentiles,
+    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
+    Supervised, YesNo, is_wildcard, normalized_host, percentiles,
 };
 
 /// Round-trip time between nodes that the timers allow for.
@@ -42,6 +42,9 @@ pub struct Config {
     /// Values of Redis's parameters that are not settings, in the order in which they were given.
     #[arg(skip)]
     pub parameters: Vec<(String, Secret)>,
+    /// The words of each `user` directive: a name and its ACL rules.
+    #[arg(skip)]
+    pub users: Vec<Vec<Secret>>,
 
     /// IP addresses to listen on; * means every IPv4 address, and a leading - makes an address optional. If omitted on
     /// a restart, the node listens on the addresses it used before.
@@ -139,6 +142,17 @@ pub struct Config {
     /// The versions of TLS to speak.
     #[arg(long, default_value = "TLSv1.2 TLSv1.3", value_name = "VERSIONS", help_heading = "TLS")]
     pub tls_protocols: TlsProtocols,
+
+    /// File of ACL users, in Redis's format. It replaces the cluster's users at founding, on ACL LOAD, and when this
+    /// node is restarted after the file has changed.
+    #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "Users")]
+    pub aclfile: Option<PathBuf>,
+    /// The channels that a new ACL user starts with.
+    #[arg(long, value_enum, default_value = "resetchannels", value_name = "RULE", help_heading = "Users")]
+    pub acl_pubsub_default: PubsubDefault,
+    /// Maximum number of entries in ACL LOG; at most 10000 are kept.
+    #[arg(long, default_value_t = 128, value_name = "COUNT", help_heading = "Users")]
+    pub acllog_max_len: u32,
 
     /// Directory for the log, snapshots and the node's identity.
     #[arg(long, default_value = "./kvorum-data", value_name = "DIR", help_heading = "Storage")]
@@ -439,7 +453,8 @@ impl Config {
     /// Clients from elsewhere are refused, and there are no others.
     pub fn serves_nobody(&self) -> bool {
         let has_loopback = self.bind.iter().any(|host| host.is_loopback() || host.is_unspecified());
-        self.protected_mode.is_yes() && self.requirepass.0.is_empty() && !has_loopback
+        let has_users = self.aclfile.is_some() || !self.users.is_empty();
+        self.protected_mode.is_yes() && self.requirepass.0.is_empty() && !has_users && !has_loopback
     }
 
     /// No flag says at which address others reach this node.

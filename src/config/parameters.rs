@@ -212,6 +212,10 @@ pub(super) static PARAMETERS: &[Parameter] = &[
         config.slowlog_log_slower_than.to_string()
     }),
     live("slowlog-max-len", Kind::Integer { min: 0, max: 1_000_000 }, |config| config.slowlog_max_len.to_string()),
+    live("acllog-max-len", Kind::Integer { min: 0, max: u32::MAX as i64 }, |config| config.acllog_max_len.to_string()),
+    live("acl-pubsub-default", Kind::OneOf(&["allchannels", "resetchannels"]), |config| {
+        config.acl_pubsub_default.to_string()
+    }),
     live("latency-monitor-threshold", Kind::Integer { min: 0, max: u32::MAX as i64 }, |config| {
         config.latency_monitor_threshold.to_string()
     }),
@@ -233,6 +237,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("bind", addresses),
     started_with("unixsocket", |config| path_text(config.unixsocket.as_deref())),
     started_with("unixsocketperm", |config| format!("{:o}", config.unixsocketperm)),
+    started_with("aclfile", |config| path_text(config.aclfile.as_deref())),
     started_with("dir", |config| config.dir.as_ref().unwrap_or(&config.data_dir).display().to_string()),
     started_with("data-dir", |config| config.data_dir.display().to_string()),
     started_with("logfile", |config| path_text(config.logfile.as_deref())),
@@ -272,7 +277,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     fixed("databases", "16"),
     fixed("appenddirname", "log"),
     fixed("cluster-config-file", "node.kvn"),
-    fixed("aclfile", ""),
     fixed("tls-port", "0"),
     fixed("socket-mark-id", "0"),
     fixed("io-threads-do-reads", "yes"),
@@ -370,7 +374,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     remembered("shutdown-on-sigint", SHUTDOWNS, "default"),
     remembered("sanitize-dump-payload", Kind::OneOf(&["no", "yes", "clients"]), "no"),
     remembered("close-on-replica-write", Kind::YesNo, "yes"),
-    remembered("acllog-max-len", COUNT, "128"),
     remembered("busy-reply-threshold", COUNT, "5000").or("lua-time-limit"),
     // Remembered: replication and clustering as Redis does them.
     remembered("masterauth", Kind::Text, ""),

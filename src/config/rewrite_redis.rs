@@ -1,7 +1,7 @@
 //! CONFIG REWRITE for a file in the syntax of redis.conf. Comments, order and line ends stay, and included files are not
 //! changed.
 
-use super::directives::{Rule, rule_of};
+use super::directives::{Rule, is_stock_user, rule_of};
 use super::parameters::{OUTPUT_LIMIT, OUTPUT_LIMITS, Parameter};
 use super::syntax::{self, Line};
 
@@ -18,7 +18,10 @@ pub(super) fn rewritten<'a>(text: &str, changes: impl Iterator<Item = (&'a Param
 fn with_value(text: &str, parameter: &Parameter, value: &str) -> String {
     let lines: Vec<Line<'_>> = syntax::lines(text).collect();
     let names: Vec<Option<String>> = lines.iter().map(|line| name_in(*line)).collect();
-    let is_replaced = |index: usize| names[index].as_deref().is_some_and(|name| sets(name, parameter));
+    let is_replaced = |index: usize| {
+        names[index].as_deref().is_some_and(|name| sets(name, parameter))
+            || (parameter.name == "requirepass" && has_stock_user(lines[index]))
+    };
     let last = (0..lines.len()).rfind(|index| is_replaced(*index) || names[*index].as_deref() == Some("include"));
     let place = last.filter(|index| is_replaced(*index));
     let end = lines.first().map(|line| line.end).filter(|end| !end.is_empty()).unwrap_or("\n");
@@ -42,14 +45,18 @@ fn name_in(line: Line<'_>) -> Option<String> {
     Some(syntax::words(line.directive()?).ok()?.first()?.to_ascii_lowercase())
 }
 
+/// This line says `nopass`, which would override the password if Redis read the file again.
+fn has_stock_user(line: Line<'_>) -> bool {
+    let words = line.directive().and_then(|text| syntax::words(text).ok()).unwrap_or_default();
+    words.split_first().is_some_and(|(name, values)| name.eq_ignore_ascii_case("user") && is_stock_user(values))
+}
+
 /// True if the directive is one of the parameter's names.
 fn sets(directive: &str, parameter: &Parameter) -> bool {
     directive == parameter.name
         || parameter.alias == Some(directive)
         || rule_of(directive) == Some(Rule::Renamed(parameter.name))
         || (directive, parameter.name) == (OUTPUT_LIMIT, OUTPUT_LIMITS)
-        // The only accepted `user` line says `nopass`, which would override the password if Redis read the file again.
-        || (directive, parameter.name) == ("user", "requirepass")
 }
 
 fn values_by_line(parameter: &Parameter, value: &str) -> Vec<String> {

@@ -19,7 +19,7 @@ use super::parameters::{
     redis_hard_limit,
 };
 use super::syntax::Syntax;
-use super::units::{ByteSize, EvictionPolicy, LogLevel, MemoryLimit, Secret, YesNo, percentiles};
+use super::units::{ByteSize, EvictionPolicy, LogLevel, MemoryLimit, PubsubDefault, Secret, YesNo, percentiles};
 use super::{rewrite, rewrite_redis};
 
 /// Longest text of a parameter; keeps one CONFIG SET from holding 512 MB for ever.
@@ -53,6 +53,8 @@ pub struct Tunables {
     /// Negative is off, 0 is every command.
     pub slowlog_log_slower_than_us: i64,
     pub slowlog_max_len: usize,
+    pub acllog_max_len: usize,
+    pub acl_pubsub_default: PubsubDefault,
     /// 0 is off.
     pub latency_monitor_threshold_ms: u64,
     pub latency_percentiles: Vec<f64>,
@@ -433,6 +435,8 @@ impl Tunables {
             script_memory_limit: number(values, "script-memory-limit"),
             slowlog_log_slower_than_us: number(values, "slowlog-log-slower-than"),
             slowlog_max_len: number(values, "slowlog-max-len"),
+            acllog_max_len: number(values, "acllog-max-len"),
+            acl_pubsub_default: word(values, "acl-pubsub-default"),
             latency_monitor_threshold_ms: number(values, "latency-monitor-threshold"),
             latency_percentiles: percentiles(&values["latency-tracking-info-percentiles"]).unwrap_or_default(),
             log_level: word(values, "loglevel"),

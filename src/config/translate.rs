@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::directives::{Rule, directive_names, rule_of};
+use super::directives::{Rule, directive_names, is_stock_user, rule_of};
 use super::load::{ConfigError, ConfigFile, checked_flag, nearest, setting_names};
 use super::options::parse_yes_no;
 use super::parameters::OUTPUT_LIMITS;
@@ -41,6 +41,8 @@ pub(super) struct Translation {
     pub flags: Vec<String>,
     /// Values that no flag holds, in order, for CONFIG GET and the `pubsub` output limit.
     pub parameters: Vec<(String, Secret)>,
+    /// The values of each `user` directive.
+    pub users: Vec<Vec<Secret>>,
     pub without_effect: BTreeSet<String>,
     pub appendonly: Option<bool>,
 }
@@ -163,6 +165,8 @@ impl<'a> Translator<'a> {
                 }
             }
             Rule::Include => self.include(single(values)?)?,
+            Rule::User if is_stock_user(values) => (),
+            Rule::User => self.translation.users.push(values.iter().cloned().map(Secret).collect()),
             Rule::Appendonly => self.translation.appendonly = Some(parse_yes_no(single(values)?)?),
             Rule::Databases => match single(values)?.parse() {
                 Ok(DATABASES) => (),
@@ -178,7 +182,7 @@ impl<'a> Translator<'a> {
                 self.translation.without_effect.insert(name.to_owned());
             }
             Rule::Refused { harmless, advice } => {
-                let given = values.join(" ").replace(" sanitize-payload", "");
+                let given = values.join(" ");
                 if !harmless.is_some_and(|harmless| harmless.eq_ignore_ascii_case(&given)) {
                     return Err(advice.to_owned().into());
                 }

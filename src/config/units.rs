@@ -41,6 +41,15 @@ pub enum Appendfsync {
     No,
 }
 
+/// The channels that a new ACL user or selector starts with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum PubsubDefault {
+    /// None, as in Redis 7.
+    Resetchannels,
+    /// All, as in Redis 6.
+    Allchannels,
+}
+
 /// How a leader makes sure that it still leads before it answers a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ReadMode {
@@ -293,7 +302,7 @@ macro_rules! display_as_clap_word {
     )*};
 }
 
-display_as_clap_word!(Appendfsync, ReadMode, LogLevel, LogFormat, Supervised, YesNo, EvictionPolicy);
+display_as_clap_word!(Appendfsync, PubsubDefault, ReadMode, LogLevel, LogFormat, Supervised, YesNo, EvictionPolicy);
 
 #[cfg(test)]
 mod tests {

@@ -64,9 +64,9 @@ pub use memory::MemoryAccounts;
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Evaluation};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
-    PeerInbox, Question, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, announce_address, answer_questions,
-    check_name, check_no_copy, check_no_copy_over, find_peers, follow_config, join_other, report_memory,
-    report_rollbacks, watch_membership, watch_stalls,
+    PeerInbox, Question, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, UserFailure, announce_address,
+    answer_questions, check_name, check_no_copy, check_no_copy_over, find_peers, follow_config, join_other,
+    report_memory, report_rollbacks, watch_membership, watch_stalls,
 };
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};

@@ -1,6 +1,8 @@
 //! Clusters of real nodes: formation, commands over real sockets, failures.
 
 pub mod absences;
+mod acl;
+mod acl_cluster;
 mod addresses;
 mod announcing;
 mod bitmaps;

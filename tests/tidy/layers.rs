@@ -21,6 +21,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("tls", 1),
     ("command", 2),
     ("script", 2),
+    ("acl", 3),
     ("raft", 3),
     ("rebalance", 4),
     ("admin", 5),

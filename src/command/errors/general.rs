@@ -3,6 +3,7 @@
 //! `Display` gives the line without its leading `-` and without the line end.
 
 use crate::cluster::NodeId;
+use crate::command::errors::acl::AclError;
 use crate::command::errors::tracking::TrackingError;
 use crate::command::errors::{
     DumpError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError,
@@ -173,6 +174,8 @@ pub enum WireError {
     Stream(#[from] StreamError),
     #[error(transparent)]
     Tracking(#[from] TrackingError),
+    #[error(transparent)]
+    Acl(#[from] AclError),
     #[error(transparent)]
     SortedSet(#[from] SortedSetError),
     #[error(transparent)]

@@ -1,5 +1,6 @@
 //! Every error text that goes on the wire. `WireError` holds the general ones, and wraps those of one family.
 
+mod acl;
 mod dump;
 mod function;
 mod general;
@@ -15,6 +16,7 @@ mod tracking;
 mod transaction;
 mod zset;
 
+pub use acl::{AclError, Denial, DenialReason};
 pub use dump::DumpError;
 pub use function::FunctionError;
 pub use general::WireError;

@@ -22,6 +22,7 @@ pub use bitmap::bitfield_bytes;
 pub use dump::check_rdb_round_trip;
 pub use dump::{dump_libraries, open_libraries};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
+pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF_EQUAL, large_patch};
 
 pub const FAMILIES: &[Family] = &[

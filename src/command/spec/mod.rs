@@ -29,11 +29,11 @@ pub use docs::{DocsLine, Group};
 pub use flags::{Category, Flag, Tip};
 pub use job::{Job, WORK_PER_BODY_BYTE};
 pub use keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
+pub use node_command::{AclCommand, FunctionCommand, ScriptCommand};
 pub use node_command::{
     ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand,
     LatencyCommand, MemoryCommand, NodeCommand, ScriptSource, SlowlogCommand, TransactionCommand,
 };
-pub use node_command::{FunctionCommand, ScriptCommand};
 pub use pubsub_command::{ChannelKind, PubsubCommand, SubscriptionKind};
 pub use read_view::{Db, ReadOutcome, ViewFn};
 pub use replies::{check_reply_size, reply_or_error, reply_range, reply_value};

@@ -33,6 +33,7 @@ pub enum NodeCommand {
     Monitor,
     Publish(ChannelKind),
     Pubsub(PubsubCommand),
+    Acl(AclCommand),
     Client(ClientCommand),
     Config(ConfigCommand),
     Memory(MemoryCommand),
@@ -64,6 +65,23 @@ pub enum ScriptSource {
     Text,
     Sha,
     Function,
+}
+
+/// Subcommands of `ACL`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AclCommand {
+    Setuser,
+    Deluser,
+    Getuser,
+    List,
+    Users,
+    Load,
+    Save,
+    Log,
+    Dryrun,
+    Whoami,
+    Cat,
+    Genpass,
 }
 
 /// Subcommands of `CLIENT`; its `HELP` is `NodeCommand::Help`.

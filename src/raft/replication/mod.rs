@@ -7,6 +7,7 @@
 //! | requests between nodes, other than Raft's | `peers`, `proposal_parts`, `server_questions` |
 //! | nodes that join, leave or change address | `members`, `addresses`, `membership_discovery`, `discovered_peers` |
 //! | cluster-wide settings and function libraries | `cluster_config`, `group_count`, `libraries` |
+//! | ACL users | `users` |
 //! | the key of an upgraded cluster | `key_rollout` |
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
@@ -39,6 +40,7 @@ mod slot_loads;
 mod slot_requests;
 mod stalls;
 mod status;
+mod users;
 
 pub use addresses::{announce_address, check_name, check_no_copy, check_no_copy_over, find_peers};
 pub use cluster_config::{ConfigureError, follow_config};
@@ -55,3 +57,4 @@ pub use rollback::report_rollbacks;
 pub use slot_loads::SlotLoad;
 pub use stalls::watch_stalls;
 pub use status::LedGroup;
+pub use users::UserFailure;

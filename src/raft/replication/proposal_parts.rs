@@ -8,12 +8,14 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::LIBRARIES_BYTES_MAX;
+use crate::cluster::{LIBRARIES_BYTES_MAX, USERS_BYTES_MAX};
 use crate::raft::transport::ASK_BYTES_MAX;
 
 /// Leaves room for the other fields of a [`Part`].
 const PART_BYTES_MAX: usize = ASK_BYTES_MAX - 64;
-const OP_BYTES_MAX: usize = LIBRARIES_BYTES_MAX + 1024;
+/// A change of the ACL users may delete all of them, add as many and record their names.
+const OP_BYTES_MAX: usize = 3 * USERS_BYTES_MAX + 1024;
+const _: () = assert!(LIBRARIES_BYTES_MAX + 1024 <= OP_BYTES_MAX);
 /// Beyond this many incomplete ops, the one that has waited longest for a part is dropped.
 const INCOMPLETE_MAX: usize = 16;
 

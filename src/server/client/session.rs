@@ -6,13 +6,16 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tokio::sync::broadcast;
 
+use crate::acl::{DEFAULT_USER, Permissions};
 use crate::clock::Boottime;
 use crate::cluster::{Address, GroupId, NodeId};
+use crate::command::AclError;
 use crate::protocol::Protocol;
 use crate::raft::{Callee, Channel};
 use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
-use crate::server::state::{Client, ClientNames, Shared};
+use crate::server::state::{Client, ClientNames, Shared, Signal};
+use crate::server::stats::DenialContext;
 
 /// CLIENT REPLY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +42,10 @@ pub struct Session {
     pub client: Arc<Client>,
     /// Has given the password, or came while there was none.
     pub authenticated: bool,
+    /// What the client's user may do, as of the last [`Self::refresh_permissions`]. Nothing before the first.
+    pub permissions: Arc<Permissions>,
+    /// The generation of the node's users that `permissions` is from, or 0.
+    users_generation: u64,
     pub reply_mode: ReplyMode,
     pub protocol: Protocol,
     /// SELECT.
@@ -70,6 +77,8 @@ impl Session {
         Self {
             client,
             authenticated: !password_needed,
+            permissions: Permissions::none(),
+            users_generation: 0,
             reply_mode: ReplyMode::On,
             protocol: Protocol::Resp2,
             database: 0,
@@ -90,6 +99,39 @@ impl Session {
     /// mode would keep it out.
     pub fn must_authenticate(&self, shared: &Shared) -> bool {
         !self.authenticated && !shared.is_open_to(self.client.addr.ip())
+    }
+
+    /// § Comes before every batch of requests, so that a change of the rules holds for open connections too.
+    #[inline]
+    pub fn refresh_permissions(&mut self, shared: &Shared) {
+        if self.users_generation != shared.users.generation() {
+            self.look_up_permissions(shared);
+        }
+    }
+
+    pub fn switch_user(&mut self, name: &[u8], shared: &Shared) {
+        self.client.become_user(name);
+        self.look_up_permissions(shared);
+    }
+
+    #[cold]
+    fn look_up_permissions(&mut self, shared: &Shared) {
+        self.users_generation = shared.users.generation();
+        if let Some(account) = shared.users.get(&self.client.user()) {
+            self.permissions = account.permissions.clone();
+        } else {
+            self.permissions = Permissions::none();
+            self.client.send(Signal::Kill);
+        }
+    }
+
+    /// Records a request that the user's rules have refused.
+    #[cold]
+    pub fn note_refusal(&self, error: &AclError, shared: &Shared) {
+        let context = if self.transaction.is_some() { DenialContext::Transaction } else { DenialContext::TopLevel };
+        if let AclError::Denied(denial) = error {
+            shared.note_denial(denial, 1, context, &self.client);
+        }
     }
 
     /// § To be called for every refused request: an open transaction must not run without it.
@@ -139,6 +181,7 @@ impl Session {
     /// RESET: as if the client had just connected.
     pub fn reset(&mut self, shared: &Shared) {
         self.authenticated = shared.is_open_to(self.client.addr.ip());
+        self.switch_user(DEFAULT_USER, shared);
         // A reply that is skipped stays so, this one's too.
         if self.reply_mode != ReplyMode::SkipThis {
             self.reply_mode = ReplyMode::On;

@@ -111,6 +111,10 @@ impl Transaction {
         (self.is_aborted, self.commands) = (true, Vec::new());
     }
 
+    pub fn commands(&self) -> &[Queued] {
+        &self.commands
+    }
+
     pub fn rows(&self) -> impl Iterator<Item = &'static Row> {
         self.commands.iter().map(|command| command.row)
     }

@@ -173,6 +173,9 @@ async fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow,
     } else {
         kill_filter(args, own)?
     };
+    if let Some(user) = filter.user.as_ref().filter(|user| context.shared.users.get(user).is_none()) {
+        return Err(WireError::NoSuchUser(WireError::echo(user)));
+    }
     // The caller gets its reply before its connection is closed.
     let kills_itself = filter.covers(&context.session.client);
     let count = client_search::kill(ClientFilter { except: Some(own), ..filter }, context.shared).await;
@@ -198,9 +201,7 @@ fn kill_filter(args: &Args<'_>, own: u64) -> Result<ClientFilter, WireError> {
         } else if option.eq_ignore_ascii_case(b"laddr") {
             filter.laddr = Some(value.into());
         } else if option.eq_ignore_ascii_case(b"user") {
-            if value != b"default" {
-                return Err(WireError::NoSuchUser(WireError::echo(value)));
-            }
+            filter.user = Some(value.into());
         } else if option.eq_ignore_ascii_case(b"skipme") {
             if value.eq_ignore_ascii_case(b"yes") {
                 filter.except = Some(own);
@@ -290,7 +291,6 @@ mod tests {
             (&["client", "kill", "id"], "ERR syntax error"),
             (&["client", "kill", "what", "x"], "ERR syntax error"),
             (&["client", "kill", "skipme", "maybe"], "ERR syntax error"),
-            (&["client", "kill", "user", "joe"], "ERR No such user 'joe'"),
             (&["client", "kill", "type", "robot"], "ERR Unknown client type 'robot'"),
         ] {
             assert_eq!(filter(words).unwrap_err(), text);

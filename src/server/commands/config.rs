@@ -85,6 +85,9 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
                     "requirepass has changed on this node only; every node serves all keys, so set it on the others too"
                 );
             }
+            if !shared.users.is_default_open() {
+                tracing::warn!("requirepass admits no client while the default user is off or has ACL passwords");
+            }
             update_password_record(shared).await;
         }
         Ok(())

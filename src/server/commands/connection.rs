@@ -2,15 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::acl::DEFAULT_USER;
 use crate::clock::Timestamp;
-use crate::command::{WireError, database_argument, parse_integer};
+use crate::command::{Denial, DenialReason, WireError, database_argument, parse_integer};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::server::client::Session;
 use crate::server::commands::context::{CommandContext, REDIS_VERSION};
 use crate::server::state::{CLIENT_TEXT_BYTES_MAX, Shared};
-
-/// The only user there is.
-const DEFAULT_USER: &[u8] = b"default";
+use crate::server::stats::DenialContext;
 
 pub fn ping(args: &Args<'_>, context: &mut CommandContext<'_>) {
     match (args.len(), args.get(1)) {
@@ -71,15 +70,22 @@ pub fn auth(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
 }
 
-/// Without a password set any is right, as for Redis's `nopass` default user.
+/// A failure leaves the connection with the user that it had.
 fn authenticate(user: &[u8], password: &[u8], shared: &Shared, session: &mut Session) -> Result<(), WireError> {
-    let tunables = shared.parameters.tunables();
-    let open = || shared.is_open_to(session.client.addr.ip());
-    let right = tunables.requirepass.as_ref().map_or_else(open, |secret| secret.is(password));
-    if user != DEFAULT_USER || !right {
-        shared.stats.denied_auths.fetch_add(1, Ordering::Relaxed);
+    let is_right = match shared.users.get(user).filter(|account| account.user.accepts(password)) {
+        // § `nopass` does not open the default user past this node's `requirepass` or protected mode.
+        Some(account) if user == DEFAULT_USER && account.user.is_nopass => {
+            let is_open = || shared.is_open_to(session.client.addr.ip());
+            shared.parameters.tunables().requirepass.as_ref().map_or_else(is_open, |secret| secret.is(password))
+        }
+        account => account.is_some(),
+    };
+    if !is_right {
+        let denial = Denial::new(user, DenialReason::Auth, b"AUTH");
+        shared.note_denial(&denial, 1, DenialContext::TopLevel, &session.client);
         return Err(WireError::WrongPass);
     }
+    session.switch_user(user, shared);
     session.authenticated = true;
     Ok(())
 }

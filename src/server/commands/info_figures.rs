@@ -185,6 +185,7 @@ pub struct StatFigures {
     pub peer_written_bytes: u64,
     /// AUTH and HELLO with a wrong user or password.
     pub denied_auths: u64,
+    pub denied_requests: [u64; 3],
     pub mailbox_overflows: u64,
 }
 
@@ -367,6 +368,7 @@ fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
         peer_read_bytes: peer_read_bytes.saturating_sub(baseline.peer_read_bytes),
         peer_written_bytes: peer_written_bytes.saturating_sub(baseline.peer_written_bytes),
         denied_auths: load(&shared.stats.denied_auths),
+        denied_requests: shared.stats.denied_requests.each_ref().map(load),
         mailbox_overflows: load(&shared.stats.mailbox_overflows),
     }
 }

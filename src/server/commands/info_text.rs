@@ -312,8 +312,10 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.field("tracking_total_items", figures.tracking.items);
     text.field("tracking_total_prefixes", figures.tracking.prefixes);
     text.field("acl_access_denied_auth", stats.denied_auths);
-    // There is one user, who may do all.
-    text.fields(&[("acl_access_denied_cmd", "0"), ("acl_access_denied_key", "0"), ("acl_access_denied_channel", "0")]);
+    let [commands, keys, channels] = stats.denied_requests;
+    text.field("acl_access_denied_cmd", commands);
+    text.field("acl_access_denied_key", keys);
+    text.field("acl_access_denied_channel", channels);
     text.field("total_error_replies", stats.error_replies);
     text.field("slowlog_entries", stats.slowlog_entries);
 }

@@ -3,6 +3,8 @@
 //! Those that read nothing replicated and change nothing that the requests around them depend on run in place, between reads and writes of
 //! the same stretch. All others run alone, when everything before them is complete.
 
+mod acl;
+mod acl_reports;
 mod across;
 mod client;
 mod client_search;

@@ -29,6 +29,10 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             Question::UnblockClient { id, how } => encode(&client_search::unblock_here(id, how, &shared)),
             Question::KillScripts(kind) => encode(&shared.running_scripts.kill(kind)),
             Question::RunningFunction => encode(&shared.running_scripts.oldest_function()),
+            Question::UpdateUsers => {
+                shared.update_users();
+                Vec::new()
+            }
             Question::FlushScripts(stamp) => {
                 flushes.follow(stamp, scripts);
                 Vec::new()

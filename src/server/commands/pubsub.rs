@@ -7,7 +7,7 @@ use crate::protocol::{Args, Protocol, Reply};
 use crate::server::client::{Session, whole_reply_bytes_max};
 use crate::server::commands::context::CommandContext;
 use crate::server::pubsub;
-use crate::server::state::{Confirm, Shared};
+use crate::server::state::{Confirm, Shared, Signal};
 
 /// Whether a command is part of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,6 +80,12 @@ fn answer(
         }
         PubsubCommand::Subscribe(kind) => {
             shared.pubsub.subscribe(&session.client, kind, &names(), setting.confirm(reply))?;
+            // § A change of the user's channels since the request was checked has not seen these subscriptions.
+            session.refresh_permissions(shared);
+            if !args.iter().skip(1).all(|name| session.permissions.allows_subscription(kind, name)) {
+                shared.pubsub.forget(&session.client);
+                session.client.send(Signal::Kill);
+            }
         }
         PubsubCommand::Unsubscribe(kind) => {
             shared.pubsub.unsubscribe(&session.client, kind, &names(), setting.confirm(reply));

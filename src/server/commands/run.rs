@@ -7,7 +7,7 @@ use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::pubsub::{self, Setting};
 use crate::server::commands::{
-    client, cluster, config, connection, function, info, keyspace, memory, observe, scan, script, wait, watch,
+    acl, client, cluster, config, connection, function, info, keyspace, memory, observe, scan, script, wait, watch,
 };
 
 /// Whether `run` answers the command; otherwise `run_alone` does.
@@ -33,6 +33,7 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Watch
         | NodeCommand::Unwatch
         | NodeCommand::Eval(_)
+        | NodeCommand::Acl(_)
         | NodeCommand::Client(_) => false,
         NodeCommand::Keys
         | NodeCommand::Scan
@@ -84,6 +85,7 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         | NodeCommand::Watch
         | NodeCommand::Unwatch
         | NodeCommand::Eval(_)
+        | NodeCommand::Acl(_)
         | NodeCommand::Client(_)
         | NodeCommand::Keys
         | NodeCommand::Scan
@@ -139,6 +141,7 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
             context.reply.ok();
             return Flow::Close;
         }
+        NodeCommand::Acl(which) => return acl::run(which, args, context).await,
         NodeCommand::Client(which) => return client::run(which, args, context).await,
         NodeCommand::Command(which) => command::command_reply(which, args, context.reply),
         NodeCommand::Keys => keyspace::keys(args, context).await,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use crate::acl::Permissions;
 use crate::command::{ChannelKind, Flag, NodeCommand, Row, Run};
 use crate::keyspace::Marking;
 use crate::protocol::Protocol;
@@ -35,6 +36,8 @@ pub enum Work {
 pub struct Caller {
     pub shared: Arc<Shared>,
     pub client: Arc<Client>,
+    /// For the commands that scripts call. The client's node has checked all others.
+    pub permissions: Arc<Permissions>,
     pub protocol: Protocol,
     pub database: u8,
     pub marking: Marking,

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 
 use crate::clock::Boottime;
 use crate::command::{
-    self, ChannelKind, EvalError, Flag, NodeCommand, Row, Run, ScriptSource, Target, WireError, table,
+    self, AclError, ChannelKind, EvalError, Flag, NodeCommand, Row, Run, ScriptSource, Target, WireError, table,
 };
 use crate::protocol::{Args, Reply};
 use crate::raft::Group;
@@ -165,7 +165,15 @@ impl Host for ScriptHost<'_, '_, '_> {
     }
 
     fn permission(&mut self, args: &Args<'_>) -> Permission {
-        if table::lookup(&args[0]).is_some() { Permission::Granted } else { Permission::UnknownCommand }
+        let permissions = &self.running.caller.permissions;
+        let is_allowed = match table::resolve(args) {
+            Ok(row) => permissions.check(row, args).is_ok(),
+            Err(WireError::WrongArity(name)) => {
+                table::lookup_full(name.as_bytes()).is_some_and(|row| permissions.allows_command(row, args))
+            }
+            Err(_) => return Permission::UnknownCommand,
+        };
+        if is_allowed { Permission::Granted } else { Permission::Denied }
     }
 
     fn poll(&mut self) -> Result<(), Stop> {
@@ -190,6 +198,13 @@ impl ScriptHost<'_, '_, '_> {
     fn run(&mut self, row: &'static Row, args: &Args<'_>, reply: &mut Reply) -> Result<(), NotRun> {
         if row.has(Flag::Noscript) {
             return Err(EvalError::NotAllowed.into());
+        }
+        match self.running.caller.permissions.check(row, args) {
+            Err(AclError::Denied(denial)) => {
+                self.running.tally.count_denial(&denial);
+                return Err(AclError::DeniedInScript(denial).into());
+            }
+            checked => checked?,
         }
         if self.is_read_only && (row.has(Flag::Write) || matches!(row.run, Run::Node(NodeCommand::Publish(_)))) {
             return Err(EvalError::ReadOnly.into());

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Row, table};
-use crate::server::stats::{Stats, Verdict};
+use crate::command::{Denial, Row, table};
+use crate::server::state::{Client, Shared};
+use crate::server::stats::{DenialContext, Stats, Verdict};
 
 /// A script chooses the texts of its errors. Only the first word counts, and only so many different ones.
 const ERROR_COUNT_MAX: usize = 128;
@@ -15,6 +16,7 @@ const ERROR_BYTES_MAX: usize = 33;
 pub struct Tally {
     commands: Vec<(Named, Verdict, u64)>,
     errors: Vec<(Vec<u8>, u64)>,
+    denials: Vec<(Denial, u64)>,
 }
 
 /// A command, which travels by its name.
@@ -48,6 +50,21 @@ impl Tally {
             Some(at) => self.errors[at].1 += 1,
             None if self.errors.len() < ERROR_COUNT_MAX => self.errors.push((word.to_vec(), 1)),
             None => (),
+        }
+    }
+
+    /// Counts a script's command that ACL rules have refused.
+    pub fn count_denial(&mut self, denial: &Denial) {
+        match self.denials.iter().position(|(known, _)| known == denial) {
+            Some(at) => self.denials[at].1 += 1,
+            None if self.denials.len() < ERROR_COUNT_MAX => self.denials.push((denial.clone(), 1)),
+            None => (),
+        }
+    }
+
+    pub fn note_denials(&self, shared: &Shared, client: &Client) {
+        for (denial, count) in &self.denials {
+            shared.note_denial(denial, *count, DenialContext::Script, client);
         }
     }
 

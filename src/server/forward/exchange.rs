@@ -165,12 +165,16 @@ impl Exchange {
 impl Call {
     /// The message of a call that needs neither commands nor the session's settings.
     pub fn alone(self) -> Bytes {
-        seal(BytesMut::new(), &CallHead { call: self, database: 0, is_resp3: false, no_touch: false, tracking: None })
+        seal(
+            BytesMut::new(),
+            &CallHead { call: self, database: 0, is_resp3: false, no_touch: false, tracking: None, permissions: None },
+        )
     }
 }
 
 fn head(call: Call, session: &Session) -> CallHead {
     CallHead {
+        permissions: matches!(call, Call::Evaluate(_)).then(|| session.permissions.encoded().clone()),
         call,
         database: session.database,
         is_resp3: session.protocol == Protocol::Resp3,

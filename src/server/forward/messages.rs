@@ -36,6 +36,8 @@ pub struct CallHead {
     pub is_resp3: bool,
     pub no_touch: bool,
     pub tracking: Option<SessionTracking>,
+    /// With `Evaluate`: the user's encoded permissions, for the commands that scripts call. The origin checks the rest.
+    pub permissions: Option<Bytes>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]

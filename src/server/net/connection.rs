@@ -17,6 +17,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast::{self, error::RecvError};
 
+use crate::acl::DEFAULT_USER;
 use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
 use crate::server::client::{Accepted, Flow, Output, ReadHalf, ReplyMode, Session, Stream};
 use crate::server::net::size_limits;
@@ -259,7 +260,9 @@ impl Connection<'_> {
             if self.session.meets.is_some() {
                 // Nothing but the socket lasts, as the next program's standard input, if that is free.
                 let is_plain = self.buffer.is_empty() && self.session.protocol == Protocol::Resp2;
-                self.is_kept = is_plain && self.may_be_kept && self.output.withhold(b"+OK\r\n");
+                // § It would come back as the default user.
+                let is_default = self.session.client.user() == DEFAULT_USER;
+                self.is_kept = is_plain && is_default && self.may_be_kept && self.output.withhold(b"+OK\r\n");
                 return Ok(Flow::Close);
             }
             let discards = last && self.refuse_oversized();

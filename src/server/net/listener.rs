@@ -226,7 +226,9 @@ pub async fn serve_again(stream: std::net::TcpStream, shared: Arc<Shared>) {
     let Ok(addr) = stream.peer_addr() else { return };
     let stream = Accepted::Tcp(stream);
     if let Admission::Client(client) = admit_client(&stream, addr, &shared) {
-        connection::serve(stream, client, shared, false).await;
+        // The cluster that this node has joined may have closed the default user.
+        let password_needed = !shared.users.is_default_open();
+        connection::serve(stream, client, shared, password_needed).await;
     }
 }
 

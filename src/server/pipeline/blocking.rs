@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::time::Instant;
 
-use crate::command::{Target, WireError};
+use crate::command::{AclError, Row, Target, WireError};
 use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::raft::BlockingRequest;
 use crate::server::client::{Output, Session};
@@ -27,6 +27,8 @@ pub struct BlockingCommand<'a, 'o> {
     pub shared: &'a Arc<Shared>,
     pub session: &'a mut Session,
     pub output: &'a mut Output<'o>,
+    /// Set if the user has lost the permission while the command waited.
+    pub is_denied: bool,
 }
 
 /// Why a waiter stops waiting although it has got nothing.
@@ -51,6 +53,11 @@ impl BlockingCommand<'_, '_> {
         let error = loop {
             let mut changes = shared.replication.changes();
             let routed = wait_for_route(target.key_slot, args.span(), shared, give_up).await;
+            if let Err(error) = self.check_permission(target.row, args) {
+                self.session.note_refusal(&error, shared);
+                self.is_denied = true;
+                break error.into();
+            }
             let begun = match &routed {
                 Routed::Elsewhere(error) => break error.clone(),
                 Routed::Local(group) if Instant::now() < give_up => {
@@ -66,7 +73,7 @@ impl BlockingCommand<'_, '_> {
                 Ok(mut waiter) => {
                     let timeout = Some(Duration::from_millis(waiter.timeout_ms)).filter(|timeout| !timeout.is_zero());
                     let deadline = *deadline.get_or_insert_with(|| Instant::now().checked_add(timeout?));
-                    let (ending, interruption) = self.wait(&mut waiter, deadline).await?;
+                    let (ending, interruption) = self.wait(&mut waiter, deadline, target.row, args).await?;
                     give_up = Instant::now() + shared.config.park_time_max();
                     (waiter.finish(ending, shared, self.session).await, interruption)
                 }
@@ -92,11 +99,18 @@ impl BlockingCommand<'_, '_> {
         Ok(Some(reply.take()))
     }
 
+    fn check_permission(&mut self, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
+        self.session.refresh_permissions(self.shared);
+        self.session.permissions.check(row, args)
+    }
+
     /// The client counts as blocked meanwhile.
     async fn wait(
         &mut self,
         waiter: &mut Waiter<'_>,
         deadline: Option<Instant>,
+        row: &Row,
+        args: &Args<'_>,
     ) -> io::Result<(Ending, Option<Interruption>)> {
         let client = self.session.client.clone();
         let (blocked, mut changes) = (client.block(), self.shared.replication.changes());
@@ -108,6 +122,8 @@ impl BlockingCommand<'_, '_> {
                 Some(Unblocked::Refused) => break Interruption::Refused,
                 None if deadline.is_some_and(|deadline| Instant::now() >= deadline) => break Interruption::TimedOut,
                 None if !waiter.is_home(self.shared) => break Interruption::Rerouted,
+                // The next attempt answers with the refusal.
+                None if self.check_permission(row, args).is_err() => break Interruption::Rerouted,
                 None => (),
             }
             let check = Instant::now() + QUORUM_CHECK_INTERVAL;

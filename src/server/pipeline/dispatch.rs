@@ -75,6 +75,9 @@ pub fn dispatch(args: &Args<'_>, shared: &Shared, session: &Session, paused: Opt
     if session.must_authenticate(shared) && !row.flags.contains(&Flag::NoAuth) {
         return Dispatch::Refused { row: Some(row), error: WireError::NoAuth };
     }
+    if let Err(error) = session.permissions.check(row, args) {
+        return Dispatch::Refused { row: Some(row), error: error.into() };
+    }
     if session.client.is_listener()
         && let Some(error) = commands::refusal_to_listener(row, session)
     {

@@ -112,6 +112,7 @@ pub fn caller(shared: &Arc<Shared>, session: &Session) -> Caller {
     Caller {
         shared: shared.clone(),
         client: session.client.clone(),
+        permissions: session.permissions.clone(),
         protocol: session.protocol,
         database: session.database,
         marking: marking(shared, session),

@@ -59,6 +59,7 @@ impl Turn<'_, '_> {
         let mut patience = Patience::default();
         let mut next = 0;
         while next < self.requests.len() {
+            self.session.refresh_permissions(self.shared);
             let excepted = self.session.has_caching_exception().then_some(next);
             let (mut stop, mut collected) = self.collect(next);
             if collected == 0 && matches!(stop, Stop::AtReplica) {
@@ -279,6 +280,7 @@ impl Turn<'_, '_> {
             let failed = reply.first() == Some(&b'-');
             if failed {
                 stats.count_error(reply);
+                self.note_denied(step, began);
             }
             if let Some((row, verdict)) = verdict(step, failed) {
                 stats.count(row, verdict, each);
@@ -292,6 +294,15 @@ impl Turn<'_, '_> {
             ran.clone().for_each(|(request, _)| self.show_to_monitors(request));
         }
         self.note_slow(each_usec, ran);
+    }
+
+    /// Denials are recorded with their replies, because a request may be dispatched more than once.
+    #[cold]
+    fn note_denied(&self, step: &Step, now: Boottime) {
+        if let Task::Refused { row: Some(row), error: WireError::Acl(error) } = &step.task {
+            self.session.client.mark_active(now, self.shared.stats.number(row));
+            self.session.note_refusal(error, self.shared);
+        }
     }
 
     #[cold]
@@ -349,10 +360,16 @@ impl Turn<'_, '_> {
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
         self.show_to_monitors(request);
         let tracked = self.session.begin_blocking_read(target.row, &args, self.shared);
-        let mut command = BlockingCommand { shared: self.shared, session: self.session, output: self.output };
+        let mut command =
+            BlockingCommand { shared: self.shared, session: self.session, output: self.output, is_denied: false };
         // Boxed, because its state would make every connection's task larger.
         let Some(reply) = Box::pin(command.run(target, &args)).await? else { return Ok(Flow::Close) };
-        self.shared.stats.count_reply(target.row, &reply, Duration::ZERO);
+        if command.is_denied {
+            self.shared.stats.count_error(&reply);
+            self.shared.stats.count(target.row, Verdict::Rejected, Duration::ZERO);
+        } else {
+            self.shared.stats.count_reply(target.row, &reply, Duration::ZERO);
+        }
         self.note_slow(0, std::iter::once((request, target.row)));
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
         // The invalidations of the command's own writes follow its reply.

@@ -92,6 +92,7 @@ impl Turn<'_, '_> {
         reply: &mut Reply,
     ) -> Option<Request> {
         let (args, mark) = (self.requests.get(index, self.bytes), reply.len());
+        self.session.client.mark_active(Boottime::now(), self.shared.stats.number(row));
         let is_open = self.session.transaction.is_some();
         let result = match row.run {
             Run::Node(NodeCommand::Transaction(command)) => self.open_or_close(command, row, reply),
@@ -108,7 +109,6 @@ impl Turn<'_, '_> {
             },
             _ => self.script_request(row, &args).map(Some),
         };
-        self.session.client.mark_active(Boottime::now(), self.shared.stats.number(row));
         match result {
             Ok(Some(request)) => return Some(request),
             Ok(None) => self.show_to_monitors(index),
@@ -139,6 +139,15 @@ impl Turn<'_, '_> {
                 session.watched = None;
             }
             TransactionCommand::Exec => {
+                // § The user may have lost a permission since a command was queued.
+                let queued = session.transaction.as_ref().map(Transaction::commands).unwrap_or_default();
+                if let Err(error) =
+                    queued.iter().try_for_each(|Queued { row, args }| session.permissions.check(row, &args.args()))
+                {
+                    session.note_refusal(&error, self.shared);
+                    (session.transaction, session.watched) = (None, None);
+                    return Err(TransactionError::AbortedBy(Box::new(error.into())).into());
+                }
                 let transaction = session.transaction.take().ok_or(TransactionError::NotOpen("EXEC"))?;
                 let (watched, commands) = (session.watched.take(), transaction.close()?);
                 let mut keys = commands.iter().filter_map(|Queued { row, args }| first_key_slot(row, &args.args()));
@@ -268,6 +277,7 @@ impl Turn<'_, '_> {
         self.output.reply.append_raw(&before);
         let mark = self.output.reply.len();
         answer.tally.add_to(&self.shared.stats);
+        answer.tally.note_denials(self.shared, &self.session.client);
         if !answer.messages.is_empty() {
             commands::await_earlier_messages(self.shared, self.session).await;
         }

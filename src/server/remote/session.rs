@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::acl::Permissions;
 use crate::cluster::{GroupId, NodeId};
 use crate::command::{Flag, table};
 use crate::keyspace::DATABASE_COUNT;
@@ -69,6 +70,9 @@ impl RemoteSession<'_> {
             (protocol, head.database, head.tracking);
         self.session.client.switches.no_touch.store(head.no_touch, Ordering::Relaxed);
         self.reply.set_protocol(protocol);
+        if let Some(encoded) = head.permissions.filter(|encoded| encoded != self.session.permissions.encoded()) {
+            self.session.permissions = Arc::new(Permissions::decode(&encoded));
+        }
         let only = (commands.len() == 1).then(|| commands.get(0, data));
         // The rare calls are boxed, because their state would make every session's task larger.
         let responded = match head.call {

@@ -10,11 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::acl::DEFAULT_USER;
 use crate::clock::Boottime;
 use crate::protocol::Reply;
 use crate::server::state::client_ids::ClientIds;
@@ -92,6 +94,8 @@ pub struct ClientSwitches {
     pub readonly: AtomicBool,
     pub resp3: AtomicBool,
     pub database: AtomicU8,
+    /// It runs an ACL command, and closes the connection itself if that takes its access away.
+    pub changes_users: AtomicBool,
     /// These four are kept by `tracker.rs`. `redirect` is a client's id, or 0.
     pub tracking: AtomicBool,
     pub broadcast: AtomicBool,
@@ -143,6 +147,7 @@ pub struct Client {
     /// Number of the last command in the statistics; see `server/stats/counters.rs`.
     last_command: AtomicU32,
     names: Mutex<ClientNames>,
+    user: Mutex<Bytes>,
     signal: AtomicU8,
     blocked: AtomicU8,
     wake: Notify,
@@ -158,7 +163,8 @@ pub struct ClientFilter {
     pub ids: Option<BTreeSet<u64>>,
     pub addr: Option<Box<[u8]>>,
     pub laddr: Option<Box<[u8]>>,
-    /// A user other than `default`, or a client type that this server does not have.
+    pub user: Option<Box<[u8]>>,
+    /// A client type that this server does not have.
     pub nobody: bool,
     /// Subscribers only, or all others only.
     pub is_subscriber: Option<bool>,
@@ -215,6 +221,11 @@ impl Client {
         let was_blocked = self.blocked.compare_exchange(BLOCKED, woken, Ordering::Relaxed, Ordering::Relaxed).is_ok();
         self.interrupt.notify_one();
         was_blocked
+    }
+
+    /// Makes a blocking command check whether it may go on waiting.
+    pub(super) fn interrupt(&self) {
+        self.interrupt.notify_one();
     }
 
     /// Ends when the client was unblocked or signalled since the last call. Cancel-safe.
@@ -287,6 +298,15 @@ impl Client {
     /// Its channels, patterns and shard channels.
     pub fn subscription_counts(&self) -> [usize; 3] {
         self.subscriptions.each_ref().map(|count| count.load(Ordering::Relaxed))
+    }
+
+    /// The name of its ACL user.
+    pub fn user(&self) -> Bytes {
+        self.user.lock().clone()
+    }
+
+    pub(crate) fn become_user(&self, name: &[u8]) {
+        *self.user.lock() = Bytes::copy_from_slice(name);
     }
 
     pub fn names(&self) -> ClientNames {
@@ -393,7 +413,8 @@ impl Client {
             rest,
             " age={age} idle={idle} flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi={queued} qbuf={query} qbuf-free={query_free} \
              argv-mem=0 multi-mem=0 rbs={output} rbp=0 obl=0 oll=0 omem={output} tot-mem={total} events=r cmd={command} \
-             user=default redir={redirect} resp={resp} lib-name=",
+             user={user} redir={redirect} resp={resp} lib-name=",
+ user = String::from_utf8_lossy(&self.user()),
         )
         .expect("writing to a String cannot fail");
         line.extend_from_slice(rest.as_bytes());
@@ -415,6 +436,7 @@ impl ClientFilter {
             && self.is_subscriber.is_none_or(|wanted| wanted == client.is_subscriber())
             && self.except != Some(client.id)
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
+            && self.user.as_ref().is_none_or(|user| client.user() == user[..])
             && is(&self.addr, client.addr)
             && is(&self.laddr, client.laddr)
     }
@@ -464,6 +486,7 @@ impl Clients {
             active_ms: AtomicU64::new(now),
             last_command: AtomicU32::new(u32::MAX),
             names: Mutex::default(),
+            user: Mutex::new(Bytes::from_static(DEFAULT_USER)),
             signal: AtomicU8::new(signal as u8),
             blocked: AtomicU8::new(NOT_BLOCKED),
             wake: Notify::new(),

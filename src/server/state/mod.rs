@@ -8,7 +8,7 @@
 //! `feeds` connects those, and the `tracker`, to the other nodes in plain mode.
 //! `functions` finds a function by its name, and `running_scripts` lists the scripts that KILL can stop.
 //! `client_ids` numbers the clients, and `script_flushes` remembers the latest SCRIPT FLUSH of any node.
-//! `admission` says whether a group can take a command.
+//! `admission` says whether a group can take a command. `users` holds the ACL users that are in force.
 
 mod admission;
 mod client_ids;
@@ -31,6 +31,7 @@ mod slot_intents;
 mod subscriptions;
 mod tracked_keys;
 mod tracker;
+mod users;
 
 pub use admission::{argument_bytes, refusal_at, target_of};
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};

@@ -30,7 +30,8 @@ use crate::server::state::script_flushes::ScriptFlushes;
 use crate::server::state::slot_intents::SlotIntents;
 use crate::server::state::subscriptions::Subscriptions;
 use crate::server::state::tracker::Tracker;
-use crate::server::stats::{Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
+use crate::server::state::users::Users;
+use crate::server::stats::{AclLog, Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
 use crate::tls::Tls;
 
 /// Long computations at a time on a node, all clients together: each may take half a gigabyte.
@@ -51,6 +52,8 @@ pub struct Shared {
     /// Held while the file is being rewritten.
     pub rewriting: Mutex<()>,
     pub clients: Clients,
+    pub users: Users,
+    pub acl_log: AclLog,
     pub tracker: Tracker,
     pub pubsub: Subscriptions,
     pub monitors: Monitors,
@@ -133,6 +136,8 @@ impl Shared {
             config_file,
             rewriting: Mutex::default(),
             clients: Clients::numbered_by(ids),
+            users: Users::default(),
+            acl_log: AclLog::default(),
             stats: Stats::default(),
             rates: Rates::default(),
             slowlog: SlowLog::default(),
@@ -250,8 +255,9 @@ impl Shared {
         (self.clients.select(&ClientFilter::default()).iter().map(held).sum::<usize>() + for_pushes) as u64
     }
 
+    /// Whether the default user needs AUTH or is off, through `requirepass` or through its ACL rules.
     pub fn has_password(&self) -> bool {
-        self.parameters.tunables().requirepass.is_some()
+        self.parameters.tunables().requirepass.is_some() || !self.users.is_default_open()
     }
 
     /// Whether a client from there is served without a password: none is set, and protected mode does not keep it out.

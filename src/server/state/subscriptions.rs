@@ -145,6 +145,11 @@ impl Subscriptions {
         }
     }
 
+    /// The client's subscriptions of this kind.
+    pub fn names_of(&self, client: &Client, kind: SubscriptionKind) -> Vec<Name> {
+        self.registry.read().names_of(client, kind)
+    }
+
     /// The slots that have shard channels with subscribers.
     pub fn subscribed_slots(&self) -> Vec<Slot> {
         self.registry.read().by_slot.keys().copied().collect()

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::command::{self, Row};
+use crate::command::{self, DenialReason, Row};
 use crate::metrics::{CommandStats, ErrorStats, NodeMetrics};
 use crate::server::stats::replica_reads::ReplicaReads;
 
@@ -35,6 +35,8 @@ pub struct Stats {
     pub writes: AtomicU64,
     /// AUTH and HELLO with a wrong user or password.
     pub denied_auths: AtomicU64,
+    /// Requests that ACL rules have refused for a command, a key and a channel.
+    pub denied_requests: [AtomicU64; 3],
     /// Connections closed because they read their pushes too slowly.
     pub mailbox_overflows: AtomicU64,
     pub replica_reads: ReplicaReads,
@@ -70,6 +72,7 @@ impl Default for Stats {
             reads: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             denied_auths: AtomicU64::new(0),
+            denied_requests: Default::default(),
             mailbox_overflows: AtomicU64::new(0),
             replica_reads: ReplicaReads::default(),
             sampled: Default::default(),
@@ -86,6 +89,16 @@ impl Stats {
     /// The full name behind a number that `number` gave; "NULL", as Redis prints it, behind any other.
     pub fn name(&self, number: u32) -> &'static str {
         self.rows.get(number as usize).map_or("NULL", |row| row.name)
+    }
+
+    pub fn denials(&self, reason: DenialReason) -> &AtomicU64 {
+        let [commands, keys, channels] = &self.denied_requests;
+        match reason {
+            DenialReason::Auth => &self.denied_auths,
+            DenialReason::Command => commands,
+            DenialReason::Key => keys,
+            DenialReason::Channel => channels,
+        }
     }
 
     pub fn count(&self, row: &'static Row, verdict: Verdict, duration: Duration) {
@@ -140,7 +153,9 @@ impl Stats {
         self.errors.reset();
         self.replica_reads.reset();
         let counters = [&self.read_bytes, &self.written_bytes, &self.reads, &self.writes, &self.denied_auths];
-        for counter in counters.into_iter().chain(&self.sampled).chain([&self.mailbox_overflows]) {
+        for counter in
+            counters.into_iter().chain(&self.sampled).chain(&self.denied_requests).chain([&self.mailbox_overflows])
+        {
             counter.store(0, Ordering::Relaxed);
         }
     }

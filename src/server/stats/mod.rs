@@ -3,6 +3,7 @@
 //! `counters` counts requests, `rates` turns counts into rates per second, `slowlog` and `latency` record slow commands
 //! and latency spikes, and `process` reads memory and CPU use from the kernel.
 
+mod acl_log;
 mod counters;
 mod latency;
 mod process;
@@ -10,6 +11,7 @@ mod rates;
 mod replica_reads;
 mod slowlog;
 
+pub use acl_log::{AclLog, DenialContext};
 pub use counters::{Stats, Verdict};
 pub use latency::{Latency, LatencyEvent, LatencySample, LatencySeries};
 pub use process::UsageFigures;

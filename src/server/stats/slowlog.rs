@@ -97,6 +97,8 @@ pub fn is_secret(args: &Args<'_>, index: usize) -> bool {
     let is = |at: usize, name: &[u8]| args.get(at).is_some_and(|word| word.eq_ignore_ascii_case(name));
     let follows = |distance: usize, name: &[u8]| index >= distance && is(index - distance, name);
     (is(0, b"auth") && index > 0)
+        || (is(0, b"acl") && index > 1 && (is(1, b"setuser") || is(1, b"getuser") || is(1, b"deluser")))
+        || (is(0, b"acl") && index > 3 && is(1, b"dryrun"))
         || (is(0, b"hello") && index > 2 && (follows(1, b"auth") || follows(2, b"auth")))
         || (is(0, b"migrate") && index > 5 && (follows(1, b"auth") || follows(1, b"auth2") || follows(2, b"auth2")))
         || (is(0, b"config") && index > 2 && SECRETS.iter().any(|secret| follows(1, secret)))

@@ -1,5 +1,6 @@
 //! Commands that a node answers itself. Only their lines are here; their functions are in `server/commands/`.
 
+mod acl;
 mod client;
 mod cluster;
 mod connection;
@@ -19,6 +20,7 @@ pub const FAMILY: Family = Family {
         connection::commands,
         transaction::commands,
         client::commands,
+        acl::commands,
         server::commands,
         monitoring::commands,
         pubsub::commands,

@@ -9,6 +9,8 @@ mod run;
 mod texts;
 mod view;
 
+pub use request::lookup_option;
+
 use crate::command::spec::Family;
 
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[run::commands] };

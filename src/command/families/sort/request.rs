@@ -86,6 +86,22 @@ pub fn destination_index(words: &Args<'_>) -> Option<usize> {
     index
 }
 
+/// The first option, BY or GET, whose pattern reads other keys.
+pub fn lookup_option(words: &Args<'_>) -> Option<&'static str> {
+    let mut args = Argv::of_request(*words);
+    args.next();
+    std::iter::from_fn(|| next_option(&mut args)).find_map(|option| match option {
+        SortOption::By(pattern) => pattern.forms_keys().then_some("BY"),
+        SortOption::Get(pattern) => pattern.forms_keys().then_some("GET"),
+        SortOption::Ascending
+        | SortOption::Descending
+        | SortOption::Alpha
+        | SortOption::Limit { .. }
+        | SortOption::Store(_)
+        | SortOption::Unknown => None,
+    })
+}
+
 /// Fails if a pattern may form a key outside the key slot of the sorted key.
 pub fn check_patterns(args: &mut Argv<'_>) -> Result<(), WireError> {
     let key_slot = KeySlot::of_key(args.word()?);

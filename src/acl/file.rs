@@ -1,0 +1,133 @@
+//! Users that come from an ACL file or from the `user` directives of a redis.conf.
+//!
+//! ```text
+//! # a comment
+//! user NAME RULE ...
+//! ```
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use sha2::{Digest, Sha256};
+
+use super::error::{FileError, Mistake, RuleError};
+use super::user::{User, check_name, split_words};
+use crate::cluster::{FileRecord, NodeId, StoredUsers, USERS_BYTES_MAX, UserEdits, UserRules};
+use crate::command::WireError;
+use crate::config::{Config, PubsubDefault};
+
+/// Leaves room for comments.
+const FILE_BYTES_MAX: u64 = 4 * USERS_BYTES_MAX as u64;
+
+#[derive(Debug, Clone, Default)]
+pub struct UserFile {
+    users: BTreeMap<Vec<u8>, UserRules>,
+    bytes: usize,
+    /// An ACL file lists all users. Directives leave alone the users that they have never named.
+    is_complete: bool,
+}
+
+/// A user as a line of ACL LIST or of an ACL file.
+pub fn user_line(name: &[u8], rules: &UserRules) -> Vec<u8> {
+    [b"user", name, &rules.0.join(&b' ')].join(&b' ')
+}
+
+impl UserFile {
+    /// The users that a node is started with, if it is given any. Blocks.
+    pub fn of_config(config: &Config) -> Result<Option<Self>, FileError> {
+        match (&config.aclfile, config.users.as_slice()) {
+            (None, []) => Ok(None),
+            (Some(path), []) => Self::read(path, config.acl_pubsub_default).map(Some),
+            (Some(_), _) => Err(FileError::TwoSources),
+            (None, directives) => {
+                let mut file = Self::default();
+                for (index, words) in directives.iter().enumerate() {
+                    let words: Vec<&[u8]> = words.iter().map(|word| word.0.as_bytes()).collect();
+                    file.add(&words, format!("user directive {}", index + 1), config.acl_pubsub_default)?;
+                }
+                Ok(Some(file))
+            }
+        }
+    }
+
+    /// Reads an ACL file. Blocks.
+    pub fn read(path: &Path, channels: PubsubDefault) -> Result<Self, FileError> {
+        let mut text = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text))
+            .map_err(|error| FileError::Unreadable { path: path.display().to_string(), error })?;
+        if text.len() as u64 > FILE_BYTES_MAX {
+            return Err(FileError::TooLarge);
+        }
+        let mut file = Self { is_complete: true, ..Self::default() };
+        for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
+            let place = || format!("{}:{}", path.display(), index + 1);
+            match split_words(line).collect::<Vec<_>>().as_slice() {
+                [] | [[b'#', ..], ..] => (),
+                [b"user", words @ ..] => file.add(words, place(), channels)?,
+                _ => return Err(FileError::NotAUser { place: place() }),
+            }
+        }
+        Ok(file)
+    }
+
+    /// What ACL SAVE writes. § Fails unless every user would be read back as it is.
+    pub fn of_users<'a>(users: impl Iterator<Item = (&'a [u8], &'a User)>) -> Result<Self, FileError> {
+        let mut file = Self { is_complete: true, ..Self::default() };
+        for (name, user) in users {
+            let rules = user.rules();
+            let words = UserRules(rules.0.iter().flat_map(|rule| split_words(rule)).map(Vec::from).collect());
+            if User::from_rules(&words).as_ref() != Ok(user) {
+                return Err(FileError::Ambiguous(WireError::echo(name)));
+            }
+            file.insert(name, rules)?;
+        }
+        Ok(file)
+    }
+
+    pub fn text(&self) -> Vec<u8> {
+        self.users.iter().flat_map(|(name, rules)| user_line(name, rules).into_iter().chain(*b"\n")).collect()
+    }
+
+    /// Comments, spacing and the order of lines do not change the record.
+    pub fn record(&self) -> FileRecord {
+        let names = if self.is_complete { Vec::new() } else { self.users.keys().cloned().collect() };
+        FileRecord { digest: Sha256::digest(self.text()).into(), names }
+    }
+
+    /// What loading this file on `node` does to the cluster's users.
+    pub fn edits(&self, stored: &StoredUsers, node: NodeId) -> UserEdits {
+        let dropped: Vec<Vec<u8>> = if self.is_complete {
+            stored.iter().map(|(name, _)| name.to_vec()).collect()
+        } else {
+            stored.file_of(node).map(|record| record.names.clone()).unwrap_or_default()
+        };
+        let mut edits: UserEdits = dropped.into_iter().map(|name| (name, None)).collect();
+        edits.extend(self.users.iter().map(|(name, rules)| (name.clone(), Some(rules.clone()))));
+        edits
+    }
+
+    /// `words` are a name and its rules.
+    fn add(&mut self, words: &[&[u8]], place: String, channels: PubsubDefault) -> Result<(), FileError> {
+        let Some((name, rules)) = words.split_first() else { return Err(FileError::NotAUser { place }) };
+        if self.users.contains_key(*name) {
+            return Err(FileError::Duplicate { place, name: WireError::echo(name) });
+        }
+        match check_name(name).and_then(|()| User::new(channels).with(rules, channels)) {
+            Ok(user) => self.insert(name, user.rules()),
+            Err(RuleError::Modifier { mistake: Mistake::Syntax, .. }) => Err(FileError::Syntax { place }),
+            Err(error) => Err(FileError::Rule { place, error }),
+        }
+    }
+
+    fn insert(&mut self, name: &[u8], rules: UserRules) -> Result<(), FileError> {
+        self.bytes += name.len() + rules.bytes();
+        if self.bytes > USERS_BYTES_MAX {
+            return Err(FileError::TooLarge);
+        }
+        self.users.insert(name.to_vec(), rules);
+        Ok(())
+    }
+}

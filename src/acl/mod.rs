@@ -1,0 +1,26 @@
+//! Redis's ACL rules: parsing them, printing them, and checking a request against them.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `error.rs` | why a rule or a file is refused |
+//! | `commands.rs` | the rules that allow and deny commands |
+//! | `selector.rs` | one set of commands, keys and channels |
+//! | `user.rs` | a user's passwords and selectors |
+//! | `permissions.rs` | the check of a request |
+//! | `file.rs` | ACL files and the `user` lines of a redis.conf |
+//!
+//! The meta group stores the users (`cluster/users.rs`), and `server/state/users.rs` puts them into force on a node.
+
+mod commands;
+mod error;
+mod file;
+mod permissions;
+mod selector;
+mod user;
+
+pub use commands::category_named;
+pub use error::{FileError, RuleError};
+pub use file::{UserFile, user_line};
+pub use permissions::Permissions;
+pub use selector::Selector;
+pub use user::{DEFAULT_USER, User, check_name, hex};

@@ -1,0 +1,86 @@
+//! What a user may do, in the form that connections hold and check their requests against. Hot path.
+
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+
+use super::selector::Selector;
+use super::user::User;
+use crate::cluster::UserRules;
+use crate::command::{AclError, Denial, DenialReason, Flag, GLOB_STEPS_MAX, Row, SubscriptionKind, sort_lookup_option};
+use crate::protocol::Args;
+
+#[derive(Debug, Default)]
+pub struct Permissions {
+    name: Vec<u8>,
+    selectors: Vec<Selector>,
+    is_unrestricted: bool,
+    encoded: Bytes,
+}
+
+impl Permissions {
+    pub fn new(name: &[u8], user: &User) -> Self {
+        let rules = UserRules(user.selector_rules().collect());
+        Self {
+            name: name.to_vec(),
+            selectors: user.selectors().to_vec(),
+            is_unrestricted: user.selectors().iter().any(Selector::is_unrestricted),
+            encoded: postcard::to_stdvec(&(name, rules)).expect("bytes encode").into(),
+        }
+    }
+
+    /// For a session whose user is deleted or not looked up yet.
+    pub fn none() -> Arc<Self> {
+        static NONE: LazyLock<Arc<Permissions>> = LazyLock::new(Arc::default);
+        NONE.clone()
+    }
+
+    /// The name and the rules, without passwords, for a leader that runs a forwarded script.
+    pub fn encoded(&self) -> &Bytes {
+        &self.encoded
+    }
+
+    /// § Rules that cannot be read allow nothing.
+    pub fn decode(encoded: &[u8]) -> Self {
+        let Ok((name, rules)) = postcard::from_bytes::<(Vec<u8>, UserRules)>(encoded) else { return Self::default() };
+        User::from_rules(&rules).map(|user| Self::new(&name, &user)).unwrap_or_default()
+    }
+
+    /// Checks a request that `table::resolve` has accepted. One selector has to allow all of it.
+    #[inline]
+    pub fn check(&self, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
+        if self.is_unrestricted { Ok(()) } else { self.check_selectors(row, args) }
+    }
+
+    /// Ignores keys and channels, so the request may have any number of words.
+    pub fn allows_command(&self, row: &Row, args: &Args<'_>) -> bool {
+        self.selectors.iter().any(|selector| selector.commands.allows(row, args))
+    }
+
+    pub fn allows_subscription(&self, kind: SubscriptionKind, name: &[u8]) -> bool {
+        let mut steps = GLOB_STEPS_MAX;
+        self.selectors.iter().any(|selector| selector.allows_channel(kind, name, &mut steps))
+    }
+
+    #[inline(never)]
+    fn check_selectors(&self, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
+        if row.has(Flag::NoAuth) {
+            return Ok(());
+        }
+        // § SORT's patterns read keys that the request does not name, so they need read access to every key.
+        let lookup = row.check_reach.and_then(|_| sort_lookup_option(args));
+        let (mut steps, mut furthest, mut denied_lookup) = (GLOB_STEPS_MAX, (DenialReason::Command, 0), None);
+        for selector in &self.selectors {
+            match selector.check(row, args, &mut steps) {
+                Ok(()) if lookup.is_none() || selector.reads_all_keys() => return Ok(()),
+                Ok(()) => denied_lookup = lookup,
+                // The selector that came closest to allowing the request explains the refusal.
+                Err(objection) => furthest = furthest.max(objection),
+            }
+        }
+        let (reason, index) = furthest;
+        let object = if reason == DenialReason::Command { row.name.as_bytes() } else { &args[index] };
+        let denied = || AclError::Denied(Denial::new(&self.name, reason, object).into());
+        Err(denied_lookup.map_or_else(denied, AclError::SortLookup))
+    }
+}

@@ -1,0 +1,162 @@
+//! The ACL users as the meta group stores them: each user's rules as text, with password hashes and never a password.
+//! This file does not know what the rules mean; `acl/` does.
+//!
+//! § A node works out the new rules itself, because the result depends on its command table. The change names the
+//! version that it started from and is ignored if another change came first, so concurrent changes are never lost.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, Topology};
+
+/// Total bytes of all names and rules. The users are part of every copy of the topology.
+pub const USERS_BYTES_MAX: usize = 1 << 20;
+/// How many of the latest requests are remembered with their outcomes.
+const OUTCOMES_KEPT: usize = 256;
+
+/// New rules by user name. `None` deletes the user.
+pub type UserEdits = BTreeMap<Vec<u8>, Option<UserRules>>;
+
+/// One user's rules. The `Debug` form hides them, because they include password hashes.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserRules(pub Vec<Vec<u8>>);
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredUsers {
+    /// Rises whenever a user changes.
+    version: u64,
+    /// The default user is missing until it is changed.
+    by_name: BTreeMap<Vec<u8>, StoredUser>,
+    files: BTreeMap<NodeId, FileRecord>,
+    /// Oldest first.
+    outcomes: VecDeque<(u64, UserOutcome)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredUser {
+    pub rules: UserRules,
+    /// The version at its creation, which tells it from a deleted user of the same name.
+    pub created: u64,
+}
+
+/// The file of users that a node last loaded or saved. A restart with the same file changes nothing.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileRecord {
+    pub digest: [u8; 32],
+    /// The users that the node's `user` directives named.
+    pub names: Vec<Vec<u8>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserChange {
+    /// Random.
+    pub request: u64,
+    /// The [`StoredUsers::version`] that the edits were made for.
+    pub version: u64,
+    pub edits: UserEdits,
+    pub file: Option<(NodeId, FileRecord)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UserOutcome {
+    Applied,
+    Outdated,
+    TooLarge,
+}
+
+impl UserRules {
+    pub fn bytes(&self) -> usize {
+        self.0.iter().map(|rule| rule.len() + 1).sum()
+    }
+}
+
+impl StoredUsers {
+    /// 0 until the first change.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub fn get(&self, name: &[u8]) -> Option<&StoredUser> {
+        self.by_name.get(name)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &StoredUser)> {
+        self.by_name.iter().map(|(name, user)| (&name[..], user))
+    }
+
+    pub fn file_of(&self, node: NodeId) -> Option<&FileRecord> {
+        self.files.get(&node)
+    }
+
+    pub fn outcome_of(&self, request: u64) -> Option<UserOutcome> {
+        self.outcomes.iter().find(|(known, _)| *known == request).map(|(_, outcome)| *outcome)
+    }
+
+    /// The users after these edits, whatever their size.
+    pub fn edited(&self, edits: &UserEdits) -> Self {
+        let mut next = self.clone();
+        for (name, rules) in edits {
+            let created = next.by_name.remove(name).map_or(self.version, |user| user.created);
+            next.by_name.extend(rules.clone().map(|rules| (name.clone(), StoredUser { rules, created })));
+        }
+        next.version += u64::from(next.by_name != self.by_name);
+        next
+    }
+
+    fn apply(&mut self, change: &UserChange) -> UserOutcome {
+        if change.version != self.version {
+            return UserOutcome::Outdated;
+        }
+        let next = self.edited(&change.edits);
+        if next.iter().map(|(name, user)| name.len() + user.rules.bytes()).sum::<usize>() > USERS_BYTES_MAX {
+            return UserOutcome::TooLarge;
+        }
+        *self = next;
+        self.files.extend(change.file.clone());
+        UserOutcome::Applied
+    }
+}
+
+impl Topology {
+    pub fn users(&self) -> &Arc<StoredUsers> {
+        &self.users
+    }
+
+    pub(super) fn change_users(&mut self, change: &UserChange) -> Result<MetaOutcome, MetaError> {
+        if self.level < CONFIG_LEVEL {
+            return Err(MetaError::Level { needed: CONFIG_LEVEL });
+        }
+        if self.users.outcome_of(change.request).is_some() {
+            return Ok(MetaOutcome::Unchanged);
+        }
+        let users = Arc::make_mut(&mut self.users);
+        let outcome = users.apply(change);
+        users.files.retain(|node, _| self.nodes.contains_key(node));
+        users.outcomes.push_back((change.request, outcome));
+        if users.outcomes.len() > OUTCOMES_KEPT {
+            users.outcomes.pop_front();
+        }
+        self.config.raise_version();
+        Ok(MetaOutcome::Changed)
+    }
+
+    /// What a change did, for its event. § It names no user, because reading events needs no right to list users.
+    pub(super) fn users_changed(&self, before: &Self) -> Option<String> {
+        (self.users.version != before.users.version).then(|| "the ACL users are changed".to_owned())
+    }
+}
+
+impl fmt::Debug for UserRules {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("UserRules").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for FileRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileRecord").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,161 @@
+//! ACL: the subcommands that change the cluster's users. Those that only read are in `acl_reports.rs`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::SemaphorePermit;
+
+use crate::acl::{DEFAULT_USER, FileError, RuleError, User, UserFile, check_name};
+use crate::admin;
+use crate::cluster::{CONFIG_LEVEL, StoredUsers, UserEdits};
+use crate::command::{AclCommand, AclError, WireError};
+use crate::protocol::{Args, Reply};
+use crate::raft::{self, UserFailure};
+use crate::server::client::Flow;
+use crate::server::commands::acl_reports;
+use crate::server::commands::context::CommandContext;
+use crate::server::commands::peer_questions::{Question, ask};
+use crate::server::state::{Client, Shared};
+
+/// How long a change waits behind this node's other changes.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(10);
+
+/// An error reply.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Wire(#[from] WireError),
+    #[error(transparent)]
+    Acl(#[from] AclError),
+    #[error("ERR {0}")]
+    Rule(#[from] RuleError),
+    #[error("ERR {0}; nothing was changed")]
+    File(#[from] FileError),
+    #[error("ERR cannot access the ACL file: {0}")]
+    Disk(#[from] std::io::Error),
+    #[error("ERR {0}")]
+    Cluster(#[from] UserFailure),
+}
+
+/// A client that takes away its own access gets its reply before it is disconnected.
+pub async fn run(command: AclCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
+    let (shared, client) = (context.shared, &context.session.client);
+    client.switches.changes_users.store(true, Ordering::Relaxed);
+    if let Err(failure) = answer(command, args, shared, client, context.reply).await {
+        context.reply.error(&failure.to_string());
+    }
+    client.switches.changes_users.store(false, Ordering::Relaxed);
+    if shared.has_lost_access(client) { Flow::Close } else { Flow::Continue }
+}
+
+async fn answer(
+    command: AclCommand,
+    args: &Args<'_>,
+    shared: &Arc<Shared>,
+    client: &Client,
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    match command {
+        AclCommand::Setuser => set_user(args, shared).await.map(|()| reply.ok())?,
+        AclCommand::Deluser => reply.integer(delete_users(args, shared).await? as i64),
+        AclCommand::Load => load(shared).await.map(|()| reply.ok())?,
+        AclCommand::Save => save(shared).await.map(|()| reply.ok())?,
+        AclCommand::Whoami => reply.bulk(&client.user()),
+        AclCommand::Users => acl_reports::users(shared, reply),
+        AclCommand::List => acl_reports::list(shared, reply),
+        AclCommand::Getuser => acl_reports::get_user(&args[2], shared, reply),
+        AclCommand::Dryrun => acl_reports::dry_run(args, shared, reply)?,
+        AclCommand::Cat | AclCommand::Genpass | AclCommand::Log if args.len() > 3 => {
+            return Err(WireError::subcommand_or_arity("ACL", &args[1]).into());
+        }
+        AclCommand::Cat => acl_reports::categories(args.get(2), reply)?,
+        AclCommand::Genpass => acl_reports::generate_password(args.get(2), reply)?,
+        AclCommand::Log => acl_reports::log(args.get(2), shared, reply)?,
+    }
+    Ok(())
+}
+
+async fn set_user(args: &Args<'_>, shared: &Shared) -> Result<(), Failure> {
+    let (name, rules) = (&args[2], args.iter().skip(3).collect::<Vec<_>>());
+    check_name(name)?;
+    let channels = shared.parameters.tunables().acl_pubsub_default;
+    let plan = |stored: &StoredUsers| {
+        let user = match stored.get(name) {
+            Some(stored) => User::from_rules(&stored.rules)?,
+            None if name == DEFAULT_USER => User::unrestricted(),
+            None => User::new(channels),
+        };
+        Ok([(name.to_vec(), Some(user.with(&rules, channels)?.rules()))].into())
+    };
+    change(shared, None, plan).await.map(drop)
+}
+
+/// Returns how many of the users existed.
+async fn delete_users(args: &Args<'_>, shared: &Shared) -> Result<usize, Failure> {
+    if args.iter().skip(2).any(|name| name == DEFAULT_USER) {
+        return Err(AclError::DefaultUser.into());
+    }
+    let deletions = |stored: &StoredUsers| -> UserEdits {
+        args.iter().skip(2).filter(|name| stored.get(name).is_some()).map(|name| (name.to_vec(), None)).collect()
+    };
+    let before = change(shared, None, |stored| Ok(deletions(stored))).await?;
+    Ok(deletions(&before).len())
+}
+
+async fn load(shared: &Shared) -> Result<(), Failure> {
+    let path = shared.config.aclfile.clone().ok_or(AclError::NoFile)?;
+    let channels = shared.parameters.tunables().acl_pubsub_default;
+    let file = raft::blocking(move || UserFile::read(&path, channels)).await??;
+    change(shared, Some(&file), |stored| Ok(file.edits(stored, shared.replication.node()))).await.map(drop)
+}
+
+async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
+    let path = shared.config.aclfile.clone().ok_or(AclError::NoFile)?;
+    let _turn = take_turn(shared).await?;
+    let record = |file| shared.replication.change_users(file, |_| Ok::<_, UserFailure>(UserEdits::new()));
+    // § A file that is written but not recorded is loaded at the next start, and would undo later changes. An empty
+    // change first proves that there is a quorum, and that this node's users are current.
+    record(None).await?;
+    shared.update_users();
+    let file = UserFile::of_users(shared.users.all().iter().map(|(name, account)| (&name[..], &account.user)))?;
+    let (text, writer) = (file.text(), shared.clone());
+    let written = raft::blocking(move || {
+        let _one_at_a_time = writer.rewriting.lock();
+        admin::replace_contents(&path, &text)
+    });
+    written.await??;
+    record(Some(file.record())).await?;
+    Ok(())
+}
+
+/// On success the change is in force on every reachable node. Returns the users as they were before.
+async fn change(
+    shared: &Shared,
+    file: Option<&UserFile>,
+    plan: impl Fn(&StoredUsers) -> Result<UserEdits, Failure>,
+) -> Result<Arc<StoredUsers>, Failure> {
+    let _turn = take_turn(shared).await?;
+    let before = shared.replication.change_users(file.map(UserFile::record), plan).await?;
+    shared.update_users();
+    let peers = shared.replication.responsive_peers();
+    join_all(peers.into_iter().map(|node| ask::<()>(shared, node, &Question::UpdateUsers))).await;
+    Ok(before)
+}
+
+/// § Also waits until the file that this node was started with is logged, so that it cannot undo a later change.
+async fn take_turn(shared: &Shared) -> Result<SemaphorePermit<'_>, UserFailure> {
+    shared.replication.wait_for_level_rise(tokio::time::Instant::now() + TURN_WAIT_MAX).await;
+    if shared.replication.newest_topology().level() < CONFIG_LEVEL {
+        return Err(UserFailure::Level);
+    }
+    let turn = async {
+        while shared.users.has_unlogged_edits() {
+            tokio::time::sleep(POLL).await;
+        }
+        shared.users.changing.acquire().await.expect("the semaphore is never closed")
+    };
+    tokio::time::timeout(TURN_WAIT_MAX, turn).await.map_err(|_| UserFailure::Busy)
+}
