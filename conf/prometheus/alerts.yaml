@@ -1,0 +1,132 @@
+# Alert rules for Kvorum. They expect one job per cluster, with "kvorum" in its name.
+groups:
+  - name: kvorum
+    rules:
+      - alert: KvorumNoLeader
+        expr: min by (job) (kvorum_groups_without_leader) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "A group of {{ $labels.job }} has no leader"
+          description: Bring its nodes back; `kvorum cluster status` names them.
+
+      - alert: KvorumClusterDown
+        expr: max by (job) (up{job=~".*kvorum.*"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} answers"
+          description: Start the nodes, or check the way from Prometheus to their HTTP ports.
+
+      - alert: KvorumDiskFull
+        expr: kvorum_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is short of disk space"
+          description: Free or add space. Writes are refused when most replicas of a group lack it.
+
+      - alert: KvorumWritesRefused
+        expr: rate(kvorum_error_replies_total{error=~"OOM|MISCONF"}[2m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes with {{ $labels.error }}"
+          description: For OOM, raise maxmemory or choose an eviction policy. For MISCONF, free disk space.
+
+      - alert: KvorumNodeDown
+        expr: up{job=~".*kvorum.*"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: Start or replace the node before another one fails.
+
+      - alert: KvorumNodeUnreachable
+        expr: max by (job) (kvorum_nodes_unreachable) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some nodes of {{ $labels.job }} are not connected"
+          description: If all nodes run, check the network between their peer ports.
+
+      - alert: KvorumNodeNotReady
+        expr: up{job=~".*kvorum.*"} == 1 unless on (job, instance) kvorum_ready == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} runs but is not ready"
+          description: The node's /readyz gives the reason.
+
+      - alert: KvorumReplicaStalled
+        expr: sum by (job) (kvorum_replicas_stalled) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica in {{ $labels.job }} is behind and stores nothing"
+          description: Find its node with `kvorum cluster status`, and check that node's disk.
+
+      - alert: KvorumReplicaLagging
+        expr: max by (job, group) (kvorum_replication_lag_entries) > 10000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica of group {{ $labels.group }} in {{ $labels.job }} is far behind"
+          description: Check the disk, processor and network of the replica's node.
+
+      - alert: KvorumFrequentElections
+        expr: max by (job, group) (increase(kvorum_leader_changes_total[10m])) > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} in {{ $labels.job }} keeps changing its leader"
+          description: Look for slow disks, CPU throttling or packet loss, or raise the election timeouts.
+
+      - alert: KvorumSlowDisk
+        expr: histogram_quantile(0.99, rate(kvorum_log_fsync_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Syncs on {{ $labels.instance }} take over 100 ms"
+          description: Give the node a faster disk, or a disk of its own.
+
+      - alert: KvorumMemoryNearlyFull
+        expr: >-
+          kvorum_memory_keyspace_bytes / (kvorum_memory_max_bytes > 0) > 0.9
+          unless on (job) increase(kvorum_keys_evicted_total[1d]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90% of maxmemory and evicts nothing"
+          description: Raise maxmemory, delete keys or choose an eviction policy.
+
+      - alert: KvorumUnknownOutcomes
+        expr: increase(kvorum_unknown_outcomes_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not tell clients whether their writes happened"
+          description: This is expected when a leader fails. Otherwise check disks and the network.
+
+      - alert: KvorumConnectionsRejected
+        expr: rate(kvorum_connections_rejected_total[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} turns clients away"
+          description: Raise maxclients, or set a password if protected mode refuses them.
+
+      - alert: KvorumMovesStuck
+        expr: max by (job) (kvorum_slots_moving) > 0 unless on (job) changes(kvorum_topology_epoch[15m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Slot moves in {{ $labels.job }} do not finish"
+          description: See what they wait for in `kvorum cluster status`.
+
+      - alert: KvorumRebalancePaused
+        expr: max by (job) (kvorum_rebalance_paused) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Rebalancing is paused in {{ $labels.job }}"
+          description: Run `kvorum cluster resume-rebalance`; until then lost replicas are not rebuilt.
