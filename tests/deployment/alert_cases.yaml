@@ -1,0 +1,158 @@
+# For `promtool test rules`: each alert fires for the job kvorum-bad, and not for kvorum-good.
+rule_files: [../../conf/prometheus/alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_groups_without_leader{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_groups_without_leader{job="kvorum-bad"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumNoLeader",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum-good"}', values: 1x90}
+      - {series: 'up{job="kvorum-bad"}', values: 0x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumClusterDown",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_disk_full{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_disk_full{job="kvorum-bad"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumDiskFull",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_error_replies_total{job="kvorum-good",error="OOM"}', values: 5x90}
+      - {series: 'kvorum_error_replies_total{job="kvorum-bad",error="OOM"}', values: 0+1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumWritesRefused",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum-good"}', values: 1x90}
+      - {series: 'up{job="kvorum-bad"}', values: 0x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumNodeDown",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_nodes_unreachable{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_nodes_unreachable{job="kvorum-bad"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumNodeUnreachable",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum-good"}', values: 1x90}
+      - {series: 'kvorum_ready{job="kvorum-good"}', values: 1x90}
+      - {series: 'up{job="kvorum-bad"}', values: 1x90}
+      - {series: 'kvorum_ready{job="kvorum-bad"}', values: _x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumNodeNotReady",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_replicas_stalled{job="kvorum-good"}', values: 0x90}
+      - {series: 'kvorum_replicas_stalled{job="kvorum-bad"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumReplicaStalled",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_replication_lag_entries{job="kvorum-good",group="1"}', values: 50x90}
+      - {series: 'kvorum_replication_lag_entries{job="kvorum-bad",group="1"}', values: 20000x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumReplicaLagging",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_leader_changes_total{job="kvorum-good",group="1"}', values: 30x90}
+      - {series: 'kvorum_leader_changes_total{job="kvorum-bad",group="1"}', values: 0+2x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumFrequentElections",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_log_fsync_seconds_bucket{job="kvorum-good",le="0.1"}', values: 0+100x90}
+      - {series: 'kvorum_log_fsync_seconds_bucket{job="kvorum-good",le="0.25"}', values: 0+100x90}
+      - {series: 'kvorum_log_fsync_seconds_bucket{job="kvorum-good",le="+Inf"}', values: 0+100x90}
+      - {series: 'kvorum_log_fsync_seconds_bucket{job="kvorum-bad",le="0.1"}', values: 0+90x90}
+      - {series: 'kvorum_log_fsync_seconds_bucket{job="kvorum-bad",le="0.25"}', values: 0+100x90}
+      - {series: 'kvorum_log_fsync_seconds_bucket{job="kvorum-bad",le="+Inf"}', values: 0+100x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumSlowDisk",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_memory_keyspace_bytes{job="kvorum-good"}', values: 99x90}
+      - {series: 'kvorum_memory_max_bytes{job="kvorum-good"}', values: 100x90}
+      - {series: 'kvorum_keys_evicted_total{job="kvorum-good"}', values: 0+1x90}
+      - {series: 'kvorum_memory_keyspace_bytes{job="kvorum-bad"}', values: 99x90}
+      - {series: 'kvorum_memory_max_bytes{job="kvorum-bad"}', values: 100x90}
+      - {series: 'kvorum_keys_evicted_total{job="kvorum-bad"}', values: 0x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumMemoryNearlyFull",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_unknown_outcomes_total{job="kvorum-good"}', values: 3x90}
+      - {series: 'kvorum_unknown_outcomes_total{job="kvorum-bad"}', values: 0x85 1x4}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumUnknownOutcomes",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_connections_rejected_total{job="kvorum-good"}', values: 3x90}
+      - {series: 'kvorum_connections_rejected_total{job="kvorum-bad"}', values: 0+1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumConnectionsRejected",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_slots_moving{job="kvorum-good"}', values: 8x90}
+      - {series: 'kvorum_topology_epoch{job="kvorum-good"}', values: 0+1x90}
+      - {series: 'kvorum_slots_moving{job="kvorum-bad"}', values: 8x90}
+      - {series: 'kvorum_topology_epoch{job="kvorum-bad"}', values: 7x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumMovesStuck",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_rebalance_paused{job="kvorum-good"}', values: 0x80 1x9}
+      - {series: 'kvorum_rebalance_paused{job="kvorum-bad"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumRebalancePaused",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
