@@ -5,7 +5,9 @@
 
 mod assembly;
 mod bind_file;
+mod certificates;
 mod cluster_flags;
+mod file_modes;
 mod meeting;
 mod open_files;
 mod pages;
@@ -34,12 +36,10 @@ use crate::metrics::Rendered;
 use crate::platform;
 use crate::raft::power_loss::{self, LOG_DIRECTORY, Resolution};
 use crate::raft::{
-    self, FormationConfig, Fsync, JOIN_ANEW, LogOptions, NodeFile, NodeLog, RealDisk, Recovered, Replication, Tcp,
-    Transport,
+    self, FormationConfig, Fsync, JOIN_ANEW, LogOptions, NodeFile, NodeLog, RealDisk, Recovered, Replication, Transport,
 };
 use crate::rebalance;
 use crate::server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
-use crate::tls::Tls;
 use crate::workers::Workers;
 
 pub use assembly::{Ground, formation_config, start_replication};
@@ -113,9 +113,8 @@ async fn serve(
     let (health, health_seen) = watch::channel(Health { ready: false, reason: "starting".to_owned() });
     let (stop, stopped) = watch::channel(false);
     let mut signal = Box::pin(admin::watch_shutdown(config.exit_with_parent)?);
-    let tls = Tls::new(&config)?;
     let mut from_start = JoinSet::new();
-    from_start.spawn(admin::ignore_hangups()?);
+    let tls = certificates::start(&config, &mut from_start)?;
 
     check_ports(&config)?;
     let user_file = UserFile::of_config(&config)?;
@@ -133,7 +132,7 @@ async fn serve(
     let flags = ClusterFlags::read(&loaded, &parameters, &file, &topology)?;
 
     let (failed, mut failures) = mpsc::channel(FAILURES_MAX);
-    let (runtimes, wire, disk) = (workers.handles().to_vec(), Arc::new(Tcp), Arc::new(RealDisk));
+    let (runtimes, wire, disk) = (workers.handles().to_vec(), Arc::new(tls.clone()), Arc::new(RealDisk));
     let (known, log_used) = (parameters.clone(), log.clone());
     let ground =
         Ground { file, parameters: known, topology, log: log_used, failed, started, runtimes, wire, tls, disk };
@@ -353,7 +352,9 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
         // that the next start says it again.
         return Err(format!("the log is missing from {}: restore it, or, {JOIN_ANEW}", directory.display()).into());
     }
+    let is_new = !directory.exists();
     let (log, recovered) = open_log(config, false)?;
+    file_modes::settle(config, is_new);
     if record.is_none() && !recovered.replicas.is_empty() {
         // § As an empty node it would found a cluster, or join one, beside what it has acknowledged.
         return Err(format!(

@@ -22,7 +22,8 @@ use super::client::check_health;
 use super::local_directory::{self, DirectoryError, Wanted, node_directory_name};
 use super::settings::load_settings;
 use super::signals::{shutdown_signal, stopped};
-use crate::config::{Config, ConfigError, HostPort};
+use crate::config::{Config, ConfigError, HostPort, TlsAuthClients};
+use crate::tls::IdentityFiles;
 
 const READY_TIME_MAX: Duration = Duration::from_secs(30);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -105,7 +106,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
         let (child, log) = spawn_node(plan)?;
         nodes.spawn(run_node(plan.clone(), child, log, stop_seen.clone()));
     }
-    announce(&plans, &dir, given.cluster_enabled);
+    announce(&plans, &dir, &given);
     let outcome = tokio::select! {
         outcome = watch_nodes(&plans, &mut nodes, &access, || removed().unwrap_or_default()) => outcome,
         signal = shutdown_signal(false) => signal.map_err(LocalError::Signals).map(|_| say("\nStopping ...")),
@@ -248,12 +249,22 @@ fn is_routine(line: &str) -> bool {
     text_level || head.contains("\"level\":\"INFO\"") || head.contains("\"level\":\"DEBUG\"")
 }
 
-fn announce(plans: &[NodePlan], dir: &Path, cluster_enabled: bool) {
+fn announce(plans: &[NodePlan], dir: &Path, given: &Config) {
     let first = &plans[0].address;
     let ports = plans.iter().map(|plan| plan.address.port.to_string()).collect::<Vec<_>>().join(" ");
     say(&format!("Kvorum: {} nodes on 127.0.0.1, ports {ports}; data and logs in {}", plans.len(), dir.display()));
-    say(&format!("  connect   redis-cli {}-p {}", if cluster_enabled { "-c " } else { "" }, first.port));
-    say(&format!("  look      kvorum cluster status --node {first}"));
+    let (follow, tls) = (if given.cluster_enabled { "-c " } else { "" }, tls_flags(given));
+    say(&format!("  connect   redis-cli {follow}-p {}{tls}", first.port));
+    say(&format!("  look      kvorum cluster status --node {first}{tls}"));
+}
+
+/// The flags with which redis-cli and the operator commands reach these nodes, each after a space.
+fn tls_flags(given: &Config) -> String {
+    let authorities = given.tls_ca_cert_file.as_ref().or(given.tls_cert_file.as_ref());
+    let Some(authorities) = authorities.filter(|_| given.tls) else { return String::new() };
+    let identity = IdentityFiles::of_client(given).filter(|_| given.tls_auth_clients == TlsAuthClients::Yes);
+    let identity = identity.map(|own| format!(" --cert {} --key {}", own.certificate.display(), own.key.display()));
+    format!(" --tls --cacert {}{}", authorities.display(), identity.unwrap_or_default())
 }
 
 /// Until the cluster is ready any death is fatal; after that it is told, and the rest goes on: killing a node is a thing

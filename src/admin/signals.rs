@@ -1,4 +1,4 @@
-//! When to stop: SIGTERM, SIGINT, or the end of the parent process. A node ignores SIGHUP.
+//! When to stop: SIGTERM, SIGINT, or the end of the parent process. A node without TLS ignores SIGHUP.
 
 use std::io::{self, Read};
 

@@ -172,7 +172,7 @@ fn how_a_node_works_is_told_in_redis_words_and_cannot_be_set() {
         assert_eq!(one(&table, name), value, "{name}");
         assert!(table.set(&[(name, "1")]).unwrap_err().ends_with("can't set immutable config"), "{name}");
     }
-    for (name, value) in [("cluster-announce-tls-port", "7"), ("tls-replication", "yes"), ("bind-source-addr", "::1")] {
+    for (name, value) in [("cluster-announce-tls-port", "7"), ("bind-source-addr", "::1")] {
         assert!(table.set(&[(name, value)]).unwrap_err().contains("Kvorum supports only"), "{name}");
     }
 }

@@ -11,6 +11,7 @@ mod credentials;
 mod error;
 mod files;
 mod handle;
+mod socket;
 mod stream;
 mod trust;
 
@@ -18,4 +19,5 @@ pub use blocking::{BlockingStream, Connector};
 pub use error::TlsError;
 pub use files::IdentityFiles;
 pub use handle::Tls;
+pub use socket::TlsSocket;
 pub use stream::Stream;

@@ -6,11 +6,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::default_provider;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
@@ -22,6 +22,9 @@ use rustls::{
 
 use super::error::TlsError;
 use crate::config::TlsAuthClients;
+
+#[allow(deprecated, reason = "ring lacks post-quantum key exchange, but builds with only a C compiler")]
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
 
 pub(super) type Versions<'a> = &'a [&'static SupportedProtocolVersion];
 
@@ -71,7 +74,8 @@ impl Trust {
         }
         let roots = Arc::new(roots);
         let empty = |_| TlsError::NoCertificate { path: path.to_owned() };
-        let standard = WebPkiClientVerifier::builder(roots.clone()).build().map_err(empty)?;
+        let standard =
+            WebPkiClientVerifier::builder_with_provider(roots.clone(), PROVIDER.clone()).build().map_err(empty)?;
         Ok(Self { listed: listed.into(), roots, standard, host_check, auth_clients: TlsAuthClients::Yes })
     }
 
@@ -82,7 +86,9 @@ impl Trust {
         auth_clients: TlsAuthClients,
         versions: Versions<'_>,
     ) -> ServerConfig {
-        let mut config = ServerConfig::builder_with_protocol_versions(versions)
+        let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
+            .with_protocol_versions(versions)
+            .expect("ring has ciphers for TLS 1.2 and 1.3")
             .with_client_cert_verifier(Arc::new(Self { auth_clients, ..self.clone() }))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -91,7 +97,9 @@ impl Trust {
     }
 
     pub fn client_config(&self, identity: Option<Arc<CertifiedKey>>, versions: Versions<'_>) -> ClientConfig {
-        let builder = ClientConfig::builder_with_protocol_versions(versions)
+        let builder = ClientConfig::builder_with_provider(PROVIDER.clone())
+            .with_protocol_versions(versions)
+            .expect("ring has ciphers for TLS 1.2 and 1.3")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(self.clone()));
         let mut config = match identity {
@@ -133,7 +141,7 @@ impl ServerCertVerifier for Trust {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
-        let algorithms = default_provider().signature_verification_algorithms.all;
+        let algorithms = PROVIDER.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)
             .or_else(|error| self.excuse_if_listed(certificate, error))?;
         if self.host_check.applies_to(host) {

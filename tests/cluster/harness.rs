@@ -120,33 +120,37 @@ impl Connection {
     }
 
     pub fn receive(&mut self) -> std::io::Result<Reply> {
-        let mut line = Vec::new();
-        self.stream.read_until(b'\n', &mut line)?;
-        if line.len() < 3 {
-            return Err(ErrorKind::UnexpectedEof.into());
-        }
-        let text = String::from_utf8_lossy(&line[1..line.len() - 2]).into_owned();
-        let count = || text.parse::<i64>().map_err(std::io::Error::other);
-        Ok(match line[0] {
-            b'+' => Reply::Simple(text),
-            b'-' => Reply::Error(text),
-            b':' => Reply::Integer(count()?),
-            b'$' => match count()? {
-                -1 => Reply::Null,
-                length => {
-                    let mut bytes = vec![0; length as usize + 2];
-                    self.stream.read_exact(&mut bytes)?;
-                    bytes.truncate(length as usize);
-                    Reply::Bulk(bytes)
-                }
-            },
-            b'*' => match count()? {
-                -1 => Reply::Null,
-                length => Reply::Array((0..length).map(|_| self.receive()).collect::<Result<_, _>>()?),
-            },
-            other => return Err(std::io::Error::other(format!("a reply starts with {other}"))),
-        })
+        read_reply(&mut self.stream)
     }
+}
+
+pub fn read_reply(stream: &mut impl BufRead) -> std::io::Result<Reply> {
+    let mut line = Vec::new();
+    stream.read_until(b'\n', &mut line)?;
+    if line.len() < 3 {
+        return Err(ErrorKind::UnexpectedEof.into());
+    }
+    let text = String::from_utf8_lossy(&line[1..line.len() - 2]).into_owned();
+    let count = || text.parse::<i64>().map_err(std::io::Error::other);
+    Ok(match line[0] {
+        b'+' => Reply::Simple(text),
+        b'-' => Reply::Error(text),
+        b':' => Reply::Integer(count()?),
+        b'$' => match count()? {
+            -1 => Reply::Null,
+            length => {
+                let mut bytes = vec![0; length as usize + 2];
+                stream.read_exact(&mut bytes)?;
+                bytes.truncate(length as usize);
+                Reply::Bulk(bytes)
+            }
+        },
+        b'*' => match count()? {
+            -1 => Reply::Null,
+            length => Reply::Array((0..length).map(|_| read_reply(stream)).collect::<Result<_, _>>()?),
+        },
+        other => return Err(std::io::Error::other(format!("a reply starts with {other}"))),
+    })
 }
 
 pub fn encode<A: AsRef<[u8]>>(words: &[A]) -> Vec<u8> {

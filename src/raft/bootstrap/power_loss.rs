@@ -19,6 +19,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -202,7 +203,7 @@ pub fn set_aside(directory: &Path, record: &NodeRecord) -> io::Result<PathBuf> {
     let aside = directory.join(SET_ASIDE);
     match fs::remove_dir_all(&aside) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(&aside, &error)),
-        Ok(()) | Err(_) => fs::create_dir(&aside).map_err(|error| named(&aside, &error))?,
+        Ok(()) | Err(_) => fs::DirBuilder::new().mode(0o700).create(&aside).map_err(|error| named(&aside, &error))?,
     }
     NodeFile::write_next(directory, record)?;
     finish_set_aside(directory)?;

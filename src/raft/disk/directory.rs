@@ -1,12 +1,20 @@
 //! Directories and small files that are there after a power loss, and which I/O errors mean a shortage that may pass.
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use rustix::io::Errno;
 
-/// Creates the directory and those above it that are missing; returns when all that were created are durable.
+/// Options for writing a file which, if it is created, only its owner can read.
+pub fn private_file() -> OpenOptions {
+    let mut options = File::options();
+    options.write(true).mode(0o600);
+    options
+}
+
+/// Creates the directory and any missing parents, for their owner alone. Returns when they are durable.
 pub fn create_directory(directory: &Path) -> io::Result<()> {
     if directory.is_dir() {
         return Ok(());
@@ -16,7 +24,7 @@ pub fn create_directory(directory: &Path) -> io::Result<()> {
         Some(_) | None => Path::new("."),
     };
     create_directory(parent)?;
-    match fs::create_dir(directory) {
+    match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !directory.is_dir() => Err(error),
         Err(_) | Ok(()) => sync_directory(parent),
     }
@@ -37,7 +45,7 @@ pub fn replace_file(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
 }
 
 fn write_synced(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
-    let mut file = File::create(path)?;
+    let mut file = private_file().create(true).truncate(true).open(path)?;
     parts.iter().try_for_each(|part| file.write_all(part))?;
     file.sync_all()
 }

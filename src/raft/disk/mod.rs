@@ -6,5 +6,5 @@
 mod directory;
 pub mod node_file;
 
-pub use directory::{create_directory, is_crowded, is_full, named, replace_file, sync_directory};
+pub use directory::{create_directory, is_crowded, is_full, named, private_file, replace_file, sync_directory};
 pub use node_file::{JOIN_ANEW, Membership, NodeFile, NodeRecord, SET_ASIDE};

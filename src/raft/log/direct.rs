@@ -1,7 +1,7 @@
 //! A file written past the kernel's cache. A log that syncs each batch pays less for it, the more the larger its batches are: no page is marked, found
 //! and written back. Hot path.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::platform;
+use crate::raft::disk::private_file;
 use crate::raft::log::disk::DiskFile;
 use crate::raft::log::removal::mark_open;
 
@@ -40,8 +41,8 @@ struct End {
 impl DirectFile {
     /// Fails if the file exists. Where there are no direct writes, or no second descriptor, it is written as any other.
     pub fn create(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true);
+        let mut options = private_file();
+        options.read(true);
         let cached = mark_open(options.clone().create_new(true).open(path)?)?;
         let Some(flags) = platform::direct_write_flags() else { return Ok(Arc::new(cached)) };
         match options.custom_flags(flags).open(path).and_then(mark_open) {
@@ -148,8 +149,8 @@ mod tests {
     /// `None` where there are no direct writes.
     fn create(directory: &Path) -> Option<DirectFile> {
         let path = directory.join("file");
-        let mut options = OpenOptions::new();
-        options.read(true).write(true);
+        let mut options = private_file();
+        options.read(true);
         let cached = options.clone().create_new(true).open(&path).expect("creates");
         let direct = options.custom_flags(platform::direct_write_flags()?).open(&path).ok()?;
         Some(DirectFile::new(direct, cached))

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::platform;
-use crate::raft::disk::{create_directory, sync_directory};
+use crate::raft::disk::{create_directory, private_file, sync_directory};
 use crate::raft::log::direct::DirectFile;
 use crate::raft::log::removal::{self, mark_open};
 
@@ -69,7 +69,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(mark_open(File::options().read(true).write(true).create_new(true).open(path)?)?))
+        Ok(Arc::new(mark_open(private_file().read(true).create_new(true).open(path)?)?))
     }
 
     fn create_for_syncs(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {

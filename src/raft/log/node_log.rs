@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::cluster::{GroupId, ReplicaId};
 use crate::planted::{self, Bug};
-use crate::raft::disk::create_directory;
+use crate::raft::disk::{create_directory, private_file};
 use crate::raft::log::disk::{Disk, RealDisk};
 use crate::raft::log::error::LogError;
 use crate::raft::log::failed_sync;
@@ -286,7 +286,7 @@ pub(super) fn boot_id() -> Vec<u8> {
 
 fn lock(directory: &Path) -> Result<File, LogError> {
     let path = directory.join(LOCK_FILE);
-    let open = File::options().write(true).create(true).truncate(false).open(&path);
+    let open = private_file().create(true).truncate(false).open(&path);
     let file = open.map_err(|error| LogError::io("open", &path, error))?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),

@@ -357,5 +357,6 @@ async fn write_all(stream: &mut (impl AsyncWrite + Unpin), out: &mut Outgoing) -
             out.chunks.pop_front();
         }
     }
-    Ok(())
+    // TLS keeps what the socket did not take at once.
+    stream.flush().await
 }

@@ -1,14 +1,17 @@
-//! Where connections between nodes come from: TCP, or the simulated network of the tests.
+//! Where connections between nodes come from: TCP, TLS, or the simulated network of the tests.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::platform;
+use crate::tls::{self, Tls};
 
 const LISTEN_BACKLOG: i32 = 256;
 /// Unsent bytes the kernel holds per connection: what a control frame can have to wait behind besides one write.
@@ -56,8 +59,108 @@ impl Listener for TcpListener {
     }
 }
 
+impl Wire for Tls {
+    fn connect(&self, host: String, port: u16) -> BoxFuture<'static, io::Result<Stream>> {
+        if !self.is_on() {
+            return Tcp.connect(host, port);
+        }
+        let tls = self.clone();
+        Box::pin(async move {
+            let stream = tls.connect(&host, port).await?;
+            tune(stream.socket())?;
+            Ok(Box::new(stream) as Stream)
+        })
+    }
+
+    fn listen(&self, address: SocketAddr) -> io::Result<Arc<dyn Listener>> {
+        if !self.is_on() {
+            return Tcp.listen(address);
+        }
+        let listener = TcpListener::from_std(platform::listen(address, LISTEN_BACKLOG)?)?;
+        Ok(Arc::new(TlsListener { listener, tls: self.clone() }))
+    }
+}
+
+struct TlsListener {
+    listener: TcpListener,
+    tls: Tls,
+}
+
+impl Listener for TlsListener {
+    fn local_address(&self) -> io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+
+    fn accept(&self) -> BoxFuture<'_, io::Result<(Stream, SocketAddr)>> {
+        Box::pin(async move {
+            let (socket, from) = self.listener.accept().await?;
+            tune(&socket)?;
+            let tls = self.tls.clone();
+            let stream = Incoming::Handshaking(Box::pin(async move { tls.accept_node(socket).await }));
+            Ok((Box::new(stream) as Stream, from))
+        })
+    }
+}
+
+/// An accepted connection whose TLS handshake runs at its first use. So a slow caller does not hold up the accept loop,
+/// and the limits on the number and duration of greetings cover the handshake too.
+enum Incoming {
+    Handshaking(BoxFuture<'static, io::Result<tls::Stream>>),
+    Open(tls::Stream),
+    Failed,
+}
+
+impl Incoming {
+    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut tls::Stream>>> {
+        if let Self::Handshaking(handshake) = self {
+            let outcome = ready!(handshake.as_mut().poll(context));
+            *self = Self::Open(outcome.inspect_err(|_| *self = Self::Failed)?);
+        }
+        Poll::Ready(match self {
+            Self::Open(stream) => Ok(Pin::new(stream)),
+            Self::Handshaking(_) | Self::Failed => Err(io::ErrorKind::NotConnected.into()),
+        })
+    }
+}
+
+impl AsyncRead for Incoming {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        ready!(self.get_mut().poll_open(context))?.poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Incoming {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.get_mut().poll_open(context))?.poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.get_mut().poll_open(context))?.poll_write_vectored(context, parts)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.get_mut().poll_open(context))?.poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.get_mut().poll_open(context))?.poll_shutdown(context)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+}
+
+fn tune(socket: &TcpStream) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    platform::limit_unsent_bytes(&socket.into(), UNSENT_BYTES_MAX)
+}
+
 fn boxed(stream: TcpStream) -> io::Result<Stream> {
-    stream.set_nodelay(true)?;
-    platform::limit_unsent_bytes(&(&stream).into(), UNSENT_BYTES_MAX)?;
+    tune(&stream)?;
     Ok(Box::new(stream))
 }

@@ -90,6 +90,7 @@ impl<'a> Output<'a> {
             tokio::select! {
                 biased;
                 () = hung_up(&self.stream) => return,
+                () = self.stream.session_ended() => return,
                 writable = self.writable() => if writable.is_err() { return },
                 () = client.pushed() => tokio::task::yield_now().await,
             }

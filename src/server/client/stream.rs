@@ -10,6 +10,8 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, Interest, ReadBuf, Ready};
 use tokio::net::{TcpStream, UnixStream, tcp, unix};
 
+use crate::tls::TlsSocket;
+
 /// A non-blocking socket that is not yet registered with a runtime, so it can move to any thread.
 #[derive(Debug)]
 pub enum Accepted {
@@ -21,18 +23,21 @@ pub enum Accepted {
 pub enum Stream {
     Tcp(TcpStream),
     Unix(UnixStream),
+    Tls(Box<TlsSocket>),
 }
 
 #[derive(Debug)]
 pub enum ReadHalf<'a> {
     Tcp(tcp::ReadHalf<'a>),
     Unix(unix::ReadHalf<'a>),
+    Tls(&'a TlsSocket),
 }
 
 #[derive(Debug)]
 pub enum WriteHalf<'a> {
     Tcp(tcp::WriteHalf<'a>),
     Unix(unix::WriteHalf<'a>),
+    Tls(&'a TlsSocket),
 }
 
 impl AsFd for Accepted {
@@ -63,9 +68,11 @@ impl Stream {
                 let (read, write) = stream.split();
                 (ReadHalf::Unix(read), WriteHalf::Unix(write))
             }
+            Self::Tls(tls) => (ReadHalf::Tls(tls), WriteHalf::Tls(tls)),
         }
     }
 
+    /// True for TCP without TLS.
     pub fn is_tcp(&self) -> bool {
         matches!(self, Self::Tcp(_))
     }
@@ -73,7 +80,7 @@ impl Stream {
     pub fn into_tcp(self) -> Option<std::net::TcpStream> {
         match self {
             Self::Tcp(stream) => stream.into_std().ok(),
-            Self::Unix(_) => None,
+            Self::Unix(_) | Self::Tls(_) => None,
         }
     }
 }
@@ -84,6 +91,8 @@ impl ReadHalf<'_> {
         match self {
             Self::Tcp(half) => half.readable().await,
             Self::Unix(half) => half.readable().await,
+            Self::Tls(tls) if tls.has_decrypted() => Ok(()),
+            Self::Tls(tls) => tls.socket().readable().await,
         }
     }
 
@@ -92,6 +101,8 @@ impl ReadHalf<'_> {
         let socket = match self {
             Self::Tcp(half) => half.as_ref().as_fd(),
             Self::Unix(half) => half.as_ref().as_fd(),
+            Self::Tls(tls) if tls.has_decrypted() => return true,
+            Self::Tls(tls) => tls.socket().as_fd(),
         };
         rustix::io::ioctl_fionread(socket).is_ok_and(|bytes| bytes > 0)
     }
@@ -103,16 +114,19 @@ impl AsyncRead for ReadHalf<'_> {
         match self.get_mut() {
             Self::Tcp(half) => Pin::new(half).poll_read(context, buffer),
             Self::Unix(half) => Pin::new(half).poll_read(context, buffer),
+            Self::Tls(tls) => tls.poll_read(context, buffer),
         }
     }
 }
 
 impl WriteHalf<'_> {
+    /// § Bytes that were not taken must be the first of the next call; TLS may have encrypted them already.
     #[inline]
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Tcp(half) => half.try_write(bytes),
             Self::Unix(half) => half.try_write(bytes),
+            Self::Tls(tls) => tls.try_write(bytes),
         }
     }
 
@@ -121,6 +135,15 @@ impl WriteHalf<'_> {
         match self {
             Self::Tcp(half) => half.ready(interest).await,
             Self::Unix(half) => half.ready(interest).await,
+            Self::Tls(tls) => tls.socket().ready(interest).await,
+        }
+    }
+
+    /// Ends when the client has ended its TLS session; never without TLS. Cancel-safe.
+    pub async fn session_ended(&self) {
+        match self {
+            Self::Tcp(_) | Self::Unix(_) => std::future::pending().await,
+            Self::Tls(tls) => tls.ended().await,
         }
     }
 

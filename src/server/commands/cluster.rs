@@ -20,6 +20,7 @@ use crate::server::commands::led::{read_led, route_in_time};
 use crate::server::commands::node_calls::{self, Trust};
 use crate::server::commands::{cluster_migrations, cluster_slots};
 use crate::slot::{KeySlot, Slots};
+use crate::tls::Tls;
 
 /// Each of them waits for a leader.
 const READ_TRIES_MAX: usize = 5;
@@ -89,7 +90,7 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
             Ok(())
         }
         ClusterCommand::Shards => {
-            shards(&view(), reply);
+            shards(&view(), replication.tls(), reply);
             Ok(())
         }
         // A node is alone in what clients call its shard, which carries its id.
@@ -287,7 +288,7 @@ fn as_reached(topology: &Topology, own: NodeId, reached: IpAddr) -> Option<Topol
         .then(|| topology.with_host(own, reached.to_string()))
 }
 
-fn shards(view: &ClusterView<'_>, reply: &mut Reply) {
+fn shards(view: &ClusterView<'_>, tls: &Tls, reply: &mut Reply) {
     let shards = view.shards();
     reply.array(shards.len());
     for shard in shards {
@@ -303,11 +304,13 @@ fn shards(view: &ClusterView<'_>, reply: &mut Reply) {
         // As in Redis, a host name has a field of its own beside the endpoint.
         let host = &shard.info.host;
         let hostname = host.parse::<IpAddr>().is_err().then_some(("hostname", host));
-        reply.map(7 + usize::from(hostname.is_some()));
+        reply.map(7 + usize::from(hostname.is_some()) + usize::from(tls.is_on()));
         reply.bulk(b"id");
         reply.bulk(shard.node.to_string().as_bytes());
-        reply.bulk(b"port");
-        reply.integer(i64::from(shard.info.port));
+        for name in std::iter::once("port").chain(tls.is_on().then_some("tls-port")) {
+            reply.bulk(name.as_bytes());
+            reply.integer(i64::from(shard.info.port));
+        }
         for (name, value) in [("ip", host), ("endpoint", host)].into_iter().chain(hostname) {
             reply.bulk(name.as_bytes());
             reply.bulk(value.as_bytes());

@@ -19,8 +19,8 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::acl::DEFAULT_USER;
 use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
-use crate::server::client::{Accepted, Flow, Output, ReadHalf, ReplyMode, Session, Stream};
-use crate::server::net::size_limits;
+use crate::server::client::{Accepted, Flow, Output, ReadHalf, ReplyMode, Session};
+use crate::server::net::{handshake, size_limits};
 use crate::server::pipeline::{Stretch, Turn};
 use crate::server::state::{Client, LARGE_BYTES_MIN, Meeting, Reservation, Shared, Signal};
 use crate::server::stats::Verdict;
@@ -51,7 +51,7 @@ const FAREWELL_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Serves one client until either side ends it.
 pub async fn serve(accepted: Accepted, client: Arc<Client>, shared: Arc<Shared>, password_needed: bool) {
     let registered = Registered { client: client.clone(), shared: shared.clone() };
-    let Ok(mut stream) = Stream::new(accepted) else { return };
+    let Some(mut stream) = handshake::open(accepted, &client, shared.tls()).await else { return };
     let may_be_kept = stream.is_tcp() && !shared.config.exit_with_parent;
     let (read_half, write_half) = stream.split();
     let output = Output::new(write_half, &shared.output_bytes, &registered.client.memory.output_bytes);

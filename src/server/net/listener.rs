@@ -19,7 +19,7 @@ use crate::metrics::NodeMetrics;
 use crate::platform::{self, SocketFile};
 use crate::server::client::Accepted;
 use crate::server::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
-use crate::server::net::connection;
+use crate::server::net::{connection, handshake};
 use crate::server::state::{Shared, Signal};
 
 /// Pause after accept failed, usually for want of file descriptors.
@@ -65,6 +65,7 @@ impl Listener {
             next_runtime: AtomicUsize::new(0),
             runtimes: self.runtimes,
             questioners: Arc::new(Semaphore::new(QUESTIONERS_MAX)),
+            refusals: Arc::new(Semaphore::new(handshake::REFUSAL_COUNT_MAX)),
         });
         let mut loops = JoinSet::new();
         for socket in self.sockets {
@@ -147,6 +148,8 @@ struct AcceptedBy {
     runtimes: Vec<Handle>,
     /// Places for `server/commands/node_questions.rs`.
     questioners: Arc<Semaphore>,
+    /// Places for [`handshake::refuse`].
+    refusals: Arc<Semaphore>,
 }
 
 /// Accepts until `stop`; returns the tasks of the connections that are still open.
@@ -201,8 +204,16 @@ impl AcceptedBy {
             (Admission::PerhapsNode(_), Accepted::Unix(_)) => (),
             (Admission::Refused(text), stream) => {
                 NodeMetrics::limit_reached("maxclients").increment(u64::from(text != PROTECTED_MODE_TEXT));
-                // Courtesy only: the socket's buffer is empty, so this fits or the peer is gone.
-                let _ = SockRef::from(&stream).send(format!("-{text}\r\n").as_bytes());
+                let reply = format!("-{text}\r\n");
+                match stream {
+                    Accepted::Tcp(socket) if shared.tls().is_on() => {
+                        if let Ok(place) = self.refusals.clone().try_acquire_owned() {
+                            tasks.spawn_on(handshake::refuse(socket, reply, shared.tls().clone(), place), runtime);
+                        }
+                    }
+                    // Courtesy only: the socket's buffer is empty, so this fits or the peer is gone.
+                    plain => drop(SockRef::from(&plain).send(reply.as_bytes())),
+                }
             }
         }
     }

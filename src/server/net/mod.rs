@@ -4,6 +4,7 @@
 //! the lengths that it announces. `simulated` is a connection without a socket, for the simulation.
 
 mod connection;
+mod handshake;
 mod listener;
 #[cfg(test)]
 mod simulated;

@@ -1,0 +1,7 @@
+//! Real nodes with TLS. `tests/clients/tls.py` adds redis-cli and redis-py.
+
+mod clients;
+mod peers;
+mod reload;
+mod settings;
+mod setup;
