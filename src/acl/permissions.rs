@@ -46,6 +46,11 @@ impl Permissions {
         User::from_rules(&rules).map(|user| Self::new(&name, &user)).unwrap_or_default()
     }
 
+    /// Whether every command, key and channel is allowed.
+    pub fn is_unrestricted(&self) -> bool {
+        self.is_unrestricted
+    }
+
     /// Checks a request that `table::resolve` has accepted. One selector has to allow all of it.
     #[inline]
     pub fn check(&self, row: &Row, args: &Args<'_>) -> Result<(), AclError> {

@@ -41,7 +41,7 @@ fn every_command_is_refused_without_auth_and_without_its_permission() {
     let node = &cluster.nodes[0];
     let rows = table::rows_and_subcommands().filter(|row| !matches!(row.run, Run::Container));
     let (open, rows): (Vec<&Row>, Vec<&Row>) = rows.partition(|row| row.has(Flag::NoAuth));
-    assert_eq!(open.iter().map(|row| row.name).collect::<Vec<_>>(), ["hello", "auth", "quit", "reset"]);
+    assert_eq!(open.iter().map(|row| row.name).collect::<Vec<_>>(), ["hello", "auth", "quit", "reset", "cluster|peer"]);
 
     let each_by_name: Vec<String> = rows.iter().map(|row| format!("-{}", row.name)).collect();
     for rules in ["-@all", "+@all -@fast -@slow", &format!("+@all {}", each_by_name.join(" "))] {

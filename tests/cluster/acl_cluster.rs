@@ -134,6 +134,23 @@ fn an_acl_file_is_loaded_at_founding_on_request_and_when_it_has_changed() {
 }
 
 #[test]
+fn founders_share_their_users_and_a_joiner_takes_the_clusters() {
+    let flags = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    let mut cluster = Cluster::prepare(3, &flags("--requirepass nodes --user default off --user ops on >sesame +@all"));
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter().for_each(wait_ready);
+    check(&mut log_in(&cluster.nodes[1], "ops"), &[("ACL SETUSER app", "OK")]);
+    let address = cluster.nodes[0].address().to_string();
+    let joiner = cluster.add(&["--join", &address, "--requirepass", "nodes", "--user", "stale"]);
+    cluster.nodes[joiner].start();
+    for node in &cluster.nodes {
+        wait_ready(node);
+        check(&mut node.connect(), &[("AUTH nodes", "WRONGPASS")]);
+        assert_eq!(say(&mut log_in(node, "ops"), "ACL SETUSER app on ; ACL USERS"), "OK ; app default ops");
+    }
+}
+
+#[test]
 fn user_directives_change_only_the_users_that_they_name_or_have_named() {
     let mut cluster = Cluster::prepare(1, &[]);
     let path = cluster.directory().join("redis.conf");
