@@ -26,8 +26,9 @@
 //! | 4 | [`rebalance`] | deciding where replicas, leaders and slots belong, and moving them there |
 //! | 5 | [`admin`] | the command line and the HTTP port |
 //! | 6 | [`server`] | client connections, pipelines, the commands that a node answers itself |
-//! | 7 | [`node`] | wiring the layers together; starting and stopping them in order |
-//! | 8 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
+//! | 7 | `web` | the status page and the HTTP API |
+//! | 8 | [`node`] | wiring the layers together; starting and stopping them in order |
+//! | 9 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
 //!
 //! `docs/architecture.md` has the glossary, the life of a SET, the long-lived tasks and the file formats.
 //! `docs/contributing.md` shows how to add a command.
@@ -58,4 +59,5 @@ pub mod server;
 mod simulation;
 pub mod slot;
 pub mod tls;
+mod web;
 pub mod workers;

@@ -119,7 +119,8 @@ async fn serve(
     check_ports(&config)?;
     let user_file = UserFile::of_config(&config)?;
     let node = Arc::new(OnceLock::new());
-    serve_pages(&config, node.clone(), rendered.clone(), health_seen, stopped.clone(), &mut from_start).await?;
+    let responder = pages::responder(node.clone(), rendered.clone(), health_seen, workers);
+    serve_pages(&config, &tls, &responder, &stopped, &mut from_start)?;
 
     let Some(opened) = open_unless_stopped(&config, &mut signal).await? else { return Ok(End::Stop) };
     let mut service = begin_service(&loaded, &opened.1.record).await?;
@@ -205,6 +206,7 @@ fn start_reporting(
 ) {
     background.spawn(watch_health(shared.replication.clone(), health, shared.stop_requested.subscribe()));
     background.spawn(keep_metrics(rendered, shared.clone()));
+    background.spawn(crate::server::record_traffic(shared.clone()));
     background.spawn(follow_log_level(shared.parameters.clone(), logs));
 }
 

@@ -1,17 +1,21 @@
-//! The HTTP port: /metrics, /healthz, /readyz and a status page. Read-only, for operators and probes, never for data.
+//! The HTTP port's connections: accepting them, TLS, their limits, and the headers that every response carries.
+//!
+//! The responses come from `http_pages.rs` and `web/`.
 
 use std::convert::Infallible;
-use std::fmt::Write as _;
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use http_body_util::Full;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
@@ -20,11 +24,11 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use super::signals::stopped;
-use crate::cluster::ClusterStatus;
 use crate::metrics::NodeMetrics;
+use crate::tls::Tls;
 
 /// Connections served at a time. A further one takes the place of an idle one.
-const CONNECTIONS_MAX: usize = 64;
+pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// A connection has this long to send its request before it can be closed to make room.
 const IDLE_TIME_MIN: Duration = Duration::from_millis(25);
 const HEADER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -33,20 +37,23 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
 /// Pause after a failed accept (out of file descriptors), which would otherwise fail again at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Whether the node serves its share of the cluster, and if not, why.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Health {
-    pub ready: bool,
-    pub reason: String,
-}
+/// § A browser must not guess a response's type, run it, cache it or hand it to another origin.
+const HEADERS: [(&str, &str); 4] = [
+    ("x-content-type-options", "nosniff"),
+    ("content-security-policy", "default-src 'none'; frame-ancestors 'none'"),
+    ("cache-control", "no-store"),
+    ("cross-origin-resource-policy", "same-origin"),
+];
 
-/// What the pages show, computed when asked.
-pub struct HttpPages {
-    pub health: watch::Receiver<Health>,
-    /// Prometheus text; refreshes sampled gauges first.
-    pub metrics: Box<dyn Fn() -> String + Send + Sync>,
-    /// `None` while the node belongs to no cluster yet.
-    pub status: Box<dyn Fn() -> Option<BoxFuture<'static, ClusterStatus>> + Send + Sync>,
+pub type HttpBody = UnsyncBoxBody<Bytes, io::Error>;
+pub type HttpResponse = Response<HttpBody>;
+pub type HttpResponder = Arc<dyn Fn(Request<Incoming>, HttpPeer) -> BoxFuture<'static, HttpResponse> + Send + Sync>;
+
+/// The two ends of a request's connection.
+#[derive(Debug, Clone, Copy)]
+pub struct HttpPeer {
+    pub remote: SocketAddr,
+    pub local: SocketAddr,
 }
 
 /// Since when a connection has been waiting for its client; `None` while a response is being computed.
@@ -57,8 +64,23 @@ struct OpenConnection {
     idle_since: IdleSince,
 }
 
+pub fn http_response(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
+    let mut response = Response::new(Full::new(body.into()).map_err(|never| match never {}).boxed_unsync());
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    for (name, value) in HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
 /// Serves until `stop` turns true or its sender is gone, then finishes open requests within a second.
-pub async fn serve_http(listener: TcpListener, pages: Arc<HttpPages>, mut stop: watch::Receiver<bool>) {
+pub async fn serve_requests(
+    listener: TcpListener,
+    tls: Tls,
+    responder: HttpResponder,
+    mut stop: watch::Receiver<bool>,
+) {
     let (mut connections, mut open) = (JoinSet::new(), Vec::new());
     loop {
         let stream = tokio::select! {
@@ -67,7 +89,13 @@ pub async fn serve_http(listener: TcpListener, pages: Arc<HttpPages>, mut stop: 
         };
         while connections.try_join_next().is_some() {}
         let idle_since = Arc::new(Mutex::new(Some(Instant::now())));
-        let task = connections.spawn(serve_connection(stream, pages.clone(), idle_since.clone(), stop.clone()));
+        let task = connections.spawn(serve_connection(
+            stream,
+            tls.clone(),
+            responder.clone(),
+            idle_since.clone(),
+            stop.clone(),
+        ));
         open.push(OpenConnection { task, idle_since });
     }
     drop(listener);
@@ -96,7 +124,7 @@ async fn accept(listener: &TcpListener, open: &mut Vec<OpenConnection>) -> TcpSt
 async fn make_room(open: &mut Vec<OpenConnection>) {
     loop {
         open.retain(|connection| !connection.task.is_finished());
-        if open.len() < CONNECTIONS_MAX {
+        if open.len() < HTTP_CONNECTIONS_MAX {
             return;
         }
         let idle = open.iter().enumerate().filter_map(|(index, open)| Some(((*open.idle_since.lock())?, index)));
@@ -111,15 +139,20 @@ async fn make_room(open: &mut Vec<OpenConnection>) {
 
 async fn serve_connection(
     stream: TcpStream,
-    pages: Arc<HttpPages>,
+    tls: Tls,
+    responder: HttpResponder,
     idle_since: IdleSince,
     mut stop: watch::Receiver<bool>,
 ) {
+    let (Ok(remote), Ok(local)) = (stream.peer_addr(), stream.local_addr()) else { return };
+    // A streamed body follows its head in a write of its own, which must not wait for an acknowledgement.
+    let _ = stream.set_nodelay(true);
+    let Ok(stream) = tls.accept(stream).await else { return };
     let service = service_fn(move |request| {
-        let (pages, idle_since) = (pages.clone(), idle_since.clone());
+        let (responder, idle_since) = (responder.clone(), idle_since.clone());
         async move {
             *idle_since.lock() = None;
-            let response = respond(&request, &pages).await;
+            let response = responder(request, HttpPeer { remote, local }).await;
             *idle_since.lock() = Some(Instant::now());
             Ok::<_, Infallible>(response)
         }
@@ -135,105 +168,5 @@ async fn serve_connection(
             connection.as_mut().graceful_shutdown();
             let _ = connection.await;
         }
-    }
-}
-
-async fn respond(request: &Request<Incoming>, pages: &HttpPages) -> Response<Full<Bytes>> {
-    const TEXT: &str = "text/plain; charset=utf-8";
-    if request.method() != Method::GET && request.method() != Method::HEAD {
-        return page(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD\n".to_string());
-    }
-    match request.uri().path() {
-        "/metrics" => page(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", (pages.metrics)()),
-        "/healthz" => page(StatusCode::OK, TEXT, "ok\n".to_string()),
-        "/readyz" => {
-            let health = pages.health.borrow().clone();
-            let code = if health.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-            page(code, TEXT, if health.ready { "ready\n".to_string() } else { format!("{}\n", health.reason) })
-        }
-        "/" => {
-            let health = pages.health.borrow().clone();
-            let table = match (pages.status)() {
-                Some(status) => super::status::table(&status.await),
-                None => String::new(),
-            };
-            page(StatusCode::OK, "text/html; charset=utf-8", status_page(&health, &table))
-        }
-        path => {
-            page(StatusCode::NOT_FOUND, TEXT, format!("no page {path}; there are /, /metrics, /healthz, /readyz\n"))
-        }
-    }
-}
-
-fn page(code: StatusCode, content_type: &'static str, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(body)));
-    *response.status_mut() = code;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
-}
-
-fn status_page(health: &Health, table: &str) -> String {
-    let mut html = String::from(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta http-equiv=\"refresh\" content=\"5\">\
-         <title>Kvorum</title><style>body{font-family:sans-serif;margin:2em}pre{font-size:1.1em}</style>",
-    );
-    let state = if health.ready { "ready" } else { health.reason.as_str() };
-    writeln!(
-        html,
-        "<h1>Kvorum {}</h1><p>This node: {}</p><pre>{}</pre><p><a href=\"/metrics\">metrics</a></p></html>",
-        env!("CARGO_PKG_VERSION"),
-        escaped(state),
-        escaped(table)
-    )
-    .expect("writing into a String cannot fail");
-    html
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-    use super::*;
-
-    async fn get(port: u16, path: &str) -> (u16, String) {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.unwrap();
-        let mut text = String::new();
-        stream.read_to_string(&mut text).await.unwrap();
-        (text[9..12].parse().unwrap(), text.split_once("\r\n\r\n").unwrap().1.to_string())
-    }
-
-    #[tokio::test]
-    async fn pages_answer_and_readyz_follows_health_until_the_stop() {
-        let unready = Health { ready: false, reason: "group 2 has no leader".to_string() };
-        let (health, health_seen) = watch::channel(unready);
-        let (stop, stop_seen) = watch::channel(false);
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let pages = HttpPages {
-            health: health_seen,
-            metrics: Box::new(|| "kvorum_keys 1\n".to_string()),
-            status: Box::new(|| Some(Box::pin(std::future::ready(crate::admin::status::example())))),
-        };
-        let server = tokio::spawn(serve_http(listener, Arc::new(pages), stop_seen));
-
-        assert_eq!(get(port, "/readyz").await, (503, "group 2 has no leader\n".to_string()));
-        health.send(Health { ready: true, reason: String::new() }).unwrap();
-        assert_eq!(get(port, "/readyz").await, (200, "ready\n".to_string()));
-        assert_eq!(get(port, "/healthz").await, (200, "ok\n".to_string()));
-        assert_eq!(get(port, "/metrics").await, (200, "kvorum_keys 1\n".to_string()));
-        assert_eq!(get(port, "/nothing").await.0, 404);
-        let (code, html) = get(port, "/").await;
-        assert!(code == 200 && html.contains("10.0.0.1:7001"), "{html}");
-
-        let _idle = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-        stop.send(true).unwrap();
-        tokio::time::timeout(Duration::from_secs(5), server).await.unwrap().unwrap();
-        assert!(TcpStream::connect(("127.0.0.1", port)).await.is_err());
     }
 }

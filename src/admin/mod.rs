@@ -8,6 +8,7 @@ mod client;
 mod config_file;
 mod flag_record;
 mod http;
+mod http_pages;
 mod local;
 mod local_directory;
 mod logging;
@@ -24,7 +25,10 @@ pub use cli::{NodeError, RunNode, run, run_arguments};
 pub use config_file::rewrite_config_file;
 pub(crate) use config_file::{replace_contents, rewrite_settings};
 pub(crate) use flag_record::FlagRecord;
-pub use http::{Health, HttpPages, serve_http};
+pub(crate) use http::{
+    HTTP_CONNECTIONS_MAX, HttpBody, HttpPeer, HttpResponder, HttpResponse, http_response, serve_requests,
+};
+pub use http_pages::{Health, HttpPages, serve_http};
 pub(crate) use logging::init_node_logging;
 pub use logging::{LogControl, init_logging};
 pub(crate) use password_record::{forget_password, had_password, record_password};

@@ -79,6 +79,16 @@ pub struct Config {
     /// Port for metrics, health checks and the status page; 0 turns it off [default: port + 1000].
     #[arg(long, help_heading = "Network")]
     pub http_port: Option<u16>,
+    /// Serve GET, PUT and DELETE on /api/v1/keys/KEY at the HTTP port, to the same users as the client port.
+    #[arg(
+        long,
+        value_enum,
+        default_value = "no",
+        value_name = "YES|NO",
+        hide_possible_values = true,
+        help_heading = "Network"
+    )]
+    pub http_keys: YesNo,
     /// Host name or IP address at which clients and other nodes reach this node [default: its entry in
     /// --initial-cluster, else the first --bind address; a restarted member keeps its host].
     #[arg(long, value_name = "HOST", value_parser = parse_announced_host, help_heading = "Network")]

@@ -233,6 +233,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     // Settings that a restart changes.
     started_with("port", |config| if config.tls_port == 0 { config.port } else { 0 }.to_string()),
     started_with("peer-port", |config| config.peer_port().to_string()),
+    started_with("http-keys", |config| config.http_keys.to_string()),
     started_with("http-port", |config| config.http_port().unwrap_or(0).to_string()),
     started_with("bind", addresses),
     started_with("unixsocket", |config| path_text(config.unixsocket.as_deref())),

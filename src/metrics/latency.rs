@@ -101,6 +101,12 @@ impl LatencyCounts {
         0
     }
 
+    /// The buckets that hold samples: `(highest microsecond, samples)`, rising.
+    pub fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
+        let used = self.buckets.iter().enumerate().filter(|(_, count)| **count > 0);
+        used.map(|(bucket, count)| (bucket_end(bucket) - 1, *count))
+    }
+
     /// Samples below 1, 2, 4, .. microseconds: `(bound, samples below it)`, rising, to the last octave.
     pub fn cumulative_by_octave(&self) -> impl Iterator<Item = (u64, u64)> {
         (0..OCTAVES).map(|octave| {

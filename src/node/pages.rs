@@ -7,12 +7,15 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::admin::{self, Health, HttpPages, NodeError};
+use crate::admin::{self, Health, HttpPages, HttpResponder, NodeError};
 use crate::config::{Config, TCP_BACKLOG};
 use crate::metrics::Rendered;
 use crate::platform;
 use crate::raft::Replication;
 use crate::server::Shared;
+use crate::tls::Tls;
+use crate::web::Routes;
+use crate::workers::Workers;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
@@ -28,18 +31,15 @@ pub(super) async fn tell_waits(mut waits: watch::Receiver<String>, health: &watc
     }
 }
 
-/// From the start on, so that what asks whether the process lives is answered while it waits for others.
-pub(super) async fn serve_pages(
-    config: &Config,
+/// The routes of the HTTP port. `node` is set once the node serves clients.
+pub(super) fn responder(
     node: Arc<OnceLock<Weak<Shared>>>,
     rendered: Rendered,
     health: watch::Receiver<Health>,
-    stopped: watch::Receiver<bool>,
-    serving: &mut JoinSet<()>,
-) -> Result<(), NodeError> {
-    let Some(port) = config.http_port() else { return Ok(()) };
-    let counted = node.clone();
-    let pages = Arc::new(HttpPages {
+    workers: &Workers,
+) -> HttpResponder {
+    let (counted, asked) = (node.clone(), node.clone());
+    let pages = HttpPages {
         health,
         metrics: Box::new(move || {
             let mut text = rendered.text();
@@ -50,15 +50,28 @@ pub(super) async fn serve_pages(
             text
         }),
         status: Box::new(move || {
-            let replication = node.get().and_then(Weak::upgrade)?.replication.clone();
+            let replication = asked.get().and_then(Weak::upgrade)?.replication.clone();
             Some(Box::pin(async move { replication.status().await }))
         }),
-    });
+    };
+    let routes = Arc::new(Routes::new(pages, node, workers.handles().to_vec()));
+    Arc::new(move |request, peer| Box::pin(routes.clone().respond(request, peer)))
+}
+
+/// Opens the HTTP port. This comes first, so that probes are answered while the node replays its log or waits for others.
+pub(super) fn serve_pages(
+    config: &Config,
+    tls: &Tls,
+    responder: &HttpResponder,
+    stopped: &watch::Receiver<bool>,
+    serving: &mut JoinSet<()>,
+) -> Result<(), NodeError> {
+    let Some(port) = config.http_port() else { return Ok(()) };
     for address in config.listen_addresses(port) {
         let listener = platform::listen(address, TCP_BACKLOG)
             .and_then(tokio::net::TcpListener::from_std)
             .map_err(|error| format!("cannot listen on {address} (http-port): {error}"))?;
-        serving.spawn(admin::serve_http(listener, pages.clone(), stopped.clone()));
+        serving.spawn(admin::serve_requests(listener, tls.clone(), responder.clone(), stopped.clone()));
     }
     Ok(())
 }

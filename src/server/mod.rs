@@ -30,11 +30,14 @@ mod stats;
 
 pub use client::notify_clients;
 pub use commands::{REDIS_VERSION, answer_peers};
+pub(crate) use commands::{record_traffic, traffic_everywhere};
 #[cfg(test)]
 pub use net::SimulatedConnection;
+pub(crate) use net::{GatewayConnection, GatewayError};
 pub use net::{Listener, serve_again};
 pub use pubsub::{end_moved_subscriptions, relay_messages};
 pub use remote::serve_peers;
 pub use state::{Client, ClientFilter, ClientNames, Clients, Meeting, Shared, Signal};
 pub use state::{Push, Source};
 pub use stats::Stats;
+pub(crate) use stats::TrafficSample;

@@ -26,11 +26,12 @@ const LAYERS: &[(&str, u32)] = &[
     ("rebalance", 4),
     ("admin", 5),
     ("server", 6),
-    ("simulation", 8),
-    ("fuzzing", 8),
-    ("node", 7),
-    ("main", 8),
-    ("lib", 8),
+    ("simulation", 9),
+    ("fuzzing", 9),
+    ("web", 7),
+    ("node", 8),
+    ("main", 9),
+    ("lib", 9),
 ];
 /// The layers inside a folder, from lowest to highest: its sub-folders and its loose files, without `.rs`. Each may
 /// import only from those before it. Test and fuzzing code may import from all of them and needs no entry.

@@ -11,6 +11,7 @@
 //! | the key of an upgraded cluster | `key_rollout` |
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
+//! | whether this node is ready | `node_readiness` |
 //! | moving slots | `move_calls`, `page_parts` |
 //! | figures for operators and the scheduler | `status`, `gauges`, `memory`, `slot_loads`, `slot_requests` |
 //! | memory use and access hints, for eviction | `memory_reports` |
@@ -31,6 +32,7 @@ mod memory;
 mod memory_reports;
 mod move_calls;
 mod new_replicas;
+mod node_readiness;
 mod page_parts;
 mod peers;
 mod proposal_parts;

@@ -38,6 +38,7 @@ mod scan;
 mod script;
 mod script_sharing;
 mod tracking;
+mod traffic;
 mod wait;
 mod watch;
 
@@ -51,4 +52,5 @@ pub use pubsub::refusal_to_listener;
 pub use run::{run, run_alone, run_at_top_level, runs_in_place};
 pub use scan::{keys_at, scan_at};
 pub use script_sharing::fetch_scripts;
+pub use traffic::{record_traffic, traffic_everywhere};
 pub use watch::watch_here;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use crate::server::commands::peer_questions::{Question, encode};
-use crate::server::commands::{client_search, script_sharing};
+use crate::server::commands::{client_search, script_sharing, traffic};
 use crate::server::state::Shared;
 
 /// Scripts that are being loaded for peers. A script beyond that is fetched when it is first used here.
@@ -28,6 +28,7 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             Question::KillClients(filter) => encode(&client_search::kill_here(&filter, &shared)),
             Question::UnblockClient { id, how } => encode(&client_search::unblock_here(id, how, &shared)),
             Question::KillScripts(kind) => encode(&shared.running_scripts.kill(kind)),
+            Question::Traffic => encode(&traffic::traffic_here(&shared)),
             Question::RunningFunction => encode(&shared.running_scripts.oldest_function()),
             Question::UpdateUsers => {
                 shared.update_users();

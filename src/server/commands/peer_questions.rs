@@ -43,6 +43,8 @@ pub enum Question {
     ReadScriptStart { sha: String },
     /// An `Option<Bytes>`: the next piece of the source.
     ReadScript { sha: String, offset: usize },
+    /// A `NodeTraffic`, for the status page. Nodes in cluster mode ask this too.
+    Traffic,
     /// Nothing, once the peer has put its stored ACL users into force. Also asked in cluster mode.
     UpdateUsers,
 }

@@ -50,7 +50,11 @@ const FAREWELL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Serves one client until either side ends it.
 pub async fn serve(accepted: Accepted, client: Arc<Client>, shared: Arc<Shared>, password_needed: bool) {
-    let registered = Registered { client: client.clone(), shared: shared.clone() };
+    serve_registered(accepted, Registered { client, shared }, password_needed).await;
+}
+
+pub(super) async fn serve_registered(accepted: Accepted, registered: Registered, password_needed: bool) {
+    let (client, shared) = (registered.client.clone(), registered.shared.clone());
     let Some(mut stream) = handshake::open(accepted, &client, shared.tls()).await else { return };
     let may_be_kept = stream.is_tcp() && !shared.config.exit_with_parent;
     let (read_half, write_half) = stream.split();
@@ -84,9 +88,9 @@ pub async fn serve(accepted: Accepted, client: Arc<Client>, shared: Arc<Shared>,
 }
 
 /// Keeps a client in the registry for as long as its task lives, however that ends.
-struct Registered {
-    client: Arc<Client>,
-    shared: Arc<Shared>,
+pub(super) struct Registered {
+    pub client: Arc<Client>,
+    pub shared: Arc<Shared>,
 }
 
 impl Drop for Registered {

@@ -2,14 +2,17 @@
 //!
 //! `listener` accepts clients, and `connection` reads requests and writes replies. `size_limits` refuses a request by
 //! the lengths that it announces. `simulated` is a connection without a socket, for the simulation.
+//! `gateway` opens a connection for a request that came over HTTP.
 
 mod connection;
+mod gateway;
 mod handshake;
 mod listener;
 #[cfg(test)]
 mod simulated;
 mod size_limits;
 
+pub use gateway::{GatewayConnection, GatewayError};
 pub use listener::{Listener, serve_again};
 #[cfg(test)]
 pub use simulated::SimulatedConnection;

@@ -14,7 +14,7 @@ use crate::protocol::{Replies, Reply};
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
 use crate::server::client::{Place, Session};
 use crate::server::pipeline::request_batch::{Job, Pass, Stretch, Task, Trust, is_of_load};
-use crate::server::state::{Routed, Shared, refusal_at, wait_for_route};
+use crate::server::state::{Detour, Routed, Shared, refusal_at, wait_for_route_with};
 
 /// First wait before a request is routed again while the route has not changed; doubles up to the last.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
@@ -219,7 +219,8 @@ impl Stretch {
     async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, give_up: Instant) {
         for step in again.iter().filter(|step| self.is_pending(**step)).copied().collect::<Vec<_>>() {
             let Some(target) = self.steps[step].task.target() else { continue };
-            let routed = wait_for_route(target.key_slot, pass.bytes.len(), pass.shared, give_up).await;
+            let detour = Detour::of_client(&pass.session.client, pass.shared);
+            let routed = wait_for_route_with(detour, target.key_slot, pass.bytes.len(), pass.shared, give_up).await;
             let args = pass.requests.get(self.steps[step].request, pass.bytes);
             let refusal =
                 if let Routed::Local(group) = &routed { refusal_at(group, target, &args, pass.shared) } else { None };

@@ -13,7 +13,7 @@ use crate::server::client::{Session, Transaction};
 use crate::server::commands;
 use crate::server::pipeline::splitting::is_splittable;
 use crate::server::pubsub::{ShardRoute, route_shard_command};
-use crate::server::state::{Paused, Shared, argument_bytes, moved, refusal_at, target_of};
+use crate::server::state::{Detour, Paused, Shared, argument_bytes, moved, refusal_at, target_of};
 use crate::slot::KeySlot;
 
 /// The longest blocking command. Its attempts are added to entries of other commands.
@@ -109,7 +109,7 @@ fn dispatch_in_transaction(row: &'static Row, transaction: &Transaction, paused:
 fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
     match row.run {
         Run::Read(_) if let Some(keyed) = at_replica(row, args, shared, session) => Dispatch::AtReplica(keyed),
-        Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => match dispatch_keyed(row, args, shared) {
+        Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => match dispatch_keyed(row, args, shared, session) {
             Dispatch::Refused { error, .. } if !shared.config.cluster_enabled && is_splittable(row, &error) => {
                 Dispatch::Split(row)
             }
@@ -179,7 +179,7 @@ fn is_held_back(row: &Row, paused: Paused) -> bool {
     }
 }
 
-pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Dispatch {
+pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
     let refused = |error| Dispatch::Refused { row: Some(row), error };
     if argument_bytes(args) > command::op::ARGUMENT_BYTES_MAX {
         return refused(WireError::CommandTooLarge);
@@ -193,7 +193,9 @@ pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared) -> Di
             Some(error) => return refused(error),
             None => Dispatch::Keyed(Keyed { target, group }),
         },
-        Route::Moved(address) if shared.config.cluster_enabled => return refused(moved(target.key_slot, &address)),
+        Route::Moved(address) if Detour::of_client(&session.client, shared) == Detour::Redirect => {
+            return refused(moved(target.key_slot, &address));
+        }
         Route::Moved(_) if let Some(node) = shared.replication.leader_of(target.key_slot) => {
             Dispatch::Forwarded { target, node }
         }

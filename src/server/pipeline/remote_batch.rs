@@ -55,7 +55,7 @@ impl Stretch {
             let args = pass.requests.get(request, pass.bytes);
             let dispatch = match command::table::resolve(&args) {
                 Ok(row) if matches!(row.run, Run::Node(_) | Run::Container) => return,
-                Ok(row) => dispatch_keyed(row, &args, pass.shared),
+                Ok(row) => dispatch_keyed(row, &args, pass.shared, pass.session),
                 // The origin runs a newer release.
                 Err(error) => Dispatch::Refused { row: None, error },
             };

@@ -28,7 +28,7 @@ impl Turn<'_, '_> {
     pub(super) fn dispatch_in_batch(&self, args: &Args<'_>, paused: Option<Paused>) -> Dispatch {
         match dispatch(args, self.shared, self.session, paused) {
             Dispatch::AtReplica(read) if self.stretch.has_forwarded => {
-                dispatch_keyed(read.target.row, args, self.shared)
+                dispatch_keyed(read.target.row, args, self.shared, self.session)
             }
             other => other,
         }

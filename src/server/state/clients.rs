@@ -92,6 +92,8 @@ pub struct ClientSwitches {
     /// One more than the commands that an open transaction has queued; 0 without one.
     pub queued: AtomicUsize,
     pub readonly: AtomicBool,
+    /// The client cannot follow MOVED, so its reads and writes are forwarded even in cluster mode.
+    pub never_redirected: AtomicBool,
     pub resp3: AtomicBool,
     pub database: AtomicU8,
     /// It runs an ACL command, and closes the connection itself if that takes its access away.

@@ -44,7 +44,7 @@ pub use mailbox::{Mailbox, Push};
 pub use migrations::{KeySlotRange, Migration, MigrationState};
 pub use monitors::Source;
 pub use pause::Paused;
-pub use route::{Routed, moved, wait_for_route};
+pub use route::{Detour, Routed, moved, wait_for_route, wait_for_route_with};
 pub use running_scripts::{RunningFunction, RunningScript, ScriptKind};
 pub use scan_marks::{LedGroup, ScanMarks};
 pub use script_flushes::FlushStamp;

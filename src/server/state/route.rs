@@ -1,12 +1,14 @@
 //! Waiting until a key slot has a route, and the MOVED error for a key slot that another node serves.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
 
 use crate::cluster::NodeId;
 use crate::command::WireError;
 use crate::raft::{Group, Route};
+use crate::server::state::clients::Client;
 use crate::server::state::shared::Shared;
 use crate::server::stats::LatencyEvent;
 use crate::slot::KeySlot;
@@ -23,15 +25,43 @@ pub enum Routed {
     Down,
 }
 
+/// What becomes of a request for a key slot that another node leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detour {
+    Redirect,
+    Forward,
+}
+
+impl Detour {
+    pub fn of_client(client: &Client, shared: &Shared) -> Self {
+        if client.switches.never_redirected.load(Ordering::Relaxed) { Self::Forward } else { Self::of_node(shared) }
+    }
+
+    fn of_node(shared: &Shared) -> Self {
+        if shared.config.cluster_enabled { Self::Redirect } else { Self::Forward }
+    }
+}
+
 /// Parks a request until its key slot has a route, at most until `give_up`.
 pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, give_up: Instant) -> Routed {
+    wait_for_route_with(Detour::of_node(shared), key_slot, bytes, shared, give_up).await
+}
+
+/// Like [`wait_for_route`], for a client whose detour may differ from its node's.
+pub async fn wait_for_route_with(
+    detour: Detour,
+    key_slot: KeySlot,
+    bytes: usize,
+    shared: &Shared,
+    give_up: Instant,
+) -> Routed {
     // Subscribed before the route is looked at, so no change in between is missed.
     let mut changes = shared.replication.changes();
     let mut parked = None;
     let routed = loop {
         match shared.replication.route(key_slot) {
             Route::Local(group) => break Routed::Local(group),
-            Route::Moved(address) if shared.config.cluster_enabled => {
+            Route::Moved(address) if detour == Detour::Redirect => {
                 break Routed::Elsewhere(moved(key_slot, &address));
             }
             Route::Moved(_) if let Some(node) = shared.replication.leader_of(key_slot) => break Routed::Forward(node),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::command::{self, DenialReason, Row};
 use crate::metrics::{CommandStats, ErrorStats, NodeMetrics};
+use crate::server::stats::history::History;
 use crate::server::stats::replica_reads::ReplicaReads;
 
 /// What became of one command.
@@ -27,6 +28,7 @@ pub struct Stats {
     /// By row number, subcommands included.
     pub commands: CommandStats,
     pub errors: ErrorStats,
+    pub history: History,
     pub node: NodeMetrics,
     pub read_bytes: AtomicU64,
     pub written_bytes: AtomicU64,
@@ -66,6 +68,7 @@ impl Default for Stats {
             rows,
             commands,
             errors: ErrorStats::default(),
+            history: History::default(),
             node: NodeMetrics::new(),
             read_bytes: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),

@@ -5,6 +5,7 @@
 
 mod acl_log;
 mod counters;
+mod history;
 mod latency;
 mod process;
 mod rates;
@@ -13,6 +14,7 @@ mod slowlog;
 
 pub use acl_log::{AclLog, DenialContext};
 pub use counters::{Stats, Verdict};
+pub use history::TrafficSample;
 pub use latency::{Latency, LatencyEvent, LatencySample, LatencySeries};
 pub use process::UsageFigures;
 pub use rates::{Baseline, PerSecond, Rates, Totals};

@@ -1,0 +1,56 @@
+//! Whether this node alone is ready: the check behind `/readyz/node`, which a rolling restart waits for.
+//!
+//! [`Replication::readiness`] is the stricter check, which also needs a leader for every group.
+
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+
+use crate::cluster::GroupId;
+use crate::raft::replication::handle::Replication;
+
+/// A replica of the meta group has caught up if it lacks at most this many committed entries.
+const META_LAG_ENTRIES_MAX: u64 = 64;
+
+impl Replication {
+    /// Ok once every replica on this node has caught up with its leader, or has had no leader for `leader_wait`.
+    /// The error names the replica that is awaited.
+    pub fn node_readiness(&self, leader_wait: Duration) -> Result<(), String> {
+        let topology = self.topology();
+        let mut behind = Vec::new();
+        for (id, replica) in topology.replicas_on(self.node) {
+            let group = self.group(id).ok_or_else(|| format!("the replica of group {id} is starting"))?;
+            // A departing replica may never hear what is committed.
+            let stays = topology.group(id).is_some_and(|info| info.replicas.contains_key(&replica));
+            if stays && !(group.state().has_replayed() && group.has_caught_up()) {
+                behind.push(id);
+            }
+        }
+        if !self.has_meta_caught_up() || self.has_unlogged_flags() {
+            behind.push(GroupId::META);
+        }
+        match behind.into_iter().find(|group| !self.is_known_leaderless(*group, leader_wait)) {
+            Some(group) if self.is_led(group) => {
+                Err(format!("the replica of group {group} is catching up with its leader"))
+            }
+            Some(group) => Err(format!("the replica of group {group} is looking for its leader")),
+            None => Ok(()),
+        }
+    }
+
+    fn has_meta_caught_up(&self) -> bool {
+        let metrics = self.meta_raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let positions = metrics.cluster_committed.zip(metrics.last_applied);
+        positions.is_some_and(|(committed, applied)| committed.index <= applied.index + META_LAG_ENTRIES_MAX)
+    }
+
+    /// § A node that has just started, or is cut off, knows of no leader even if there is one. Were it ready, a rolling
+    /// restart would stop the next node and take the quorum away. So it must have been connected to half of the cluster
+    /// for `wait` without hearing of a leader.
+    fn is_known_leaderless(&self, group: GroupId, wait: Duration) -> bool {
+        let peer_count = self.peers().iter().filter(|peer| peer.connected_for >= Some(wait)).count();
+        2 * (peer_count + 1) >= self.topology().nodes().len()
+            && self.leaderless.load().get(&group).is_some_and(|since| since.elapsed() >= wait)
+    }
+}

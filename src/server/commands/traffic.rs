@@ -1,0 +1,98 @@
+//! Samples this node's traffic into its history, and collects the histories of all nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::clock::{Boottime, Timestamp};
+use crate::cluster::NodeId;
+use crate::command::{self, Flag};
+use crate::server::commands::info_figures::lookups;
+use crate::server::commands::peer_questions::{Question, ask};
+use crate::server::state::Shared;
+use crate::server::stats::TrafficSample;
+
+/// What one node reports about itself.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NodeTraffic {
+    pub version: String,
+    pub uptime_seconds: u64,
+    pub client_count: usize,
+    /// Oldest first.
+    pub samples: Vec<TrafficSample>,
+}
+
+/// Counters since the start, or since CONFIG RESETSTAT.
+struct Totals {
+    taken: Instant,
+    requests: u64,
+    hits: u64,
+    misses: u64,
+    latencies: BTreeMap<u64, u64>,
+}
+
+/// Takes a sample at the end of each period. Runs until aborted.
+pub async fn record_traffic(shared: Arc<Shared>) {
+    let mut before = Totals::read(&shared, None);
+    loop {
+        // Half a period is skipped, so a timer that fires early cannot sample the same period twice.
+        let (now_ms, period_ms) = (Timestamp::wall_now().as_ms(), TrafficSample::PERIOD_MS);
+        let time_ms = ((now_ms + period_ms / 2) / period_ms + 1) * period_ms;
+        tokio::time::sleep(Duration::from_millis(time_ms.abs_diff(now_ms))).await;
+        let now = Totals::read(&shared, Some(&before));
+        let added =
+            |(bound, count): (&u64, &u64)| (*bound, count.saturating_sub(*before.latencies.get(bound).unwrap_or(&0)));
+        shared.stats.history.push(TrafficSample {
+            time_ms,
+            requests_per_second: now.requests.saturating_sub(before.requests) as f64
+                / (now.taken - before.taken).as_secs_f64(),
+            hits: now.hits.saturating_sub(before.hits),
+            misses: now.misses.saturating_sub(before.misses),
+            latencies: now.latencies.iter().map(added).filter(|(_, count)| *count > 0).collect(),
+            used_bytes: shared.replication.memory().used_bytes,
+        });
+        before = now;
+    }
+}
+
+/// The reports of this node and of every peer that answers in time.
+pub async fn traffic_everywhere(shared: &Shared) -> BTreeMap<NodeId, NodeTraffic> {
+    let ask_peer = |node| async move { Some((node, ask(shared, node, &Question::Traffic).await?)) };
+    let answers = join_all(shared.replication.responsive_peers().into_iter().map(ask_peer)).await;
+    answers.into_iter().flatten().chain([(shared.replication.node(), traffic_here(shared))]).collect()
+}
+
+pub fn traffic_here(shared: &Shared) -> NodeTraffic {
+    NodeTraffic {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        uptime_seconds: Boottime::now().saturating_since(shared.started.0).as_secs(),
+        client_count: shared.clients.count(),
+        samples: shared.stats.history.samples(),
+    }
+}
+
+impl Totals {
+    fn read(shared: &Shared, before: Option<&Self>) -> Self {
+        let (requests, (hits, misses)) = (shared.stats.commands.calls_total(), lookups(shared));
+        // An idle node is spared the walk through every command's histogram.
+        let unchanged = before.filter(|before| before.requests == requests);
+        let latencies = unchanged.map_or_else(|| latencies(shared), |before| before.latencies.clone());
+        Self { taken: Instant::now(), requests, hits, misses, latencies }
+    }
+}
+
+/// Blocking commands are left out, because their time says nothing about the server.
+fn latencies(shared: &Shared) -> BTreeMap<u64, u64> {
+    let blocks = |name: &str| command::table::lookup(name.as_bytes()).is_some_and(|row| row.has(Flag::Blocking));
+    let mut sums = BTreeMap::new();
+    for (_, counts) in shared.stats.commands.used().filter(|(name, _)| !blocks(name)) {
+        for (bound, count) in counts.latency.buckets() {
+            *sums.entry(bound).or_default() += count;
+        }
+    }
+    sums
+}

@@ -1,0 +1,69 @@
+//! The last five minutes of a node's traffic, for the status page's charts.
+//!
+//! Periods begin at the same wall-clock times on every node, so the samples of several nodes can be added up.
+//! `server/commands/traffic.rs` takes the samples.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+const SAMPLE_COUNT_MAX: usize = 152;
+
+#[derive(Debug, Default)]
+pub struct History(Mutex<VecDeque<TrafficSample>>);
+
+/// What happened in one period.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct TrafficSample {
+    /// The end of the period, as Unix time.
+    pub time_ms: i64,
+    pub requests_per_second: f64,
+    pub hits: u64,
+    pub misses: u64,
+    /// The number of commands in each latency bucket, by the bucket's upper bound in microseconds.
+    pub latencies: BTreeMap<u64, u64>,
+    pub used_bytes: u64,
+}
+
+impl History {
+    pub fn push(&self, sample: TrafficSample) {
+        let mut samples = self.0.lock();
+        // The clock may have been set back.
+        samples.retain(|older| older.time_ms < sample.time_ms);
+        if samples.len() == SAMPLE_COUNT_MAX {
+            samples.pop_front();
+        }
+        samples.push_back(sample);
+    }
+
+    /// Oldest first.
+    pub fn samples(&self) -> Vec<TrafficSample> {
+        self.0.lock().iter().cloned().collect()
+    }
+}
+
+impl TrafficSample {
+    pub const PERIOD_MS: i64 = 2000;
+
+    /// Adds another node's sample of the same period.
+    pub fn add(&mut self, other: &Self) {
+        self.requests_per_second += other.requests_per_second;
+        self.hits += other.hits;
+        self.misses += other.misses;
+        self.used_bytes += other.used_bytes;
+        for (bound, count) in &other.latencies {
+            *self.latencies.entry(*bound).or_default() += count;
+        }
+    }
+
+    /// At most 25 % too high. `None` if no command was timed.
+    pub fn percentile_us(&self, percent: u64) -> Option<u64> {
+        let rank = (self.latencies.values().sum::<u64>() * percent).div_ceil(100);
+        let mut seen = 0;
+        self.latencies.iter().find_map(|(bound, count)| {
+            seen += count;
+            (seen >= rank).then_some(*bound)
+        })
+    }
+}

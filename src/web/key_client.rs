@@ -1,0 +1,108 @@
+//! The RESP client behind one HTTP request. Values stream through it in both directions, so only the server holds them whole.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::stream;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
+use tokio::net::UnixStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::error::ApiError;
+use crate::admin::HttpBody;
+use crate::server::GatewayConnection;
+
+/// How long the server may take to accept more of a command, or to reply.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+const PIECE_BYTES_MAX: usize = 64 << 10;
+
+pub struct KeyClient {
+    socket: BufStream<UnixStream>,
+    _task: JoinSet<()>,
+}
+
+/// A reply other than an error.
+#[derive(Debug, Clone, Copy)]
+pub enum Answer {
+    /// OK, or a count above zero.
+    Done,
+    /// Nil, or a count of zero.
+    Nothing,
+    /// A value of this many bytes follows.
+    Value(usize),
+}
+
+impl KeyClient {
+    pub fn new(connection: GatewayConnection) -> Self {
+        Self { socket: BufStream::new(connection.socket), _task: connection.task }
+    }
+
+    /// Runs a command that writes no key.
+    pub async fn call(&mut self, words: &[&[u8]]) -> Result<Answer, ApiError> {
+        self.begin(words.len(), words).await?;
+        self.answer().await.unwrap_or_else(|| Err(not_run()))
+    }
+
+    /// Sends the first words of a command that has `word_count` of them.
+    pub async fn begin(&mut self, word_count: usize, words: &[&[u8]]) -> Result<(), ApiError> {
+        self.send(format!("*{word_count}\r\n").as_bytes()).await?;
+        for word in words {
+            self.send_word(word).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn send_word(&mut self, word: &[u8]) -> Result<(), ApiError> {
+        self.send(format!("${}\r\n", word.len()).as_bytes()).await?;
+        self.send(word).await?;
+        self.send(b"\r\n").await
+    }
+
+    /// After an error the server lacks the end of the command, so the command does not run.
+    pub async fn send(&mut self, bytes: &[u8]) -> Result<(), ApiError> {
+        timeout(WAIT_MAX, self.socket.write_all(bytes)).await.ok().and_then(Result::ok).ok_or_else(not_run)
+    }
+
+    /// § The server closes a connection when it cannot tell what became of a write, so no reply means an unknown outcome.
+    pub async fn finish_write(&mut self) -> Result<Answer, ApiError> {
+        self.answer().await.unwrap_or(Err(ApiError::OutcomeUnknown))
+    }
+
+    /// The value that [`Answer::Value`] has announced.
+    pub fn into_body(self, length: usize) -> HttpBody {
+        StreamBody::new(stream::try_unfold((self, length), |(mut client, left)| async move {
+            if left == 0 {
+                return Ok(None);
+            }
+            let mut piece = BytesMut::zeroed(left.min(PIECE_BYTES_MAX));
+            let count = client.socket.read_exact(&mut piece).await?;
+            io::Result::Ok(Some((Frame::data(Bytes::from(piece)), (client, left - count))))
+        }))
+        .boxed_unsync()
+    }
+
+    /// `None` if no reply comes.
+    async fn answer(&mut self) -> Option<Result<Answer, ApiError>> {
+        let mut line = Vec::new();
+        let exchange = async {
+            self.socket.flush().await?;
+            self.socket.read_until(b'\n', &mut line).await
+        };
+        timeout(WAIT_MAX, exchange).await.ok()?.ok()?;
+        match line.strip_suffix(b"\r\n")? {
+            b"$-1" | b":0" => Some(Ok(Answer::Nothing)),
+            [b'+' | b':', ..] => Some(Ok(Answer::Done)),
+            [b'$', length @ ..] => Some(Ok(Answer::Value(str::from_utf8(length).ok()?.parse().ok()?))),
+            [b'-', error @ ..] => Some(Err(ApiError::of_reply(String::from_utf8_lossy(error).into_owned()))),
+            _ => None,
+        }
+    }
+}
+
+fn not_run() -> ApiError {
+    ApiError::Unavailable("the node did not complete the request; nothing was written".to_owned())
+}

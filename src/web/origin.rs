@@ -1,0 +1,32 @@
+//! Keeps web pages away from the keys. A browser on the node's own machine passes protected mode, whatever page it shows.
+
+use std::net::IpAddr;
+
+use hyper::HeaderMap;
+use hyper::header::{HOST, HeaderValue, ORIGIN};
+use hyper::http::uri::Authority;
+
+use super::error::ApiError;
+use crate::server::Shared;
+
+/// § Refuses a request that a browser marks as made by a page. After DNS rebinding a GET may carry no such mark, but its
+/// `Host` is the page's own name, so a node without a password accepts only names that a stranger cannot control.
+/// Credentials do not lift that rule, since such a node accepts any password.
+pub fn check(headers: &HeaderMap, shared: &Shared) -> Result<(), ApiError> {
+    if headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none") {
+        return Err(ApiError::Forbidden("keys are not served to web pages".to_owned()));
+    }
+    if !shared.has_password() && !headers.get_all(HOST).iter().all(|host| is_trusted(host, shared)) {
+        let advice = "without a password, address the node by IP address, as localhost or by its announced host";
+        return Err(ApiError::Forbidden(advice.to_owned()));
+    }
+    Ok(())
+}
+
+fn is_trusted(header: &HeaderValue, shared: &Shared) -> bool {
+    let Ok(authority) = Authority::try_from(header.as_bytes()) else { return false };
+    let host = authority.host();
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || host.eq_ignore_ascii_case("localhost")
+        || shared.replication.topology().nodes().values().any(|node| node.host.eq_ignore_ascii_case(host))
+}

@@ -1,0 +1,67 @@
+// The parts of the JSON reports (../reports.rs) that the page uses. Only the type checker reads this file.
+
+export interface Cluster {
+  health: { state: 'healthy' | 'degraded' | 'unavailable'; summary: string };
+  version: string;
+  epoch: number;
+  asked: string;
+  paused: boolean;
+  nodes: Member[];
+  groups: Group[];
+  moves: Move[];
+}
+
+export interface Member {
+  id: string;
+  address: string;
+  state: 'up' | 'down' | 'full' | 'joining' | 'leaving' | 'lost' | 'returned';
+  memory: { used_bytes: number; max_bytes: number } | null;
+}
+
+export interface Group {
+  id: number;
+  leader: string | null;
+  replicas: Replica[];
+  slot_count: number;
+  keys: number | null;
+  move_trouble: string | null;
+}
+
+export interface Replica {
+  node: string;
+  voter: boolean;
+  leaving: boolean;
+  lag_entries: number | null;
+  stalled_seconds: number | null;
+  lost_entries: boolean;
+}
+
+export interface Move {
+  slot: number;
+  from: number;
+  to: number;
+  state: 'waiting' | 'done' | 'repeating' | 'cancelled';
+}
+
+export interface SlotMap {
+  epoch: number;
+  slots: { slot: number; group: number; key_slots: [number, number] }[];
+}
+
+export interface Traffic {
+  nodes: { id: string; version: string; uptime_seconds: number; clients: number; requests_per_second: number | null }[];
+  samples: Sample[];
+}
+
+export interface Sample {
+  time_ms: number;
+  requests_per_second: number;
+  p50_us: number | null;
+  p99_us: number | null;
+  hit_ratio: number | null;
+  used_bytes: number;
+}
+
+export interface Events {
+  events: { time_ms: number; what: string; why: string }[];
+}

@@ -1,0 +1,93 @@
+// Polls the node's API and shows the answers. All URLs are relative, so the page also works behind a path prefix.
+
+/** @import { Cluster, Events, SlotMap, Traffic } from './api.js' */
+import { pointAtChart, showCharts } from './charts.js';
+import { byId, update } from './dom.js';
+import { plural, time } from './format.js';
+import { activeMoves, pointAtSlot, showSlots } from './slots.js';
+import { showEvents, showGroups, showNodes } from './tables.js';
+
+/** @typedef {{ cluster: Cluster, events: Events, slots: SlotMap, traffic: Traffic }} Reports */
+
+const POLL_MS = 2000;
+const ANSWER_MS_MAX = 5000;
+const TONES = { healthy: 'good', degraded: 'warn', unavailable: 'bad' };
+
+/** The node answers, but has no report yet. */
+class NotServing extends Error {}
+
+/** @type {SlotMap | undefined} */
+let slotMap;
+/** @type {number | undefined} */
+let refreshedAt;
+
+/** @type {<Name extends keyof Reports>(name: Name) => Promise<Reports[Name]>} */
+async function report(name) {
+  const response = await fetch(`api/v1/${name}`, { signal: AbortSignal.timeout(ANSWER_MS_MAX) });
+  const body = await response.json();
+  if (!response.ok) throw new NotServing(body.message);
+  return body;
+}
+
+/** @type {() => Promise<void>} */
+async function refresh() {
+  const [cluster, traffic, events] = await Promise.all([report('cluster'), report('traffic'), report('events')]);
+  if (slotMap?.epoch !== cluster.epoch) slotMap = await report('slots');
+  const address = cluster.nodes.find((node) => node.id === cluster.asked)?.address ?? location.host;
+  byId('source').textContent = `${cluster.version} · as seen from ${address}`;
+  document.title = `Kvorum: ${cluster.health.state}`;
+  showHealth(TONES[cluster.health.state], cluster.health.summary, facts(cluster));
+  showCharts(traffic.samples);
+  showNodes(cluster, traffic);
+  showSlots(cluster, slotMap);
+  showGroups(cluster);
+  showEvents(events);
+  byId('details').hidden = false;
+  byId('details').classList.remove('stale');
+  refreshedAt = Date.now();
+}
+
+/** @type {(cluster: Cluster) => string} */
+function facts(cluster) {
+  const groups = cluster.groups.slice(1);
+  const keyCount = groups.reduce((sum, group) => sum + (group.keys ?? 0), 0);
+  const bound = groups.some((group) => group.keys === null) ? 'At least ' : '';
+  const parts = [`${bound}${plural(keyCount, 'key')} in ${plural(groups.length, 'group')}`];
+  const moveCount = activeMoves(cluster).length;
+  if (moveCount > 0) parts.push(`${plural(moveCount, 'slot')} moving`);
+  if (cluster.paused) parts.push('rebalancing is paused');
+  return parts.join(' · ');
+}
+
+/** @type {(tone: string, summary: string, detail: string) => void} */
+function showHealth(tone, summary, detail) {
+  byId('health').className = tone;
+  update(byId('summary'), [new Text(summary)]);
+  update(byId('facts'), [new Text(detail)]);
+}
+
+/**
+ * Greys out the last figures, so that nobody takes them for current ones.
+ * @type {(error: unknown) => void}
+ */
+function showFailure(error) {
+  const age = refreshedAt ? `The figures below are from ${time(refreshedAt)}.` : '';
+  if (error instanceof NotServing) showHealth('warn', 'This node is not serving yet.', error.message);
+  else showHealth('bad', 'This node does not answer.', age);
+  document.title = 'Kvorum: no data';
+  byId('details').classList.add('stale');
+  slotMap = undefined;
+  console.warn(error);
+}
+
+/** @type {() => Promise<void>} */
+async function poll() {
+  await refresh().catch(showFailure);
+  setTimeout(poll, POLL_MS);
+}
+
+for (const type of /** @type {const} */ (['pointermove', 'pointerleave'])) {
+  byId('charts').addEventListener(type, pointAtChart);
+  byId('slots').addEventListener(type, pointAtSlot);
+}
+poll();

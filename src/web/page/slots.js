@@ -1,0 +1,55 @@
+// The picture of the 1024 slots, and the moves that are under way.
+
+/** @import { Cluster, Move, SlotMap } from './api.js' */
+import { byId, element, groupColor, groupLabel, update } from './dom.js';
+import { plural } from './format.js';
+
+/** @type {(cluster: Cluster) => Move[]} */
+export function activeMoves(cluster) {
+  return cluster.moves.filter((move) => move.state === 'waiting' || move.state === 'repeating');
+}
+
+/** @type {(cluster: Cluster, map: SlotMap) => void} */
+export function showSlots(cluster, map) {
+  const targets = new Map(activeMoves(cluster).map((move) => [move.slot, move.to]));
+  const leaderless = new Set(cluster.groups.filter((group) => !group.leader).map((group) => group.id));
+  const cells = map.slots.map(({ slot, group, key_slots }) => {
+    const cell = element('span', leaderless.has(group) ? 'slot unserved' : 'slot');
+    const target = targets.get(slot);
+    cell.style.setProperty('--owner', groupColor(group));
+    cell.dataset.detail = `slot ${slot} · key slots ${key_slots.join('–')} · group ${group}`;
+    if (target !== undefined) {
+      cell.classList.add('moving');
+      cell.style.setProperty('--target', groupColor(target));
+      cell.dataset.detail += ` → ${target}`;
+    }
+    return cell;
+  });
+  update(byId('slots'), cells);
+  update(byId('moves'), describeMoves(cluster));
+}
+
+/** @type {(event: PointerEvent) => void} */
+export function pointAtSlot({ target }) {
+  byId('slot-detail').textContent = (target instanceof HTMLElement && target.dataset.detail) || '';
+}
+
+/**
+ * One line for each pair of groups.
+ * @type {(cluster: Cluster) => HTMLElement[]}
+ */
+function describeMoves(cluster) {
+  /** @type {Map<string, { from: number, to: number, count: number }>} */
+  const pairs = new Map();
+  for (const { from, to } of activeMoves(cluster)) {
+    const pair = `${from} ${to}`;
+    pairs.set(pair, { from, to, count: (pairs.get(pair)?.count ?? 0) + 1 });
+  }
+  if (pairs.size === 0)
+    return [element('li', '', 'Each square is a slot, in the colour of its group. None is moving.')];
+  return [...pairs.values()].map(({ from, to, count }) => {
+    const trouble = cluster.groups.find((group) => group.id === from)?.move_trouble;
+    const route = [groupLabel(from, 'group '), ' to ', groupLabel(to, 'group ')];
+    return element('li', '', `Moving ${plural(count, 'slot')} from `, ...route, trouble ? ` (${trouble})` : '');
+  });
+}

@@ -1,0 +1,97 @@
+// The lists of nodes, groups and events.
+
+/** @import { Cluster, Events, Member, Replica, Traffic } from './api.js' */
+import { byId, element, groupLabel, update } from './dom.js';
+import { bytes, count, day, duration, optional, time } from './format.js';
+
+/** @type {Record<Member['state'], string>} */
+const TONES = {
+  up: 'good',
+  joining: 'warn',
+  leaving: 'warn',
+  returned: 'warn',
+  full: 'warn',
+  down: 'bad',
+  lost: 'bad',
+};
+
+/** @type {(cluster: Cluster, traffic: Traffic) => void} */
+export function showNodes(cluster, traffic) {
+  const nodes = [...cluster.nodes].sort((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
+  const rows = nodes.map((node) => {
+    const figures = traffic.nodes.find(({ id }) => id === node.id);
+    const led = cluster.groups.filter((group) => group.leader === node.id).map((group) => groupLabel(group.id));
+    return [
+      element('span', '', node.address, ' ', element('small', '', node.id === cluster.asked ? 'this node' : '')),
+      element('span', `badge ${TONES[node.state]}`, node.state),
+      led.length > 0 ? element('span', '', ...led) : '–',
+      optional(figures?.requests_per_second, count),
+      optional(figures?.clients, count),
+      memoryUse(node),
+      optional(figures?.uptime_seconds, duration),
+      figures?.version ?? '–',
+    ];
+  });
+  showTable('nodes', ['Address', 'State', 'Leads', 'Requests/s', 'Clients', 'Memory', 'Uptime', 'Version'], rows);
+}
+
+/** @type {(cluster: Cluster) => void} */
+export function showGroups(cluster) {
+  const nodes = new Map(cluster.nodes.map((node) => [node.id, node]));
+  const [meta, ...groups] = cluster.groups;
+  const rows = [...groups, meta].map((group) => {
+    const lags = group.replicas.flatMap((replica) => replica.lag_entries ?? []);
+    return [
+      groupLabel(group.id),
+      nodes.get(group.leader ?? '')?.address ?? element('span', 'badge bad', 'no leader'),
+      element('span', '', ...group.replicas.map((replica) => replicaDot(replica, nodes.get(replica.node)))),
+      group === meta ? '–' : count(group.slot_count),
+      optional(group.keys, count),
+      lags.length > 0 ? count(Math.max(...lags)) : '–',
+    ];
+  });
+  showTable('groups', ['Group', 'Leader', 'Replicas', 'Slots', 'Keys', 'Lag (entries)'], rows);
+}
+
+/** @type {(report: Events) => void} */
+export function showEvents({ events }) {
+  const items = events.map(({ time_ms, what, why }) => {
+    const text = element('p', '', what, element('span', 'muted', why && ` · ${why}`));
+    return element('li', '', element('span', 'muted', `${day(time_ms)}, ${time(time_ms)}`), text);
+  });
+  update(byId('events'), items);
+}
+
+/** @type {(id: string, headings: string[], rows: (Node | string)[][]) => void} */
+function showTable(id, headings, rows) {
+  /** @type {(tag: string, cells: (Node | string)[]) => HTMLElement} */
+  const row = (tag, cells) => element('tr', '', ...cells.map((cell) => element(tag, '', cell)));
+  const body = element('tbody', '', ...rows.map((cells) => row('td', cells)));
+  update(byId(id), [element('thead', '', row('th', headings)), body]);
+}
+
+/** @type {(node: Member) => Node | string} */
+function memoryUse({ memory }) {
+  if (!memory?.max_bytes) return optional(memory?.used_bytes, bytes);
+  const meter = element('span', 'meter');
+  meter.style.setProperty('--filled', `${(100 * memory.used_bytes) / memory.max_bytes}%`);
+  return element('span', '', meter, bytes(memory.used_bytes), element('small', '', ` of ${bytes(memory.max_bytes)}`));
+}
+
+/** @type {(replica: Replica, node: Member | undefined) => HTMLElement} */
+function replicaDot(replica, node) {
+  const [tone, state] = replicaState(replica, node);
+  const dot = element('span', `replica ${tone}`);
+  dot.role = 'img';
+  dot.title = `${node?.address ?? replica.node}: ${state}`;
+  return dot;
+}
+
+/** @type {(replica: Replica, node: Member | undefined) => [tone: string, state: string]} */
+function replicaState(replica, node) {
+  if (!node || node.state === 'down' || node.state === 'lost') return ['bad', 'down'];
+  if (replica.lost_entries) return ['bad', 'has lost entries'];
+  if (replica.stalled_seconds !== null) return ['warn', `stalled for ${duration(replica.stalled_seconds)}`];
+  if (replica.leaving) return ['', 'leaving'];
+  return replica.voter ? ['good', 'voter'] : ['', 'learner'];
+}

@@ -1,0 +1,115 @@
+//! The cluster's state as JSON. `page/api.d.ts` describes the shapes; fields are only ever added.
+//!
+//! § These reports need no password, so they hold no key names, values or secrets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{self, BoxFuture};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::verdict::Verdict;
+use crate::clock::Timestamp;
+use crate::cluster::Topology;
+use crate::server::{Shared, TrafficSample, traffic_everywhere};
+use crate::slot::Slot;
+
+/// However many readers there are, each report is made at most this often, since making it may involve every node.
+const REUSE_TIME: Duration = Duration::from_millis(500);
+/// A period is reported this long after its end, when every node has sampled it.
+const SAMPLE_DELAY_MS: i64 = 500;
+const EVENT_COUNT_MAX: usize = 100;
+
+#[derive(Default)]
+pub struct Reports {
+    cluster: Latest,
+    slots: Latest,
+    traffic: Latest,
+    events: Latest,
+}
+
+type Report = future::Shared<BoxFuture<'static, Bytes>>;
+
+/// The newest report of one kind, finished or not, and when it was begun.
+#[derive(Default)]
+struct Latest(Mutex<Option<(Instant, Report)>>);
+
+impl Reports {
+    /// `None` if there is no report at this path.
+    pub async fn get(&self, path: &str, shared: Arc<Shared>) -> Option<Bytes> {
+        let report = match path {
+            "/api/v1/cluster" => self.cluster.or_make(cluster(shared)),
+            "/api/v1/slots" => self.slots.or_make(async move { slots(&shared.replication.topology()) }),
+            "/api/v1/traffic" => self.traffic.or_make(traffic(shared)),
+            "/api/v1/events" => self.events.or_make(async move { events(&shared.replication.topology()) }),
+            _ => return None,
+        };
+        Some(report.await)
+    }
+}
+
+impl Latest {
+    fn or_make(&self, make: impl Future<Output = Value> + Send + 'static) -> Report {
+        let mut latest = self.0.lock();
+        latest.take_if(|(begun, _)| begun.elapsed() >= REUSE_TIME);
+        let begin = || (Instant::now(), make.map(|value| Bytes::from(format!("{value}\n"))).boxed().shared());
+        latest.get_or_insert_with(begin).1.clone()
+    }
+}
+
+async fn cluster(shared: Arc<Shared>) -> Value {
+    let status = shared.replication.status().await;
+    let mut report = json!(status);
+    report["health"] = json!(Verdict::of(&status));
+    report["version"] = json!(env!("CARGO_PKG_VERSION"));
+    report
+}
+
+fn slots(topology: &Topology) -> Value {
+    let describe = |slot: Slot| {
+        let (first, last) = slot.key_slot_bounds();
+        json!({ "slot": slot.get(), "group": topology.group_of(slot).0, "key_slots": [first.get(), last.get()] })
+    };
+    json!({ "epoch": topology.epoch().0, "slots": Slot::all().map(describe).collect::<Value>() })
+}
+
+fn events(topology: &Topology) -> Value {
+    let newest = topology.events().iter().rev().take(EVENT_COUNT_MAX);
+    let events = newest.map(|event| json!({ "time_ms": event.at.as_ms(), "what": event.what, "why": event.why }));
+    json!({ "events": events.collect::<Value>() })
+}
+
+async fn traffic(shared: Arc<Shared>) -> Value {
+    let end_ms = Timestamp::wall_now().as_ms() - SAMPLE_DELAY_MS;
+    let (mut sums, mut nodes) = (BTreeMap::<i64, TrafficSample>::new(), Vec::new());
+    for (id, mut node) in traffic_everywhere(&shared).await {
+        node.samples.retain(|sample| sample.time_ms <= end_ms);
+        for sample in &node.samples {
+            sums.entry(sample.time_ms).or_default().add(sample);
+        }
+        nodes.push(json!({
+            "id": id.to_string(),
+            "version": node.version,
+            "uptime_seconds": node.uptime_seconds,
+            "clients": node.client_count,
+            "requests_per_second": node.samples.last().map(|sample| sample.requests_per_second),
+        }));
+    }
+    let samples = sums.iter().map(|(time_ms, sum)| {
+        let lookups = sum.hits + sum.misses;
+        json!({
+            "time_ms": time_ms,
+            "requests_per_second": sum.requests_per_second,
+            "p50_us": sum.percentile_us(50),
+            "p99_us": sum.percentile_us(99),
+            "hit_ratio": (lookups > 0).then(|| sum.hits as f64 / lookups as f64),
+            "used_bytes": sum.used_bytes,
+        })
+    });
+    json!({ "period_ms": TrafficSample::PERIOD_MS, "nodes": nodes, "samples": samples.collect::<Value>() })
+}

@@ -1,0 +1,88 @@
+//! Which path of the HTTP port leads where.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use hyper::body::Incoming;
+use hyper::header::ACCEPT;
+use hyper::{Method, Request, StatusCode};
+use tokio::runtime::Handle;
+
+use super::assets;
+use super::error::ApiError;
+use super::key_request::KEYS_PATH;
+use super::keys::Keys;
+use super::reports::Reports;
+use crate::admin::{HttpPages, HttpPeer, HttpResponse, http_response};
+use crate::server::Shared;
+
+/// For so many election timeouts a replica that is behind waits for a leader, before its node is ready without one.
+const LEADER_WAIT_ELECTIONS: u32 = 5;
+
+pub struct Routes {
+    pages: HttpPages,
+    /// Set once the node serves clients.
+    node: Arc<OnceLock<Weak<Shared>>>,
+    reports: Reports,
+    keys: Keys,
+}
+
+impl Routes {
+    /// Commands for keys run on `runtimes`.
+    pub fn new(pages: HttpPages, node: Arc<OnceLock<Weak<Shared>>>, runtimes: Vec<Handle>) -> Self {
+        Self { pages, node, reports: Reports::default(), keys: Keys::new(runtimes) }
+    }
+
+    pub async fn respond(self: Arc<Self>, request: Request<Incoming>, peer: HttpPeer) -> HttpResponse {
+        match request.uri().path() {
+            path if path.starts_with("/api/") => self.api(request, peer).await.unwrap_or_else(ApiError::into_response),
+            _ if !is_read(&request) => self.pages.respond(&request).await,
+            "/readyz/node" => {
+                let (status, text) = match self.node_readiness() {
+                    Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
+                    Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+                };
+                http_response(status, "text/plain; charset=utf-8", text)
+            }
+            "/" if wants_text(&request) => self.pages.respond(&request).await,
+            path => match assets::find(path) {
+                Some(file) => file,
+                None => self.pages.respond(&request).await,
+            },
+        }
+    }
+
+    async fn api(&self, request: Request<Incoming>, peer: HttpPeer) -> Result<HttpResponse, ApiError> {
+        let shared = self.shared().map_err(ApiError::Unavailable)?;
+        if request.uri().path().starts_with(KEYS_PATH) {
+            return self.keys.respond(request, peer, &shared).await;
+        }
+        if !is_read(&request) {
+            return Err(ApiError::Method("GET, HEAD"));
+        }
+        let report = self.reports.get(request.uri().path(), shared).await.ok_or(ApiError::NoSuchRoute)?;
+        Ok(http_response(StatusCode::OK, "application/json", report))
+    }
+
+    fn node_readiness(&self) -> Result<(), String> {
+        let shared = self.shared()?;
+        if *shared.stop_requested.borrow() {
+            return Err("stopping".to_owned());
+        }
+        shared.replication.node_readiness(LEADER_WAIT_ELECTIONS * shared.config.election_timeout_max())
+    }
+
+    /// The error says what the node is waiting for.
+    fn shared(&self) -> Result<Arc<Shared>, String> {
+        self.node.get().and_then(Weak::upgrade).ok_or_else(|| self.pages.health.borrow().reason.clone())
+    }
+}
+
+fn is_read(request: &Request<Incoming>) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD)
+}
+
+/// Programs such as curl get the status as a text table, which needs no script.
+fn wants_text(request: &Request<Incoming>) -> bool {
+    let accepted = request.headers().get(ACCEPT).and_then(|types| types.to_str().ok()).unwrap_or_default();
+    !accepted.contains("text/html") || request.uri().query() == Some("text")
+}
