@@ -1,5 +1,6 @@
 # For `promtool test rules`: each alert fires for the job kvorum-bad, and not for kvorum-good.
 rule_files: [../../conf/prometheus/alerts.yaml]
+evaluation_interval: 5m
 tests:
   - interval: 1m
     input_series:

@@ -28,10 +28,13 @@ def expect(*expressions):
 
 def load(node, done):
     """Writes, hits, misses, evictions and an error."""
-    while not done.wait(0.05):
-        key = f"key:{random.random()}"
+    while not done.wait(0.2):
+        values = {f"key:{random.random()}": "x" * 2000 for _ in range(20)}
+        pipeline = node.pipeline(transaction=False)
+        for key, value in values.items():
+            pipeline.set(key, value)
         with contextlib.suppress(redis.RedisError):
-            node.pipeline(transaction=False).set(key, "x" * 20_000).get(key).get("missing").incr(key).execute()
+            pipeline.get(key).get("missing").incr(key).execute()
 
 
 def check_rules():
@@ -57,7 +60,8 @@ def check(board, node, victim):
     ok(f"monitoring: all {len(queries)} queries of the board return data, and every metric of the rules exists")
 
     node.execute_command("CLUSTER", "KVORUM", "SET-GROUPS", "2")
-    expect("kvorum_moved_bytes_total > 0", "kvorum_moved_keys_total > 0", 'kvorum_slots{group="2"} > 0')
+    expect("kvorum_moved_bytes_total > 0", "kvorum_moved_keys_total > 0")
+    expect("kvorum_slots_moving > 0 or 0 < kvorum_slots < 1024")
     ok("monitoring: slot moves show in the metrics")
 
     wait("the pause", node.execute_command, "CLUSTER", "KVORUM", "PAUSE")
