@@ -147,3 +147,21 @@ fn who_waited_for_a_password_to_go_is_kept_out_by_protected_mode() {
     assert_eq!(node.wait(Duration::from_secs(20)), Some(1));
     assert!(node.log().contains("start it with --requirepass"), "{}", node.log());
 }
+
+#[test]
+fn protected_mode_covers_keys_over_http() {
+    let Some(net) = Net::build(1) else {
+        println!("skipped: network namespaces need root and `ip`");
+        return;
+    };
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut node = found(&net, 1, "2", directory.path()).remove(0);
+    for (flag, expected) in [("--http-keys=yes", "protected mode"), ("--protected-mode=no", "no_such_key")] {
+        node.kill();
+        node.flags.push(flag.to_owned());
+        node.start();
+        wait_ready(&[&node]);
+        let answer = node.ask_http("/api/v1/keys/k");
+        assert!(answer.contains(expected), "{answer}");
+    }
+}

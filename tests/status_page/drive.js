@@ -1,0 +1,76 @@
+// Drives the status page in headless Chromium while the nodes of a cluster are killed one by one.
+// tests/cluster/status_page.rs starts the three nodes and runs: node drive.js CHROMIUM NODES_AS_JSON
+
+import assert from 'node:assert/strict';
+import { chromium } from 'playwright-core';
+
+const [own, second, third] = JSON.parse(process.argv[3]);
+const browser = await chromium.launch({ executablePath: process.argv[2], args: ['--disable-gpu', '--disable-quic'] });
+const page = await browser.newPage();
+page.setDefaultTimeout(60_000);
+const complaints = [];
+page.on('pageerror', (error) => complaints.push(error.message));
+page.on('console', (message) => message.type() === 'error' && complaints.push(message.text()));
+page.on('request', (request) => request.url().startsWith(own.url) || complaints.push(request.url()));
+
+const see = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
+const seeState = (node, state) => see(`#nodes tr:has-text("${node.address}") .badge`, state);
+const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+
+async function showsAHealthyCluster() {
+  const response = await page.goto(own.url);
+  assert.match(response.headers()['content-security-policy'], /default-src 'none'; script-src 'self';/);
+  await see('#summary', 'All 3 nodes are up');
+  await seeState(third, 'up');
+  await see('.chart:has(path) .reading', /\d .*B on all nodes/);
+  const colors = await page.$$eval('.slot', (slots) => slots.map((slot) => getComputedStyle(slot).backgroundColor));
+  assert.deepEqual([colors.length, new Set(colors).size], [1024, 3]);
+  await page.locator('.chart svg').first().hover();
+  await see('.axis', /\d\d:\d\d:\d\d/);
+  await page.locator('.slot').last().hover();
+  await see('#slot-detail', /slot 1023 .* group 3/);
+}
+
+async function fitsADarkPhone() {
+  const light = await background();
+  await page.emulateMedia({ colorScheme: 'dark' });
+  await page.setViewportSize({ width: 375, height: 700 });
+  assert.notEqual(await background(), light);
+  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375);
+}
+
+async function showsMarkupAsText() {
+  const what = '<b>bold</b> &amp;';
+  await page.route('**/events', (route) => route.fulfill({ json: { events: [{ time_ms: 0, what, why: what }] } }));
+  await see('#events li', `${what} · ${what}`);
+  await page.unroute('**/events');
+}
+
+async function showsNodesGoingDown() {
+  process.kill(third.pid, 'SIGKILL');
+  await seeState(third, 'down');
+  await see('#health.warn', `${third.address} is down`);
+  process.kill(second.pid, 'SIGKILL');
+  await see('#health.bad', 'No leader serves 1024 of the 1024 slots');
+  assert.equal(await page.locator('.slot.unserved').count(), 1024);
+}
+
+async function saysWhenItsOwnNodeIsGone() {
+  process.kill(own.pid, 'SIGKILL');
+  await see('#summary', 'This node does not answer');
+  await see('main.stale');
+}
+
+try {
+  await showsAHealthyCluster();
+  await fitsADarkPhone();
+  await showsMarkupAsText();
+  await showsNodesGoingDown();
+  assert.deepEqual(complaints, []);
+  await saysWhenItsOwnNodeIsGone();
+} catch (error) {
+  console.error(complaints, await page.innerText('body'));
+  throw error;
+} finally {
+  await browser.close();
+}
