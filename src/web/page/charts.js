@@ -24,7 +24,7 @@ const GAP_MS = 7000;
 const CHARTS = [
   { title: 'Requests', field: 'requests_per_second', unit: 'per second', text: format.count, top: roundUp },
   {
-    title: 'Latency',
+    title: 'Latency, without commit',
     field: 'p99_us',
     median: 'p50_us',
     unit: 'p99',
