@@ -105,6 +105,8 @@ fn neither_a_password_nor_the_cluster_key_crosses_the_wire() {
     for node in &cluster.nodes {
         assert_eq!(log_in(node, PASSWORD).call(&["SET", "key", "a visible value"]).unwrap().text(), "OK");
     }
+    let user = ["ACL", "SETUSER", "app", &format!(">{PASSWORD}")];
+    assert_eq!(log_in(&cluster.nodes[2], PASSWORD).call(&user).unwrap().text(), "OK");
     let is_recorded = |part: &[u8]| recordings.lock().iter().any(|(_, bytes)| contains(bytes, part));
     let key = key_of(&cluster.nodes[0]).unwrap();
     assert!(cluster.nodes.iter().all(|node| key_of(node) == Some(key)));
@@ -173,6 +175,24 @@ fn a_member_with_another_password_hears_of_its_removal_by_the_key() {
     cluster.nodes[3].replace_flag("--requirepass", "another");
     cluster.nodes[3].start();
     assert_eq!(cluster.nodes[3].wait(LIMIT), Some(0), "{}", cluster.nodes[3].log());
+}
+
+#[test]
+fn what_logs_in_a_restricted_client_lets_no_node_join() {
+    for password in ["", PASSWORD] {
+        let mut cluster = Cluster::prepare(1, &["--requirepass", password]);
+        cluster.nodes[0].start();
+        wait_ready(&cluster.nodes[0]);
+        let mut operator = cluster.nodes[0].connect();
+        operator.call(&["AUTH", "default", password]).unwrap();
+        assert_eq!(operator.call(&["ACL", "SETUSER", "default", "-get"]).unwrap().text(), "OK");
+        cluster.add(&["--requirepass", password, "--join", &cluster.nodes[0].address().to_string()]);
+        let joiner = &mut cluster.nodes[1];
+        joiner.start();
+        eventually(LIMIT, || joiner.log(), || joiner.log().contains("NOPERM joining needs"));
+        assert_eq!(operator.call(&["ACL", "SETUSER", "default", "+@all"]).unwrap().text(), "OK");
+        wait_ready(joiner);
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Answers the questions that other nodes ask at the client port (`raft/calls/`), and decides who may ask them.
 //!
 //! § A node that joins is handed all data and the cluster key. It must prove the key or the password. Without a password,
-//! protected mode admits only nodes on this host.
+//! protected mode admits only nodes on this host. A client that ACL restricts must not get around its rules by joining.
 
 use std::sync::atomic::Ordering;
 
@@ -30,7 +30,7 @@ pub enum Trust {
 impl Trust {
     /// For a caller that has proved nothing, at a node without `requirepass`.
     pub fn without_proof(origin: Origin, shared: &Shared) -> Self {
-        if shared.has_password() {
+        if shared.has_password() || shared.users.is_default_restricted_with(b"") {
             Self::Denied(RESTRICTED)
         } else if origin.is_same_host() || shared.is_open_to(origin.remote) {
             Self::Full
@@ -42,7 +42,11 @@ impl Trust {
     }
 
     fn of(call: &Call, origin: Origin, shared: &Shared) -> Self {
+        let password = shared.parameters.tunables().requirepass.clone().unwrap_or_default();
         match call.proof {
+            Proof::Password if shared.users.is_default_restricted_with(password.0.as_bytes()) => {
+                Self::Denied(RESTRICTED)
+            }
             Proof::Key | Proof::Password => Self::Full,
             Proof::None => Self::without_proof(origin, shared),
         }

@@ -77,9 +77,10 @@ impl Users {
         self.accounts.load().get(DEFAULT_USER).is_some_and(|account| account.user.is_on && account.user.is_nopass)
     }
 
-    /// Whether clients get in with `requirepass`, or with no password, but may not do everything.
-    pub fn is_default_open_but_restricted(&self) -> bool {
-        self.is_default_open() && self.get(DEFAULT_USER).is_some_and(|account| !account.permissions.is_unrestricted())
+    /// Whether this `requirepass` logs clients in as a default user that may not do everything.
+    pub fn is_default_restricted_with(&self, password: &[u8]) -> bool {
+        self.get(DEFAULT_USER)
+            .is_some_and(|account| account.user.accepts(password) && !account.permissions.is_unrestricted())
     }
 
     pub fn has_unlogged_edits(&self) -> bool {
