@@ -33,20 +33,20 @@ fn shards_name_ranges_and_the_one_node_of_each() {
          $2\r\nip\r\n$9\r\n127.0.0.1\r\n$8\r\nendpoint\r\n$9\r\n127.0.0.1\r\n$4\r\nrole\r\n$6\r\nmaster\r\n\
          $18\r\nreplication-offset\r\n:0\r\n$6\r\nhealth\r\n$6\r\nonline\r\n"
     );
-    assert_eq!(written(Protocol::Resp3, |reply| shards(&view, reply)), expected);
+    assert_eq!(written(Protocol::Resp3, |reply| shards(&view, &Tls::default(), reply)), expected);
     let gone = Absent { failed: [id].into(), ..Absent::default() };
     let failed = ClusterView::new(&topology, &Hints::default(), &gone);
-    let shown = written(Protocol::Resp3, |reply| shards(&failed, reply));
+    let shown = written(Protocol::Resp3, |reply| shards(&failed, &Tls::default(), reply));
     assert_eq!(shown, expected.replace("$6\r\nonline", "$4\r\nfail"));
     let resp2 = expected.replace("%2", "*4").replace("%7", "*14");
-    assert_eq!(written(Protocol::Resp2, |reply| shards(&view, reply)), resp2);
+    assert_eq!(written(Protocol::Resp2, |reply| shards(&view, &Tls::default(), reply)), resp2);
 }
 
 #[test]
 fn shards_name_a_host_name_as_such() {
     let (named, absent) = (topology(1, 1, 1).with_host(node_id(1), "a.example".to_owned()), Absent::default());
     let view = ClusterView::new(&named, &Hints::default(), &absent);
-    let shown = written(Protocol::Resp3, |reply| shards(&view, reply));
+    let shown = written(Protocol::Resp3, |reply| shards(&view, &Tls::default(), reply));
     assert!(shown.contains("%8\r\n$2\r\nid\r\n"), "{shown}");
     assert!(shown.contains("$8\r\nendpoint\r\n$9\r\na.example\r\n$8\r\nhostname\r\n$9\r\na.example\r\n"), "{shown}");
 }
