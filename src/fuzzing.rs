@@ -41,6 +41,11 @@ pub fn rdb(input: &[u8]) {
     crate::command::check_rdb_round_trip(input);
 }
 
+/// Bytes are refused, or read as an RDB file whose end every reader agrees on.
+pub fn rdb_file(input: &[u8]) {
+    crate::command::rdb_file::check_any_bytes(input);
+}
+
 thread_local! {
     // A keyspace takes longer to make than an input to run.
     static REPLICAS: [Keyspace; 2] = [replica(), replica()];

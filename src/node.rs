@@ -227,6 +227,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(end_moved_subscriptions(shared.clone()));
     background.spawn(meeting::answer(shared.clone()));
     background.spawn(notify_clients(shared.clone()));
+    background.spawn(crate::server::run_saves(shared.clone()));
     background.spawn(crate::server::answer_peers(shared.clone()));
     let is_plain = !config.cluster_enabled;
     background.spawn(replication.clone().record_mode(is_plain));

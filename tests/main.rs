@@ -8,3 +8,4 @@ mod faults;
 mod host;
 mod public_paths;
 mod tidy;
+mod transfer;

@@ -15,6 +15,7 @@ use super::access::{Access, AccessError, AccessFlags};
 use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
 use super::settings::{arguments_as_text, load_settings, settings_without_flags};
+use super::transfer::{self, BackupFlags, ImportFlags};
 use super::{client, local, moving, service, status};
 use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo};
 use crate::raft::power_loss;
@@ -63,6 +64,15 @@ enum Command {
     Cluster(ClusterCommand),
     /// Exit with 0 if a node answers and its cluster serves all slots, else with 1.
     Health(HealthFlags),
+    /// Load RDB files, or copy a running Redis, Valkey or Redis Cluster.
+    ///
+    /// The whole source is checked first. Nothing is written if it is damaged, if it has keys that Kvorum cannot store,
+    /// or if one of its keys exists already. The import continues through failovers.
+    Import(Box<ImportFlags>),
+    /// Save the whole cluster's data to one RDB file, which `kvorum import` and Redis can load.
+    ///
+    /// The cluster keeps serving. The file has every write that was acknowledged before the command began.
+    Backup(BackupFlags),
     /// Print a script that completes commands and flags in a shell.
     ///
     /// For example, add this to ~/.bashrc: source <(kvorum completions bash)
@@ -292,6 +302,14 @@ pub fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
         Command::Local(flags) => local::run_local(&flags),
         Command::Cluster(command) => match command.node_flags().map(|flags| flags.access.resolve()).transpose() {
             Ok(access) => told(run_cluster(command, &access.unwrap_or_default())),
+            Err(error) => wrong_usage(&error),
+        },
+        Command::Import(flags) => match flags.access.resolve() {
+            Ok(access) => told(transfer::import(&flags, &access)),
+            Err(error) => wrong_usage(&error),
+        },
+        Command::Backup(flags) => match flags.access.resolve() {
+            Ok(access) => told(transfer::backup(&flags, &access)),
             Err(error) => wrong_usage(&error),
         },
         Command::Health(flags) => match health_target(flags) {

@@ -20,6 +20,7 @@ mod service;
 mod settings;
 mod signals;
 mod status;
+mod transfer;
 
 pub use cli::{NodeError, RunNode, run, run_arguments};
 pub use config_file::rewrite_config_file;
@@ -35,3 +36,4 @@ pub(crate) use password_record::{forget_password, had_password, record_password}
 pub(crate) use service::Service;
 pub use signals::shutdown_signal;
 pub(crate) use signals::{ignore_hangups, watch_shutdown};
+pub(crate) use transfer::{PartialFile, is_backup};

@@ -33,15 +33,15 @@ mod spec;
 pub mod table;
 
 pub use errors::{
-    AclError, Denial, DenialReason, DumpError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError,
-    ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, TrackingError, TransactionError,
-    WireError,
+    AclError, BackupError, Denial, DenialReason, DumpError, EvalError, FunctionError, GeoError, HashError,
+    HyperLogLogError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, TrackingError,
+    TransactionError, WireError,
 };
 #[cfg(fuzzing)]
 pub use families::check_rdb_round_trip;
 pub use families::plan_expire_due;
 pub use families::sort_lookup_option;
-pub use families::{dump_libraries, open_libraries};
+pub use families::{dump_libraries, open_libraries, rdb_file};
 pub use families::{eviction_code, plan_eviction};
 pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
 pub use introspection::{command_reply, help_reply};

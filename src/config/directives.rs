@@ -20,6 +20,7 @@ pub(super) enum Rule {
     User,
     Appendonly,
     Databases,
+    Dbfilename,
     OutputLimits,
     NoEffect,
     /// Refused with this advice, unless the value is `harmless`, which turns the feature off.
@@ -75,6 +76,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("user", Rule::User),
     ("include", Rule::Include),
     ("appendonly", Rule::Appendonly),
+("dbfilename", Rule::Dbfilename),
     ("databases cluster-databases", Rule::Databases),
     ("client-output-buffer-limit", Rule::OutputLimits),
     // Refused.
@@ -119,7 +121,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ),
     // Without effect: snapshots and the append-only file. Kvorum logs every write and takes its own snapshots.
     (
-        "save dbfilename appendfilename appenddirname stop-writes-on-bgsave-error no-appendfsync-on-rewrite
+        "save appendfilename appenddirname stop-writes-on-bgsave-error no-appendfsync-on-rewrite
          rdbcompression rdbchecksum rdb-del-sync-files rdb-save-incremental-fsync rdb-key-save-delay rdb-version-check
          auto-aof-rewrite-percentage auto-aof-rewrite-min-size aof-load-truncated aof-load-corrupt-tail-max-size
          aof-use-rdb-preamble aof-timestamp-enabled aof-rewrite-incremental-fsync aof-disable-auto-gc key-load-delay

@@ -33,6 +33,8 @@ pub(super) enum Kind {
     /// Up to 16 percentiles from 0 to 100, separated by blanks.
     Percentiles,
     Text,
+    /// The name of a file, without a directory.
+    FileName,
     /// The letters of `notify-keyspace-events`.
     KeyspaceEvents,
     /// Redis's classes of clients with a hard and a soft limit and seconds each.
@@ -342,7 +344,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     remembered("stream-node-max-entries", COUNT, "100"),
     // Remembered: persistence, memory and background work.
     remembered("appendfilename", Kind::Text, "appendonly.aof"),
-    remembered("dbfilename", Kind::Text, "dump.rdb"),
+    remembered("dbfilename", Kind::FileName, "dump.rdb"),
     remembered("no-appendfsync-on-rewrite", Kind::YesNo, "no"),
     remembered("auto-aof-rewrite-percentage", SECONDS, "100"),
     remembered("auto-aof-rewrite-min-size", Kind::Memory { min: 0, max: u64::MAX }, "67108864"),

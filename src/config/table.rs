@@ -277,6 +277,12 @@ fn cluster_wide() -> impl Iterator<Item = &'static Parameter> {
     PARAMETERS.iter().filter(|row| row.is_cluster_wide)
 }
 
+/// § A client must not be able to make SAVE write outside `dir`.
+pub(super) fn check_file_name(text: &str) -> Result<(), String> {
+    let is_path = matches!(text, "" | "." | "..") || text.contains(['/', '\\', '\0']);
+    if is_path { Err("dbfilename can't be a path, just a filename".to_owned()) } else { Ok(()) }
+}
+
 fn refused(name: &str, reason: &str) -> String {
     format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
 }
@@ -298,6 +304,7 @@ impl Kind {
             | Self::OneOf(_)
             | Self::Percentiles
             | Self::Text
+            | Self::FileName
             | Self::KeyspaceEvents
             | Self::OutputLimits
             | Self::Only(_) => None,
@@ -329,6 +336,7 @@ impl Kind {
             Self::KeyspaceEvents => text.parse().map(|events: KeyspaceEvents| events.to_string()),
             Self::OutputLimits => output_limits(text, current),
             Self::Text if text.len() > TEXT_LEN_MAX => Err(format!("argument is longer than {TEXT_LEN_MAX} bytes")),
+            Self::FileName => check_file_name(text).map(|()| text.to_owned()),
             Self::Text => Ok(text.to_string()),
             Self::Only(value) if text.eq_ignore_ascii_case(value) => Ok(value.to_string()),
             Self::Only(value) => Err(format!("Kvorum supports only '{value}'")),

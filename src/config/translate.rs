@@ -176,6 +176,13 @@ impl<'a> Translator<'a> {
                 }
             },
             Rule::OutputLimits => self.set_output_limits(&values.join(" "))?,
+            Rule::Dbfilename => {
+                // Some files turn Redis's dumps off with an empty name. The default name then stays.
+                if !single(values)?.is_empty() {
+                    super::table::check_file_name(&values[0])?;
+                    self.translation.parameters.push((name.to_owned(), Secret(values[0].clone())));
+                }
+            }
             Rule::NoEffect => {
                 check_unused(name, values)?;
                 self.translation.parameters.push((name.to_owned(), Secret(values.join(" "))));

@@ -11,6 +11,7 @@
 //! | `event`, `journal` | what an op has changed, for WATCH, tracking and notifications |
 //! | `scratch`, `isolation` | the copy on which transactions are evaluated; hiding them while they are applied |
 //! | `export`, `import`, `capture` | snapshots |
+//! | `image` | backups |
 //! | `delta`, `stage` | slot moves |
 //! | `splice`, `restore`, `reader` | what snapshots and moves share |
 //! | `access`, `eviction/` | access marks; picking and removing victims |
@@ -37,6 +38,7 @@ mod eviction;
 mod expiry;
 mod export;
 mod graveyard;
+mod image;
 mod import;
 mod isolation;
 mod journal;
@@ -77,6 +79,7 @@ pub use event::{Event, EventClass};
 pub use eviction::{AccessHint, Eviction, Picker, Policy, Ranking, Victim};
 pub use expiry::DueKey;
 pub use export::BucketExport;
+pub use image::{Image, ImageKey};
 pub use isolation::Isolation;
 pub use journal::{Change, JOURNAL_BYTES_MAX, Listening};
 pub use locked::{LockedBuckets, ReadBuckets};

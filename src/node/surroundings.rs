@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::io::Errno;
 
 use super::bind_file;
-use crate::admin::NodeError;
+use crate::admin::{NodeError, is_backup};
 use crate::config::{Config, LoadedConfig};
 use crate::platform;
 use crate::raft::NodeFile;
@@ -42,11 +42,14 @@ fn warn_of_redis_data(config: &Config) {
     });
     let places = [config.dir.as_deref().unwrap_or(Path::new(".")), &config.data_dir];
     let paths = places.iter().flat_map(|place| names.map(|name| place.join(name)));
-    let found: Vec<String> = paths.filter(|path| path.exists()).map(|path| path.display().to_string()).collect();
+    // A node that has run before has probably saved the backup itself.
+    let is_own = |path: &Path| NodeFile::path(&config.data_dir).exists() && is_backup(path);
+    let found: Vec<String> =
+        paths.filter(|path| path.exists() && !is_own(path)).map(|path| path.display().to_string()).collect();
     if !found.is_empty() {
         tracing::warn!(
             files = found.join(" "),
-            "Redis's data files are not loaded and not changed; this node has only the keys that were written to it"
+            "Redis's data files are not loaded and not changed; load an RDB file with `kvorum import`"
         );
     }
 }

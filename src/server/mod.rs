@@ -9,6 +9,7 @@
 //! | `pipeline` | routing and answering the requests of one socket read |
 //! | `evaluate` | running transactions and scripts |
 //! | `commands` | the commands that a node answers itself |
+//! | `backup` | making an RDB file of the whole cluster |
 //! | `forward` | sending requests to the node that leads their group |
 //! | `per_group` | one group's part of a command over several groups |
 //! | `client` | one client's session, replies and pushes |
@@ -16,6 +17,7 @@
 //! | `state` | what all connections share |
 //! | `stats` | counters, rates, the slow log and latency events |
 
+mod backup;
 mod client;
 mod commands;
 mod evaluate;
@@ -28,6 +30,7 @@ mod remote;
 mod state;
 mod stats;
 
+pub use backup::run_saves;
 pub use client::notify_clients;
 pub use commands::{REDIS_VERSION, answer_peers};
 pub(crate) use commands::{record_traffic, traffic_everywhere};

@@ -30,7 +30,7 @@ mod low_disk;
 #[cfg(target_os = "linux")]
 mod memory;
 mod monitor;
-mod moves;
+pub mod moves;
 mod node_readiness;
 mod notifications;
 mod open_files;

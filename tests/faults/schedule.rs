@@ -422,7 +422,9 @@ fn jump(nodes: &Nodes, one: usize, other: usize, hold: Duration, random: &mut Ra
     nodes.shims[other].shift_wall_clock(-back);
     for (node, shifted) in [(one, ahead), (other, -back)] {
         let lead = || {
-            let told = nodes.nodes[node].ask(&["LASTSAVE"]).text().parse::<i64>().ok()?;
+            let info = nodes.nodes[node].ask(&["INFO", "server"]).text();
+            let told =
+                info.lines().find_map(|line| line.strip_prefix("server_time_usec:"))?.parse::<i64>().ok()? / 1_000_000;
             Some(told - SystemTime::UNIX_EPOCH.elapsed().ok()?.as_secs() as i64)
         };
         // A node that has only just been told to join tells nothing yet.

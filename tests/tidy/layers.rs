@@ -72,6 +72,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "client",
             "per_group",
             "forward",
+            "backup",
             "commands",
             "evaluate",
             "pipeline",

@@ -1,6 +1,7 @@
 //! Every error text that goes on the wire. `WireError` holds the general ones, and wraps those of one family.
 
 mod acl;
+mod backup;
 mod dump;
 mod function;
 mod general;
@@ -17,6 +18,7 @@ mod transaction;
 mod zset;
 
 pub use acl::{AclError, Denial, DenialReason};
+pub use backup::BackupError;
 pub use dump::DumpError;
 pub use function::FunctionError;
 pub use general::WireError;

@@ -49,6 +49,10 @@ pub enum NodeCommand {
     Unwatch,
     /// EVAL, FCALL and their kin.
     Eval(ScriptSource),
+    Save,
+    Bgsave,
+    Replconf,
+    Sync,
 }
 
 /// The commands that open and close a transaction.

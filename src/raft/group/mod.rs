@@ -11,6 +11,7 @@
 mod election;
 mod evaluating;
 mod handle;
+mod image;
 pub mod leader_transfer;
 mod leadership;
 mod maintenance;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, 
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::clock::{Boottime, GroupClock, LastStamp, Timestamp};
@@ -30,6 +30,8 @@ pub struct GroupState {
     pub clock: GroupClock,
     pub lease: Arc<LeaseCell>,
     pub progress: Arc<Progress>,
+    /// One permit, held while an entry is applied or a backup takes its image.
+    pub apply_turn: Semaphore,
     pub pending: Pending,
     pub waiters: Waiters,
     pub watches: Watches,
@@ -113,6 +115,7 @@ impl GroupState {
             clock: GroupClock::default(),
             lease: Arc::default(),
             progress: Arc::default(),
+            apply_turn: Semaphore::new(1),
             pending: Pending::default(),
             waiters: Waiters::default(),
             watches: Watches::default(),

@@ -77,6 +77,11 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             }
             let is_follower = || self.log.vote().is_some_and(|vote| vote.leader_id.node_id != self.state.replica.0);
             self.gate.pass(&self.state, is_follower).await;
+            // Tried first, because `acquire` makes a busy task yield even if the permit is free.
+            let _turn = match self.state.apply_turn.try_acquire() {
+                Ok(turn) => turn,
+                Err(_) => self.state.apply_turn.acquire().await.map_err(io::Error::other)?,
+            };
             let extra_ops = extra_ops_max(&entry);
             applied += if extra_ops > APPLIED_AT_ONCE {
                 // § This thread answers heartbeats: seconds of work here would cause an election.

@@ -14,7 +14,7 @@ use crate::protocol::Protocol;
 use crate::raft::{Callee, Channel};
 use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
-use crate::server::state::{Client, ClientNames, Shared, Signal};
+use crate::server::state::{Client, ClientNames, Shared, Signal, SyncOptions};
 use crate::server::stats::DenialContext;
 
 /// CLIENT REPLY.
@@ -67,6 +67,8 @@ pub struct Session {
     pub tracking: Option<SessionTracking>,
     /// CLUSTER MEET: this node joins the cluster there when the turn is over.
     pub meets: Option<Address>,
+    /// REPLCONF.
+    pub sync_options: SyncOptions,
     /// CLUSTER PEER.
     pub callee: Callee,
 }
@@ -91,6 +93,7 @@ impl Session {
             notifications: None,
             tracking: None,
             meets: None,
+            sync_options: SyncOptions::default(),
             callee: Callee::default(),
         }
     }
@@ -194,6 +197,7 @@ impl Session {
         // § What has arrived while RESET ran would follow its reply, and be taken for the next reply.
         self.client.mailbox.clear();
         self.select(0);
+        self.sync_options = SyncOptions::default();
         let switches = &self.client.switches;
         for switch in [&switches.no_evict, &switches.no_touch, &switches.readonly] {
             switch.store(false, Ordering::Relaxed);

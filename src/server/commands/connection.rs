@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use crate::acl::DEFAULT_USER;
-use crate::clock::Timestamp;
 use crate::command::{Denial, DenialReason, WireError, database_argument, parse_integer};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::server::client::Session;
@@ -41,9 +40,10 @@ pub fn time(context: &mut CommandContext<'_>) {
     context.reply.bulk((now.tv_nsec / 1000).to_string().as_bytes());
 }
 
-/// Every acknowledged write is saved, so the answer is always now.
+/// As in Redis, the start of the process counts as a save.
 pub fn last_save(context: &mut CommandContext<'_>) {
-    context.reply.integer(Timestamp::wall_now().as_ms() / 1000);
+    let saved_at = context.shared.saves.figures().succeeded_at.unwrap_or(context.shared.started.1);
+    context.reply.integer(saved_at.as_ms() / 1000);
 }
 
 /// Lets the client subscribe to shard channels at a replica. Reads are answered by leaders alone.

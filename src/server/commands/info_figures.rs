@@ -7,7 +7,7 @@ use crate::clock::{Boottime, Timestamp};
 use crate::cluster::GroupId;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts};
 use crate::metrics::CommandCounts;
-use crate::server::state::{ClientFilter, Shared, SubscriptionFigures, TrackingFigures};
+use crate::server::state::{ClientFilter, SaveFigures, Shared, SubscriptionFigures, TrackingFigures};
 use crate::server::stats::{PerSecond, UsageFigures};
 
 /// In the order in which they are printed.
@@ -109,6 +109,7 @@ pub struct Figures {
     pub epoch: u64,
     pub leads_meta: bool,
     pub disk_full: bool,
+    pub saves: SaveFigures,
     /// This node's replicas, in the order of their groups.
     pub groups: Vec<GroupFigures>,
     /// The keys of the whole cluster, with `--cluster-enabled no`.
@@ -240,6 +241,7 @@ impl Figures {
             node: shared.replication.node().to_string(),
             epoch: topology.epoch().0,
             leads_meta: shared.replication.leads_meta() && shared.replication.is_led(GroupId::META),
+            saves: shared.saves.figures(),
             disk_full: shared.replication.space().is_short(),
             groups,
             cluster_keys: None,

@@ -29,13 +29,8 @@ const PERSISTENCE_HEAD: &[(&str, &str)] = &[
     ("current_save_keys_processed", "0"),
     ("current_save_keys_total", "0"),
     ("rdb_changes_since_last_save", "0"),
-    ("rdb_bgsave_in_progress", "0"),
 ];
 const PERSISTENCE_REST: &[(&str, &str)] = &[
-    ("rdb_last_bgsave_status", "ok"),
-    ("rdb_last_bgsave_time_sec", "-1"),
-    ("rdb_current_bgsave_time_sec", "-1"),
-    ("rdb_saves", "0"),
     ("rdb_last_cow_size", "0"),
     ("rdb_last_load_keys_expired", "0"),
     ("rdb_last_load_keys_loaded", "0"),
@@ -265,8 +260,13 @@ fn script_memory(scripts: &ScriptFigures, text: &mut Text) {
 
 fn persistence(figures: &Figures, text: &mut Text) {
     text.fields(PERSISTENCE_HEAD);
-    // There are no dumps: as a Redis that has made none, when the process started.
-    text.field("rdb_last_save_time", figures.server.started.as_ms() / 1000);
+    let saves = figures.saves;
+    text.field("rdb_bgsave_in_progress", u8::from(saves.running_seconds.is_some()));
+    text.field("rdb_last_save_time", saves.succeeded_at.unwrap_or(figures.server.started).as_ms() / 1000);
+    text.field("rdb_last_bgsave_status", if saves.has_last_failed { "err" } else { "ok" });
+    text.field("rdb_last_bgsave_time_sec", saves.last_seconds.map_or(-1, u64::cast_signed));
+    text.field("rdb_current_bgsave_time_sec", saves.running_seconds.map_or(-1, u64::cast_signed));
+    text.field("rdb_saves", saves.count);
     text.fields(PERSISTENCE_REST);
     // A log that cannot be written for another reason ends the node.
     text.field("aof_last_write_status", if figures.disk_full { "err" } else { "ok" });

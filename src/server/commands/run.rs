@@ -2,6 +2,7 @@
 
 use crate::command::{self, NodeCommand, PubsubError, WireError};
 use crate::protocol::Args;
+use crate::server::backup;
 use crate::server::client::Flow;
 use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
@@ -46,6 +47,10 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Wait
         | NodeCommand::Debug
         | NodeCommand::Shutdown
+        | NodeCommand::Save
+        | NodeCommand::Bgsave
+        | NodeCommand::Replconf
+        | NodeCommand::Sync
         | NodeCommand::Monitor
         | NodeCommand::Pubsub(_)
         | NodeCommand::Function(_)
@@ -98,6 +103,10 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         | NodeCommand::Wait
         | NodeCommand::Debug
         | NodeCommand::Shutdown
+        | NodeCommand::Save
+        | NodeCommand::Bgsave
+        | NodeCommand::Replconf
+        | NodeCommand::Sync
         | NodeCommand::Monitor
         | NodeCommand::Pubsub(_)
         | NodeCommand::Function(_)
@@ -161,6 +170,11 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Latency(which) => observe::latency(which, args, context),
         NodeCommand::Memory(which) => memory::run(which, context),
         NodeCommand::Debug => observe::debug(args, context).await,
+        NodeCommand::Save => backup::save(context.shared, &context.session.client, context.reply).await,
+        NodeCommand::Bgsave => backup::background_save(args, context.shared, context.reply),
+        NodeCommand::Replconf => backup::replconf(args, context.session, context.reply),
+        // A connection's pipeline answers SYNC itself, because the reply is a stream.
+        NodeCommand::Sync => context.reply.error(&command::BackupError::NoReplicas.to_string()),
         NodeCommand::Shutdown => return observe::shutdown(args, context),
         NodeCommand::Publish(_) => {
             across::await_earlier_messages(context.shared, context.session).await;

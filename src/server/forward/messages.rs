@@ -56,6 +56,8 @@ pub enum Call {
     Withdraw,
     /// Has no response: the client watches nothing any more.
     Unwatch,
+    /// Has no response: the channel carries the steps of a backup from here on (`server/backup/leader.rs`).
+    Backup,
 }
 
 /// The groups that a session has written to; see `Session::written`.

@@ -13,6 +13,7 @@ use std::time::Duration;
 use crate::clock::Boottime;
 use crate::command::{NodeCommand, Row, Target, WireError};
 use crate::protocol::{Args, Reply, Requests};
+use crate::server::backup;
 use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Rest, Session, assemble, bytes_of};
 use crate::server::commands::{self, CommandContext};
 use crate::server::pipeline::blocking::BlockingCommand;
@@ -340,9 +341,9 @@ impl Turn<'_, '_> {
         }
         let (flow, mark) = self.run_watched(&args, command).await;
         self.show_to_monitors(request);
-        // As in Redis, what WAIT waits for is not work.
+        // As in Redis, what WAIT and SYNC wait for is not work.
         let took = match command {
-            NodeCommand::Wait => Duration::ZERO,
+            NodeCommand::Wait | NodeCommand::Sync => Duration::ZERO,
             _ => Boottime::now().saturating_since(began),
         };
         self.shared.stats.count_reply(row, &self.output.reply.buffer()[mark..], took);
@@ -389,6 +390,9 @@ impl Turn<'_, '_> {
     /// ends when its client hangs up.
     async fn run_watched(&mut self, args: &Args<'_>, command: NodeCommand) -> (Flow, usize) {
         let (shared, session) = (self.shared, &mut *self.session);
+        if command == NodeCommand::Sync {
+            return Box::pin(backup::sync(shared, session, self.output)).await;
+        }
         if command != NodeCommand::Wait {
             let mark = self.output.reply.len();
             let mut context = CommandContext { shared, session, reply: &mut self.output.reply };

@@ -14,6 +14,7 @@ use crate::command::{Flag, table};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
 use crate::raft::{BlockingRequest, CHANNEL_BYTES_MAX, Channel, Route};
+use crate::server::backup::serve_part;
 use crate::server::client::Session;
 use crate::server::commands;
 use crate::server::evaluate::{Request, WatchLost, decode_requests, encode_answers};
@@ -63,7 +64,7 @@ impl Drop for Counted<'_> {
 }
 
 impl RemoteSession<'_> {
-    /// `None` if the call is damaged.
+    /// `None` ends the session: the call is damaged, or was a backup.
     async fn answer(&mut self, head: CallHead, commands: &Requests, data: &[u8]) -> Option<()> {
         let protocol = if head.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
         (self.session.protocol, self.session.database, self.session.tracking) =
@@ -82,6 +83,10 @@ impl RemoteSession<'_> {
             Call::Watch => Box::pin(self.watch(&only?)).await,
             Call::Block => Box::pin(self.block(&only?)).await,
             Call::Group(group) => Box::pin(self.ask_group(group, &only?)).await,
+            Call::Backup => {
+                Box::pin(serve_part(&mut self.channel, self.shared)).await;
+                return None;
+            }
             // The command has ended by itself meanwhile.
             Call::Withdraw => return Some(()),
             Call::Unwatch => {

@@ -8,7 +8,7 @@
 //! `feeds` connects those, and the `tracker`, to the other nodes in plain mode.
 //! `functions` finds a function by its name, and `running_scripts` lists the scripts that KILL can stop.
 //! `client_ids` numbers the clients, and `script_flushes` remembers the latest SCRIPT FLUSH of any node.
-//! `admission` says whether a group can take a command. `users` holds the ACL users that are in force.
+//! `admission` says whether a group can take a command. `saves` knows of the backups under way. `users` holds the ACL users that are in force.
 
 mod admission;
 mod client_ids;
@@ -24,6 +24,7 @@ mod parking;
 mod pause;
 mod route;
 mod running_scripts;
+mod saves;
 mod scan_marks;
 mod script_flushes;
 mod shared;
@@ -46,6 +47,7 @@ pub use monitors::Source;
 pub use pause::Paused;
 pub use route::{Detour, Routed, moved, wait_for_route, wait_for_route_with};
 pub use running_scripts::{RunningFunction, RunningScript, ScriptKind};
+pub use saves::{SaveFigures, SyncOptions};
 pub use scan_marks::{LedGroup, ScanMarks};
 pub use script_flushes::FlushStamp;
 pub use shared::{Meeting, Shared};

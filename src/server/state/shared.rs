@@ -25,6 +25,7 @@ use crate::server::state::monitors::Monitors;
 use crate::server::state::parking::Parking;
 use crate::server::state::pause::Pause;
 use crate::server::state::running_scripts::RunningScripts;
+use crate::server::state::saves::Saves;
 use crate::server::state::scan_marks::ScanMarks;
 use crate::server::state::script_flushes::ScriptFlushes;
 use crate::server::state::slot_intents::SlotIntents;
@@ -66,6 +67,7 @@ pub struct Shared {
     pub latency: Latency,
     pub pause: Pause,
     pub parking: Parking,
+    pub saves: Saves,
     pub scan_marks: ScanMarks,
     pub large_requests: LargeRequests,
     pub scripts: Scripts,
@@ -143,6 +145,7 @@ impl Shared {
             slowlog: SlowLog::default(),
             latency: Latency::default(),
             pause: Pause::default(),
+            saves: Saves::default(),
             scan_marks: ScanMarks::default(),
             large_requests: LargeRequests::default(),
             scripts: Scripts::default(),

@@ -7,6 +7,7 @@ mod rdb;
 pub use libraries::{dump_libraries, open_libraries};
 #[cfg(fuzzing)]
 pub use rdb::check_round_trip as check_rdb_round_trip;
+pub use rdb::file as rdb_file;
 
 use crate::command::spec::Family;
 

@@ -12,6 +12,11 @@ commands! { []
     "debug"    -2 [Admin Noscript Loading Stale] node(Debug);
     "shutdown" -1 [Admin Noscript Loading Stale NoMulti AllowBusy] node(Shutdown);
 
+    "save"      1 [Admin Noscript NoAsyncLoading NoMulti] node(Save);
+    "bgsave"   -1 [Admin Noscript NoAsyncLoading] node(Bgsave);
+    "sync"      1 [Admin Noscript NoAsyncLoading NoMulti] node(Sync);
+    "replconf" -1 [Admin Noscript Loading Stale AllowBusy] node(Replconf);
+
     "config"           -2 [];
     "config|get"       -3 [Admin Noscript Loading Stale] node(Config(Get));
     "config|set"       -4 [Admin Noscript Loading Stale] tips(ToAllNodes AllOk) node(Config(Set));

@@ -20,8 +20,13 @@ static TABLES: [[u64; 256]; 8] = {
 };
 
 pub fn crc64(bytes: &[u8]) -> u64 {
+    extend_crc64(0, bytes)
+}
+
+/// The checksum of `bytes` behind others whose checksum is `crc`.
+pub fn extend_crc64(crc: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
-    let crc = words.iter().fold(0, |crc, word| {
+    let crc = words.iter().fold(crc, |crc, word| {
         let mixed = (crc ^ u64::from_le_bytes(*word)).to_be_bytes();
         TABLES.iter().zip(mixed).fold(0, |crc, (table, byte)| crc ^ table[usize::from(byte)])
     });

@@ -8,6 +8,7 @@ pub struct Version(pub u16);
 impl Version {
     pub const REDIS_2_6: Self = Self(6);
     pub const REDIS_4_0: Self = Self(8);
+    pub const REDIS_5_0: Self = Self(9);
     pub const REDIS_7_0: Self = Self(10);
     pub const REDIS_7_2: Self = Self(11);
     pub const REDIS_7_4: Self = Self(12);
@@ -25,6 +26,7 @@ pub const SET: u8 = 2;
 pub const ZSET_TEXT_SCORES: u8 = 3;
 pub const HASH: u8 = 4;
 pub const ZSET: u8 = 5;
+pub const MODULE: u8 = 7;
 pub const LIST_ZIPLIST: u8 = 10;
 pub const SET_INTSET: u8 = 11;
 pub const ZSET_ZIPLIST: u8 = 12;
@@ -44,6 +46,7 @@ pub const HASH_EXPIRING: u8 = 24;
 pub const HASH_EXPIRING_LISTPACK: u8 = 25;
 pub const STREAM_PRODUCERS: u8 = 26;
 pub const STREAM_RELEASED: u8 = 27;
+pub const ARRAY: u8 = 28;
 
 /// The flags of an entry in a stream's listpack.
 pub const ENTRY_DELETED: i64 = 1;

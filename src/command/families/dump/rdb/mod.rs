@@ -1,4 +1,4 @@
-//! Values in Redis's RDB format: a type byte and the value's bytes. Nothing here knows of commands or payloads.
+//! Values in Redis's RDB format: a type byte and the value's bytes.
 //!
 //! | file | holds |
 //! |---|---|
@@ -6,12 +6,14 @@
 //! | `read`, `read_stream`, `write` | values |
 //! | `input`, `output` | lengths, strings and times |
 //! | `packed` | listpacks, ziplists and intsets |
+//! | `file/` | whole files |
 //! | `lzf`, `crc` | decompression and the checksum |
 //!
 //! § Reading runs at apply on a client's bytes. It never panics, and allocates only for bytes that it has read, never
 //! by a size that the input announces.
 
 mod crc;
+pub mod file;
 #[cfg(any(test, fuzzing))]
 mod fuzzing;
 mod input;

@@ -3,17 +3,38 @@
 use crate::clock::Timestamp;
 use crate::command::families::dump::rdb::kinds::Version;
 
-#[derive(Debug)]
+/// A streaming output hands its bytes on when it has this many.
+const PIECE_BYTES: usize = 256 << 10;
+
+type Sink = Box<dyn FnMut(Vec<u8>) -> Option<()>>;
+
 pub struct Output {
     pub bytes: Vec<u8>,
     /// The oldest version whose readers understand the bytes.
     pub version: Version,
     bytes_max: usize,
+    sink: Option<Sink>,
 }
 
 impl Output {
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes: Vec::new(), version: Version::REDIS_2_6, bytes_max }
+        Self { bytes: Vec::new(), version: Version::REDIS_2_6, bytes_max, sink: None }
+    }
+
+    /// An output without a limit, which hands its bytes to `sink` in pieces. Writing fails once that returns `None`.
+    pub fn streaming(sink: impl FnMut(Vec<u8>) -> Option<()> + 'static) -> Self {
+        Self { sink: Some(Box::new(sink)), ..Self::new(usize::MAX) }
+    }
+
+    /// Hands the bytes to the sink, if there is one.
+    pub fn flush(&mut self) -> Option<()> {
+        self.sink.as_mut().map_or(Some(()), |sink| sink(std::mem::take(&mut self.bytes)))
+    }
+
+    /// Writes a type byte, and in a file the key that follows it.
+    pub fn begin_value(&mut self, kind: u8, key: Option<&[u8]>) -> Option<()> {
+        self.bytes.push(kind);
+        key.map_or(Some(()), |key| self.string(key))
     }
 
     pub fn need(&mut self, version: Version) {
@@ -46,7 +67,18 @@ impl Output {
     pub fn string(&mut self, string: &[u8]) -> Option<()> {
         self.check_room(string.len())?;
         self.count(string.len());
-        self.bytes.extend_from_slice(string);
+        self.raw(string)
+    }
+
+    /// Writes bytes without a length. The caller has checked the limit.
+    pub fn raw(&mut self, mut bytes: &[u8]) -> Option<()> {
+        while self.sink.is_some()
+            && let Some(piece) = bytes.split_off(..PIECE_BYTES.saturating_sub(self.bytes.len()))
+        {
+            self.bytes.extend_from_slice(piece);
+            self.flush()?;
+        }
+        self.bytes.extend_from_slice(bytes);
         Some(())
     }
 }

@@ -27,35 +27,43 @@ const NODE_BYTES_MAX: usize = 4096;
 /// The type byte and the value, and the version that has the type. `None` if they take well over `bytes_max` bytes.
 pub fn write_value(value: AnyValue, bytes_max: usize) -> Option<(Vec<u8>, Version)> {
     let mut output = Output::new(bytes_max);
+    append_value(None, value, &mut output)?;
+    Some((output.bytes, output.version))
+}
+
+/// Writes the type byte, the key if there is one, and the value.
+pub fn append_value(key: Option<&[u8]>, value: AnyValue, output: &mut Output) -> Option<()> {
     match value {
         AnyValue::String(string) => {
-            output.bytes.push(kinds::STRING);
-            output.string(&string.to_bytes())
+            output.begin_value(kinds::STRING, key)?;
+            output.check_room(string.len())?;
+            output.count(string.len());
+            string.slices(0..string.len()).try_for_each(|slice| output.raw(slice))
         }
         AnyValue::Collection(collection) => match collection.value_type() {
             ValueType::String => unreachable!("a string is no collection"),
-            ValueType::List => write_strings(kinds::LIST, List::from(collection).iter(), &mut output),
-            ValueType::Set => write_strings(kinds::SET, Set::from(collection).iter(), &mut output),
-            ValueType::SortedSet => write_zset(&collection.into(), &mut output),
-            ValueType::Hash => write_hash(collection.next_expiry(), &collection.into(), &mut output),
-            ValueType::Stream => write_stream(&collection.into(), &mut output),
+            ValueType::List => write_strings(kinds::LIST, List::from(collection).iter(), key, output),
+            ValueType::Set => write_strings(kinds::SET, Set::from(collection).iter(), key, output),
+            ValueType::SortedSet => write_zset(&collection.into(), key, output),
+            ValueType::Hash => write_hash(collection.next_expiry(), &collection.into(), key, output),
+            ValueType::Stream => write_stream(&collection.into(), key, output),
         },
-    }?;
-    Some((output.bytes, output.version))
+    }
 }
 
 fn write_strings(
     kind: u8,
     mut strings: impl ExactSizeIterator<Item: std::ops::Deref<Target = [u8]>>,
+    key: Option<&[u8]>,
     output: &mut Output,
 ) -> Option<()> {
-    output.bytes.push(kind);
+    output.begin_value(kind, key)?;
     output.count(strings.len());
     strings.try_for_each(|string| output.string(&string))
 }
 
-fn write_zset(zset: &SortedSet, output: &mut Output) -> Option<()> {
-    output.bytes.push(kinds::ZSET);
+fn write_zset(zset: &SortedSet, key: Option<&[u8]>, output: &mut Output) -> Option<()> {
+    output.begin_value(kinds::ZSET, key)?;
     output.need(Version::REDIS_4_0);
     output.count(zset.len());
     for (member, score) in zset.iter() {
@@ -65,8 +73,8 @@ fn write_zset(zset: &SortedSet, output: &mut Output) -> Option<()> {
     Some(())
 }
 
-fn write_hash(earliest_expiry: Option<Timestamp>, hash: &Hash, output: &mut Output) -> Option<()> {
-    output.bytes.push(if earliest_expiry.is_some() { kinds::HASH_EXPIRING } else { kinds::HASH });
+fn write_hash(earliest_expiry: Option<Timestamp>, hash: &Hash, key: Option<&[u8]>, output: &mut Output) -> Option<()> {
+    output.begin_value(if earliest_expiry.is_some() { kinds::HASH_EXPIRING } else { kinds::HASH }, key)?;
     if let Some(earliest) = earliest_expiry {
         output.need(Version::REDIS_7_4);
         output.time(earliest);
@@ -83,7 +91,7 @@ fn write_hash(earliest_expiry: Option<Timestamp>, hash: &Hash, output: &mut Outp
 }
 
 /// `read_stream.rs` draws the format.
-fn write_stream(stream: &Stream, output: &mut Output) -> Option<()> {
+fn write_stream(stream: &Stream, key: Option<&[u8]>, output: &mut Output) -> Option<()> {
     // A reader of the older type takes a consumer's seen time for its active time.
     let mut consumers = stream.groups().flat_map(|(_, group)| stream.consumers(&group));
     let (kind, version) = if consumers.all(|(_, consumer)| consumer.active_at == Some(consumer.seen_at)) {
@@ -91,7 +99,7 @@ fn write_stream(stream: &Stream, output: &mut Output) -> Option<()> {
     } else {
         (kinds::STREAM_ACTIVE_TIMES, Version::REDIS_7_2)
     };
-    output.bytes.push(kind);
+    output.begin_value(kind, key)?;
     output.need(version);
     let (nodes, extent) = (cut_into_nodes(stream), stream.extent());
     output.count(nodes.len());
@@ -187,5 +195,5 @@ fn write_id(id: StreamId, output: &mut Output) {
 
 fn write_raw_id(id: StreamId, output: &mut Output) -> Option<()> {
     let bytes = id.to_bits().to_be_bytes();
-    output.check_room(bytes.len()).map(|()| output.bytes.extend(bytes))
+    output.check_room(bytes.len()).and_then(|()| output.raw(&bytes))
 }

@@ -1,0 +1,111 @@
+//! The first pass of an import. § It decodes every value and verifies every checksum, and writes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::dump::Dump;
+use super::error::{TransferError, keys, shown};
+use super::target::{Batch, Outcome, Target};
+use crate::clock::Timestamp;
+use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
+use crate::command::op::KEY_BYTES_MAX;
+use crate::command::rdb_file::{Record, StoredKey};
+use crate::keyspace::DATABASE_COUNT;
+use crate::protocol::Frame;
+
+/// How many kinds of unsupported keys, and how many modules, are named.
+const NAMES_MAX: usize = 32;
+
+/// What to do with a key or a function library that the cluster has already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Existing {
+    Refuse,
+    Keep,
+    Replace,
+}
+
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// Keys that were due at this time are left out.
+    now: Timestamp,
+    pub key_count: u64,
+    pub expired_count: u64,
+    /// Each source once: all primaries of a Redis Cluster have the same libraries.
+    pub libraries: BTreeSet<Vec<u8>>,
+    pub modules_with_state: BTreeSet<String>,
+    /// For each reason, the number of keys and the first of them.
+    unsupported: BTreeMap<String, (u64, String)>,
+}
+
+pub fn check(dumps: &[Dump], existing: Existing, target: &mut Target) -> Result<Findings, TransferError> {
+    let (mut findings, mut probes) = (Findings { now: target.time()?, ..Findings::default() }, Batch::default());
+    for dump in dumps {
+        dump.read("checking", |record| {
+            match record {
+                Record::Key(key) if findings.admits(&key) => {
+                    key.decode().map_err(|error| dump.failed(error))?;
+                    findings.key_count += 1;
+                    if existing == Existing::Refuse {
+                        probes.push(key.database, &[b"EXISTS", &key.name]);
+                    }
+                }
+                Record::Key(key) => match obstacle(&key) {
+                    Some(reason) => findings.note_unsupported(reason, &key.name),
+                    None => findings.expired_count += 1,
+                },
+                Record::ForeignKey { name, type_name, .. } => {
+                    findings.note_unsupported(format!("of the type {type_name}"), &name);
+                }
+                Record::Library(source) => findings.add_library(source)?,
+                Record::ModuleState(name) if findings.modules_with_state.len() < NAMES_MAX => {
+                    findings.modules_with_state.insert(name);
+                }
+                Record::ModuleState(_) | Record::Field { .. } => (),
+            }
+            if probes.is_full() { require_absent(&mut probes, target) } else { Ok(()) }
+        })?;
+    }
+    require_absent(&mut probes, target).map(|()| findings)
+}
+
+impl Findings {
+    /// Whether the key is to be imported.
+    pub fn admits(&self, key: &StoredKey) -> bool {
+        obstacle(key).is_none() && key.expire_at.is_none_or(|at| at > self.now)
+    }
+
+    /// One line for each kind of key that Kvorum cannot store; `None` if there are none.
+    pub fn unsupported(&self) -> Option<String> {
+        let kinds = self.unsupported.iter();
+        let lines = kinds.map(|(reason, (count, first))| format!("  {} {reason}, such as {first}", keys(*count)));
+        Some(lines.collect::<Vec<_>>().join("\n")).filter(|text| !text.is_empty())
+    }
+
+    fn note_unsupported(&mut self, reason: String, key: &[u8]) {
+        let is_named = self.unsupported.len() < NAMES_MAX || self.unsupported.contains_key(&reason);
+        let reason = if is_named { reason } else { "of other kinds".to_owned() };
+        self.unsupported.entry(reason).or_insert_with(|| (0, shown(key))).0 += 1;
+    }
+
+    fn add_library(&mut self, source: Vec<u8>) -> Result<(), TransferError> {
+        self.libraries.insert(source);
+        let bytes: usize = self.libraries.iter().map(Vec::len).sum();
+        let fits = self.libraries.len() <= LIBRARY_COUNT_MAX && bytes <= LIBRARIES_BYTES_MAX;
+        if fits { Ok(()) } else { Err(TransferError::TooManyLibraries) }
+    }
+}
+
+/// Why Kvorum cannot store a key of a type that it has.
+fn obstacle(key: &StoredKey) -> Option<String> {
+    if key.database >= DATABASE_COUNT as u64 {
+        return Some(format!("in databases above {}", DATABASE_COUNT - 1));
+    }
+    (key.name.len() > KEY_BYTES_MAX).then(|| format!("with a name of over {} MiB", KEY_BYTES_MAX >> 20))
+}
+
+fn require_absent(probes: &mut Batch, target: &mut Target) -> Result<(), TransferError> {
+    target.run(probes)?.into_iter().try_for_each(|Outcome { database, key, reply, .. }| match reply {
+        Ok(Frame::Integer(0)) => Ok(()),
+        Ok(_) => Err(TransferError::KeyExists { database, key }),
+        Err(message) => Err(TransferError::KeyRefused { key, message }),
+    })
+}

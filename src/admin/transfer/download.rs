@@ -1,0 +1,90 @@
+//! Downloads an RDB file from Redis or Kvorum with SYNC, and verifies its outline and checksum on the way.
+
+use std::io::{self, BufWriter, Read, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use indicatif::HumanBytes;
+
+use super::connection::{Connection, encoded};
+use super::error::TransferError;
+use crate::admin::client::ClientError;
+use crate::admin::progress;
+use crate::command::parse_integer;
+use crate::command::rdb_file::{FileError, FileReader, KEY_COUNT_FIELD, Record, Version};
+
+/// How long a server may be silent while it prepares or sends its file.
+pub const SILENCE_MAX: Duration = Duration::from_secs(300);
+const REPORT_INTERVAL_BYTES: u64 = 1 << 20;
+
+#[derive(Debug)]
+pub struct Downloaded {
+    pub key_count: u64,
+    pub bytes: u64,
+    pub version: Version,
+}
+
+/// Writes what is read through it.
+struct Tee<R, W> {
+    source: R,
+    copy: W,
+    has_copy_failed: bool,
+}
+
+/// Asks for the file, and returns when it begins.
+pub fn request_file(connection: &mut Connection) -> Result<(), ClientError> {
+    // A server that does not know an option sends the file all the same.
+    connection.try_call(&[b"REPLCONF", b"capa", b"eof"])?;
+    connection.try_call(&[b"REPLCONF", b"rdb-only", b"1"])?;
+    connection.send(&encoded(&[b"SYNC"]))?;
+    loop {
+        match connection.read_line()?.split_first() {
+            // Redis sends empty lines while it prepares the file.
+            None => (),
+            // The announced length or end mark is not needed, since the file shows where it ends.
+            Some((b'$', _)) => return Ok(()),
+            Some((b'-', message)) => return Err(connection.refused(&String::from_utf8_lossy(message))),
+            Some(_) => return Err(connection.malformed()),
+        }
+    }
+}
+
+/// Copies the requested file to `file`. `path` names that file in errors.
+pub fn receive_file(connection: Connection, file: impl Write, path: &Path) -> Result<Downloaded, TransferError> {
+    let name = connection.address.to_string();
+    let mut tee = Tee { source: connection.stream, copy: BufWriter::new(file), has_copy_failed: false };
+    match read_to_end(&mut tee, &name) {
+        Ok(downloaded) => tee.copy.flush().map(|()| downloaded).map_err(TransferError::of_file(path)),
+        Err(FileError::Io(error)) if tee.has_copy_failed => Err(TransferError::of_file(path)(error)),
+        Err(source) => Err(TransferError::Rdb { name, source }),
+    }
+}
+
+fn read_to_end(source: impl Read, name: &str) -> Result<Downloaded, FileError> {
+    let mut reader = FileReader::new(source)?.without_values();
+    let (mut bar, mut key_count, mut report_at) = (progress::bar(None), 0, 0);
+    while let Some(record) = reader.next_record()? {
+        match record {
+            Record::Key(_) | Record::ForeignKey { .. } => key_count += 1,
+            Record::Field { name, value } if name == KEY_COUNT_FIELD => {
+                bar.finish_and_clear();
+                (bar, report_at) = (progress::bar(parse_integer(&value).map(i64::unsigned_abs)), 0);
+            }
+            Record::Field { .. } | Record::Library(_) | Record::ModuleState(_) => (),
+        }
+        if reader.offset() >= report_at {
+            report_at = reader.offset() + REPORT_INTERVAL_BYTES;
+            bar.set_position(key_count);
+            bar.set_message(format!("received {} from {name}", HumanBytes(reader.offset())));
+        }
+    }
+    Ok(Downloaded { key_count, bytes: reader.offset(), version: reader.version() })
+}
+
+impl<R: Read, W: Write> Read for Tee<R, W> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.source.read(buffer)?;
+        self.copy.write_all(&buffer[..count]).inspect_err(|_| self.has_copy_failed = true)?;
+        Ok(count)
+    }
+}

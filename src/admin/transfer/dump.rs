@@ -1,0 +1,67 @@
+//! An RDB file to import. It stays open, so both passes read the same data even if Redis saves a new file meanwhile.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek};
+use std::path::Path;
+
+use super::error::TransferError;
+use super::files::temporary_file;
+use crate::admin::progress;
+use crate::command::rdb_file::{FileError, FileReader, Record};
+
+/// `redis-cli --rdb -` leaves the end mark of the transfer behind the file.
+const END_MARK_BYTES: usize = 40;
+
+#[derive(Debug)]
+pub struct Dump {
+    /// The path, or the address of the server.
+    pub name: String,
+    pub file: File,
+    /// Keys of other databases are passed over.
+    pub only_database: Option<u64>,
+}
+
+impl Dump {
+    pub fn open(path: &Path, temp_dir: &Path) -> Result<Self, TransferError> {
+        let mut file = File::open(path).map_err(TransferError::of_file(path))?;
+        if file.rewind().is_err() {
+            // A pipe cannot be read twice.
+            let copied = temporary_file(temp_dir).and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
+            file = copied.map_err(TransferError::of_file(temp_dir))?;
+        }
+        Ok(Self { name: path.display().to_string(), file, only_database: None })
+    }
+
+    /// Visits every record, under a progress bar that names the `activity`.
+    pub fn read(
+        &self,
+        activity: &str,
+        mut visit: impl FnMut(Record) -> Result<(), TransferError>,
+    ) -> Result<(), TransferError> {
+        let unreadable = |error| self.failed(FileError::Io(error));
+        let bar = progress::bar(Some(self.file.metadata().map_err(unreadable)?.len()));
+        bar.set_message(format!("{activity} {}", self.name));
+        (&self.file).rewind().map_err(unreadable)?;
+        let mut source = BufReader::new(bar.wrap_read(&self.file));
+        let mut reader = FileReader::new(&mut source).map_err(|error| self.failed(error))?;
+        while let Some(record) = reader.next_record().map_err(|error| self.failed(error))? {
+            let database = match &record {
+                Record::Key(key) => Some(key.database),
+                Record::ForeignKey { database, .. } => Some(*database),
+                Record::Library(_) | Record::ModuleState(_) | Record::Field { .. } => None,
+            };
+            if database.zip(self.only_database).is_none_or(|(database, only)| database == only) {
+                visit(record)?;
+            }
+        }
+        // § An append-only file can begin with a dump. Importing only that would lose the writes behind it.
+        let mut rest = Vec::new();
+        source.take(END_MARK_BYTES as u64 + 1).read_to_end(&mut rest).map_err(unreadable)?;
+        let is_end_mark = rest.len() == END_MARK_BYTES && rest.iter().all(u8::is_ascii_hexdigit);
+        if rest.is_empty() || is_end_mark { Ok(()) } else { Err(TransferError::Trailing(self.name.clone())) }
+    }
+
+    pub fn failed(&self, source: FileError) -> TransferError {
+        TransferError::Rdb { name: self.name.clone(), source }
+    }
+}

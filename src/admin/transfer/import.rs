@@ -1,0 +1,113 @@
+//! `kvorum import`: gets the dumps, checks them all, loads them, and reports the result.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use super::check::{Existing, Findings, check};
+use super::dump::Dump;
+use super::error::{TransferError, keys};
+use super::load::{Tally, load_keys, load_libraries};
+use super::source::{SourceFlags, fetch_dumps};
+use super::target::Target;
+use super::url::SourceUrl;
+use crate::admin::access::{Access, AccessFlags};
+use crate::config::HostPort;
+
+#[derive(Debug, Args)]
+pub struct ImportFlags {
+    #[arg(value_name = "SOURCE", required = true)]
+    #[arg(help = "An RDB file, or a running server or cluster: redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]")]
+    sources: Vec<String>,
+    /// Client address of any node of the cluster to write to.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
+    node: HostPort,
+    /// Overwrite the keys and function libraries that exist already.
+    #[arg(long, conflicts_with = "keep_existing")]
+    replace: bool,
+    /// Leave the keys and function libraries that exist already, and import the others.
+    #[arg(long)]
+    keep_existing: bool,
+    /// Leave out the keys that Kvorum cannot store, such as those of modules.
+    #[arg(long)]
+    skip_unsupported: bool,
+    /// Check the source and write nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Where to keep the copy of a running source or a pipe during the import [default: TMPDIR, else /tmp].
+    #[arg(long, value_name = "DIR")]
+    temp_dir: Option<PathBuf>,
+    #[command(flatten)]
+    source: SourceFlags,
+    #[command(flatten)]
+    pub access: AccessFlags,
+}
+
+/// Returns the text to print.
+pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
+    let untouched = |error: TransferError| format!("{error}\nNo keys were imported.");
+    let (mut target, dumps, findings) = prepare(flags, access).map_err(untouched)?;
+    if flags.dry_run {
+        let tally = Tally { written: findings.key_count, kept: 0 };
+        return Ok(report("Nothing was written. Ready to import", &tally, findings.libraries.len(), &findings));
+    }
+    let library_count = load_libraries(&findings, flags.existing(), &mut target).map_err(untouched)?;
+    let mut tally = Tally::default();
+    for dump in &dumps {
+        load_keys(dump, &findings, flags.existing(), &mut target, &mut tally).map_err(|error| {
+            let (done, flag) = (keys(tally.written), if flags.replace { "--replace" } else { "--keep-existing" });
+            format!("{error}\nThe import stopped after {done}. To finish it, run it again with {flag}.")
+        })?;
+    }
+    Ok(report("Imported", &tally, library_count, &findings))
+}
+
+impl ImportFlags {
+    fn existing(&self) -> Existing {
+        match (self.replace, self.keep_existing) {
+            (true, _) => Existing::Replace,
+            (false, true) => Existing::Keep,
+            (false, false) => Existing::Refuse,
+        }
+    }
+}
+
+/// Everything that comes before the first write.
+fn prepare(flags: &ImportFlags, access: &Access) -> Result<(Target, Vec<Dump>, Findings), TransferError> {
+    let mut target = Target::connect(&flags.node, access)?;
+    let (mut dumps, temp_dir) = (Vec::new(), flags.temp_dir.clone().unwrap_or_else(std::env::temp_dir));
+    for source in &flags.sources {
+        if source.contains("://") {
+            dumps.extend(fetch_dumps(&SourceUrl::parse(source).ok_or(TransferError::Url)?, &flags.source, &temp_dir)?);
+        } else {
+            dumps.push(Dump::open(Path::new(source), &temp_dir)?);
+        }
+    }
+    let findings = check(&dumps, flags.existing(), &mut target)?;
+    match findings.unsupported().filter(|_| !flags.skip_unsupported) {
+        Some(kinds) => Err(TransferError::Unsupported(kinds)),
+        None => Ok((target, dumps, findings)),
+    }
+}
+
+fn report(opening: &str, tally: &Tally, library_count: usize, findings: &Findings) -> String {
+    let libraries = match library_count {
+        0 => String::new(),
+        1 => " and 1 function library".to_owned(),
+        count => format!(" and {count} function libraries"),
+    };
+    let mut text = format!("{opening} {}{libraries}.\n", keys(tally.written));
+    if tally.kept > 0 {
+        text += &format!("Kept {} that existed already.\n", keys(tally.kept));
+    }
+    if findings.expired_count > 0 {
+        text += &format!("Left out {} that had expired.\n", keys(findings.expired_count));
+    }
+    if let Some(kinds) = findings.unsupported() {
+        text += &format!("Left out what Kvorum cannot store:\n{kinds}\n");
+    }
+    for module in &findings.modules_with_state {
+        text += &format!("Left out the state of the module {module}.\n");
+    }
+    text
+}

@@ -1,0 +1,105 @@
+//! The second pass of an import, which writes the function libraries and then the keys.
+//!
+//! § A key is written by one RESTORE with an absolute expiry, which is safe to repeat after a failover.
+
+use super::check::{Existing, Findings};
+use super::dump::Dump;
+use super::error::TransferError;
+use super::large::{Loaded, load_large};
+use super::target::{Batch, Outcome, Target};
+use crate::cluster::LIBRARY_COUNT_MAX;
+use crate::command::rdb_file::Record;
+use crate::command::{dump_libraries, open_libraries};
+use crate::protocol::{FRAME_BYTES_MAX, Frame};
+
+/// A larger value is sent in pieces, because one RESTORE would hold up the other writes of its group.
+const RESTORE_BYTES_MAX: u64 = 2 << 20;
+
+/// Numbers of keys.
+#[derive(Debug, Default)]
+pub struct Tally {
+    pub written: u64,
+    pub kept: u64,
+}
+
+/// Returns how many libraries were written. A library that the cluster has with the same source is left alone.
+pub fn load_libraries(findings: &Findings, existing: Existing, target: &mut Target) -> Result<usize, TransferError> {
+    let missing = missing_libraries(findings.libraries.iter().map(Vec::as_slice).collect(), target)?;
+    // One FUNCTION RESTORE writes all of its libraries or none.
+    let (policy, at_once): (&[u8], _) = match existing {
+        Existing::Refuse => (b"APPEND", LIBRARY_COUNT_MAX),
+        Existing::Keep => (b"APPEND", 1),
+        Existing::Replace => (b"REPLACE", LIBRARY_COUNT_MAX),
+    };
+    let mut written = 0;
+    for sources in missing.chunks(at_once) {
+        let payload = dump_libraries(sources.iter().copied());
+        match (target.call(0, &[b"FUNCTION", b"RESTORE", &payload, policy])?.reply, existing) {
+            (Ok(_), _) => written += sources.len(),
+            // An attempt whose reply was lost has written them.
+            (Err(_), _) if missing_libraries(sources.to_vec(), target)?.is_empty() => written += sources.len(),
+            (Err(message), Existing::Keep) if message.ends_with("already exists") => (),
+            (Err(message), Existing::Refuse) if message.ends_with("already exists") => {
+                return Err(TransferError::LibraryExists(message));
+            }
+            (Err(message), _) => return Err(TransferError::LibrariesRefused(message)),
+        }
+    }
+    Ok(written)
+}
+
+pub fn load_keys(
+    dump: &Dump,
+    findings: &Findings,
+    existing: Existing,
+    target: &mut Target,
+    tally: &mut Tally,
+) -> Result<(), TransferError> {
+    let mut batch = Batch::default();
+    dump.read("importing", |record| {
+        let Record::Key(key) = record else { return Ok(()) };
+        if !findings.admits(&key) {
+            return Ok(());
+        }
+        if key.expanded_bytes > RESTORE_BYTES_MAX {
+            match load_large(&key, key.decode().map_err(|error| dump.failed(error))?, existing, target)? {
+                Loaded::Written => tally.written += 1,
+                Loaded::Kept => tally.kept += 1,
+            }
+            return Ok(());
+        }
+        let (expiry, payload) = (key.expire_at.map_or(0, |at| at.as_ms()).to_string(), key.payload());
+        let words: [&[u8]; 6] = [b"RESTORE", &key.name, expiry.as_bytes(), &payload, b"ABSTTL", b"REPLACE"];
+        batch.push(key.database, if existing == Existing::Replace { &words } else { &words[..5] });
+        if batch.is_full() { tally.add(target.run(&mut batch)?) } else { Ok(()) }
+    })?;
+    tally.add(target.run(&mut batch)?)
+}
+
+impl Tally {
+    /// Counts all outcomes, and then fails with the first refusal.
+    fn add(&mut self, outcomes: Vec<Outcome>) -> Result<(), TransferError> {
+        let mut refusal = None;
+        for Outcome { key, reply, is_repeat, .. } in outcomes {
+            match reply {
+                Err(message) if !message.starts_with("BUSYKEY ") => {
+                    refusal.get_or_insert(TransferError::KeyRefused { key, message });
+                }
+                Err(_) if !is_repeat => self.kept += 1,
+                // A repeat usually finds the key that its first attempt wrote.
+                Ok(_) | Err(_) => self.written += 1,
+            }
+        }
+        refusal.map_or(Ok(()), Err)
+    }
+}
+
+fn missing_libraries<'a>(mut sources: Vec<&'a [u8]>, target: &mut Target) -> Result<Vec<&'a [u8]>, TransferError> {
+    if !sources.is_empty()
+        && let Ok(Frame::Bulk(payload)) = target.call(0, &[b"FUNCTION", b"DUMP"])?.reply
+        && let Ok(present) = open_libraries(&payload, FRAME_BYTES_MAX, LIBRARY_COUNT_MAX)
+    {
+        sources.retain(|source| !present.iter().any(|other| other == source));
+    }
+    Ok(sources)
+}

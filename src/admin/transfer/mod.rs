@@ -1,0 +1,31 @@
+//! Moving data in and out: `kvorum import` and `kvorum backup`.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `backup`, `import` | the two commands |
+//! | `check`, `load` | an import's two passes over its dumps |
+//! | `large` | loading a large value in pieces |
+//! | `dump` | an RDB file on disk, read with a progress bar |
+//! | `url`, `source` | getting dumps from a running Redis or Redis Cluster |
+//! | `download`, `scan` | the two ways to copy one server: SYNC, or SCAN and DUMP |
+//! | `target` | sending commands to a cluster through redirections and failovers |
+//! | `connection`, `files`, `error` | pipelined connections, private files, and what can go wrong |
+
+mod backup;
+mod check;
+mod connection;
+mod download;
+mod dump;
+mod error;
+mod files;
+mod import;
+mod large;
+mod load;
+mod scan;
+mod source;
+mod target;
+mod url;
+
+pub use backup::{BackupFlags, backup};
+pub use files::{PartialFile, is_backup};
+pub use import::{ImportFlags, import};

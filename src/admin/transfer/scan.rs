@@ -1,0 +1,98 @@
+//! Makes an RDB file of a server with SCAN and DUMP, for hosted services that do not allow SYNC.
+//!
+//! Each key is copied as of its own instant. SCAN may return a key twice, and the file then has it twice.
+
+use std::io::{BufWriter, Write};
+use std::path::Path;
+
+use super::connection::Connection;
+use super::dump::Dump;
+use super::error::{TransferError, keys};
+use crate::admin::client::ClientError;
+use crate::admin::progress;
+use crate::clock::Timestamp;
+use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
+use crate::command::open_libraries;
+use crate::command::rdb_file::{Checksum, Version, dumped_key, file_head};
+use crate::protocol::{Frame, encode_command};
+
+/// The source buffers the values of one page.
+const PAGE_KEY_COUNT: &[u8] = b"100";
+
+/// Fills `dump`, whose file lies in `directory`.
+pub fn scan_to_file(mut connection: Connection, dump: &Dump, directory: &Path) -> Result<(), TransferError> {
+    let (mut file, mut checksum) = (BufWriter::new(&dump.file), Checksum::default());
+    let mut write = |bytes: &[u8]| {
+        checksum.add(bytes);
+        file.write_all(bytes).map_err(TransferError::of_file(directory))
+    };
+    let libraries = libraries(&mut connection)?;
+    // In a file of this version, the reader accepts the types of Redis as well as those of Valkey.
+    write(&file_head(Version::VALKEY_9, &[], &libraries.iter().map(Vec::as_slice).collect::<Vec<_>>()))?;
+    let info = connection.call_for_text(&[b"INFO", b"keyspace"])?;
+    let databases = info.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok());
+    let bar = progress::bar(None);
+    for database in databases.filter(|database| dump.only_database.is_none_or(|only| only == *database)) {
+        connection.select(database)?;
+        let mut cursor = b"0".to_vec();
+        loop {
+            let names = next_page(&mut connection, &mut cursor)?;
+            copy_keys(&mut connection, database, &names, &mut write)?;
+            bar.inc(names.len() as u64);
+            bar.set_message(format!("received {} from {}", keys(bar.position()), dump.name));
+            if cursor == b"0" {
+                break;
+            }
+        }
+    }
+    file.write_all(&checksum.into_end()).and_then(|()| file.flush()).map_err(TransferError::of_file(directory))
+}
+
+fn libraries(connection: &mut Connection) -> Result<Vec<Vec<u8>>, TransferError> {
+    let Some(Frame::Bulk(payload)) = connection.try_call(&[b"FUNCTION", b"DUMP"])? else {
+        progress::say(&format!("{} refuses FUNCTION DUMP, so no functions are copied.", connection.address));
+        return Ok(Vec::new());
+    };
+    open_libraries(&payload, LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX)
+        .map_err(|error| TransferError::LibrariesRefused(error.to_string()))
+}
+
+fn next_page(connection: &mut Connection, cursor: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, ClientError> {
+    if let Frame::Array(reply) = connection.call(&[b"SCAN", cursor, b"COUNT", PAGE_KEY_COUNT])?
+        && let Ok([Frame::Bulk(next), Frame::Array(names)]) = <[Frame; 2]>::try_from(reply)
+    {
+        *cursor = next;
+        let name_of = |frame| if let Frame::Bulk(name) = frame { Ok(name) } else { Err(connection.malformed()) };
+        return names.into_iter().map(name_of).collect();
+    }
+    Err(connection.malformed())
+}
+
+fn copy_keys(
+    connection: &mut Connection,
+    database: u64,
+    names: &[Vec<u8>],
+    write: &mut impl FnMut(&[u8]) -> Result<(), TransferError>,
+) -> Result<(), TransferError> {
+    let mut commands = Vec::new();
+    for name in names {
+        encode_command(&[b"DUMP", name], &mut commands);
+        // Redis 6 has no PEXPIRETIME.
+        encode_command(&[b"PTTL", name], &mut commands);
+    }
+    connection.send(&commands)?;
+    for name in names {
+        match (connection.receive()?, connection.receive()?) {
+            // The key has gone since SCAN returned it.
+            (Frame::Null, _) | (_, Frame::Integer(-2)) => (),
+            (Frame::Bulk(payload), Frame::Integer(ttl_ms)) => {
+                let expire_at = (ttl_ms >= 0).then(|| Timestamp(Timestamp::wall_now().as_ms().saturating_add(ttl_ms)));
+                let unreadable =
+                    || TransferError::UnreadableDump { address: connection.address.clone(), key: name.clone() };
+                write(&dumped_key(database, name, expire_at, &payload).ok_or_else(unreadable)?)?;
+            }
+            (_, _) => return Err(connection.malformed().into()),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,166 @@
+//! Copies a running Redis, or every primary of a Redis Cluster, into temporary RDB files. It never writes to the source.
+//!
+//! The files let an import check everything before its first write, and keep a slow target from holding up the source.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use super::connection::Connection;
+use super::download::{SILENCE_MAX, receive_file, request_file};
+use super::dump::Dump;
+use super::error::TransferError;
+use super::files::temporary_file;
+use super::scan::scan_to_file;
+use super::url::SourceUrl;
+use crate::admin::access::Access;
+use crate::admin::client::ClientError;
+use crate::admin::progress;
+use crate::config::{HostPort, Secret};
+use crate::protocol::Frame;
+use crate::slot::KeySlot;
+use crate::tls::{Connector, IdentityFiles};
+
+const HEADING: &str = "Running source";
+
+#[derive(Debug, Args)]
+pub struct SourceFlags {
+    /// The source's password, unless its address has one. Prefer the variable: flags are visible in process lists.
+    #[arg(long, value_name = "PASSWORD", env = "REDISCLI_AUTH", hide_env_values = true, help_heading = HEADING)]
+    source_password: Option<Secret>,
+    /// Authorities that sign the source's certificates [default: the system's].
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
+    source_cacert: Option<PathBuf>,
+    /// Client certificate to present to the source.
+    #[arg(long, value_name = "FILE", requires = "source_key", help_heading = HEADING)]
+    source_cert: Option<PathBuf>,
+    /// Private key of that certificate.
+    #[arg(long, value_name = "FILE", requires = "source_cert", help_heading = HEADING)]
+    source_key: Option<PathBuf>,
+    /// Accept any certificate that --source-cacert has signed, whichever host it names.
+    #[arg(long, requires = "source_cacert", help_heading = HEADING)]
+    source_no_verify_host: bool,
+    /// Copy key by key with SCAN and DUMP, so that the source need not fork [default: only if it refuses SYNC].
+    #[arg(long, help_heading = HEADING)]
+    scan: bool,
+}
+
+/// Key slots of a Redis Cluster, and their primary.
+#[derive(Debug, PartialEq)]
+struct SlotRange {
+    first: u16,
+    last: u16,
+    primary: HostPort,
+}
+
+struct Source<'a> {
+    url: &'a SourceUrl,
+    access: Access,
+    prefers_scan: bool,
+    temp_dir: &'a Path,
+}
+
+pub fn fetch_dumps(url: &SourceUrl, flags: &SourceFlags, temp_dir: &Path) -> Result<Vec<Dump>, TransferError> {
+    let source = Source { url, access: flags.access(url)?, prefers_scan: flags.scan, temp_dir };
+    let info = source.connect(&url.address)?.call_for_text(&[b"INFO"])?;
+    let has_line = |start: &str| info.lines().any(|line| line.starts_with(start));
+    if has_line("kvorum_version:") {
+        // Any node of a Kvorum cluster sends the keys of all nodes.
+        let mut connection = source.connect(&url.address)?;
+        request_file(&mut connection)?;
+        let dump = source.empty_dump(&url.address)?;
+        return receive_file(connection, &dump.file, temp_dir).map(|_| vec![dump]);
+    }
+    if !has_line("cluster_enabled:1") {
+        return Ok(vec![source.copy(&url.address)?]);
+    }
+    // § The primaries are copied one after the other, so a key that moved between them could be missed.
+    let layout = source.stable_layout()?;
+    let dumps = primaries(&layout).into_iter().map(|primary| source.copy(primary)).collect::<Result<_, _>>()?;
+    if source.stable_layout()? == layout { Ok(dumps) } else { Err(TransferError::UnstableSource) }
+}
+
+impl SourceFlags {
+    /// § Nothing here comes from the target's settings, whose password must not reach the source.
+    fn access(&self, url: &SourceUrl) -> Result<Access, TransferError> {
+        let identity = self.source_cert.clone().zip(self.source_key.clone());
+        let identity = identity.map(|(certificate, key)| IdentityFiles { certificate, key });
+        let tls = if url.has_tls || self.source_cacert.is_some() || identity.is_some() {
+            Connector::new(self.source_cacert.as_deref(), identity.as_ref(), !self.source_no_verify_host)?
+        } else {
+            Connector::default()
+        };
+        let password = url.password.as_ref().or(self.source_password.as_ref()).filter(|secret| !secret.0.is_empty());
+        Ok(Access { user: url.user.clone(), password: password.cloned(), tls })
+    }
+}
+
+impl Source<'_> {
+    fn connect(&self, address: &HostPort) -> Result<Connection, ClientError> {
+        Connection::open(address, &self.access, SILENCE_MAX)
+    }
+
+    fn empty_dump(&self, address: &HostPort) -> Result<Dump, TransferError> {
+        let file = temporary_file(self.temp_dir).map_err(TransferError::of_file(self.temp_dir))?;
+        Ok(Dump { name: address.to_string(), file, only_database: self.url.database })
+    }
+
+    fn copy(&self, address: &HostPort) -> Result<Dump, TransferError> {
+        let dump = self.empty_dump(address)?;
+        if !self.prefers_scan {
+            let mut connection = self.connect(address)?;
+            let waiting = progress::bar(None).with_message(format!("waiting for a snapshot from {address}"));
+            let requested = request_file(&mut connection);
+            drop(waiting);
+            match requested {
+                Ok(()) => return receive_file(connection, &dump.file, self.temp_dir).map(|_| dump),
+                // Other codes, such as LOADING or NOMASTERLINK, mean that the server's keys are not fit to be copied.
+                Err(ClientError::Refused { message, .. })
+                    if matches!(message.split(' ').next(), Some("ERR" | "NOPERM")) =>
+                {
+                    progress::say(&format!("{address} refuses SYNC, so it is copied key by key."));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        scan_to_file(self.connect(address)?, &dump, self.temp_dir).map(|()| dump)
+    }
+
+    /// Fails unless every key slot has a primary and none is being moved.
+    fn stable_layout(&self) -> Result<Vec<SlotRange>, TransferError> {
+        let mut connection = self.connect(&self.url.address)?;
+        let Frame::Array(ranges) = connection.call(&[b"CLUSTER", b"SLOTS"])? else {
+            return Err(connection.malformed().into());
+        };
+        let layout: Option<Vec<_>> = ranges.iter().map(|range| self.parse_range(range)).collect();
+        let mut layout = layout.ok_or_else(|| connection.malformed())?;
+        layout.sort_by_key(|range| range.first);
+        let mut is_stable =
+            layout.iter().flat_map(|range| range.first..=range.last).eq(KeySlot::all().map(KeySlot::get));
+        for primary in primaries(&layout) {
+            // A node lists only its own moves.
+            let nodes = self.connect(primary)?.call_for_text(&[b"CLUSTER", b"NODES"])?;
+            is_stable &= !nodes.contains("->-") && !nodes.contains("-<-");
+        }
+        if is_stable { Ok(layout) } else { Err(TransferError::UnstableSource) }
+    }
+
+    fn parse_range(&self, range: &Frame) -> Option<SlotRange> {
+        let Frame::Array(range) = range else { return None };
+        let [Frame::Integer(first), Frame::Integer(last), Frame::Array(primary), ..] = &range[..] else { return None };
+        let (host, port) = match &primary[..] {
+            [Frame::Bulk(host), Frame::Integer(port), ..] if !host.is_empty() => (str::from_utf8(host).ok()?, port),
+            [_, Frame::Integer(port), ..] => (self.url.address.host.as_str(), port),
+            _ => return None,
+        };
+        let [first, last, port] = [first, last, port].map(|number| u16::try_from(*number).ok());
+        Some(SlotRange { first: first?, last: last?, primary: HostPort { host: host.to_owned(), port: port? } })
+    }
+}
+
+fn primaries(layout: &[SlotRange]) -> Vec<&HostPort> {
+    let mut primaries: Vec<_> = layout.iter().map(|range| &range.primary).collect();
+    primaries.sort_by_key(|primary| (&primary.host, primary.port));
+    primaries.dedup();
+    primaries
+}

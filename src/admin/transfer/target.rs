@@ -1,0 +1,219 @@
+//! Sends batches of commands to a Kvorum cluster, in either mode, until each has a reply.
+//!
+//! Routes are learned from MOVED. A node with `--cluster-enabled no` forwards instead, and so gets everything. When a node
+//! fails, its commands go to the next member. § A command may thus run twice; its [`Outcome`] says so.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::connection::{Connection, encoded};
+use super::error::TransferError;
+use crate::admin::access::Access;
+use crate::admin::client::ClientError;
+use crate::clock::Timestamp;
+use crate::command::{FunctionError, parse_integer};
+use crate::config::HostPort;
+use crate::protocol::Frame;
+use crate::slot::{KeySlot, SLOT_COUNT};
+
+const REPLY_WAIT_MAX: Duration = Duration::from_secs(20);
+/// How long a batch may go without any of its commands being answered.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// A batch is sent whole before its replies are read, so they must fit the node's output buffer.
+const BATCH_COUNT_MAX: usize = 3000;
+const BATCH_BYTES_MAX: usize = 2 << 20;
+/// The codes of errors that pass by themselves.
+const PASSING_ERRORS: [&str; 4] = ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY"];
+
+pub struct Target {
+    access: Access,
+    nodes: Vec<Node>,
+    /// For each slot, an index into `nodes`.
+    routes: Vec<usize>,
+}
+
+#[derive(Debug, Default)]
+pub struct Batch {
+    commands: Vec<Command>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+pub struct Outcome {
+    pub database: u64,
+    pub key: Vec<u8>,
+    /// The reply, or the text of an error reply.
+    pub reply: Result<Frame, String>,
+    /// An earlier attempt got no reply, and may have taken effect.
+    pub is_repeat: bool,
+}
+
+#[derive(Debug)]
+struct Command {
+    database: u64,
+    key: Vec<u8>,
+    slot_index: usize,
+    bytes: Vec<u8>,
+    is_repeat: bool,
+}
+
+struct Node {
+    address: HostPort,
+    connection: Option<Connection>,
+}
+
+/// What one attempt at some commands has come to.
+#[derive(Default)]
+struct Round {
+    outcomes: Vec<Outcome>,
+    again: Vec<Command>,
+    last_error: Option<ClientError>,
+}
+
+impl Batch {
+    /// The command is routed by its second word.
+    pub fn push(&mut self, database: u64, words: &[&[u8]]) {
+        let (key, bytes) = (words.get(1).copied().unwrap_or_default().to_vec(), encoded(words));
+        self.bytes += bytes.len();
+        let slot_index = KeySlot::of_key(&key).slot().index();
+        self.commands.push(Command { database, key, slot_index, bytes, is_repeat: false });
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.commands.len() >= BATCH_COUNT_MAX || self.bytes >= BATCH_BYTES_MAX
+    }
+}
+
+impl Target {
+    pub fn connect(address: &HostPort, access: &Access) -> Result<Self, ClientError> {
+        let mut connection = Connection::open(address, access, REPLY_WAIT_MAX)?;
+        connection.call(&[b"PING"])?;
+        // A user who may not ask for the members can still import.
+        let status = connection.try_call(&[b"CLUSTER", b"KVORUM", b"STATUS"])?;
+        let nodes = vec![Node { address: address.clone(), connection: Some(connection) }];
+        let mut target = Self { access: access.clone(), nodes, routes: vec![0; SLOT_COUNT] };
+        if let Some(Frame::Bulk(json)) = status
+            && let Ok(status) = serde_json::from_slice::<serde_json::Value>(&json)
+        {
+            let members = status["nodes"].as_array().into_iter().flatten();
+            for address in members.filter_map(|member| parse_address(member["address"].as_str()?)) {
+                target.index_of(address);
+            }
+        }
+        Ok(target)
+    }
+
+    /// The cluster's time, which decides what has expired.
+    pub fn time(&mut self) -> Result<Timestamp, TransferError> {
+        let refused = |message| TransferError::CommandRefused { command: "TIME", message };
+        if let Frame::Array(time) = self.call(0, &[b"TIME"])?.reply.map_err(refused)?
+            && let [Frame::Bulk(seconds), Frame::Bulk(micros)] = &time[..]
+            && let Some((seconds, micros)) = parse_integer(seconds).zip(parse_integer(micros))
+        {
+            return Ok(Timestamp(seconds.saturating_mul(1000).saturating_add(micros / 1000)));
+        }
+        Err(refused("the reply is not a time".to_owned()))
+    }
+
+    pub fn call(&mut self, database: u64, words: &[&[u8]]) -> Result<Outcome, TransferError> {
+        let mut batch = Batch::default();
+        batch.push(database, words);
+        Ok(self.run(&mut batch)?.pop().expect("each command has an outcome"))
+    }
+
+    /// Empties the batch. Commands that have to be sent again run, and are reported, after the others.
+    pub fn run(&mut self, batch: &mut Batch) -> Result<Vec<Outcome>, TransferError> {
+        let mut round = Round { again: std::mem::take(batch).commands, ..Round::default() };
+        let mut answered_at = Instant::now();
+        while let Some(database) = round.again.first().map(|command| command.database) {
+            let (answered_count, mut by_node) = (round.outcomes.len(), BTreeMap::<usize, Vec<Command>>::new());
+            for command in round.again.extract_if(.., |command| command.database == database) {
+                by_node.entry(self.routes[command.slot_index]).or_default().push(command);
+            }
+            // All nodes get their commands before any reply is awaited, so that they work in parallel.
+            let sent: Vec<_> = by_node.iter().map(|(node, commands)| self.send(*node, database, commands)).collect();
+            for ((node, commands), connection) in by_node.into_iter().zip(sent) {
+                match connection {
+                    Ok(connection) => self.receive(node, connection, commands, &mut round),
+                    Err(error) if is_final(&error) => return Err(error.into()),
+                    Err(error) => self.leave_node(node, commands, error, &mut round),
+                }
+            }
+            match round.last_error.take().filter(|_| round.outcomes.len() == answered_count) {
+                None => answered_at = Instant::now(),
+                Some(error) if answered_at.elapsed() > OUTAGE_MAX => return Err(TransferError::Unavailable(error)),
+                Some(_) => std::thread::sleep(answered_at.elapsed().min(RETRY_INTERVAL)),
+            }
+        }
+        Ok(round.outcomes)
+    }
+
+    fn send(&mut self, node: usize, database: u64, commands: &[Command]) -> Result<Connection, ClientError> {
+        let Node { address, connection } = &mut self.nodes[node];
+        let open = || Connection::open(address, &self.access, REPLY_WAIT_MAX);
+        let mut connection = connection.take().map_or_else(open, Ok)?;
+        connection.select(database)?;
+        connection.send(&commands.iter().map(|command| &command.bytes[..]).collect::<Vec<_>>().concat())?;
+        Ok(connection)
+    }
+
+    fn receive(&mut self, node: usize, mut connection: Connection, commands: Vec<Command>, round: &mut Round) {
+        let mut commands = commands.into_iter();
+        while let Some(command) = commands.next() {
+            let reply = match connection.receive() {
+                Ok(frame) => Ok(frame),
+                Err(ClientError::Refused { message, .. }) if !is_passing(&message) => Err(message),
+                Err(ClientError::Refused { address, message }) => {
+                    // After CLUSTERDOWN another node is asked, because this node may be the one that is cut off.
+                    let next = (node + 1) % self.nodes.len();
+                    self.routes[command.slot_index] = moved_to(&message).map_or(next, |leader| self.index_of(leader));
+                    round.last_error = Some(ClientError::Refused { address, message });
+                    round.again.push(command);
+                    continue;
+                }
+                Err(error) => {
+                    return self.leave_node(node, [command].into_iter().chain(commands).collect(), error, round);
+                }
+            };
+            let Command { database, key, is_repeat, .. } = command;
+            round.outcomes.push(Outcome { database, key, reply, is_repeat });
+        }
+        self.nodes[node].connection = Some(connection);
+    }
+
+    fn leave_node(&mut self, node: usize, unanswered: Vec<Command>, error: ClientError, round: &mut Round) {
+        let next = (node + 1) % self.nodes.len();
+        self.routes.iter_mut().filter(|route| **route == node).for_each(|route| *route = next);
+        round.again.extend(unanswered.into_iter().map(|command| Command { is_repeat: true, ..command }));
+        round.last_error = Some(error);
+    }
+
+    fn index_of(&mut self, address: HostPort) -> usize {
+        self.nodes.iter().position(|node| node.address == address).unwrap_or_else(|| {
+            self.nodes.push(Node { address, connection: None });
+            self.nodes.len() - 1
+        })
+    }
+}
+
+fn is_final(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { message, .. } if !is_passing(message))
+}
+
+fn is_passing(message: &str) -> bool {
+    // A failover of the meta group has no code of its own. These texts end with a reason in parentheses.
+    let of_meta_group = [FunctionError::NoQuorum, FunctionError::Unknown].into_iter().map(|error| error(String::new()));
+    message.split_once(' ').is_some_and(|(code, _)| code == "MOVED" || PASSING_ERRORS.contains(&code))
+        || of_meta_group.map(|error| error.to_string()).any(|text| message.starts_with(text.trim_end_matches(')')))
+}
+
+fn moved_to(message: &str) -> Option<HostPort> {
+    parse_address(message.strip_prefix("MOVED ")?.split_once(' ')?.1)
+}
+
+/// MOVED has no brackets around an IPv6 address.
+fn parse_address(text: &str) -> Option<HostPort> {
+    let (host, port) = text.rsplit_once(':')?;
+    Some(HostPort { host: host.trim_matches(['[', ']']).to_owned(), port: port.parse().ok()? })
+}

@@ -1,0 +1,36 @@
+//! The address of a running server: `redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`.
+
+use percent_encoding::percent_decode_str;
+
+use crate::config::{HostPort, Secret};
+
+#[derive(Debug)]
+pub struct SourceUrl {
+    pub has_tls: bool,
+    pub user: Option<String>,
+    pub password: Option<Secret>,
+    pub address: HostPort,
+    pub database: Option<u64>,
+}
+
+impl SourceUrl {
+    pub fn parse(text: &str) -> Option<Self> {
+        let (has_tls, rest) = match text.split_once("://")? {
+            ("redis" | "valkey", rest) => (false, rest),
+            ("rediss" | "valkeys", rest) => (true, rest),
+            (_, _) => return None,
+        };
+        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        // As for redis-cli, a single word is the password.
+        let (user, password) = login.split_once(':').unwrap_or(("", login));
+        let decoded = |text: &str| percent_decode_str(text).decode_utf8().ok().map(String::from);
+        let (host, database) = rest.split_once('/').unwrap_or((rest, ""));
+        Some(Self {
+            has_tls,
+            user: Some(decoded(user)?).filter(|user| !user.is_empty()),
+            password: Some(decoded(password)?).filter(|password| !password.is_empty()).map(Secret),
+            address: host.parse().or_else(|_| format!("{host}:6379").parse()).ok()?,
+            database: if database.is_empty() { None } else { Some(database.parse().ok()?) },
+        })
+    }
+}

@@ -1,0 +1,21 @@
+//! The error replies of SAVE, BGSAVE, REPLCONF and SYNC. Only the first two texts are Redis's.
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BackupError {
+    #[error("ERR Background save already in progress")]
+    InProgress,
+    #[error("ERR Unrecognized REPLCONF option: {0}")]
+    Option(String),
+    #[error("ERR Kvorum cannot feed a Redis replica; for a backup, send REPLCONF capa eof rdb-only 1 before SYNC")]
+    NoReplicas,
+    #[error("ERR this node is already sending {0} backups")]
+    TooMany(usize),
+    #[error("CLUSTERDOWN cannot back up group {0}: it has no reachable leader, or its leader runs release 0.1")]
+    NoLeader(u32),
+    #[error("ERR the node that supplied group {0} stopped answering during the backup")]
+    Lost(u32),
+    #[error("ERR cannot write {path}: {reason}")]
+    File { path: String, reason: String },
+    #[error("ERR the node is stopping")]
+    Stopping,
+}

@@ -1,0 +1,70 @@
+//! One group's part of a backup, as the node that makes the backup sees it. Dropping it releases the leader's image.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use crate::cluster::GroupId;
+use crate::raft::{Channel, Route};
+use crate::server::backup::leader::{Answer, HeldImage, Step};
+use crate::server::forward::{Call, Opening, seal, unseal};
+use crate::server::state::Shared;
+use crate::slot::SlotSet;
+
+/// Short, so that the successor of a silent leader can still be asked.
+const TAKE_WAIT_MAX: Duration = Duration::from_secs(5);
+const SURVEY_WAIT_MAX: Duration = Duration::from_secs(240);
+const FETCH_WAIT_MAX: Duration = Duration::from_secs(60);
+
+pub struct Part {
+    pub group: GroupId,
+    /// The slots in the image.
+    pub slots: SlotSet,
+    holder: Holder,
+}
+
+enum Holder {
+    Local(Box<HeldImage>),
+    Remote(Channel),
+}
+
+impl Part {
+    /// Has the group's leader take an image. `None` if no leader answers.
+    pub async fn take(group: GroupId, wanted: SlotSet, shared: &Shared) -> Option<Self> {
+        let replication = &shared.replication;
+        let holder = match replication.route_group(group) {
+            Route::Local(_) => Holder::Local(Box::default()),
+            Route::Moved(_) => {
+                let channel = replication.open_channel(replication.leader_of_group(group)?)?;
+                let no_client = Opening { id: 0, address: (Ipv4Addr::UNSPECIFIED, 0).into() };
+                channel.sender().send(seal(BytesMut::new(), &no_client));
+                channel.sender().send(Call::Backup.alone());
+                Holder::Remote(channel)
+            }
+            Route::Park | Route::Down => return None,
+        };
+        let mut part = Self { group, slots: SlotSet::default(), holder };
+        let Answer::Taken(slots) = part.ask(Step::Take { group, wanted }, shared).await? else { return None };
+        Some(Self { slots, ..part })
+    }
+
+    /// `None` if the image is lost.
+    pub async fn ask(&mut self, step: Step, shared: &Shared) -> Option<Answer> {
+        let wait_max = match step {
+            Step::Take { .. } => TAKE_WAIT_MAX,
+            Step::Survey { .. } => SURVEY_WAIT_MAX,
+            Step::Fetch => FETCH_WAIT_MAX,
+        };
+        let answer = async {
+            match &mut self.holder {
+                Holder::Local(held) => held.answer(step, shared).await,
+                Holder::Remote(channel) => {
+                    channel.sender().send(seal(BytesMut::new(), &step)).then_some(())?;
+                    unseal(channel.receive().await?).map(|(_, answer)| answer)
+                }
+            }
+        };
+        tokio::time::timeout(wait_max, answer).await.ok()?
+    }
+}

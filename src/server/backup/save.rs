@@ -1,0 +1,83 @@
+//! SAVE and BGSAVE, and the task that writes their file: `dbfilename` in `dir`.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::admin::{PartialFile, is_backup};
+use crate::command::{BackupError, WireError};
+use crate::protocol::{Args, Reply};
+use crate::raft::blocking;
+use crate::server::backup::whole::Backup;
+use crate::server::state::{Client, Shared};
+use crate::slot::SlotSet;
+
+/// Only the calling client waits.
+pub async fn save(shared: &Shared, client: &Client, reply: &mut Reply) {
+    let _blocked = client.postpone();
+    let saved = async { shared.saves.request()?.await.unwrap_or(Err(BackupError::Stopping)) };
+    match saved.await {
+        Ok(()) => reply.ok(),
+        Err(error) => reply.error(&error.to_string()),
+    }
+}
+
+/// SCHEDULE changes nothing: in Redis it waits for a rewrite of the append-only file, which does not exist here.
+pub fn background_save(args: &Args<'_>, shared: &Shared, reply: &mut Reply) {
+    if args.len() > 2 || args.get(1).is_some_and(|word| !word.eq_ignore_ascii_case(b"schedule")) {
+        return WireError::Syntax.reply(reply);
+    }
+    match shared.saves.request() {
+        Ok(_) => reply.simple("Background saving started"),
+        Err(error) => reply.error(&error.to_string()),
+    }
+}
+
+/// Runs until it is aborted.
+pub async fn run_saves(shared: Arc<Shared>) {
+    loop {
+        shared.saves.requested().await;
+        let name = shared.parameters.get("dbfilename").pop().expect("the parameter exists").1;
+        let path = shared.config.dir.as_ref().unwrap_or(&shared.config.data_dir).join(name);
+        let result = write_file(&path, &shared).await;
+        match &result {
+            Ok(()) => tracing::info!(file = %path.display(), "saved a backup"),
+            Err(error) => tracing::error!(%error, "could not save a backup"),
+        }
+        shared.saves.finish(result);
+    }
+}
+
+async fn write_file(path: &Path, shared: &Shared) -> Result<(), BackupError> {
+    let failed = |error: io::Error| BackupError::File { path: path.display().to_string(), reason: error.to_string() };
+    let (target, data_dir) = (path.to_owned(), shared.config.data_dir.clone());
+    let mut file = blocking(move || create(target, &data_dir)).await.flatten().map_err(failed)?;
+    let mut backup = Backup::begin(SlotSet::ALL, shared).await?;
+    let error = loop {
+        match backup.next_piece().await {
+            // § The log needs the remaining space more than a backup does.
+            Ok(Some(_)) if shared.replication.space().is_short() => break failed(io::ErrorKind::StorageFull.into()),
+            Ok(Some(piece)) => {
+                file = blocking(move || file.write_all(&piece).map(|()| file)).await.flatten().map_err(failed)?;
+            }
+            Ok(None) => return blocking(|| file.complete()).await.flatten().map_err(failed),
+            Err(error) => break error,
+        }
+    };
+    // Removing a large file takes long.
+    blocking(|| drop(file)).await.map_err(failed)?;
+    Err(error)
+}
+
+/// § A save never replaces a dump of Redis, which may not have been imported yet, and never takes the name of one of the
+/// node's own files.
+fn create(path: PathBuf, data_dir: &Path) -> io::Result<PartialFile> {
+    let is_in_data_dir = path.parent().and_then(|parent| parent.canonicalize().ok()) == data_dir.canonicalize().ok();
+    if is_in_data_dir && path.extension().is_none_or(|extension| extension != "rdb") {
+        return Err(io::Error::other("in the data directory, dbfilename must end in .rdb"));
+    }
+    if path.exists() && !is_backup(&path) {
+        return Err(io::Error::other("the file exists and is not a Kvorum backup; move it away or change dbfilename"));
+    }
+    PartialFile::create(path)
+}

@@ -1,0 +1,105 @@
+//! Joins the images of all groups into one RDB file.
+//!
+//! § Every slot comes from exactly one image, which was taken after the backup began by a leader that served the slot.
+//! The file therefore has each key once, and every write that was acknowledged before. The groups take their images at
+//! slightly different times, so a moving slot may be in two images or in none. It is dropped from the second, or asked
+//! for again once it has arrived.
+//!
+//! § A transaction can span slots only while one group serves them all. An image of all slots therefore replaces the
+//! other images, which keeps such transactions whole while the number of groups changes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use tokio::time::Instant;
+
+use crate::clock::Timestamp;
+use crate::cluster::GroupId;
+use crate::command::BackupError;
+use crate::command::rdb_file::{Checksum, Version, file_head, own_fields};
+use crate::server::backup::leader::{Answer, Step};
+use crate::server::backup::part::Part;
+use crate::server::state::Shared;
+use crate::slot::SlotSet;
+
+/// How long elections and moves may keep a backup from beginning.
+const BEGIN_WAIT_MAX: Duration = Duration::from_secs(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+pub struct Backup<'a> {
+    shared: &'a Shared,
+    head: Option<Bytes>,
+    parts: Vec<Part>,
+    /// `None` once the file has ended.
+    checksum: Option<Checksum>,
+}
+
+impl<'a> Backup<'a> {
+    /// Fixes the contents: the function libraries, and the keys of `slots`.
+    pub async fn begin(slots: SlotSet, shared: &'a Shared) -> Result<Self, BackupError> {
+        let (mut parts, mut missing) = (take_parts(slots, shared).await?, slots);
+        let surveys = try_join_all(parts.iter_mut().map(|part| {
+            let unwanted = part.slots.without(&missing);
+            missing = missing.without(&part.slots);
+            survey(part, unwanted, shared)
+        }));
+        let surveys = surveys.await?;
+        let version = surveys.iter().map(|(_, version)| *version).fold(Version::REDIS_5_0, Version::max);
+        let fields = own_fields(surveys.iter().map(|(key_count, _)| key_count).sum(), Timestamp::wall_now());
+        let libraries = shared.replication.libraries().await;
+        let sources: Vec<&[u8]> = libraries.iter().map(|library| &library.source[..]).collect();
+        let head = Some(file_head(version, &fields, &sources).into());
+        Ok(Self { shared, head, parts, checksum: Some(Checksum::default()) })
+    }
+
+    /// The next bytes of the file; `None` after its end.
+    pub async fn next_piece(&mut self) -> Result<Option<Bytes>, BackupError> {
+        // A fast encoder and a fast reader would otherwise keep the worker's other tasks waiting.
+        tokio::task::yield_now().await;
+        let mut piece = self.head.take();
+        while piece.is_none()
+            && let Some(part) = self.parts.last_mut()
+        {
+            match part.ask(Step::Fetch, self.shared).await {
+                Some(Answer::Piece(bytes)) => piece = Some(bytes),
+                Some(Answer::End) => drop(self.parts.pop()),
+                Some(Answer::Taken(_) | Answer::Surveyed { .. }) | None => return Err(BackupError::Lost(part.group.0)),
+            }
+        }
+        if let (Some(piece), Some(checksum)) = (&piece, &mut self.checksum) {
+            checksum.add(piece);
+        }
+        Ok(piece.or_else(|| Some(self.checksum.take()?.into_end().into())))
+    }
+}
+
+async fn take_parts(mut missing: SlotSet, shared: &Shared) -> Result<Vec<Part>, BackupError> {
+    let (mut parts, give_up) = (Vec::new(), Instant::now() + BEGIN_WAIT_MAX);
+    loop {
+        let topology = shared.replication.topology();
+        let owners: BTreeSet<GroupId> = missing.iter().map(|slot| topology.group_of(slot)).collect();
+        let taken = join_all(owners.into_iter().map(|group| Part::take(group, missing, shared))).await;
+        for part in taken.into_iter().flatten().filter(|part| !part.slots.is_empty()) {
+            if part.slots == SlotSet::ALL {
+                return Ok(vec![part]);
+            }
+            missing = missing.without(&part.slots);
+            parts.push(part);
+        }
+        let Some(slot) = missing.iter().next() else { return Ok(parts) };
+        if Instant::now() >= give_up {
+            return Err(BackupError::NoLeader(topology.group_of(slot).0));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// The number of keys that the part supplies, and the version that they need.
+async fn survey(part: &mut Part, unwanted: SlotSet, shared: &Shared) -> Result<(u64, Version), BackupError> {
+    match part.ask(Step::Survey { unwanted }, shared).await {
+        Some(Answer::Surveyed { key_count, rdb_version }) => Ok((key_count, Version(rdb_version))),
+        Some(Answer::Taken(_) | Answer::Piece(_) | Answer::End) | None => Err(BackupError::Lost(part.group.0)),
+    }
+}

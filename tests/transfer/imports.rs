@@ -1,0 +1,126 @@
+//! Imports that meet damage, existing keys, a full cluster and failovers. None needs another program.
+
+use std::fs;
+use std::process::Stdio;
+
+use kvorum::command::rdb_file::check_any_bytes;
+
+use super::sample::{LIBRARY, ask};
+use super::tools::{WAIT, backed_up, fail, kvorum, rdb, rdb_string, string_record, succeed};
+use crate::cluster::harness::{Cluster, Reply, eventually};
+
+fn numbered_records(count: usize) -> Vec<u8> {
+    (0..count).flat_map(|number| string_record(&format!("key{number}"), &number.to_string())).collect()
+}
+
+#[test]
+fn a_file_with_a_fault_at_its_end_is_refused_before_anything_is_written() {
+    let cluster = Cluster::start(1, &[]);
+    let with = |last: &[u8]| rdb(&[&[0xF5][..], &rdb_string(LIBRARY), &numbered_records(3100), last].concat());
+    let (sound, mut flipped) = (with(b""), with(b""));
+    flipped[sound.len() - 10] ^= 1;
+    for (file, expected) in [
+        (flipped, "checksum does not match"),
+        (sound[..sound.len() - 3].to_vec(), "cut off"),
+        ([&sound[..], b"*1\r\n$8\r\nFLUSHALL\r\n"].concat(), "append-only file"),
+        (with(b"\x02\x03set\x02\x01a\x01a"), "damaged before byte"),
+        (with(b"\x00\x01k\x81\x7f\0\0\0\0\0\0\0"), "over 8 GiB"),
+        (with(b"\x63"), "unknown type 99"),
+        (with(b"\xfe\x10\x00\x02\x1bk\x01v"), "1 key in databases above 15, such as \"\\x1bk\""),
+        (b"REDIS0099".to_vec(), "version 99"),
+        (b"port 6379\n".to_vec(), "not an RDB file"),
+    ] {
+        fs::write(cluster.directory().join("dump.rdb"), file).unwrap();
+        fail(&cluster, &["import", "dump.rdb"], expected);
+        assert_eq!(cluster.nodes[0].ask(&["DBSIZE"]), Reply::Integer(0), "{expected}");
+        assert_eq!(cluster.nodes[0].ask(&["FUNCTION", "LIST"]).text(), "", "{expected}");
+    }
+}
+
+#[test]
+fn existing_keys_and_libraries_are_refused_kept_or_replaced_as_asked() {
+    let cluster = Cluster::start(1, &["--cluster-enabled", "no"]);
+    let (node, large) = (&mut cluster.nodes[0].connect(), "x".repeat(3 << 20));
+    let expired = [&[0xFC][..], &0_i64.to_le_bytes(), &string_record("gone", "v")].concat();
+    let records = [vec![0xF5], rdb_string(LIBRARY), numbered_records(2), expired, string_record("large", &large)];
+    fs::write(cluster.directory().join("dump.rdb"), rdb(&records.concat())).unwrap();
+    assert!(succeed(&cluster, &["import", "dump.rdb", "--dry-run"]).contains("Ready to import 3 keys"));
+    node.call(&["FUNCTION", "LOAD", &LIBRARY.replace("42", "7")]).unwrap();
+    fail(&cluster, &["import", "dump.rdb"], "Library sample already exists");
+    ask(node, "MSET key1 old large old");
+    fail(&cluster, &["import", "dump.rdb"], "\"key1\" exists already");
+    let mut state = || ask(node, "FCALL answer 0").text() + " " + &ask(node, "MGET gone key0 key1 large").text();
+    assert_eq!(state(), "7 (nil) (nil) old old");
+    let said = succeed(&cluster, &["import", "dump.rdb", "--keep-existing"]);
+    assert_eq!(said, "Imported 1 key.\nKept 2 keys that existed already.\nLeft out 1 key that had expired.\n");
+    assert_eq!(state(), "7 (nil) 0 old old");
+
+    ask(&mut cluster.nodes[0].connect(), "CONFIG SET maxmemory 1mb");
+    assert!(fail(&cluster, &["import", "dump.rdb", "--replace"], "OOM").contains("run it again with --replace"));
+    assert!(state().ends_with(" old"));
+    ask(&mut cluster.nodes[0].connect(), "CONFIG SET maxmemory 0");
+    succeed(&cluster, &["import", "dump.rdb", "--replace"]);
+    assert!(state() == format!("42 (nil) 0 1 {large}"));
+    assert_eq!([ask(node, "DBSIZE"), ask(node, "TTL large")], [3, -1].map(Reply::Integer));
+}
+
+/// Imports through the first node, and kills that node once the first key has arrived.
+fn import_through_a_crash(cluster: &mut Cluster, records: &[u8]) -> String {
+    fs::write(cluster.directory().join("dump.rdb"), rdb(records)).expect("it is written");
+    let import = kvorum(cluster, &["import", "dump.rdb"]).stdout(Stdio::piped()).spawn().expect("it starts");
+    eventually(WAIT, || "the import writes".to_owned(), || has_keys(cluster));
+    cluster.nodes[0].kill();
+    cluster.nodes.rotate_left(1);
+    String::from_utf8_lossy(&import.wait_with_output().expect("it ends").stdout).into_owned()
+}
+
+fn has_keys(cluster: &Cluster) -> bool {
+    cluster.nodes.iter().any(|node| matches!(node.ask(&["DBSIZE"]), Reply::Integer(1..)))
+}
+
+#[test]
+fn an_import_outlives_the_node_that_it_was_given() {
+    let mut cluster = Cluster::start(3, &[]);
+    assert_eq!(import_through_a_crash(&mut cluster, &numbered_records(30_000)), "Imported 30,000 keys.\n");
+    assert!(backed_up(&cluster) == (0..30_000).map(|number| (format!("key{number}"), number.to_string())).collect());
+}
+
+#[test]
+fn a_large_list_gets_each_element_once_through_the_crash_of_a_plain_node() {
+    let mut cluster = Cluster::start(3, &["--cluster-enabled", "no"]);
+    let elements: Vec<String> = (0..40).map(|number| format!("{number:04}").repeat(100_000)).collect();
+    let record = [b"\x01\x04list\x28".to_vec(), elements.iter().flat_map(|element| rdb_string(element)).collect()];
+    assert_eq!(import_through_a_crash(&mut cluster, &record.concat()), "Imported 1 key.\n");
+    assert!(cluster.nodes[0].ask(&["LRANGE", "list", "0", "-1"]).text() == elements.join(" "));
+    assert_eq!(cluster.nodes[0].ask(&["KEYS", "*"]).text(), "list");
+}
+
+#[test]
+fn mutated_files_are_read_or_refused() {
+    let seed = std::env::var("KVORUM_SEED").map_or(1, |seed| seed.parse().unwrap());
+    println!("replay with KVORUM_SEED={seed}");
+    let mut state: u64 = seed;
+    let mut below = |limit: usize| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) as usize % limit
+    };
+    let corpus = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fuzz/corpus/rdb_file")).unwrap();
+    let mut files: Vec<Vec<u8>> = corpus.map(|entry| fs::read(entry.unwrap().path()).unwrap()).collect();
+    files.sort();
+    assert!(files.iter().all(|file| check_any_bytes(file)));
+    // The corpus has no checksums, so some mutations leave a sound file.
+    let sound = (0..4000).filter(|round| {
+        let mut file = files[round % files.len()].clone();
+        for _ in 0..=below(3) {
+            let at = below(file.len());
+            match below(4) {
+                0 => file[at] ^= 1 << below(8),
+                1 => file[at] = [0, 0x7F, 0x80, 0x81, 0xC3, 0xFF][below(6)],
+                2 => file.insert(at, below(256) as u8),
+                _ => drop(file.remove(at)),
+            }
+        }
+        check_any_bytes(&file)
+    });
+    assert!((100..3000).contains(&sound.count()));
+}

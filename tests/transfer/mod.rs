@@ -1,0 +1,7 @@
+//! Data in and out: `kvorum import`, `kvorum backup`, SYNC and SAVE, against real nodes and real Redis servers.
+
+mod backups;
+mod imports;
+mod migrations;
+mod sample;
+mod tools;

@@ -1,0 +1,81 @@
+//! Runs the two commands, and makes and reads RDB files.
+
+use std::collections::BTreeMap;
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use kvorum::command::rdb_file::{Checksum, FileReader, Record};
+use kvorum::keyspace::AnyValue;
+
+use crate::cluster::harness::Cluster;
+use crate::differential::oracle::Oracle;
+use crate::host::VIOLATION;
+
+pub const WAIT: Duration = Duration::from_secs(60);
+/// For tests that ask each node for the keys it leads, or count on moves: a busy machine must cause no election.
+pub const STEADY: &[&str] = &["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "2000"];
+
+/// `kvorum WORDS --node` the cluster's first node, in the cluster's directory.
+pub fn kvorum(cluster: &Cluster, words: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_kvorum"));
+    command.args(words).args(["--node", &cluster.nodes[0].address().to_string()]).current_dir(cluster.directory());
+    command
+}
+
+/// What a command printed that has to succeed.
+pub fn succeed(cluster: &Cluster, words: &[&str]) -> String {
+    let Output { status, stdout, stderr } = kvorum(cluster, words).output().expect("it runs");
+    assert!(status.success(), "{words:?}: {}", String::from_utf8_lossy(&stderr));
+    String::from_utf8_lossy(&stdout).into_owned()
+}
+
+/// The error of a command that has to fail with a message containing `expected`.
+pub fn fail(cluster: &Cluster, words: &[&str], expected: &str) -> String {
+    let output = kvorum(cluster, words).output().expect("it runs");
+    let error = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.code() == Some(1) && error.contains(expected), "{words:?}: {error}");
+    error
+}
+
+pub fn start_oracle(program: &str, flags: &[&str]) -> Option<Oracle> {
+    let oracle = Oracle::start_program(program, &[&["--repl-diskless-sync-delay", "0"], flags].concat());
+    if oracle.is_none() {
+        println!("SKIPPED: {program} is not installed");
+    }
+    oracle
+}
+
+/// A file with these records and a sound checksum.
+pub fn rdb(records: &[u8]) -> Vec<u8> {
+    let (start, mut checksum) = ([b"REDIS0011", records].concat(), Checksum::default());
+    checksum.add(&start);
+    [start, checksum.into_end()].concat()
+}
+
+pub fn rdb_string(text: &str) -> Vec<u8> {
+    [&[0x80][..], &(text.len() as u32).to_be_bytes(), text.as_bytes()].concat()
+}
+
+pub fn string_record(key: &str, value: &str) -> Vec<u8> {
+    [vec![0], rdb_string(key), rdb_string(value)].concat()
+}
+
+/// The keys of a file, with the values of those that are strings. No key may be there twice.
+pub fn keys_in(file: &[u8]) -> BTreeMap<String, String> {
+    let (mut reader, mut keys) = (FileReader::new(file).expect("an RDB file"), BTreeMap::new());
+    while let Some(record) = reader.next_record().expect("a sound file") {
+        let Record::Key(key) = record else { continue };
+        let value = match key.decode().expect("a sound value") {
+            AnyValue::String(value) => String::from_utf8_lossy(&value.to_bytes()).into_owned(),
+            AnyValue::Collection(_) => String::new(),
+        };
+        let name = String::from_utf8_lossy(&key.name).into_owned();
+        assert!(keys.insert(name.clone(), value).is_none(), "{VIOLATION}{name} is in the file twice");
+    }
+    keys
+}
+
+pub fn backed_up(cluster: &Cluster) -> BTreeMap<String, String> {
+    succeed(cluster, &["backup", "backup.rdb"]);
+    keys_in(&std::fs::read(cluster.directory().join("backup.rdb")).expect("it was written"))
+}
