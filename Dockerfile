@@ -4,7 +4,7 @@
 #   docker build -t kvorum .
 #   docker run -p 6379:6379 -e KVORUM_REQUIREPASS=secret -v kvorum-data:/data kvorum
 
-FROM docker.io/library/rust:1.95-trixie AS build
+FROM rust:1.95-trixie AS build
 WORKDIR /source
 # Dependencies get a layer of their own, which a change to the source does not rebuild.
 COPY Cargo.toml Cargo.lock ./
@@ -14,7 +14,7 @@ COPY src src
 # Copied files keep their times, so cargo would take the empty library for the newer one.
 RUN touch src/lib.rs && cargo build --profile dist --locked
 
-FROM docker.io/library/debian:trixie-slim
+FROM debian:trixie-slim
 RUN groupadd --gid 10001 kvorum && useradd --uid 10001 --gid kvorum --home-dir /data --shell /usr/sbin/nologin kvorum \
     && install -d -o kvorum -g kvorum /data
 COPY --from=build /source/target/dist/kvorum /usr/local/bin/kvorum
