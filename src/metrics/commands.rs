@@ -155,7 +155,10 @@ impl CommandStats {
             }
         }
         let name = "kvorum_command_duration_seconds";
-        push(out, format_args!("# HELP {name} Time from execution to reply of a command.\n# TYPE {name} histogram\n"));
+        push(
+            out,
+            format_args!("# HELP {name} Execution time of a command, without commit.\n# TYPE {name} histogram\n"),
+        );
         for (command, counts) in &used {
             for (bound_us, below) in counts.latency.cumulative_by_octave().step_by(2) {
                 let bound = bound_us as f64 / 1e6;

@@ -61,7 +61,7 @@ def check(board, node, victim):
 
     node.execute_command("CLUSTER", "KVORUM", "SET-GROUPS", "2")
     expect("kvorum_moved_bytes_total > 0", "kvorum_moved_keys_total > 0")
-    expect("kvorum_slots_moving > 0 or 0 < kvorum_slots < 1024")
+    expect("0 < kvorum_slots < 1024")
     ok("monitoring: slot moves show in the metrics")
 
     wait("the pause", node.execute_command, "CLUSTER", "KVORUM", "PAUSE")
