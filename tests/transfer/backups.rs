@@ -118,19 +118,27 @@ fn a_backup_is_private_and_restores_into_a_cluster_of_another_shape() {
 
 #[test]
 fn a_transfer_that_breaks_off_leaves_the_earlier_backup() {
-    let cluster = Cluster::prepare(1, &[]);
+    let mut cluster = Cluster::start(1, &[]);
+    succeed(&cluster, &["backup", "b.rdb"]);
+    cluster.nodes[0].kill();
     let listener = TcpListener::bind(cluster.nodes[0].address()).unwrap();
     let node = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        for reply in [&b"+OK\r\n"[..], b"+OK\r\n", &[b"$99\r\n", &rdb(&string_record("k", "v"))[..22]].concat()] {
+        for reply in [
+            &b"-NOPERM\r\n"[..],
+            b"+OK\r\n",
+            b"+OK\r\n",
+            b"+OK\r\n",
+            &[b"$99\r\n", &rdb(&string_record("k", "v"))[..22]].concat(),
+        ] {
             assert!(stream.read(&mut [0; 256]).unwrap() > 0);
             stream.write_all(reply).unwrap();
         }
     });
-    fs::write(cluster.directory().join("b.rdb"), "earlier").unwrap();
+    let earlier = fs::read(cluster.directory().join("b.rdb")).unwrap();
     fail(&cluster, &["backup", "b.rdb"], "cut off");
     node.join().unwrap();
-    assert_eq!(fs::read_to_string(cluster.directory().join("b.rdb")).unwrap(), "earlier");
+    assert_eq!(fs::read(cluster.directory().join("b.rdb")).unwrap(), earlier);
     assert!(!cluster.directory().join("b.rdb.partial").exists());
 }
 

@@ -29,6 +29,8 @@ fn dumps_of_every_type_arrive_whole_in_three_nodes_and_their_backup_loads_whole_
         assert_eq!(said, format!("Imported {} keys and 1 function library.\n", expected.len() - 1));
         assert_same(&contents(&cluster.ports()), &expected, writer);
 
+        fail(&cluster, &["backup", "dump.rdb"], "is not a Kvorum backup");
+        fs::remove_file(cluster.directory().join("dump.rdb")).unwrap();
         succeed(&cluster, &["backup", "dump.rdb"]);
         if let Some(loaded) = start_oracle(reader, &["--dir", directory, "--sanitize-dump-payload", "yes"]) {
             eventually(
@@ -103,4 +105,20 @@ fn every_primary_of_a_redis_cluster_is_copied_unless_slots_are_moving() {
     let said = succeed(&cluster, &["import", &url, "--skip-unsupported"]);
     assert!(said.starts_with("Imported 50 keys and 1 function library.") && said.contains(named), "{said}");
     assert_eq!(backed_up(&cluster), expected.collect());
+}
+
+#[test]
+fn a_running_valkey_is_a_source_unless_it_has_lost_its_primary_and_is_never_a_target() {
+    let Some(source) = start_oracle("valkey-server", &["--repl-diskless-sync-delay", "0"]) else { return };
+    let (mut cluster, url) = (Cluster::start(1, &[]), format!("redis://127.0.0.1:{}", source.port()));
+    fill(&mut source.connect());
+    succeed(&cluster, &["import", &url]);
+    assert_same(&contents(&cluster.ports()), &contents(&[source.port()]), "SYNC");
+    ask(&mut source.connect(), &format!("REPLICAOF 127.0.0.1 {}", free_ports(1)[0]));
+    fail(&cluster, &["import", &url, "--scan"], "has lost its primary");
+    fail(&cluster, &["backup", "-"], "needs a file name");
+    cluster.nodes[0].port = source.port();
+    for command in ["import", "backup"] {
+        fail(&cluster, &[command, "b.rdb"], "is not a Kvorum node");
+    }
 }

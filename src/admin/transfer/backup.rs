@@ -8,14 +8,14 @@ use indicatif::HumanBytes;
 use super::connection::Connection;
 use super::download::{Downloaded, SILENCE_MAX, receive_file, request_file};
 use super::error::{TransferError, keys};
-use super::files::PartialFile;
+use super::files::{PartialFile, is_backup};
 use crate::admin::access::{Access, AccessFlags};
 use crate::command::rdb_file::Version;
 use crate::config::HostPort;
 
 #[derive(Debug, Args)]
 pub struct BackupFlags {
-    /// The file to write. An existing file is replaced once the new one is complete.
+    /// The file to write. An earlier backup is replaced once the new one is complete.
     #[arg(value_name = "FILE.rdb")]
     file: PathBuf,
     /// Client address of any node of the cluster.
@@ -41,8 +41,16 @@ pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
 }
 
 fn write_file(path: &Path, node: &HostPort, access: &Access) -> Result<Downloaded, TransferError> {
+    if path == Path::new("-") {
+        return Err(TransferError::StandardOutput);
+    }
+    // § `import` takes the same arguments, so one wrong word would otherwise destroy a dump of Redis.
+    if path.metadata().is_ok_and(|found| found.len() > 0) && !is_backup(path) {
+        return Err(TransferError::ForeignFile(path.to_owned()));
+    }
     let mut file = PartialFile::create(path.to_owned()).map_err(TransferError::of_file(path))?;
     let mut connection = Connection::open(node, access, SILENCE_MAX)?;
+    connection.require_kvorum()?;
     request_file(&mut connection)?;
     let downloaded = receive_file(connection, &mut file, path)?;
     file.complete().map_err(TransferError::of_file(path))?;

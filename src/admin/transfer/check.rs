@@ -59,6 +59,9 @@ pub fn check(dumps: &[Dump], existing: Existing, target: &mut Target) -> Result<
                 Record::ModuleState(name) if findings.modules_with_state.len() < NAMES_MAX => {
                     findings.modules_with_state.insert(name);
                 }
+                Record::Field { name, value } if name == b"aof-base" && value == b"1" => {
+                    return Err(TransferError::AofBase(dump.name.clone()));
+                }
                 Record::ModuleState(_) | Record::Field { .. } => (),
             }
             if probes.is_full() { require_absent(&mut probes, target) } else { Ok(()) }

@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::time::Duration;
 
+use super::error::TransferError;
 use crate::admin::access::Access;
 use crate::admin::client::{ClientError, NodeClient};
 use crate::command::parse_integer;
@@ -29,6 +30,17 @@ impl Connection {
         let set = socket.set_read_timeout(Some(wait_max)).and_then(|()| socket.set_write_timeout(Some(wait_max)));
         set.map_err(|source| ClientError::Io { address: address.clone(), source })?;
         Ok(Self { address: address.clone(), stream: BufReader::with_capacity(BUFFER_BYTES, stream), database: 0 })
+    }
+
+    /// § During a migration the old Redis often listens at the default address, and must not be taken for the cluster.
+    /// A user who may not run INFO is taken at their word.
+    pub fn require_kvorum(&mut self) -> Result<(), TransferError> {
+        match self.try_call(&[b"INFO", b"server"])? {
+            Some(Frame::Bulk(info)) if !String::from_utf8_lossy(&info).contains("\nkvorum_version:") => {
+                Err(TransferError::NotKvorum(self.address.clone()))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// § Waits for the reply, because commands behind a refused SELECT would reach the wrong database.

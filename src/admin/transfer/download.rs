@@ -36,6 +36,8 @@ pub fn request_file(connection: &mut Connection) -> Result<(), ClientError> {
     // A server that does not know an option sends the file all the same.
     connection.try_call(&[b"REPLCONF", b"capa", b"eof"])?;
     connection.try_call(&[b"REPLCONF", b"rdb-only", b"1"])?;
+    // Otherwise Valkey 9 writes its old format, and gives up at a hash field that expires.
+    connection.try_call(&[b"REPLCONF", b"version", b"9.0.0"])?;
     connection.send(&encoded(&[b"SYNC"]))?;
     loop {
         match connection.read_line()?.split_first() {

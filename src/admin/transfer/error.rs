@@ -24,6 +24,16 @@ pub enum TransferError {
     Rdb { name: String, source: FileError },
     #[error("{0}: more data follows the dump; if this is an append-only file, have Redis load it and SAVE")]
     Trailing(String),
+    #[error("{0} is the base of an append-only file and lacks the later writes; have Redis load them and SAVE")]
+    AofBase(String),
+    #[error("--node {0} is not a Kvorum node")]
+    NotKvorum(HostPort),
+    #[error("{0} is a replica that has lost its primary, so keys may be missing or outdated")]
+    DetachedReplica(HostPort),
+    #[error("{} exists and is not a Kvorum backup; move it away or choose another name", .0.display())]
+    ForeignFile(PathBuf),
+    #[error("a backup needs a file name; `redis-cli --rdb -` writes to standard output")]
+    StandardOutput,
     /// Does not repeat the address, which may hold a password.
     #[error("the source's address must have the form redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]")]
     Url,

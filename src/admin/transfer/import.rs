@@ -56,10 +56,14 @@ pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
     for dump in &dumps {
         load_keys(dump, &findings, flags.existing(), &mut target, &mut tally).map_err(|error| {
             let (done, flag) = (keys(tally.written), if flags.replace { "--replace" } else { "--keep-existing" });
-            format!("{error}\nThe import stopped after {done}. To finish it, run it again with {flag}.")
+            format!("{error}\nThe import stopped after {done}. Remove the cause, then run it again with {flag}.")
         })?;
     }
-    Ok(report("Imported", &tally, library_count, &findings))
+    let mut text = report("Imported", &tally, library_count, &findings);
+    if tally.kept > 0 && flags.existing() == Existing::Refuse {
+        text += "The kept keys came twice, or were written during the import. Each has its first value.\n";
+    }
+    Ok(text)
 }
 
 impl ImportFlags {

@@ -72,6 +72,9 @@ pub fn fetch_dumps(url: &SourceUrl, flags: &SourceFlags, temp_dir: &Path) -> Res
         return receive_file(connection, &dump.file, temp_dir).map(|_| vec![dump]);
     }
     if !has_line("cluster_enabled:1") {
+        if has_line("master_link_status:down") {
+            return Err(TransferError::DetachedReplica(url.address.clone()));
+        }
         return Ok(vec![source.copy(&url.address)?]);
     }
     // § The primaries are copied one after the other, so a key that moved between them could be missed.

@@ -86,9 +86,10 @@ impl Batch {
 }
 
 impl Target {
-    pub fn connect(address: &HostPort, access: &Access) -> Result<Self, ClientError> {
+    pub fn connect(address: &HostPort, access: &Access) -> Result<Self, TransferError> {
         let mut connection = Connection::open(address, access, REPLY_WAIT_MAX)?;
         connection.call(&[b"PING"])?;
+        connection.require_kvorum()?;
         // A user who may not ask for the members can still import.
         let status = connection.try_call(&[b"CLUSTER", b"KVORUM", b"STATUS"])?;
         let nodes = vec![Node { address: address.clone(), connection: Some(connection) }];
