@@ -109,6 +109,14 @@ impl UserFile {
         edits
     }
 
+    /// [`Self::edits`] for a start, where a missing line may be an accident. § An empty file deletes nobody, and the
+    /// default user is never deleted, because that would leave it unrestricted and open the whole cluster.
+    pub fn edits_at_start(&self, stored: &StoredUsers, node: NodeId) -> UserEdits {
+        let mut edits = self.edits(stored, node);
+        edits.retain(|name, rules| rules.is_some() || (name != super::DEFAULT_USER && !self.users.is_empty()));
+        edits
+    }
+
     /// `words` are a name and its rules.
     fn add(&mut self, words: &[&[u8]], place: String, channels: PubsubDefault) -> Result<(), FileError> {
         let Some((name, rules)) = words.split_first() else { return Err(FileError::NotAUser { place }) };

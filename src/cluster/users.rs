@@ -31,6 +31,8 @@ pub struct StoredUsers {
     /// The default user is missing until it is changed.
     by_name: BTreeMap<Vec<u8>, StoredUser>,
     files: BTreeMap<NodeId, FileRecord>,
+    /// The file that any node loaded or saved last.
+    latest_file: Option<FileRecord>,
     /// Oldest first.
     outcomes: VecDeque<(u64, UserOutcome)>,
 }
@@ -91,6 +93,10 @@ impl StoredUsers {
         self.files.get(&node)
     }
 
+    pub fn latest_file(&self) -> Option<&FileRecord> {
+        self.latest_file.as_ref()
+    }
+
     pub fn outcome_of(&self, request: u64) -> Option<UserOutcome> {
         self.outcomes.iter().find(|(known, _)| *known == request).map(|(_, outcome)| *outcome)
     }
@@ -115,6 +121,12 @@ impl StoredUsers {
             return UserOutcome::TooLarge;
         }
         *self = next;
+        // A new node's first record without edits is of a file that was not loaded.
+        if let Some((node, record)) = &change.file
+            && (self.files.contains_key(node) || !change.edits.is_empty())
+        {
+            self.latest_file = Some(record.clone());
+        }
         self.files.extend(change.file.clone());
         UserOutcome::Applied
     }

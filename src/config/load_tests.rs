@@ -191,10 +191,11 @@ fn the_values_in_the_documented_file_are_the_defaults() {
         let default = argument.get_default_values()[0].to_str().unwrap();
         assert_eq!(document[name].as_value().and_then(scalar).as_deref(), Some(default), "{name}");
     }
-    // One of the two.
+    // These two exclude each other, and the password file does not exist.
+    let text = text.replace("\nrequirepass-file", "\n#");
     for left_out in ["join = ", "initial-cluster = "] {
         let rest: Vec<&str> = text.lines().filter(|line| !line.starts_with(left_out)).collect();
-        assert!(load_from(&rest.join("\n"), &[], &[]).is_ok());
+        load_from(&rest.join("\n"), &[], &[]).unwrap();
     }
 }
 

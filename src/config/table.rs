@@ -91,6 +91,8 @@ pub struct ConfigTable {
     memory_bytes: u64,
     /// Of the config file.
     syntax: Syntax,
+    /// The next start reads the password from `requirepass-file`, so CONFIG REWRITE must not copy it elsewhere.
+    has_password_file: bool,
 }
 
 impl ConfigTable {
@@ -111,6 +113,7 @@ impl ConfigTable {
         Self {
             values: Mutex::new(values),
             changed: Mutex::default(),
+            has_password_file: config.requirepass_file.is_some(),
             tunables,
             keyspace_events,
             clients_max: u32::MAX,
@@ -215,6 +218,7 @@ impl ConfigTable {
         let values = self.values.lock();
         let changed = self.changed.lock();
         let rows = PARAMETERS.iter().filter(|row| changed.contains(row.name));
+        let rows = rows.filter(|row| row.name != "requirepass" || !self.has_password_file);
         let changes = rows.map(|row| (row, values[row.name].as_str()));
         let text = match self.syntax {
             Syntax::Toml => {

@@ -372,3 +372,10 @@ fn a_file_that_would_not_load_is_not_rewritten() {
         assert!(table.rewritten(text).is_err(), "{text}");
     }
 }
+
+#[test]
+fn a_password_that_has_its_own_file_is_not_written_to_the_config_file() {
+    let table = ConfigTable::new(&Config { requirepass_file: Some("password".into()), ..Config::default() });
+    table.set(&[("requirepass", "new"), ("timeout", "5")]).unwrap();
+    assert_eq!(table.rewrite("").unwrap().0, "timeout = 5\n");
+}

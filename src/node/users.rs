@@ -3,7 +3,7 @@
 //! | the node | its file |
 //! |---|---|
 //! | founds or joins a cluster | is loaded if the cluster has never had users |
-//! | is restarted | is loaded if it differs from the file that the node last loaded or saved |
+//! | is restarted | is loaded if it differs from the files that the node, and the cluster, last loaded or saved |
 //! | is in a cluster below feature level 2 | holds on this node alone, and is loaded when the level rises |
 
 use std::sync::Arc;
@@ -29,7 +29,18 @@ impl StartingUsers {
     pub async fn start(self, shared: &Arc<Shared>, background: &mut JoinSet<()>) {
         let (stored, node) = (shared.replication.users().await, shared.replication.node());
         let is_new = self.file.as_ref().is_some_and(|file| stored.file_of(node) != Some(&file.record()));
-        shared.overlay_users(is_new.then(|| self.edits(&stored, shared)));
+        let edits = self.edits(&stored, shared);
+        let is_latest = self.file.as_ref().map(UserFile::record).as_ref() == stored.latest_file();
+        if is_new && !is_latest && stored.version() > 0 {
+            let deleted = edits.values().filter(|rules| rules.is_none()).count();
+            match edits.len() - deleted {
+                0 => tracing::warn!(
+                    "the cluster keeps its users, which may differ from this node's; see ACL LIST and ACL LOAD"
+                ),
+                set => tracing::warn!(set, deleted, "this node's changed file changes the users of the whole cluster"),
+            }
+        }
+        shared.overlay_users(is_new.then_some(edits));
         background.spawn(follow(shared.clone()));
         if is_new {
             background.spawn(self.commit(shared.clone()));
@@ -38,9 +49,11 @@ impl StartingUsers {
 
     fn edits(&self, stored: &StoredUsers, shared: &Shared) -> UserEdits {
         let node = shared.replication.node();
-        let file = self.file.as_ref().filter(|file| stored.file_of(node) != Some(&file.record()));
+        // § Loading a copy of the latest file again would undo the commands that have changed users since.
+        let known = [stored.file_of(node), stored.latest_file()];
+        let file = self.file.as_ref().filter(|file| !known.contains(&Some(&file.record())));
         file.filter(|_| self.is_restart || stored.version() == 0)
-            .map(|file| file.edits(stored, node))
+            .map(|file| file.edits_at_start(stored, node))
             .unwrap_or_default()
     }
 

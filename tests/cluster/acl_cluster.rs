@@ -134,6 +134,27 @@ fn an_acl_file_is_loaded_at_founding_on_request_and_when_it_has_changed() {
 }
 
 #[test]
+fn a_restart_neither_opens_the_default_user_nor_loads_what_another_node_has_saved() {
+    let mut cluster = Cluster::prepare(2, &[]);
+    let path = cluster.directory().join("users.acl");
+    let ops = "user ops on >sesame +@all";
+    fs::write(&path, format!("user default off\n{ops}")).unwrap();
+    for node in &mut cluster.nodes {
+        node.flags.extend(["--aclfile".to_owned(), path.display().to_string()]);
+        node.start();
+    }
+    cluster.nodes.iter().for_each(wait_ready);
+    let changes = "ACL SETUSER old ; ACL SAVE ; ACL DELUSER old ; ACL SETUSER new";
+    check(&mut log_in(&cluster.nodes[0], "ops"), &[(changes, "OK ; OK ; 1 ; OK")]);
+    let (saved, node) = (fs::read_to_string(&path).unwrap(), &mut cluster.nodes[1]);
+    for (text, users) in [(&saved[..], "default new ops"), ("", "default new ops"), (ops, "default ops")] {
+        fs::write(&path, text).unwrap();
+        restart(node);
+        check(&mut node.connect(), &[("PING", "NOAUTH"), ("AUTH ops sesame", "OK"), ("ACL USERS", users)]);
+    }
+}
+
+#[test]
 fn founders_share_their_users_and_a_joiner_takes_the_clusters() {
     let flags = |line: &'static str| line.split(' ').collect::<Vec<_>>();
     let mut cluster = Cluster::prepare(3, &flags("--requirepass nodes --user default off --user ops on >sesame +@all"));

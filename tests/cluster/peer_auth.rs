@@ -196,6 +196,19 @@ fn what_logs_in_a_restricted_client_lets_no_node_join() {
 }
 
 #[test]
+fn an_invited_node_that_answers_like_release_0_1_is_not_sent_the_password() {
+    let mut cluster = Cluster::prepare(1, &["--requirepass", PASSWORD]);
+    cluster.add(&["--requirepass", "another"]);
+    cluster.nodes.iter_mut().zip([Build::Current, Build::Previous]).for_each(|(node, build)| start_as(node, build));
+    cluster.nodes.iter().for_each(wait_ready);
+    let (port, recordings) = (free_ports(1)[0], Recordings::default());
+    relay(port, cluster.nodes[1].port, &recordings);
+    let answer = log_in(&cluster.nodes[0], PASSWORD).call(&["CLUSTER", "KVORUM", "ADD", &format!("127.0.0.1:{port}")]);
+    assert!(answer.unwrap().text().contains("unknown subcommand"));
+    assert!(!recordings.lock().iter().any(|(_, bytes)| contains(bytes, PASSWORD.as_bytes())));
+}
+
+#[test]
 fn an_upgraded_cluster_gets_a_key_and_demands_it() {
     let flags = [&["--requirepass", PASSWORD], &AT_EASE[..]].concat();
     let mut cluster = Cluster::prepare(2, &flags);

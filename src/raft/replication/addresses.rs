@@ -175,7 +175,7 @@ async fn warn_of_other_clusters(replication: &Replication, listed: &BTreeSet<Add
     let began = tokio::time::Instant::now();
     while !unheard.is_empty() && began.elapsed() < LISTED_WAIT_MAX {
         let own = replication.presence();
-        let caller = Caller { may_call_0_1: replication.caller().may_call_0_1, ..replication.outside_caller() };
+        let caller = replication.outside_caller();
         let topology = replication.newest_topology();
         for address in std::mem::take(&mut unheard).into_iter().filter(|address| topology.node_at(address).is_none()) {
             match call(&own, &caller, address).await {

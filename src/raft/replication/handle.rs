@@ -163,10 +163,12 @@ impl Replication {
         Caller { key: self.transport.key_state(), may_call_0_1, ..self.outside_caller() }
     }
 
-    /// For calls to a node outside this cluster, which an operator has named.
+    /// For calls to a node outside this cluster, which an operator has named. § Above the first feature level, the
+    /// password is never sent in clear, so a mistyped address does not get it.
     pub(super) fn outside_caller(&self) -> Caller {
         let password = self.parameters.tunables().requirepass.clone();
-        Caller { tls: self.tls.clone(), key: KeyState::Missing, password, may_call_0_1: true }
+        let may_call_0_1 = password.is_none() || self.newest_topology().level() == cluster::FIRST_LEVEL;
+        Caller { tls: self.tls.clone(), key: KeyState::Missing, password, may_call_0_1 }
     }
 
     pub(super) async fn ask(

@@ -178,7 +178,7 @@ impl Replication {
     pub async fn check_meeting(&self, address: &Address) -> Result<(), String> {
         self.check_alone()?;
         let words: [&[u8]; 1] = [b"PROBE"];
-        let answer = ask_at(address, &self.outside_caller(), &words).await?;
+        let answer = ask_at(address, &self.joining_caller(), &words).await?;
         match postcard::from_bytes(&answer) {
             Ok(Probe::Member { cluster }) if cluster == self.topology().cluster_id() => {
                 Err(format!("{address} is this node itself"))
@@ -197,8 +197,13 @@ impl Replication {
     ) -> Result<(), String> {
         let wanted = WantedSettings { groups, replicas, hash_check: self.topology().settings().hash_check };
         // One that does not tell them refuses the join itself, if it has to.
-        let Ok(terms) = ask_at(address, &self.outside_caller(), &ASK_TERMS).await else { return Ok(()) };
+        let Ok(terms) = ask_at(address, &self.joining_caller(), &ASK_TERMS).await else { return Ok(()) };
         check_terms(&terms, wanted, self.election_timeout).map(drop)
+    }
+
+    /// A node that is alone and empty may join a cluster of release 0.1, as with `--join`.
+    fn joining_caller(&self) -> Caller {
+        Caller { may_call_0_1: true, ..self.outside_caller() }
     }
 
     /// § A node that has others, or a key, has something to lose.
