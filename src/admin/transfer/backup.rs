@@ -45,7 +45,7 @@ fn write_file(path: &Path, node: &HostPort, access: &Access) -> Result<Downloade
         return Err(TransferError::StandardOutput);
     }
     // § `import` takes the same arguments, so one wrong word would otherwise destroy a dump of Redis.
-    if path.metadata().is_ok_and(|found| found.len() > 0) && !is_backup(path) {
+    if path.metadata().is_ok_and(|found| found.is_file() && found.len() > 0) && !is_backup(path) {
         return Err(TransferError::ForeignFile(path.to_owned()));
     }
     let mut file = PartialFile::create(path.to_owned()).map_err(TransferError::of_file(path))?;
