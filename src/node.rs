@@ -31,19 +31,20 @@ use self::serving::Serving;
 use crate::acl::UserFile;
 use crate::admin::{self, Health, NodeError};
 use crate::cluster::{GroupCount, NodeId, Topology, WantedSettings};
-use crate::config::{Appendfsync, Config, ConfigTable, LoadedConfig};
+use crate::config::{Config, ConfigTable, LoadedConfig, Storage};
 use crate::metrics::Rendered;
 use crate::platform;
 use crate::raft::power_loss::{self, LOG_DIRECTORY, Resolution};
 use crate::raft::{
-    self, FormationConfig, Fsync, JOIN_ANEW, LogOptions, NodeFile, NodeLog, RealDisk, Recovered, Replication, Transport,
+    self, FormationConfig, JOIN_ANEW, LogOptions, Membership, NodeFile, NodeLog, RealDisk, Recovered, Replication,
+    Transport,
 };
 use crate::rebalance;
 use crate::server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
 use crate::workers::Workers;
 
 pub use assembly::{Ground, formation_config, start_replication};
-use assembly::{host_towards, warn_of_loopback};
+use assembly::{fsync_of, host_towards, warn_of_loopback};
 use cluster_flags::ClusterFlags;
 use pages::{keep_metrics, serve_pages, tell_waits, watch_health};
 
@@ -130,13 +131,15 @@ async fn serve(
     let found = find_unless_stopped(&config, opened, &formation, &health, &mut signal).await?;
     let Some((log, file, topology)) = found else { return Ok(End::Stop) };
     check_settings(&config, &formation, &topology)?;
+    parameters.show_storage(topology.storage());
     let flags = ClusterFlags::read(&loaded, &parameters, &file, &topology)?;
 
     let (failed, mut failures) = mpsc::channel(FAILURES_MAX);
     let (runtimes, wire, disk) = (workers.handles().to_vec(), Arc::new(tls.clone()), Arc::new(RealDisk));
-    let (known, log_used) = (parameters.clone(), log.clone());
-    let ground =
-        Ground { file, parameters: known, topology, log: log_used, failed, started, runtimes, wire, tls, disk };
+    let ground = {
+        let (parameters, log) = (parameters.clone(), log.clone());
+        Ground { file, is_restart, parameters, topology, log, failed, started, runtimes, wire, tls, disk }
+    };
     let (coordinator, replication, transport, mut background) = start_replication(&config, ground).await?;
     rollback::check_at_start(&config, suspect, &replication, &transport, &log).await?;
     flags.start(&replication, &mut background).await;
@@ -218,7 +221,15 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(raft::watch_membership(replication.clone()));
     background.spawn(raft::find_peers(replication.clone(), formation.intent.addresses.clone()));
     background.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
-    background.spawn(raft::watch_space(replication.space().clone(), config.data_dir.clone(), config.disk_free_min.0));
+    match replication.topology().storage() {
+        Storage::Disk => {
+            let (space, least) = (replication.space().clone(), config.disk_free_min.0);
+            background.spawn(raft::watch_space(space, config.data_dir.clone(), least))
+        }
+        Storage::Memory => {
+            background.spawn(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()))
+        }
+    };
     background.spawn(warn_of_loopback(config.clone(), replication.clone()));
     background.spawn(raft::watch_stalls(replication.clone()));
     background.spawn(raft::report_rollbacks(replication.clone()));
@@ -441,11 +452,11 @@ async fn settle_power_loss(
 }
 
 fn open_log(config: &Config, accept_loss: bool) -> Result<(NodeLog, Recovered), NodeError> {
-    let fsync = match config.appendfsync {
-        Appendfsync::Always => Fsync::Always,
-        Appendfsync::Everysec => Fsync::EverySec,
-        Appendfsync::No => Fsync::No,
+    let storage = match NodeFile::read(&config.data_dir)?.map(|record| record.membership) {
+        Some(Membership::Member { topology, .. }) => topology.storage(),
+        Some(Membership::Empty | Membership::Planned(_)) | None => config.founding_storage(),
     };
+    let fsync = fsync_of(config, storage);
     let options =
         LogOptions { fsync, segment_bytes: config.log_segment_bytes.0, accept_loss, memory_bytes: LOG_MEMORY_BYTES };
     let (log, recovered) = NodeLog::open(&config.data_dir.join(LOG_DIRECTORY), options)?;
@@ -469,6 +480,12 @@ fn check_settings(config: &Config, formation: &FormationConfig, topology: &Topol
     raft::check_level(topology.level())?;
     let wanted = WantedSettings { groups: config.groups, replicas: config.replicas, ..formation.intent.settings };
     topology.check_wanted(wanted.with_hash_check_of(topology.settings()))?;
+    topology.settings().check_storage(config.storage)?;
+    if topology.storage() == Storage::Memory {
+        tracing::info!("storage is memory: keys survive for as long as a majority of their replicas runs");
+    } else if config.turns_persistence_off {
+        tracing::warn!("appendonly no and save \"\" have no effect, because this cluster's storage is disk");
+    }
     let count = topology.group_count();
     if let Some(groups) = config.groups.filter(|groups| count != GroupCount::Fixed(*groups)) {
         tracing::info!(

@@ -82,6 +82,8 @@ pub enum Bug {
     DepartsWithVote,
     /// A node that is to leave is forgotten with all that it has.
     ForgottenWithReplicas,
+    /// A restarted node runs its replicas in memory again, empty and under their old ids.
+    RestartKeepsReplicaIds,
 }
 
 /// Whether the guarantee is left out.
@@ -96,9 +98,7 @@ pub fn leadership_goes_on() -> bool {
 }
 
 #[cfg(test)]
-pub use chosen::is;
-#[cfg(all(test, tokio_unstable))]
-pub use chosen::plant;
+pub use chosen::{is, plant};
 
 #[cfg(test)]
 mod chosen {
@@ -115,7 +115,6 @@ mod chosen {
     }
 
     /// For this thread, from now on.
-    #[cfg(tokio_unstable)]
     pub fn plant(bug: Option<Bug>) {
         PLANTED.set(bug);
     }

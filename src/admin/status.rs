@@ -11,7 +11,7 @@ use super::client::NodeClient;
 use crate::cluster::{
     ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, ReplicaStatus,
 };
-use crate::config::HostPort;
+use crate::config::{HostPort, Storage};
 
 const REPLY_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -73,6 +73,9 @@ pub fn table(status: &ClusterStatus) -> String {
     line(format_args!("{}", columns(&titles, groups.collect())));
     if let Some(count) = &status.group_count {
         line(format_args!("{}", group_count_text(status, count)));
+    }
+    if status.storage == Storage::Memory {
+        line(format_args!("storage is memory: a group that loses a majority of its replicas starts again empty"));
     }
     stalls(status).for_each(|stall| line(format_args!("{stall}")));
     if !status.moves.is_empty() {
@@ -378,6 +381,7 @@ pub(super) fn example() -> ClusterStatus {
         move_trouble: (number > 0).then(|| "group 2 has no leader now".to_owned()),
     };
     ClusterStatus {
+        storage: Storage::Disk,
         cluster_id: "c0ffee".to_string(),
         epoch: 9,
         asked: id(1),

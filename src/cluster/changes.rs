@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Epoch, GroupId, GroupInfo, MetaError, MetaOutcome, NodeId, ReplicaId, Topology, TopologyError};
+use crate::config::Storage;
 use crate::planted::{self, Bug};
 use crate::slot::{SLOT_COUNT, Slot};
 
@@ -175,9 +176,15 @@ impl Topology {
             return Err(MetaError::Leaves(new));
         }
         // Who is up the meta group does not know. The node that was asked has counted those; see `Replication::drain`.
-        self.check_places_without(node, |other| !self.is_given_up(other))?;
+        let writes_off = gone && self.storage() == Storage::Memory;
+        match self.check_places_without(node, |other| !self.is_given_up(other)) {
+            // Groups in memory may be waiting for this word, however few nodes are left.
+            Err(MetaError::TooFewNodes { left: 1.., .. }) if writes_off => (),
+            checked => checked?,
+        }
         let draining = Draining { successor };
-        let known = self.draining.insert(node, draining) == Some(draining);
+        let is_newly_written_off = writes_off && self.losses.written_off.insert(node);
+        let known = self.draining.insert(node, draining) == Some(draining) && !is_newly_written_off;
         let absence = self.absence_of(node).unwrap_or(Absence { counted_ms: 0, given_up: false });
         if known && (!gone || absence.given_up) {
             return Ok(MetaOutcome::Unchanged);
@@ -201,6 +208,7 @@ impl Topology {
             return Ok(MetaOutcome::Unchanged);
         }
         // Whoever said that it would not come back takes that back as well; what was counted stays.
+        self.losses.written_off.remove(&node);
         if let Some(absence) = self.absence_of(node) {
             self.note_absence(node, Absence { given_up: false, ..absence })?;
         }
@@ -234,13 +242,18 @@ impl Topology {
         self.replicas_on(node).next().is_some()
     }
 
-    pub(super) fn add_group(&mut self, homes: &[NodeId]) -> Result<MetaOutcome, MetaError> {
+    pub(super) fn check_homes(&self, homes: &[NodeId]) -> Result<(), MetaError> {
         if let Some(stranger) = homes.iter().find(|node| !self.nodes.contains_key(node)) {
             return Err(MetaError::UnknownNode(*stranger));
         }
         if homes.is_empty() || homes.iter().collect::<BTreeSet<_>>().len() != homes.len() {
             return Err(MetaError::Homes);
         }
+        Ok(())
+    }
+
+    pub(super) fn add_group(&mut self, homes: &[NodeId]) -> Result<MetaOutcome, MetaError> {
+        self.check_homes(homes)?;
         if self.groups.len() >= SLOT_COUNT {
             return Err(MetaError::GroupCount);
         }
@@ -256,8 +269,7 @@ impl Topology {
         if self.is_in_use(group) {
             return Err(MetaError::GroupInUse(group));
         }
-        self.groups.remove(&group);
-        self.placed_by_hand.remove(&group);
+        self.remove_group(group);
         Ok(MetaOutcome::Changed)
     }
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, Topology};
 use crate::cluster::group_count::GroupPolicy;
+use crate::cluster::losses::Losses;
 
 /// The feature level that introduced cluster-wide parameters.
 pub const CONFIG_LEVEL: u16 = 2;
@@ -104,18 +105,22 @@ impl Topology {
     /// The part of the topology that its `Serialize` form lacks. § Whoever stores or sends a topology appends this at
     /// the very end. Empty below [`CONFIG_LEVEL`].
     pub fn encode_trailer(&self) -> Vec<u8> {
-        if self.config == ClusterConfig::default() && self.group_policy == GroupPolicy::default() {
+        let Self { config, libraries, group_policy, key_rollout, users, losses, .. } = self;
+        if *config == ClusterConfig::default()
+            && *group_policy == GroupPolicy::default()
+            && *losses == Losses::default()
+        {
             return Vec::new();
         }
-        postcard::to_stdvec(&(&self.config, &*self.libraries, &self.group_policy, self.key_rollout, &*self.users))
+        postcard::to_stdvec(&(config, &**libraries, group_policy, key_rollout, &**users, losses))
             .expect("numbers and texts encode")
     }
 
     /// Restores what [`Self::encode_trailer`] wrote. Ignores further bytes, which a later release may append.
     pub fn decode_trailer(&mut self, bytes: &[u8]) -> Result<(), postcard::Error> {
         if !bytes.is_empty() {
-            let (config, libraries, group_policy, key_rollout, users) = postcard::from_bytes(bytes)?;
-            self.key_rollout = key_rollout;
+            let (config, libraries, group_policy, key_rollout, users, losses) = postcard::from_bytes(bytes)?;
+            (self.key_rollout, self.losses) = (key_rollout, losses);
             (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);
             self.users = Arc::new(users);
         }

@@ -208,6 +208,9 @@ impl Topology {
                 let value = if *is_plain { "no" } else { "yes" };
                 (format!("{} runs with --cluster-enabled {value}", self.name_of(*node)), "")
             }
+            MetaOp::LoseReplicas { node, .. } => self.loss_text(*node),
+            MetaOp::FenceGroup { group, .. } => (format!("group {group} is fenced"), "it cannot elect a leader"),
+            MetaOp::ResetGroup { group, .. } => self.reset_text(*group)?,
             MetaOp::Configure(change) => {
                 let (what, why) = self.configured(before, change)?;
                 return Some(Event { at, epoch: self.epoch, what: bounded(&what), why: bounded(&why) });

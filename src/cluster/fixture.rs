@@ -38,3 +38,10 @@ pub(super) fn plan(nodes: usize, groups: u32, replicas: u32) -> FoundingPlan {
 pub(crate) fn topology(nodes: usize, groups: u32, replicas: u32) -> Topology {
     plan(nodes, groups, replicas).topology().clone()
 }
+
+/// With `--storage memory`.
+pub(crate) fn memory_topology(nodes: usize, groups: u32, replicas: u32) -> Topology {
+    let mut topology = topology(nodes, groups, replicas);
+    topology.settings.hash_check = super::Settings::hash_check_for(crate::config::Storage::Memory);
+    topology
+}

@@ -169,6 +169,21 @@ pub enum MetaOp {
     },
     /// Changes the ACL users.
     ChangeUsers(UserChange),
+    /// A node has restarted, and its replicas were in memory. `below` is greater than all their ids.
+    LoseReplicas {
+        node: NodeId,
+        below: ReplicaId,
+    },
+    /// A group in memory can never elect a leader again, and is to stop. Planned for the topology of `epoch`.
+    FenceGroup {
+        epoch: Epoch,
+        group: GroupId,
+    },
+    /// A fenced group has stopped. An empty one on these nodes, the first of which is to lead it, gets its slots.
+    ResetGroup {
+        group: GroupId,
+        homes: Vec<NodeId>,
+    },
 }
 
 /// What an applied entry did.
@@ -259,6 +274,10 @@ pub enum MetaError {
     ConfigSize,
     #[error("the number of groups must be 1 to {SLOT_COUNT}, or auto")]
     GroupCountRange,
+    #[error("this cluster keeps its data on disk")]
+    DiskStorage,
+    #[error("group {0} is not fenced")]
+    NotFenced(GroupId),
 }
 
 impl MetaOp {
@@ -274,6 +293,9 @@ impl MetaOp {
                 | Self::SetMode { .. }
                 | Self::OfferKey(_)
                 | Self::RequireKey { .. }
+                | Self::LoseReplicas { .. }
+                | Self::FenceGroup { .. }
+                | Self::ResetGroup { .. }
         );
         if is_new { CONFIG_LEVEL } else { FIRST_LEVEL }
     }
@@ -371,6 +393,9 @@ impl Topology {
             MetaOp::SetMode { node, is_plain } => self.set_mode(*node, *is_plain)?,
             MetaOp::OfferKey(key) => self.offer_key(*key),
             MetaOp::RequireKey { epoch } => self.require_key(*epoch)?,
+            MetaOp::LoseReplicas { node, below } => self.lose_replicas(*node, *below)?,
+            MetaOp::FenceGroup { epoch, group } => self.check_epoch(*epoch).and_then(|()| self.fence_group(*group))?,
+            MetaOp::ResetGroup { group, homes } => self.reset_group(*group, homes)?,
         };
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);
@@ -408,7 +433,7 @@ impl Topology {
     }
 
     /// Moves every data replica of `old` to a fresh id on `new`.
-    fn replace_replicas(&mut self, old: NodeId, new: NodeId) -> BTreeMap<GroupId, ReplicaId> {
+    pub(super) fn replace_replicas(&mut self, old: NodeId, new: NodeId) -> BTreeMap<GroupId, ReplicaId> {
         let replaced: Vec<(GroupId, ReplicaId)> = self.replicas_on(old).collect();
         let mut fresh_ids = BTreeMap::new();
         for (group, stale) in replaced {
@@ -470,6 +495,7 @@ impl Topology {
         self.absent.remove(&node);
         self.draining.remove(&node);
         self.group_policy.plain_nodes.remove(&node);
+        self.losses.written_off.remove(&node);
         for draining in self.draining.values_mut() {
             draining.successor = draining.successor.filter(|new| *new != node);
         }

@@ -15,6 +15,7 @@ mod hints;
 mod ids;
 mod key;
 mod libraries;
+mod losses;
 mod meta;
 #[cfg(test)]
 mod meta_tests;
@@ -36,7 +37,10 @@ pub use changes::{Absence, Draining};
 pub use config::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues};
 pub use events::{Event, SLOTS_NAMED};
 #[cfg(test)]
-pub(crate) use fixture::{info as fixture_info, node as fixture_node, topology as fixture_topology};
+pub(crate) use fixture::{
+    info as fixture_info, memory_topology as fixture_memory_topology, node as fixture_node,
+    topology as fixture_topology,
+};
 pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason};
 pub use group_count::GroupCount;
 pub use hints::{Ballot, DiskSpace, Hints, HintsError, LeaderHint, News};

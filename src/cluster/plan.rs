@@ -11,6 +11,7 @@ use super::{
     Topology, TopologyError, WantedSettings,
 };
 use crate::cluster::group_count::GroupPolicy;
+use crate::cluster::losses::Losses;
 use crate::planted::{self, Bug};
 use crate::slot::SLOT_COUNT;
 
@@ -84,7 +85,10 @@ impl Intent {
         let settings = [
             ("groups", number(ours.groups, "one per node"), number(other.groups, "one per node")),
             ("replicas", number(ours.replicas, "unset"), number(other.replicas, "unset")),
-            ("hash check", format!("{:016x}", ours.hash_check), format!("{:016x}", other.hash_check)),
+            match ours.storage() == other.storage() {
+                true => ("hash check", format!("{:016x}", ours.hash_check), format!("{:016x}", other.hash_check)),
+                false => ("storage", ours.storage().to_string(), other.storage().to_string()),
+            },
         ];
         let settings = settings.into_iter().filter(|(_, here, there)| here != there);
         let settings = settings.map(|(name, here, there)| format!("{name} {here} here, {there} at {address}"));
@@ -227,6 +231,7 @@ fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed
         users: std::sync::Arc::default(),
         group_policy: GroupPolicy::default(),
         key_rollout: None,
+        losses: Losses::default(),
     };
     for node in &order {
         let replica = topology.draw_replica_id();

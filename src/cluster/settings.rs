@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::Storage;
+
 /// The cluster's own settings, part of the topology.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Settings {
@@ -13,8 +15,7 @@ pub struct Settings {
     /// Replicas that each group should have. It has fewer while there are fewer nodes.
     pub replicas: u32,
     /// Release 0.1 stored its ahash of a test vector here, and refuses to start or to admit a node with another
-    /// value. Later releases give the field no meaning: they found clusters with [`Settings::HASH_CHECK`] and accept
-    /// any value.
+    /// value. Later releases found clusters with [`Settings::hash_check_for`] their storage, and accept any value.
     pub hash_check: u64,
 }
 
@@ -36,9 +37,39 @@ pub struct SettingsMismatch {
 impl Settings {
     /// The `hash_check` of release 0.1 as built by default, so that such nodes can take part in founding a cluster.
     pub const HASH_CHECK: u64 = 0xd2fa_8a91_29a6_3894;
+    /// § Marks a cluster with `--storage memory`. Release 0.1 would run its replicas from disk, and with this value it
+    /// neither founds nor joins such a cluster.
+    const MEMORY_CHECK: u64 = u64::from_be_bytes(*b"KVMEMORY");
+
+    pub fn hash_check_for(storage: Storage) -> u64 {
+        match storage {
+            Storage::Disk => Self::HASH_CHECK,
+            Storage::Memory => Self::MEMORY_CHECK,
+        }
+    }
+
+    pub fn storage(&self) -> Storage {
+        WantedSettings::from(*self).storage()
+    }
+
+    /// Refuses a node that was started with another `--storage`.
+    pub fn check_storage(&self, wanted: Option<Storage>) -> Result<(), String> {
+        match wanted.filter(|wanted| *wanted != self.storage()) {
+            Some(wanted) => Err(format!(
+                "storage is {wanted} here and {} in the cluster, where it was fixed at founding; to change it, import the \
+                 keys into a new cluster",
+                self.storage()
+            )),
+            None => Ok(()),
+        }
+    }
 }
 
 impl WantedSettings {
+    pub fn storage(&self) -> Storage {
+        if self.hash_check == Settings::MEMORY_CHECK { Storage::Memory } else { Storage::Disk }
+    }
+
     /// The same wishes with the cluster's `hash_check`.
     pub fn with_hash_check_of(self, cluster: Settings) -> Self {
         Self { hash_check: cluster.hash_check, ..self }

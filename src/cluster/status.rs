@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::GroupCount;
+use crate::config::Storage;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterStatus {
@@ -39,6 +40,8 @@ pub struct ClusterStatus {
     /// A node of release 0.1 does not send it.
     #[serde(default)]
     pub group_count: Option<GroupCountStatus>,
+    #[serde(default)]
+    pub storage: Storage,
 }
 
 /// How many data groups the cluster should have.

@@ -15,6 +15,7 @@ use super::{
     ReplicaId, Settings, StoredUsers,
 };
 use crate::cluster::group_count::GroupPolicy;
+use crate::cluster::losses::Losses;
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// Voters of the meta group. More would slow its commits and protect nothing that five do not.
@@ -119,6 +120,9 @@ pub struct Topology {
     /// Encoded behind `key_rollout`.
     #[serde(skip)]
     pub(super) users: Arc<StoredUsers>,
+    /// Encoded behind `users`.
+    #[serde(skip)]
+    pub(super) losses: Losses,
 }
 
 /// Why bytes from the disk or a peer are not a topology.
@@ -346,6 +350,11 @@ impl Topology {
         let (replicas, departing) = (founding.clone(), BTreeMap::new());
         self.groups.insert(group, GroupInfo { initializer: preferred, founding, replicas, departing, preferred });
         group
+    }
+
+    /// No replica has had this id or a greater one yet.
+    pub fn next_replica_id(&self) -> ReplicaId {
+        self.next_replica_id
     }
 
     pub(super) fn draw_replica_id(&mut self) -> ReplicaId {

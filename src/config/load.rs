@@ -116,8 +116,8 @@ pub(crate) fn load_unchecked(
         [first, rest @ ..] if !first.starts_with('-') => (Some(PathBuf::from(first)), rest),
         all => (None, all),
     };
-    let typed = Translator::new(files).command_line(arguments)?;
-    let flags = &typed.flags;
+    let mut typed = Translator::new(files).command_line(arguments)?;
+    let flags = &std::mem::take(&mut typed.flags);
     // A file without settings is a redis.conf only if it is given as Redis takes one.
     let (file, syntax_if_empty) = match (first_file, ServerFlags::try_parse_from(words(&[], flags))?.config.config) {
         (Some(_), Some(_)) => return Err(usage_error("give one config file: as the first argument, or with --config")),
@@ -128,7 +128,7 @@ pub(crate) fn load_unchecked(
         Some(path) => read_file(path, syntax_if_empty, files)?,
         None => Default::default(),
     };
-    settle_persistence(&mut from_file, syntax, typed.appendonly);
+    let turns_persistence_off = settle_persistence(&mut from_file, syntax, &mut typed);
 
     let mut layered = from_file.flags;
     let from_environment = environment_flags(environment)?;
@@ -143,7 +143,7 @@ pub(crate) fn load_unchecked(
     let names_bind = given.contains("bind");
     let parameters = [from_file.parameters, typed.parameters].concat();
     let users = [from_file.users, typed.users].concat();
-    let mut config = Config { syntax, parameters, users, ..config_of(&matches)? };
+    let mut config = Config { syntax, parameters, users, turns_persistence_off, ..config_of(&matches)? };
     let mut warnings = Vec::new();
     settle_security(&mut config, &given, files, &mut warnings)?;
     // An empty flag beside a password from elsewhere is more likely an unset variable in a script than a decision.
@@ -218,11 +218,18 @@ fn read_file(path: &Path, syntax_if_empty: Syntax, files: Files<'_>) -> Result<(
     Ok((syntax, translation))
 }
 
-/// § Every write is logged, whatever `appendonly` says. As in Redis, the `appendfsync` of a redis.conf counts only with
-/// `appendonly yes`: the stock file says `everysec`, and its user has not chosen to lose writes.
-fn settle_persistence(from_file: &mut Translation, syntax: Syntax, typed_appendonly: Option<bool>) {
-    let appendonly = typed_appendonly.or(from_file.appendonly);
-    if appendonly == Some(false) {
+/// Returns whether both of Redis's kinds of persistence are turned off.
+///
+/// § `appendonly no` alone changes nothing, and as in Redis, the `appendfsync` of a redis.conf counts only with
+/// `appendonly yes`. The stock file says `no` and `everysec`, and its user has not chosen to lose writes.
+fn settle_persistence(from_file: &mut Translation, syntax: Syntax, typed: &mut Translation) -> bool {
+    let appendonly = typed.appendonly.or(from_file.appendonly);
+    let save = from_file.parameters.iter().chain(&typed.parameters).rfind(|(name, _)| name == "save");
+    let is_off = appendonly == Some(false) && save.is_some_and(|(_, points)| points.0.trim().is_empty());
+    if is_off {
+        from_file.without_effect.remove("save");
+        typed.without_effect.remove("save");
+    } else if appendonly == Some(false) {
         from_file.without_effect.insert("appendonly".to_owned());
     }
     if syntax == Syntax::Redis
@@ -231,6 +238,7 @@ fn settle_persistence(from_file: &mut Translation, syntax: Syntax, typed_appendo
     {
         from_file.without_effect.insert("appendfsync".to_owned());
     }
+    is_off
 }
 
 /// Checks the text of a redis.conf, without the files that it includes.

@@ -33,5 +33,5 @@ pub use tls::{TlsAuthClients, TlsProtocols};
 pub(crate) use translate::Files;
 pub use units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
-    Supervised, YesNo,
+    Storage, Supervised, YesNo,
 };

@@ -13,7 +13,7 @@ use super::syntax::Syntax;
 use super::tls::{TlsAuthClients, TlsProtocols};
 use super::units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
-    Supervised, YesNo, is_wildcard, normalized_host, percentiles,
+    Storage, Supervised, YesNo, is_wildcard, normalized_host, percentiles,
 };
 
 /// Round-trip time between nodes that the timers allow for.
@@ -171,13 +171,23 @@ pub struct Config {
     /// Not available as a variable or a TOML key.
     #[arg(long, value_name = "DIR", help_heading = "Storage")]
     pub dir: Option<PathBuf>,
+    /// Where the cluster keeps its keys. Fixed when the cluster is founded [default: disk, or memory with both
+    /// --appendonly no and --save ""; a member or a node that joins takes the cluster's value].
+    #[arg(long, value_enum, help_heading = "Storage")]
+    pub storage: Option<Storage>,
+
+    /// Both `appendonly no` and `save ""` were given, which is how Redis is told to keep nothing on disk.
+    #[arg(skip)]
+    pub turns_persistence_off: bool,
+
     /// When the log is synced to disk. This decides which failures an acknowledged write survives.
     #[arg(long, value_enum, default_value = "always", help_heading = "Storage")]
     pub appendfsync: Appendfsync,
     /// Size of one file of the write-ahead log.
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Storage")]
     pub log_segment_bytes: ByteSize,
-    /// Snapshot a group after it has logged this much since its last snapshot.
+    /// Snapshot a group after it has logged this much since its last snapshot. With --storage memory, the most log that
+    /// a leader keeps for a follower that is behind.
     #[arg(long, default_value = "256mb", value_name = "SIZE", help_heading = "Storage")]
     pub log_bytes_max: ByteSize,
     /// With less free disk space than this, the node hands leadership to other nodes. If most of a group's nodes are
@@ -497,6 +507,11 @@ impl Config {
     /// Copies of each key in a new cluster.
     pub fn replica_count(&self) -> u32 {
         self.replicas.unwrap_or(REPLICAS_DEFAULT)
+    }
+
+    /// The storage of a new cluster.
+    pub fn founding_storage(&self) -> Storage {
+        self.storage.unwrap_or(if self.turns_persistence_off { Storage::Memory } else { Storage::Disk })
     }
 
     /// Data groups of a new cluster: --groups, else one for each founding node.

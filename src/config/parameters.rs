@@ -41,6 +41,8 @@ pub(super) enum Kind {
     OutputLimits,
     /// Exactly this: any other value would promise what Kvorum does not do.
     Only(&'static str),
+    /// Like `Only`, for a value that depends on the cluster.
+    OnlyCurrent,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -247,6 +249,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("pidfile", |config| path_text(config.pidfile.as_deref())),
     started_with("daemonize", |config| yes_or_no(config.daemonize)),
     started_with("supervised", |config| config.supervised.to_string()),
+    started_with("storage", |config| config.founding_storage().to_string()),
     started_with("appendfsync", |config| config.appendfsync.to_string()),
     started_with("cluster-announce-ip", |config| config.announce_host.clone().unwrap_or_default()).or("announce-host"),
     started_with("cluster-announce-port", |config| config.announce_port.unwrap_or(0).to_string()).or("announce-port"),
@@ -309,7 +312,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     fixed("bgsave-cpulist", "").or("bgsave_cpulist"),
     fixed("replicaof", "").or("slaveof"),
     row("save", Kind::Only(""), Initial::Text(""), Change::Allowed),
-    row("appendonly", Kind::Only("yes"), Initial::Text("yes"), Change::Allowed),
+    row("appendonly", Kind::OnlyCurrent, Initial::Text("yes"), Change::Allowed),
     row("replica-read-only", Kind::Only("yes"), Initial::Text("yes"), Change::Allowed).or("slave-read-only"),
     row("cluster-require-full-coverage", Kind::Only("no"), Initial::Text("no"), Change::Allowed),
     row("cluster-allow-reads-when-down", Kind::Only("no"), Initial::Text("no"), Change::Allowed),

@@ -19,7 +19,9 @@ use super::parameters::{
     redis_hard_limit,
 };
 use super::syntax::Syntax;
-use super::units::{ByteSize, EvictionPolicy, LogLevel, MemoryLimit, PubsubDefault, Secret, YesNo, percentiles};
+use super::units::{
+    ByteSize, EvictionPolicy, LogLevel, MemoryLimit, PubsubDefault, Secret, Storage, YesNo, percentiles,
+};
 use super::{rewrite, rewrite_redis};
 
 /// Longest text of a parameter; keeps one CONFIG SET from holding 512 MB for ever.
@@ -124,6 +126,12 @@ impl ConfigTable {
 
     pub fn with_clients_max(self, clients_max: u32) -> Self {
         Self { clients_max, ..self }
+    }
+
+    /// Shows the cluster's storage, which a node that joins learns only after its start.
+    pub fn show_storage(&self, storage: Storage) {
+        let appendonly = if storage == Storage::Disk { "yes" } else { "no" };
+        self.values.lock().extend([("storage", storage.to_string()), ("appendonly", appendonly.to_owned())]);
     }
 
     /// Sets the memory that a percentage in `maxmemory` refers to. Without it, a percentage means no limit.
@@ -311,7 +319,8 @@ impl Kind {
             | Self::FileName
             | Self::KeyspaceEvents
             | Self::OutputLimits
-            | Self::Only(_) => None,
+            | Self::Only(_)
+            | Self::OnlyCurrent => None,
         };
         number.map_or_else(|| text.into(), Into::into)
     }
@@ -344,6 +353,8 @@ impl Kind {
             Self::Text => Ok(text.to_string()),
             Self::Only(value) if text.eq_ignore_ascii_case(value) => Ok(value.to_string()),
             Self::Only(value) => Err(format!("Kvorum supports only '{value}'")),
+            Self::OnlyCurrent if text.eq_ignore_ascii_case(current) => Ok(current.to_owned()),
+            Self::OnlyCurrent => Err(format!("Kvorum supports only '{current}' with this cluster's storage")),
         }
     }
 }

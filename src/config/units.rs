@@ -30,6 +30,17 @@ pub struct HostPort {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(pub String);
 
+/// Where a cluster keeps its keys.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Storage {
+    /// In memory, and in a log and snapshots on disk. Keys survive a restart of all nodes.
+    #[default]
+    Disk,
+    /// In memory alone. Keys survive for as long as a majority of their replicas runs.
+    Memory,
+}
+
 /// What an acknowledged write has reached on each node of the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Appendfsync {
@@ -302,7 +313,17 @@ macro_rules! display_as_clap_word {
     )*};
 }
 
-display_as_clap_word!(Appendfsync, PubsubDefault, ReadMode, LogLevel, LogFormat, Supervised, YesNo, EvictionPolicy);
+display_as_clap_word!(
+    Storage,
+    Appendfsync,
+    PubsubDefault,
+    ReadMode,
+    LogLevel,
+    LogFormat,
+    Supervised,
+    YesNo,
+    EvictionPolicy
+);
 
 #[cfg(test)]
 mod tests {

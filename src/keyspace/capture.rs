@@ -88,6 +88,15 @@ impl Keyspace {
         builds.insert(id, Progress::default());
         SnapshotCapture { keyspace: self, id }
     }
+
+    /// A capture of all buckets as they are now. No op may be applied during this call.
+    pub fn begin_snapshot_of_now(&self) -> SnapshotCapture<'_> {
+        let capture = self.begin_snapshot();
+        for key_slot in KeySlot::all() {
+            self.read(key_slot, |bucket| capture.progress(|progress| progress.begin(bucket)));
+        }
+        capture
+    }
 }
 
 impl Captures {

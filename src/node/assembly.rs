@@ -13,14 +13,15 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::admin::NodeError;
-use crate::cluster::{Address, Intent, NodeInfo, Purpose, Settings, Topology, WantedSettings};
-use crate::config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode};
+use crate::cluster::{Address, GroupId, Intent, NodeId, NodeInfo, Purpose, Settings, Topology, WantedSettings};
+use crate::config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storage};
 use crate::keyspace::HashSecret;
 use crate::raft::{
-    self, Coordinator, Disk, FormationConfig, MemoryAccounts, NodeFile, NodeLog, PeerInbox, Reads, ReplicaSeed,
-    Replication, SnapshotTurns, Space, Start, Timers, Transport, TransportConfig, Wire, promise,
+    self, Coordinator, Disk, FormationConfig, Fsync, MemoryAccounts, NodeFile, NodeLog, PeerInbox, Reads, ReplicaSeed,
+    Replication, Room, SnapshotTurns, Space, Start, Timers, Transport, TransportConfig, Wire, promise,
 };
 use crate::random;
+use crate::slot::Slot;
 use crate::tls::Tls;
 
 /// Hints and questions of peers that wait for the coordinator.
@@ -55,7 +56,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
     }
     // Clients that know nothing of clusters use keys of several slots in one command, which takes a single group.
     let groups = config.groups.or((!config.cluster_enabled).then_some(1));
-    let settings = WantedSettings { groups, replicas, hash_check: Settings::HASH_CHECK };
+    let settings = WantedSettings { groups, replicas, hash_check: Settings::hash_check_for(config.founding_storage()) };
     let password = Some(config.requirepass.clone()).filter(|password| !password.0.is_empty());
     let waits = watch::Sender::new("asking the other nodes".to_owned());
     let election_timeout = config.election_timeout_max();
@@ -64,6 +65,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
         info,
         intent,
         groups: config.groups,
+        storage: config.storage,
         purpose,
         is_protected: config.protected_mode.is_yes() && password.is_none(),
         password,
@@ -110,6 +112,8 @@ pub type Running = (Coordinator, Arc<Replication>, Transport, JoinSet<()>);
 /// What replication stands on.
 pub struct Ground {
     pub file: NodeFile,
+    /// An earlier process has run as this member.
+    pub is_restart: bool,
     pub parameters: Arc<ConfigTable>,
     pub topology: Topology,
     pub log: NodeLog,
@@ -123,20 +127,18 @@ pub struct Ground {
 }
 
 pub async fn start_replication(config: &Config, ground: Ground) -> Result<Running, NodeError> {
-    let Ground { file, parameters, topology, log, failed, started, runtimes, wire, tls, disk } = ground;
+    let Ground { file, is_restart, parameters, topology, log, failed, started, runtimes, wire, tls, disk } = ground;
     let (hints, hints_received) = mpsc::channel(INBOX_MAX);
     let (questions, questions_received) = mpsc::channel(INBOX_MAX);
     let (connections, connections_received) = mpsc::channel(INBOX_MAX);
     let (sightings, sightings_received) = mpsc::channel(INBOX_MAX);
-    // The newest topology, once the replication layer exists; what was formed until then.
     let known = Arc::new(OnceLock::<Weak<Replication>>::new());
-    let (inbox_known, formed_topology) = (known.clone(), topology.clone());
-    let is_known = move |node| match inbox_known.get().and_then(Weak::upgrade) {
-        Some(replication) => replication.newest_topology().node(node).is_some(),
-        None => formed_topology.node(node).is_some(),
-    };
+    let (slots_known, is_known) = (known.clone(), membership_test(known.clone(), topology.clone()));
     let inbox = PeerInbox { hints, questions, connections, known: Arc::new(is_known) };
-    let peers = transport_config(config, parameters.clone(), &log, &file, &topology, disk.clone());
+    let storage = topology.storage();
+    // Groups in memory take no notice of a full disk.
+    let room = if storage == Storage::Disk { log.room() } else { Arc::default() };
+    let peers = transport_config(config, parameters.clone(), room.clone(), &file, &topology, disk.clone());
     let level = peers.level.clone();
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
@@ -145,16 +147,16 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     };
     let timers = timers(config);
     let promised = promise::renew(&config.data_dir, timers.election_max)?;
-    let founding = topology.clone();
     let seed = ReplicaSeed {
         data_directory: config.data_dir.clone(),
         observer: Arc::default(),
-        space: Arc::new(Space::new(log.room())),
+        space: Arc::new(Space::new(room)),
         memory: Arc::new(MemoryAccounts::new(parameters.clone(), level.clone())),
         log,
+        storage,
         disk,
         transport: transport.clone(),
-        raft_config: Arc::new(timers.raft_config(config.appendfsync != Appendfsync::Always)?),
+        raft_config: Arc::new(timers.raft_config(fsync_of(config, storage) != Fsync::Always)?),
         timers,
         promised,
         nonce: random::draw_u64(),
@@ -168,12 +170,13 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         reads: reads(config),
         sightings,
         changes: watch::Sender::new(0),
-        founding_slots: Arc::new(move |group| founding.slots_of(group).collect()),
+        founding_slots: Arc::new(move |group| slots_of(&slots_known, group).unwrap_or_default()),
         failed,
     };
     let start = Start {
         announced: formation_config(config, topology.node(file.record.node)).info,
         file,
+        is_restart,
         topology,
         seed,
         transport: transport.clone(),
@@ -189,10 +192,34 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     known.get_or_init(|| Arc::downgrade(&replication));
     let mut tasks = JoinSet::new();
     tasks.spawn(raft::answer_questions(replication.clone(), questions_received));
+    tasks.spawn(replication.clone().replace_lost_replicas());
     tasks.spawn(raft::announce_address(replication.clone()));
     tasks.spawn(raft::report_memory(replication.clone()));
     tasks.spawn(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
     Ok((coordinator, replication, transport, tasks))
+}
+
+/// Whether a node is a member: by the newest topology once the replication layer exists, and until then by `formed`.
+fn membership_test(known: Arc<OnceLock<Weak<Replication>>>, formed: Topology) -> impl Fn(NodeId) -> bool {
+    move |node| match known.get().and_then(Weak::upgrade) {
+        Some(replication) => replication.newest_topology().node(node).is_some(),
+        None => formed.node(node).is_some(),
+    }
+}
+
+/// The slots that a group is founded with. It has none unless it is one of the first groups, or replaces a lost one.
+fn slots_of(known: &OnceLock<Weak<Replication>>, group: GroupId) -> Option<Vec<Slot>> {
+    let topology = known.get().and_then(Weak::upgrade)?.topology();
+    Some(topology.slots_of(group).collect())
+}
+
+/// When the node's log is synced. With `--storage memory` it holds the meta group alone, which is always synced.
+pub(super) fn fsync_of(config: &Config, storage: Storage) -> Fsync {
+    match (storage, config.appendfsync) {
+        (Storage::Memory, _) | (Storage::Disk, Appendfsync::Always) => Fsync::Always,
+        (Storage::Disk, Appendfsync::Everysec) => Fsync::EverySec,
+        (Storage::Disk, Appendfsync::No) => Fsync::No,
+    }
 }
 
 /// What was promised under a longer election timeout is over some time after the start.
@@ -224,7 +251,7 @@ fn timers(config: &Config) -> Timers {
 fn transport_config(
     config: &Config,
     parameters: Arc<ConfigTable>,
-    log: &NodeLog,
+    room: Arc<Room>,
     file: &NodeFile,
     topology: &Topology,
     disk: Arc<dyn Disk>,
@@ -239,7 +266,7 @@ fn transport_config(
         hash_vector: HashSecret(topology.hash_secret()).hash(HASH_TEST_TEXT),
         level: Arc::new(AtomicU16::new(topology.level())),
         parameters,
-        room: log.room(),
+        room,
         settings_fingerprint: groups.unwrap_or(0) << 16 | replicas,
         election_timeout: config.election_timeout_max(),
         silent_max: PEER_SILENT_MAX,

@@ -57,6 +57,7 @@ pub use group::{
 pub use lease::{LeaseGuard, restart_vote_delay as promise};
 pub use level::{check_level, known_level};
 pub(crate) use level::{newer_format, version_in_magic};
+pub(crate) use log::Room;
 pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, watch_space};
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
@@ -64,9 +65,9 @@ pub use memory::MemoryAccounts;
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Evaluation};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
-    PeerInbox, Question, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, UserFailure, announce_address,
-    answer_questions, check_name, check_no_copy, check_no_copy_over, find_peers, follow_config, join_other,
-    report_memory, report_rollbacks, watch_membership, watch_stalls,
+    PeerInbox, Question, ReplicaReport, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, UserFailure,
+    announce_address, answer_questions, check_name, check_no_copy, check_no_copy_over, find_peers, follow_config,
+    join_other, report_memory, report_rollbacks, watch_membership, watch_stalls,
 };
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};
@@ -78,4 +79,6 @@ pub use transport::{
 };
 #[cfg(test)]
 pub use transport::{Copied, Listener, Stream, WrittenFrames};
+#[cfg(test)]
+pub use types::tests::log_id_at;
 pub use types::{Batch, Completion, Entry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote};

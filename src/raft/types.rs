@@ -91,8 +91,14 @@ pub mod tests {
     use std::collections::BTreeMap;
 
     use openraft::Membership;
+    use openraft::vote::RaftLeaderId;
 
     use super::*;
+
+    /// An entry of replica 1's leadership in term 1.
+    pub fn log_id_at(index: u64) -> LogId {
+        LogId::new(RaftLeaderId::new(1, 1), index)
+    }
 
     /// One set of voters, or the two of a joint membership.
     pub fn membership(voters: &[&[u64]]) -> StoredMembership {

@@ -1,5 +1,6 @@
 //! Bringing groups to the membership and the leaders that the topology wants, and the topology to where replicas and leaders should be: pure
-//! planning, and the tasks that drive it. And moving slots between groups.
+//! planning, and the tasks that drive it. Also moving slots between groups, and
+//! resetting groups in memory that have lost their quorum.
 
 mod absence;
 mod balance;
@@ -8,6 +9,8 @@ mod leaders;
 mod moves;
 mod placement;
 mod plan;
+mod quorum_loss;
+mod resets;
 mod rests;
 mod scheduler;
 mod sending;
@@ -19,5 +22,6 @@ pub use balance::slot_weights_now;
 pub use driver::drive;
 pub use moves::drive_moves;
 pub use placement::{Plan, PlannedStep, Situation, next_placement, whole_plan};
+pub use resets::reset_lost_groups;
 pub use rests::REST_MAX;
 pub use scheduler::{schedule, situation};

@@ -196,7 +196,7 @@ fn removals(replication: &Replication, topology: &Topology) -> Vec<MetaOp> {
 }
 
 /// Whether it was taken.
-async fn propose(replication: &Replication, op: &MetaOp) -> bool {
+pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
     match op {
         MetaOp::Place { group, .. } => halts::before("place", group.0).await,
         MetaOp::Departed { group, .. } => halts::before("departed", group.0).await,

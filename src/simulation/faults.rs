@@ -1,5 +1,6 @@
 //! What goes wrong, when, and for how long: drawn from the seed.
 
+use crate::config::Storage;
 use crate::raft::Fsync;
 use crate::simulation::world::{Later, World};
 
@@ -39,7 +40,10 @@ pub fn begin(world: &mut World) {
     let nodes = world.machines.len();
     let node = world.chance.below(nodes as u64) as usize;
     let other = (node + 1 + world.chance.below(nodes as u64 - 1) as usize) % nodes;
+    // In memory a second crash would lose keys, so those scripts restart nodes themselves.
+    let may_crash = world.scenario.storage == Storage::Disk;
     let name = match world.chance.below(18) {
+        kind @ (0..5 | 10 | 11) if !may_crash => disturb_network(world, node, other, kind % 5),
         kind @ 0..5 => crash(world, node, kind),
         kind @ 5..10 => disturb_network(world, node, other, kind - 5),
         10 | 11 => restart_beside_cut(world, node, other),

@@ -23,6 +23,7 @@ mod kept_connection;
 mod late;
 mod load_scripts;
 mod member_scripts;
+mod memory_scripts;
 mod move_scripts;
 mod network;
 mod node;

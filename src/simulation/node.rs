@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::clock::{self, Boottime, Timestamp};
 use crate::cluster::Address;
-use crate::config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort};
+use crate::config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, Storage};
 use crate::node::{self, Ground};
 use crate::raft::power_loss;
 use crate::raft::{Disk, Fsync, LogOptions, Membership, NodeFile, NodeLog, SimulatedLog, SimulatedWriter, Wire};
@@ -52,6 +52,8 @@ pub struct Machine {
     pub disk_fails: bool,
     /// Its node is no member of the cluster: not yet, or not any more.
     pub outside: bool,
+    /// A process has run as the member that the directory holds.
+    has_run: bool,
     directory: TempDir,
     log: SimulatedLog,
     scenario: Scenario,
@@ -79,6 +81,7 @@ impl Machine {
             accept_loss: false,
             disk_fails: false,
             outside: index >= scenario.nodes,
+            has_run: false,
             directory: tempfile::tempdir().expect("a directory"),
             log: SimulatedLog::default(),
             scenario,
@@ -106,6 +109,7 @@ impl Machine {
             announce_host: Some(host_of(self.index)),
             port: PORT + self.index as u16,
             data_dir: PathBuf::from(self.directory.path()),
+            storage: Some(self.scenario.storage),
             threads: 1,
             groups,
             replicas: Some(replicas),
@@ -160,7 +164,7 @@ impl Machine {
 
     /// What a machine that is formed goes on with; see `Forming`.
     pub fn join_anew(&mut self) {
-        (self.log, self.disk_fails) = (SimulatedLog::default(), false);
+        (self.log, self.disk_fails, self.has_run) = (SimulatedLog::default(), false, false);
     }
 
     fn run(&mut self, file: NodeFile, log: NodeLog, writer: SimulatedWriter) {
@@ -173,7 +177,8 @@ impl Machine {
         let (shared, failure) = (Arc::new(Mutex::new(None)), Arc::new(Mutex::new(None)));
         let wire = Arc::new(SimulatedWire { network: self.network.clone(), node: self.index });
         self.network.start(self.index);
-        let place = Place { file, log, wire, disk: self.log.disk(), runtime: runtime.handle().clone() };
+        let is_restart = std::mem::replace(&mut self.has_run, true);
+        let place = Place { file, is_restart, log, wire, disk: self.log.disk(), runtime: runtime.handle().clone() };
         let (life, reason) = (live(self.config(), place, shared.clone()), failure.clone());
         runtime.spawn(async move { *reason.lock() = Some(life.await) });
         runtime.spawn(write_log(writer, Chance(random::draw_u64())));
@@ -200,7 +205,7 @@ impl Machine {
     pub fn wipe(&mut self) {
         self.kill();
         self.directory = tempfile::tempdir().expect("a directory");
-        self.log = SimulatedLog::default();
+        (self.log, self.has_run) = (SimulatedLog::default(), false);
     }
 
     /// One of its next disk operations fails.
@@ -270,6 +275,7 @@ fn address_of(index: usize) -> Address {
 
 struct Place {
     file: NodeFile,
+    is_restart: bool,
     log: NodeLog,
     wire: Arc<dyn Wire>,
     disk: Arc<dyn Disk>,
@@ -278,12 +284,13 @@ struct Place {
 
 /// Returns why the node cannot go on.
 async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>>) -> String {
-    let Place { file, log, wire, disk, runtime } = place;
+    let Place { file, is_restart, log, wire, disk, runtime } = place;
     let Membership::Member { topology, .. } = file.record.membership.clone() else { unreachable!("formed before") };
     let (failed, mut failures) = mpsc::channel(64);
     let parameters = Arc::new(ConfigTable::new(&config));
     let ground = Ground {
         file,
+        is_restart,
         parameters: parameters.clone(),
         topology: *topology,
         log: log.clone(),
@@ -301,6 +308,9 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
     let (_stop, stopped) = watch::channel(false);
     tasks.spawn(rebalance::drive(replication.clone()));
     tasks.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
+    if config.storage == Some(Storage::Memory) {
+        tasks.spawn(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
+    }
     let removed = replication.clone();
     tasks.spawn(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
     let shared = Arc::new(Shared::new(replication, config, None, parameters));

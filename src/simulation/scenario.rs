@@ -1,6 +1,6 @@
 //! What a run is of: the cluster, and what happens to it.
 
-use crate::config::{EvictionPolicy, ReadMode};
+use crate::config::{EvictionPolicy, ReadMode, Storage};
 use crate::raft::Fsync;
 use crate::simulation::bank::ClientKind;
 use crate::simulation::faults;
@@ -18,6 +18,7 @@ pub struct Scenario {
     pub replicas: u32,
     pub clients: ClientKind,
     pub election_ms_max: u64,
+    pub storage: Storage,
     pub fsync: Fsync,
     pub read_mode: ReadMode,
     pub replica_staleness_ms: u64,
@@ -47,6 +48,7 @@ impl Scenario {
             replicas: 3,
             clients: ClientKind::Cluster,
             election_ms_max: 400,
+            storage: Storage::Disk,
             fsync: Fsync::Always,
             read_mode: ReadMode::Lease,
             replica_staleness_ms: 0,

@@ -13,6 +13,7 @@ use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
 use crate::simulation::load_scripts::HOT_SLOTS;
 use crate::simulation::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
+use crate::simulation::memory_scripts::{MEMORY_RESETS, MEMORY_RESTARTS, PLAIN_MEMORY_RESTARTS};
 use crate::simulation::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
 use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::simulation::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
@@ -22,7 +23,7 @@ use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 45] = [
+pub const SCRIPTS: [Scenario; 48] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -68,6 +69,9 @@ pub const SCRIPTS: [Scenario; 45] = [
     BROKEN_WATCH,
     PLAIN_HAND_OVERS,
     SILENT_LEADER,
+    MEMORY_RESTARTS,
+    PLAIN_MEMORY_RESTARTS,
+    MEMORY_RESETS,
 ];
 
 pub const FIRST: GroupId = GroupId(1);

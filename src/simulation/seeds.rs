@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::admin;
 use crate::config::Config;
+use crate::planted::{Bug, plant};
 use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
 use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
 #[cfg(tokio_unstable)]
@@ -14,6 +15,7 @@ use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
 #[cfg(tokio_unstable)]
 use crate::simulation::member_scripts::MEMBER_CRASHES;
+use crate::simulation::memory_scripts::{MEMORY_RESETS, MEMORY_RESTARTS};
 use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::simulation::scenario::{DRAWN, Scenario};
 use crate::simulation::scripts::SCRIPTS;
@@ -21,7 +23,7 @@ use crate::simulation::silent_leader::SILENT_LEADER;
 #[cfg(tokio_unstable)]
 use crate::simulation::total::{add, add_violation};
 use crate::simulation::total::{check, print};
-use crate::simulation::world::Report;
+use crate::simulation::world::{Report, run};
 
 /// Run every time. Without tokio's seed, as in a plain `cargo test`, one is
 /// enough to see that it works. Ten have every kind of `Scenario::of_seed`; fresh ones find more than further fixed ones.
@@ -150,7 +152,8 @@ fn no_fresh_seed_breaks_an_invariant() {
 #[cfg(tokio_unstable)]
 fn no_script_breaks_an_invariant() {
     // These have tests of their own, beside this one.
-    let apart = [GROWTH, MEMBER_CRASHES, LOST_FOUNDER, JOINT_COLLECTIONS, MOVING_COLLECTIONS];
+    let apart =
+        [GROWTH, MEMBER_CRASHES, LOST_FOUNDER, JOINT_COLLECTIONS, MOVING_COLLECTIONS, MEMORY_RESTARTS, MEMORY_RESETS];
     let here = |script: &Scenario| apart.iter().chain(&BANKS).chain(&FORWARDING).all(|other| other.name != script.name);
     SCRIPTS.into_iter().filter(here).for_each(|script| run_seed(1, script.name));
     print();
@@ -195,6 +198,23 @@ fn transactions_and_scripts_are_atomic_isolated_and_durable() {
 fn forwarded_requests_are_linearizable_and_done_at_most_once() {
     (1..=BANK_SEEDS).for_each(|seed| FORWARDING.iter().for_each(|script| run_seed(seed, script.name)));
     print();
+}
+
+#[test]
+fn storage_in_memory_loses_nothing_with_a_minority_and_keeps_nothing_stale() {
+    (1..=BANK_SEEDS)
+        .for_each(|seed| [MEMORY_RESTARTS, MEMORY_RESETS].iter().for_each(|script| run_seed(seed, script.name)));
+    print();
+}
+
+#[test]
+fn a_replica_in_memory_that_came_back_under_its_old_id_would_be_noticed() {
+    plant(Some(Bug::RestartKeepsReplicaIds));
+    let outcome = run(1, MEMORY_RESETS);
+    plant(None);
+    let error = outcome.expect_err("the bug is found");
+    // That the script runs out of patience would prove nothing.
+    assert!(!error.contains("are not reset"), "{error}");
 }
 
 #[test]

@@ -29,6 +29,7 @@ mod http_keys;
 mod low_disk;
 #[cfg(target_os = "linux")]
 mod memory;
+mod memory_storage;
 mod monitor;
 pub mod moves;
 mod node_readiness;

@@ -9,6 +9,7 @@ mod history;
 mod linearizable;
 mod linearizable_tests;
 mod members;
+mod memory;
 mod moves;
 mod net;
 mod nodes;

@@ -69,6 +69,10 @@ impl Nodes {
         Self { clients: layout.clients, ..Self::kvorum_in(FOUNDERS, flags) }
     }
 
+    pub fn kvorum_in_memory() -> Self {
+        Self::kvorum_in(FOUNDERS, &["--storage", "memory"])
+    }
+
     pub fn kvorum_with_spare() -> Self {
         Self::kvorum_in(FOUNDERS + 1, &[])
     }
@@ -190,7 +194,12 @@ impl Nodes {
             eventually(
                 READY_WAIT,
                 || format!("{} is ready\n{}", node.address(), tail(&node.log())),
-                || node.is_ready(),
+                // A node in memory can be counted on only when its new replicas vote.
+                || {
+                    node.is_ready()
+                        && (!node.flags.iter().any(|flag| flag == "memory")
+                            || node.ask_http("/readyz").contains(" 200 "))
+                },
             );
         }
     }

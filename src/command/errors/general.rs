@@ -366,6 +366,8 @@ pub enum WireError {
     PauseMode,
     #[error("UNBLOCKED client unblocked via CLIENT UNBLOCK")]
     Unblocked,
+    #[error("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.")]
+    WaitAofWithoutLog,
     #[error("ERR max number of clients + cluster connections reached")]
     MaxClients,
 

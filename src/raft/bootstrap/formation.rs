@@ -328,7 +328,8 @@ pub(in crate::raft) async fn join(
     let mut op = op.clone();
     if let MetaOp::Join { settings, .. } = &mut op {
         let terms = ask(&ASK_TERMS).await?.body.map_err(JoinFailure::Later)?;
-        *settings = check_terms(&terms, *settings, config.election_timeout).map_err(JoinFailure::Refused)?;
+        *settings =
+            check_terms(&terms, *settings, config.storage, config.election_timeout).map_err(JoinFailure::Refused)?;
     }
     let (body, held) = (op.encode(), postcard::to_stdvec(held).expect("numbers encode"));
     let words: [&[u8]; 4] = [b"JOIN", &body, &held, Newcomer::RETURNING];

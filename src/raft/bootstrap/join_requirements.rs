@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Settings, WantedSettings};
+use crate::config::Storage;
 use crate::raft::level::check_level;
 use crate::raft::transport::lease_objection;
 
@@ -38,9 +39,15 @@ impl Terms {
 
 /// The settings to ask for in the join. `Err` says why a node of this version, with these settings and this greatest
 /// election timeout, cannot be a member of the cluster that answered `terms`.
-pub fn check_terms(terms: &[u8], wanted: WantedSettings, election_timeout: Duration) -> Result<WantedSettings, String> {
+pub fn check_terms(
+    terms: &[u8],
+    wanted: WantedSettings,
+    storage: Option<Storage>,
+    election_timeout: Duration,
+) -> Result<WantedSettings, String> {
     let terms = Terms::decode(terms).map_err(|error| format!("its terms do not decode: {error}"))?;
     check_level(terms.level)?;
+    terms.settings.check_storage(storage)?;
     let groups = wanted.groups.filter(|_| !terms.is_group_count_set);
     let wanted = WantedSettings { groups, ..wanted.with_hash_check_of(terms.settings) };
     wanted.check(terms.settings).map_err(|mismatch| mismatch.to_string())?;

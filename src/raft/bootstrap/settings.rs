@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::cluster::{Intent, KeyState, NodeInfo, Purpose};
-use crate::config::Secret;
+use crate::config::{Secret, Storage};
 use crate::raft::calls::Caller;
 use crate::tls::Tls;
 
@@ -16,6 +16,8 @@ pub struct FormationConfig {
     pub intent: Intent,
     /// `--groups`, which a cluster that this node joins must agree with. The intent may hold a default for founding.
     pub groups: Option<u32>,
+    /// `--storage`, likewise.
+    pub storage: Option<Storage>,
     pub purpose: Purpose,
     pub password: Option<Secret>,
     /// Protected mode is on, and there is no password.

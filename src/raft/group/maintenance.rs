@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use crate::cluster::GroupId;
 use crate::command::{OpCode, plan_expire_due};
+use crate::config::Storage;
 use crate::keyspace::{DueKey, Keyspace};
 use crate::protocol::Protocol;
 use crate::raft::group::handle::Group;
@@ -50,6 +51,8 @@ pub struct Upkeep {
     pub space: Arc<Space>,
     /// Index before which no follower is to be sent entries any more.
     pub floor: watch::Sender<u64>,
+    /// A log in memory is purged by `trimming.rs` instead.
+    pub storage: Storage,
 }
 
 /// The newest snapshot that was noticed, and the keyspace's count of computed bytes at that time.
@@ -76,8 +79,10 @@ impl Upkeep {
             } else {
                 false
             };
-            self.snapshot(&mut covered).await;
-            self.purge().await;
+            if self.storage == Storage::Disk {
+                self.snapshot(&mut covered).await;
+                self.purge().await;
+            }
             free_flushed(self.group.keyspace()).await;
             if !more_due {
                 tokio::time::sleep(TICK).await;

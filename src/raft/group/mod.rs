@@ -6,7 +6,8 @@
 //! who leads, `leader_transfer` picks the next leader, `membership` changes voters and learners, and `retention` frees
 //! log segments and directories. `room` keeps the proposer's entries within the memory limit, and `evaluating`
 //! forms those of transactions and scripts. `waiting` and `watching` serve blocking commands and WATCH. `meta` is the
-//! group that holds the topology. `replica_reads` and `read_rounds` let a follower answer reads.
+//! group that holds the topology. `replica_reads` and `read_rounds` let a follower answer reads. `trimming` purges a
+//! log that is kept in memory.
 
 mod election;
 mod evaluating;
@@ -25,6 +26,7 @@ mod replica_reads;
 pub mod retention;
 mod room;
 mod settings;
+mod trimming;
 mod waiting;
 mod watching;
 

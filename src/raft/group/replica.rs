@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
+use crate::config::Storage;
 use crate::keyspace::{HashSecret, Keyspace};
 use crate::planted::{self, Bug};
 use crate::raft::blocking::blocking_on_new_thread;
@@ -34,12 +35,15 @@ use crate::raft::group::read_rounds::ReadRounds;
 use crate::raft::group::replica_reads::run_read_rounds;
 use crate::raft::group::retention::replica_directory;
 use crate::raft::group::settings::{Reads, Timers};
+use crate::raft::group::trimming::Trimmer;
 use crate::raft::lease::{Acks, Walls, restart_vote_delay};
 use crate::raft::log::{Disk, GroupLog, NodeLog, Space};
 use crate::raft::memory::{Evictor, MemoryAccounts};
 use crate::raft::proposal::submissions;
 use crate::raft::snapshot::SnapshotTurns;
-use crate::raft::state_machine::{GroupMachine, GroupRaft, GroupState, ObserverCell, Reporter, SnapshotStore};
+use crate::raft::state_machine::{
+    GroupMachine, GroupRaft, GroupState, GrowthGate, ObserverCell, Reporter, SnapshotStore,
+};
 use crate::raft::transport::{ReplicaPlace, Transport};
 use crate::raft::types::{Entry, LeaderId, LogId, Member};
 
@@ -50,6 +54,8 @@ const TRANSFERS_MAX: usize = 8;
 pub struct ReplicaSeed {
     pub data_directory: PathBuf,
     pub log: NodeLog,
+    /// Of the data groups. The meta group is always on disk.
+    pub storage: Storage,
     /// Where snapshots are.
     pub disk: Arc<dyn Disk>,
     pub transport: Transport,
@@ -91,10 +97,26 @@ impl ReplicaSeed {
         replica_directory(&self.data_directory, group, replica)
     }
 
-    fn place(&self, directory: PathBuf, heard_commit: Arc<Mutex<Option<LogId>>>) -> ReplicaPlace {
+    fn place(&self, storage: Storage, directory: PathBuf, heard_commit: Arc<Mutex<Option<LogId>>>) -> ReplicaPlace {
         let set_aside = self.data_directory.join(SET_ASIDE);
         let (disk, space, failed) = (self.disk.clone(), self.space.clone(), self.failed.clone());
-        ReplicaPlace { disk, directory, space, set_aside, heard_commit, failed }
+        ReplicaPlace { storage, disk, directory, space, set_aside, heard_commit, failed }
+    }
+
+    /// Loads the replica's snapshot, if it has one on disk.
+    async fn open_machine(&self, state: Arc<GroupState>, log: GroupLog) -> io::Result<GroupMachine> {
+        let directory = self.directory(state.id, state.replica);
+        if self.storage == Storage::Memory {
+            log.check_covered(None, &directory)?;
+            // Entries that wait at a gate would take as much memory as they do when they are applied.
+            return Ok(GroupMachine { state, log, snapshots: None, gate: GrowthGate::default() });
+        }
+        let gate = self.memory.catch_up.join(&state);
+        let (loading, opening) = (state.clone(), log.clone());
+        let (disk, turns) = (self.disk.clone(), self.snapshot_turns.clone());
+        let open = move || SnapshotStore::open(disk, directory, turns, &loading, &opening);
+        let snapshots = Some(blocking_on_new_thread(open).await??);
+        Ok(GroupMachine { state, log, snapshots, gate })
     }
 
     /// § A restarted voter reloads its vote with a zero lease: it could vote at once and break a lease that still runs. With any
@@ -128,7 +150,10 @@ impl Replica {
         secret: HashSecret,
         founding: Founding,
     ) -> io::Result<Self> {
-        let log = seed.log.group(group, replica);
+        let log = match seed.storage {
+            Storage::Disk => seed.log.group(group, replica),
+            Storage::Memory => seed.log.group_in_memory(group, replica),
+        };
         let keyspace = Keyspace::new(secret);
         let mut state = GroupState::new(group, replica, seed.nonce, keyspace, log.last_log_id());
         state.lease = log.lease.clone();
@@ -137,15 +162,10 @@ impl Replica {
         state.level = seed.level.clone();
         state.reporter = Reporter::new(seed.observer.clone());
         let state = Arc::new(state);
-        let gate = seed.memory.catch_up.join(&state);
-        let (loading, opening, directory) = (state.clone(), log.clone(), seed.directory(group, replica));
-        let (disk, turns) = (seed.disk.clone(), seed.snapshot_turns.clone());
-        let open = move || SnapshotStore::open(disk, directory, turns, &loading, &opening);
-        let snapshots = blocking_on_new_thread(open).await??;
+        let machine = seed.open_machine(state.clone(), log.clone()).await?;
         seed.wait_out_lost_leases(log.vote().is_some()).await;
         begin(&log, replica, &founding).await?;
-        let received = snapshots.directory().to_owned();
-        let machine = GroupMachine { state: state.clone(), log: log.clone(), snapshots, gate };
+        let place = seed.place(seed.storage, seed.directory(group, replica), state.heard_commit.clone());
         let (acks, (floor, floor_seen)) = (Arc::new(Acks::new(&seed.raft_config)), watch::channel(0));
         let network = seed.transport.network(group, acks.clone(), floor_seen).behind(state.progress.clone());
         let (mut config, store) = (seed.raft_config.clone(), log.clone());
@@ -157,7 +177,7 @@ impl Replica {
         {
             // Its requests are served on the runtime it lives on.
             let _on_runtime = runtime.enter();
-            seed.transport.register(group, replica, raft.clone(), seed.place(received, state.heard_commit.clone()));
+            seed.transport.register(group, replica, raft.clone(), place);
         }
         Ok(Self::run(seed, runtime, state, raft, log, acks, floor))
     }
@@ -181,7 +201,7 @@ impl Replica {
         let handle = Arc::new(Group {
             state: state.clone(),
             raft: raft.clone(),
-            log: log.clone(),
+            log,
             queue,
             transfers,
             leads: leads_seen,
@@ -218,16 +238,7 @@ impl Replica {
             lapsed_ack: None,
         };
         tasks.spawn_on(leadership.run(), runtime);
-        let upkeep = Upkeep {
-            group: handle.clone(),
-            log,
-            founding_slots: seed.founding_slots.clone(),
-            log_bytes_max: seed.log_bytes_max,
-            space: seed.space.clone(),
-            floor,
-        };
-        tasks.spawn_on(upkeep.run(), runtime);
-        tasks.spawn_on(keep_account(handle.clone()), runtime);
+        start_maintenance(seed, &handle, floor, &mut tasks);
         tasks.spawn_on(run_read_rounds(handle.clone(), seed.transport.clone(), rounds_ended), runtime);
         let stopping = Arc::new(AtomicBool::new(false));
         tasks.spawn_on(end_with_failure(handle.clone(), stopping.clone(), seed.failed.clone()), runtime);
@@ -248,9 +259,33 @@ impl Replica {
         let _ = self.group.raft().shutdown().await;
         self.group.state().pending.unknown_all();
         self.tasks.shutdown().await;
+        // § Whoever still holds the handle must not read under a lease, and clients must drop what they have cached.
+        self.group.state().lease.clear();
+        if self.group.leads() {
+            self.group.state().reporter.report_interruption();
+        }
         self.group.memory.close_account(self.group.id());
         self.group.state().metrics.end();
     }
+}
+
+fn start_maintenance(seed: &ReplicaSeed, group: &Arc<Group>, floor: watch::Sender<u64>, tasks: &mut JoinSet<()>) {
+    let (runtime, log_bytes_max) = (&group.runtime, seed.log_bytes_max);
+    if seed.storage == Storage::Memory {
+        let trimmer = Trimmer { group: group.clone(), node_log: seed.log.clone(), log_bytes_max, floor: floor.clone() };
+        tasks.spawn_on(trimmer.run(), runtime);
+    }
+    let upkeep = Upkeep {
+        group: group.clone(),
+        log: group.log.clone(),
+        founding_slots: seed.founding_slots.clone(),
+        log_bytes_max,
+        space: seed.space.clone(),
+        floor,
+        storage: seed.storage,
+    };
+    tasks.spawn_on(upkeep.run(), runtime);
+    tasks.spawn_on(keep_account(group.clone()), runtime);
 }
 
 /// Of the stored vote.
@@ -357,7 +392,7 @@ impl MetaReplica {
         {
             // Its requests are served on the runtime it lives on.
             let _on_runtime = runtime.enter();
-            seed.transport.register(group, replica, raft.clone(), seed.place(received, Arc::default()));
+            seed.transport.register(group, replica, raft.clone(), seed.place(Storage::Disk, received, Arc::default()));
         }
         let mut tasks = JoinSet::new();
         tasks.spawn_on(watch_for_failure(raft.clone(), group, Arc::default(), seed.failed.clone()), runtime);

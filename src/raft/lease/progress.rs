@@ -81,6 +81,11 @@ impl Progress {
         Ok(())
     }
 
+    /// Changes when an install begins or ends, and is odd in between.
+    pub fn installs(&self) -> u64 {
+        self.installs.load(Ordering::SeqCst)
+    }
+
     /// Runs `read` on the replica's data; `None` if an install overlapped it.
     ///
     /// § An install puts back buckets of different ages, some older than those they replace, and only then applies the

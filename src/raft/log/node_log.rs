@@ -23,7 +23,7 @@ use crate::raft::log::queue::{Item, Queue};
 use crate::raft::log::recover::{DroppedTail, Replayed, replay};
 use crate::raft::log::room::Room;
 use crate::raft::log::segments::{Mark, Marks, OldContents, Segments, first_lsn};
-use crate::raft::log::store::GroupLog;
+use crate::raft::log::store::{Backing, GroupLog};
 use crate::raft::log::tail::Tail;
 use crate::raft::log::writer::Writer;
 use crate::raft::types::LogId;
@@ -94,6 +94,8 @@ pub type Tails = BTreeMap<LogKey, Arc<Mutex<Tail>>>;
 #[derive(Clone)]
 pub struct NodeLog {
     tails: Arc<Mutex<Tails>>,
+    /// The logs of which the writer knows nothing.
+    tails_in_memory: Arc<Mutex<Tails>>,
     old_contents: OldContents,
     room: Arc<Room>,
     segment_bytes: u64,
@@ -176,6 +178,7 @@ impl NodeLog {
         let closer = Closer { queue: queue.clone(), thread: Mutex::default(), _lock: lock };
         let log = Self {
             tails,
+            tails_in_memory: Arc::default(),
             old_contents,
             room,
             segment_bytes: options.segment_bytes,
@@ -190,7 +193,18 @@ impl NodeLog {
     pub fn group(&self, group: GroupId, replica: ReplicaId) -> GroupLog {
         let key = (group, replica);
         let tail = self.tails.lock().entry(key).or_default().clone();
-        GroupLog { key, tail, queue: self.queue.clone(), lease: Arc::default() }
+        GroupLog { key, tail, backing: Backing::Disk(self.queue.clone()), lease: Arc::default() }
+    }
+
+    /// Like [`Self::group`], for a log that lasts only as long as this process.
+    pub fn group_in_memory(&self, group: GroupId, replica: ReplicaId) -> GroupLog {
+        let key = (group, replica);
+        let tail = self.tails_in_memory.lock().entry(key).or_default().clone();
+        GroupLog { key, tail, backing: Backing::Memory { grown: Arc::default() }, lease: Arc::default() }
+    }
+
+    pub fn count_in_memory(&self) -> usize {
+        self.tails_in_memory.lock().len()
     }
 
     pub fn room(&self) -> Arc<Room> {
@@ -199,7 +213,7 @@ impl NodeLog {
 
     /// The replicas that have a log here.
     pub fn replicas(&self) -> Vec<(GroupId, ReplicaId)> {
-        self.tails.lock().keys().copied().collect()
+        self.tails.lock().keys().chain(self.tails_in_memory.lock().keys()).copied().collect()
     }
 
     /// Drops applied entries from memory, in replicas that have appended nothing since the last call.
@@ -230,6 +244,9 @@ impl NodeLog {
 
     /// Forgets a replica that will not come back. Its handles fail from now on.
     pub fn remove_group(&self, group: GroupId, replica: ReplicaId) {
+        if self.tails_in_memory.lock().remove(&(group, replica)).is_some() {
+            return;
+        }
         self.tails.lock().remove(&(group, replica));
         // If the log has failed, the replica is still there after a restart and is removed then.
         let _ = self.queue.push((group, replica), Item::Record(Record::Remove));

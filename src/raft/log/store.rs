@@ -14,7 +14,7 @@ use futures_util::{Stream, StreamExt, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::raft::blocking::blocking;
 use crate::raft::disk::JOIN_ANEW;
@@ -30,6 +30,8 @@ use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 pub const READ_BYTES_MAX: u64 = 1 << 20;
 /// What was under way when a group lost its quorum is hardly ever more.
 pub const WRITTEN_AGAIN_MAX: u64 = RESERVE_BYTES / 2;
+/// A log in memory is trimmed when it has grown by this much.
+const GROWN_BYTES: u64 = 1 << 20;
 /// Entries cloned at a time for apply: after a start that may be the whole log.
 const STREAM_ENTRIES: u64 = 64;
 
@@ -38,9 +40,19 @@ const STREAM_ENTRIES: u64 = 64;
 pub struct GroupLog {
     pub(super) key: LogKey,
     pub(super) tail: Arc<Mutex<Tail>>,
-    pub(super) queue: Arc<Queue>,
+    pub(super) backing: Backing,
     /// The replica's; a vote for another ends it.
     pub lease: Arc<LeaseCell>,
+}
+
+/// Where a log's records go beside its tail.
+#[derive(Clone)]
+pub(super) enum Backing {
+    Disk(Arc<Queue>),
+    /// Nowhere: a record counts as stored at once. `grown` is notified while the log is due to be trimmed.
+    Memory {
+        grown: Arc<Notify>,
+    },
 }
 
 impl Debug for GroupLog {
@@ -79,6 +91,18 @@ impl GroupLog {
         self.tail.lock().snapshot.map(|snapshot| snapshot.index)
     }
 
+    pub fn purged_index(&self) -> Option<u64> {
+        self.tail.lock().purged.map(|purged| purged.index)
+    }
+
+    /// Resolves when a log in memory has grown much since its last snapshot. For one waiter.
+    pub async fn grown(&self) {
+        match &self.backing {
+            Backing::Disk(_) => std::future::pending().await,
+            Backing::Memory { grown } => grown.notified().await,
+        }
+    }
+
     /// Index through which entries may go when the newest `bytes` of those a snapshot covers stay; at most `entries` at a time.
     pub fn purgeable(&self, bytes: u64, entries: usize) -> Option<u64> {
         self.tail.lock().purgeable(bytes, entries)
@@ -108,13 +132,15 @@ impl GroupLog {
 
     /// Returns when everything appended before the call is on disk, in every fsync mode.
     pub async fn flush(&self) -> io::Result<()> {
+        let Backing::Disk(queue) = &self.backing else { return Ok(()) };
         let (done, finished) = oneshot::channel();
-        self.queue.push(self.key, Item::Sync(Waiter::Done(done))).map_err(|error| error.to_io())?;
+        queue.push(self.key, Item::Sync(Waiter::Done(done))).map_err(|error| error.to_io())?;
         told(finished).await
     }
 
     /// Writes all entries that are not purged once more, unless they are many, so that the segments that hold them may go.
     pub async fn write_again(&self) -> io::Result<()> {
+        let Backing::Disk(queue) = &self.backing else { return Ok(()) };
         let (purged, last, found) = {
             let tail = self.tail.lock();
             if tail.bytes() > WRITTEN_AGAIN_MAX || tail.is_written_again {
@@ -130,7 +156,7 @@ impl GroupLog {
             if entries.is_empty() || tail.is_written_again || (tail.purged, tail.last()) != (purged, last) {
                 return Ok(());
             }
-            let pushed = self.queue.push_all(self.key, |push| {
+            let pushed = queue.push_all(self.key, |push| {
                 push(Item::Again { purged, entries });
                 push(Item::Waiter(Waiter::Done(done)));
             });
@@ -145,7 +171,7 @@ impl GroupLog {
     /// A snapshot through `log_id` is in place; segments say so from now on. If the log has failed, the next write says so.
     pub fn snapshot_saved(&self, log_id: LogId) {
         self.tail.lock().snapshot = Some(log_id);
-        let _ = self.queue.push(self.key, Item::Record(Record::Snapshot(log_id)));
+        let _ = self.record(Record::Snapshot(log_id));
     }
 
     /// For `entries_of`.
@@ -159,7 +185,19 @@ impl GroupLog {
     }
 
     fn record(&self, record: Record) -> io::Result<()> {
-        self.queue.push(self.key, Item::Record(record)).map_err(|error| error.to_io())
+        match &self.backing {
+            Backing::Disk(queue) => queue.push(self.key, Item::Record(record)).map_err(|error| error.to_io()),
+            Backing::Memory { .. } => Ok(()),
+        }
+    }
+
+    fn append_in_memory(&self, entries: impl IntoIterator<Item = Entry>, grown: &Notify) -> io::Result<()> {
+        let mut tail = self.tail.lock();
+        entries.into_iter().try_for_each(|entry| tail.push(entry)).map_err(io::Error::other)?;
+        if tail.bytes_since_snapshot() >= GROWN_BYTES {
+            grown.notify_one();
+        }
+        Ok(())
     }
 
     /// As many entries from `start` on as are read at a time, before `end`.
@@ -293,8 +331,10 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.lease.end_of_others(vote.leader_id);
         self.tail.lock().vote = Some(*vote);
+        // A replica in memory ends with its process; see `replication/recovery.rs`.
+        let Backing::Disk(queue) = &self.backing else { return Ok(()) };
         let (done, finished) = oneshot::channel();
-        let pushed = self.queue.push_all(self.key, |push| {
+        let pushed = queue.push_all(self.key, |push| {
             push(Item::Record(Record::Vote(*vote)));
             push(Item::Waiter(Waiter::Done(done)));
         });
@@ -308,9 +348,15 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.queue.room().await;
+        let queue = match &self.backing {
+            Backing::Disk(queue) => queue,
+            Backing::Memory { grown } => {
+                return self.append_in_memory(entries, grown).map(|()| callback.io_completed(Ok(())));
+            }
+        };
+        queue.room().await;
         let mut tail = self.tail.lock();
-        let pushed = self.queue.push_all(self.key, |push| {
+        let pushed = queue.push_all(self.key, |push| {
             for entry in entries {
                 tail.push(entry.clone())?;
                 push(Item::Entry(entry));

@@ -73,7 +73,7 @@ impl StoreBuilder<TypeConfig, GroupLog, GroupMachine, (tempfile::TempDir, NodeLo
             &log,
         )
         .expect("opens");
-        let machine = GroupMachine { state, log: log.clone(), snapshots, gate: Default::default() };
+        let machine = GroupMachine { state, log: log.clone(), snapshots: Some(snapshots), gate: Default::default() };
         Ok(((directory, node_log), log, machine))
     }
 }
@@ -133,7 +133,12 @@ async fn a_replica_that_lost_the_snapshot_its_log_continues_is_refused() {
     let machine = |log: &GroupLog| {
         let state = Arc::new(GroupState::new(KEY.0, KEY.1, 7, Keyspace::new(HashSecret([1; 4])), None));
         let snapshots = SnapshotStore::open(Arc::new(RealDisk), place.clone(), SnapshotTurns::new(0), &state, log)?;
-        Ok::<_, std::io::Error>(GroupMachine { state, log: log.clone(), snapshots, gate: Default::default() })
+        Ok::<_, std::io::Error>(GroupMachine {
+            state,
+            log: log.clone(),
+            snapshots: Some(snapshots),
+            gate: Default::default(),
+        })
     };
     let mut saved = machine(&log).expect("nothing is purged yet");
     saved.state.update_applied(|applied| applied.log_id = Some(log_id(1, 6)));

@@ -28,6 +28,7 @@ use crate::raft::replication::cluster_config::ConfigInForce;
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::page_parts::PageParts;
 use crate::raft::replication::proposal_parts::ProposalParts;
+use crate::raft::replication::recovery::Recovery;
 use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::transport::Transport;
@@ -47,6 +48,8 @@ const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Everything the coordinator is started with.
 pub struct Start {
     pub file: NodeFile,
+    /// An earlier process has run as this member.
+    pub is_restart: bool,
     /// Where this node is.
     pub announced: NodeInfo,
     pub topology: Topology,
@@ -179,6 +182,7 @@ impl Coordinator {
             served: Mutex::default(),
             progress: ArcSwap::default(),
             rollback: Rollback::default(),
+            recovery: Recovery::new(seed.storage, start.is_restart),
             log_bytes_max: seed.log_bytes_max,
             election_timeout: seed.timers.election_max,
         });
@@ -231,6 +235,7 @@ impl Coordinator {
         let mut late_interval = tokio::time::interval(LATE_INTERVAL);
         late_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let room = self.start.seed.space.room();
+        let mut first_replica = self.replication.recovery.first_replica.subscribe();
         self.forget_removed();
         self.arrange_replicas();
         loop {
@@ -265,6 +270,7 @@ impl Coordinator {
                         self.take_topology(topology).await;
                     }
                 }
+                Ok(()) = first_replica.changed() => self.arrange_replicas(),
                 Some(started) = self.started.1.recv() => self.take_replica(started).await,
             }
         }
@@ -446,7 +452,7 @@ impl Coordinator {
     /// as they are started again; see `GroupInfo::initializer`.
     async fn stop_outdated(&mut self) {
         let topology = self.replication.topology.load_full();
-        let wanted: BTreeMap<GroupId, ReplicaId> = topology.replicas_on(self.replication.node).collect();
+        let wanted = self.replication.runnable_replicas(&topology);
         let begins = |group: &GroupId, (id, replica): &(ReplicaId, Replica)| {
             let is_named = topology.group(*group).is_some_and(|info| info.initializer == *id);
             is_named && replica.group.log.last_log_id().is_none()
@@ -474,10 +480,17 @@ impl Coordinator {
         self.forget_removed();
     }
 
-    /// Starts replicas that the topology puts here.
+    /// Starts the replicas that the topology puts here, and confirms fences. To be called after `stop_outdated`.
     fn arrange_replicas(&mut self) {
         let topology = self.replication.topology.load_full();
-        for (group, replica) in topology.replicas_on(self.replication.node) {
+        let is_stopped = |group: &GroupId| {
+            topology.is_fenced(*group) && !self.replicas.contains_key(group) && !self.starting.contains(group)
+        };
+        self.replication
+            .recovery
+            .stopped
+            .store(Arc::new(topology.groups().keys().copied().filter(is_stopped).collect()));
+        for (group, replica) in self.replication.runnable_replicas(&topology) {
             if self.replicas.contains_key(&group) || !self.starting.insert(group) {
                 continue;
             }

@@ -30,6 +30,7 @@ use crate::raft::replication::cluster_config::ConfigInForce;
 use crate::raft::replication::discovered_peers::Hearsay;
 use crate::raft::replication::page_parts::PageParts;
 use crate::raft::replication::proposal_parts::ProposalParts;
+use crate::raft::replication::recovery::Recovery;
 use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::server_questions::ServerQuestions;
 use crate::raft::replication::slot_requests::SlotRequests;
@@ -104,6 +105,7 @@ pub struct Replication {
     /// Of the groups that are led here.
     pub(super) progress: ArcSwap<BTreeMap<GroupId, GroupProgress>>,
     pub(super) rollback: Rollback,
+    pub(super) recovery: Recovery,
     /// What a group's log may have before there is a snapshot.
     pub(super) log_bytes_max: u64,
     /// The greatest.
@@ -455,6 +457,9 @@ impl Replication {
         }
         if let Some(group) = topology.groups_in_use().find(|group| !self.is_led(*group)) {
             return Err(format!("group {group} has no leader now"));
+        }
+        if let Some(group) = self.groups_being_refilled().first() {
+            return Err(format!("the new replica of group {group} does not vote yet"));
         }
         // A group that is short of disk space answers reads, and writes with an error.
         let progress = self.progress.load();

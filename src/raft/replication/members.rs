@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::{Address, KeyState, MetaOp, NodeId, Probe, Topology, WantedSettings};
+use crate::config::Storage;
 use crate::raft::bootstrap::{ASK_TERMS, FormationConfig, JoinFailure, Newcomer, Terms, check_terms, formation};
 use crate::raft::calls::Caller;
 use crate::raft::disk::NodeRecord;
@@ -68,7 +69,8 @@ impl Replication {
             tokio::time::sleep(CONNECT_PAUSE).await;
         }
         let gone = gone && !self.reachable().contains(&node);
-        if gone {
+        // A group in memory that has lost its quorum is reset.
+        if gone && self.topology().storage() == Storage::Disk {
             self.check_groups_go_on(node).await?;
         }
         self.propose_anywhere(&MetaOp::Drain { node, successor, gone }).await
@@ -105,7 +107,9 @@ impl Replication {
         if let Some(new) = successor.filter(|new| !reachable.contains(new)) {
             return Err(format!("{} is not connected: it cannot take over", topology.name_of(new)));
         }
-        self.check_places_without(&topology, node, &reachable)?;
+        if !(gone && topology.storage() == Storage::Memory && !reachable.contains(&node)) {
+            self.check_places_without(&topology, node, &reachable)?;
+        }
         let (left, replicas) =
             (topology.staying().filter(|other| *other != node).count(), topology.settings().replicas);
         let loses_copies = left < replicas as usize && topology.counting_on(node).next().is_some();
@@ -198,7 +202,7 @@ impl Replication {
         let wanted = WantedSettings { groups, replicas, hash_check: self.topology().settings().hash_check };
         // One that does not tell them refuses the join itself, if it has to.
         let Ok(terms) = ask_at(address, &self.joining_caller(), &ASK_TERMS).await else { return Ok(()) };
-        check_terms(&terms, wanted, self.election_timeout).map(drop)
+        check_terms(&terms, wanted, None, self.election_timeout).map(drop)
     }
 
     /// A node that is alone and empty may join a cluster of release 0.1, as with `--join`.

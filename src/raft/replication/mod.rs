@@ -11,6 +11,7 @@
 //! | the key of an upgraded cluster | `key_rollout` |
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
+//! | replicas in memory that a restart has lost | `recovery` |
 //! | whether this node is ready | `node_readiness` |
 //! | moving slots | `move_calls`, `page_parts` |
 //! | figures for operators and the scheduler | `status`, `gauges`, `memory`, `slot_loads`, `slot_requests` |
@@ -36,6 +37,7 @@ mod node_readiness;
 mod page_parts;
 mod peers;
 mod proposal_parts;
+mod recovery;
 mod rollback;
 mod server_questions;
 mod slot_loads;
@@ -55,6 +57,7 @@ pub use memory_reports::report_memory;
 pub use move_calls::{CallMoveError, MoveAnswer, PART_BYTES, STEP_WAIT_MAX};
 pub use new_replicas::AwaitedSnapshot;
 pub use peers::{PeerInbox, Question, answer_questions};
+pub use recovery::ReplicaReport;
 pub use rollback::report_rollbacks;
 pub use slot_loads::SlotLoad;
 pub use stalls::watch_stalls;

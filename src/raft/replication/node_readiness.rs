@@ -17,7 +17,7 @@ impl Replication {
     /// The error names the replica that is awaited.
     pub fn node_readiness(&self, leader_wait: Duration) -> Result<(), String> {
         let topology = self.topology();
-        let mut behind = Vec::new();
+        let mut behind = self.groups_being_refilled();
         for (id, replica) in topology.replicas_on(self.node) {
             let group = self.group(id).ok_or_else(|| format!("the replica of group {id} is starting"))?;
             // A departing replica may never hear what is committed.

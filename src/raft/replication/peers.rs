@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::cluster::{Address, FIRST_LEVEL, GroupId, MetaError, MetaOp, NodeId, Probe, ReplicaId, Topology};
+use crate::config::Storage;
 use crate::raft::bootstrap::Newcomer;
 use crate::raft::group::{ASK_READ_INDEX, ProposeError, answer_read_index};
 use crate::raft::replication::addresses::{check_reachable, check_same_side};
@@ -43,6 +44,8 @@ pub(super) const ASK_ROLLED_BACK: u8 = 10;
 pub(super) const ASK_ACKNOWLEDGED: u8 = 11;
 /// The body is empty: is the cluster key on disk there?
 pub(super) const ASK_HAS_KEY: u8 = 12;
+/// The body is empty: what do the data replicas there hold? See `recovery.rs`.
+pub(super) const ASK_SURVEY: u8 = 13;
 /// The body and the answer are postcard of the cluster-wide parameters that each side knows; see `cluster_config.rs`.
 pub(super) const ASK_CONFIG: u8 = 20;
 /// The body is empty: how much memory does the data there take?
@@ -137,6 +140,7 @@ async fn answer(replication: &Arc<Replication>, kind: u8, body: &Bytes) -> Vec<u
         ASK_ROLLED_BACK => encode(&replication.hear_of_rollback(body)),
         ASK_ACKNOWLEDGED => encode(&replication.acknowledged(body)),
         ASK_HAS_KEY => encode(&Ok::<_, String>(replication.key_state().key().is_some())),
+        ASK_SURVEY => encode(&replication.replica_reports()),
         ASK_CONFIG => encode(&replication.answer_config(body).await),
         ASK_MEMORY => encode(&replication.memory()),
         ASK_LED_GROUPS => replication.encoded_led_groups().await,
@@ -307,7 +311,10 @@ impl Replication {
             let held = postcard::from_bytes(held).map_err(|error| format!("refused: {error}"))?;
             self.check_spared(&held, "this node").await?;
         }
-        self.check_holder_spared(&decoded).await?;
+        // The copies of a node in memory have ended with its process.
+        if newcomer == Newcomer::Stranger || self.topology().storage() == Storage::Disk {
+            self.check_holder_spared(&decoded).await?;
+        }
         match self.admit(&decoded).await {
             Some(outcome) => outcome?,
             None => self.admit_elsewhere(op, newcomer).await?,

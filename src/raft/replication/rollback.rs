@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::cluster::{GroupId, NodeId, ReplicaId};
+use crate::config::Storage;
 use crate::raft::group::membership;
 use crate::raft::lease::Acks;
 use crate::raft::log::NodeLog;
@@ -84,7 +85,8 @@ impl Replication {
     /// replicas start: with their old logs they could elect a leader that lacks committed entries.
     pub async fn lacks_acknowledged(&self, log: &NodeLog) -> bool {
         let topology = self.topology();
-        if topology.level() < LEVEL_MIN {
+        // Replicas in memory are never started again.
+        if topology.level() < LEVEL_MIN || topology.storage() == Storage::Memory {
             return false;
         }
         let own: Vec<(GroupId, ReplicaId)> = topology.replicas_on(self.node).collect();

@@ -99,6 +99,7 @@ impl Replication {
             feature_level: topology.level(),
             group_count: Some(super::group_count::group_count_status(&topology)),
             paused: topology.is_paused(),
+            storage: topology.storage(),
             replicas: topology.settings().replicas,
             cuts: self.cuts().into_iter().map(|(one, other)| [one, other].map(|node| topology.name_of(node))).collect(),
         }

@@ -8,6 +8,7 @@ use openraft::EntryPayload;
 
 use crate::raft::blocking::blocking;
 use crate::raft::log::GroupLog;
+use crate::raft::snapshot::in_memory::InMemory;
 use crate::raft::snapshot::io::{put_block, put_end};
 use crate::raft::types::{Entry, LogId};
 
@@ -25,6 +26,18 @@ pub struct SnapshotFile {
     pub len: u64,
     /// Go with a file that is sent: see `GroupMachine::with_entries`.
     pub behind: Option<EntriesBehind>,
+    /// Takes the place of all the other fields, with `--storage memory`.
+    pub in_memory: Option<InMemory>,
+}
+
+impl SnapshotFile {
+    pub fn new(path: PathBuf, len: u64) -> Self {
+        Self { path, len, behind: None, in_memory: None }
+    }
+
+    pub(in crate::raft) fn of_memory(content: InMemory) -> Self {
+        Self { in_memory: Some(content), ..Self::new(PathBuf::new(), 0) }
+    }
 }
 
 /// Entries of the sender's log, as another part of the file.

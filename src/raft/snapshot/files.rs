@@ -88,7 +88,7 @@ impl SnapshotFiles {
             // A leftover costs disk space only, and the next start tries again.
             let _ = self.disk.remove(&other);
         }
-        *self.current.lock() = Some((meta, SnapshotFile { path, len, behind: None }));
+        *self.current.lock() = Some((meta, SnapshotFile::new(path, len)));
         Ok(())
     }
 
@@ -157,7 +157,7 @@ impl SnapshotFiles {
             Err(error) if is_crowded(&error) => return Ok(None),
             synced => synced.map_err(PublishError::Io)?,
         };
-        let snapshot = SnapshotFile { path: path.clone(), len, behind: None };
+        let snapshot = SnapshotFile::new(path.clone(), len);
         if let Some((_, old)) = current.replace((meta.clone(), snapshot.clone()))
             && old.path != path
         {

@@ -114,6 +114,12 @@ impl SnapshotWriter {
     }
 }
 
+/// Begins a snapshot in memory, at this feature level.
+pub fn put_magic(out: &mut BytesMut, level: u16) {
+    out.put_slice(NAME);
+    out.put_slice(format!("{level:02}").as_bytes());
+}
+
 /// Adds one block to a part in memory.
 pub fn put_block(out: &mut BytesMut, content: impl FnOnce(&mut BytesMut)) {
     let start = out.len();
@@ -132,7 +138,7 @@ pub fn put_end(out: &mut BytesMut, blocks: u32) {
 }
 
 pub struct SnapshotReader {
-    file: BufReader<Stream>,
+    file: BufReader<Box<dyn Read + Send>>,
     path: PathBuf,
     offset: u64,
     blocks: u32,
@@ -142,7 +148,12 @@ pub struct SnapshotReader {
 impl SnapshotReader {
     pub fn open(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
         let file = disk.open(path).map_err(|error| unreadable(path, &error))?;
-        let file = BufReader::with_capacity(BUFFER_BYTES, Stream { file, offset: 0 });
+        Self::new(Box::new(Stream { file, offset: 0 }), path)
+    }
+
+    /// `path` names the source in errors.
+    pub fn new(source: Box<dyn Read + Send>, path: &Path) -> io::Result<Self> {
+        let file = BufReader::with_capacity(BUFFER_BYTES, source);
         let mut reader = Self { file, path: path.to_owned(), offset: 0, blocks: 0, level: 0 };
         let version = version_in_magic(&reader.read_array::<8>()?, NAME).filter(|version| *version >= FIRST_LEVEL);
         reader.level = version.ok_or_else(|| reader.damaged("it does not start as a snapshot does"))?;

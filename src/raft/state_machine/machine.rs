@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use openraft::EntryPayload;
-use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 
 use crate::planted::{self, Bug};
 use crate::raft::blocking::blocking;
 use crate::raft::failpoints;
 use crate::raft::log::GroupLog;
-use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, SnapshotFile};
+use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, InMemory, SnapshotFile};
 use crate::raft::state_machine::apply::{apply_entry, extra_ops_max};
 use crate::raft::state_machine::catch_up::GrowthGate;
 use crate::raft::state_machine::group_state::{Applied, GroupState};
+use crate::raft::state_machine::live_snapshot;
 use crate::raft::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
 use crate::raft::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -27,11 +28,46 @@ pub type GroupRaft = openraft::Raft<TypeConfig, GroupMachine>;
 pub struct GroupMachine {
     pub state: Arc<GroupState>,
     pub log: GroupLog,
-    pub snapshots: SnapshotStore,
+    /// `None` with `--storage memory`; see `live_snapshot.rs`.
+    pub snapshots: Option<SnapshotStore>,
     pub gate: GrowthGate,
 }
 
+#[derive(Debug)]
+pub enum SnapshotBuilder {
+    File(Box<GroupSnapshotBuilder>),
+    Live(Box<GroupSnapshot>, GroupLog),
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> io::Result<GroupSnapshot> {
+        match self {
+            Self::File(builder) => builder.build_snapshot().await,
+            Self::Live(snapshot, log) => {
+                snapshot.meta.last_log_id.into_iter().for_each(|log_id| log.snapshot_saved(log_id));
+                Ok(GroupSnapshot::clone(snapshot))
+            }
+        }
+    }
+}
+
 impl GroupMachine {
+    async fn install(&self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
+        match (&self.snapshots, snapshot.in_memory.clone()) {
+            (Some(store), _) => store.install(&self.state, &self.log, meta, snapshot).await,
+            (None, Some(InMemory::Received(received))) => {
+                live_snapshot::install(&self.state, received).await?;
+                meta.last_log_id.into_iter().for_each(|log_id| self.log.snapshot_saved(log_id));
+                Ok(())
+            }
+            (None, Some(InMemory::Live(_)) | None) => {
+                unreachable!("a replica in memory receives snapshots into memory")
+            }
+        }
+    }
+
     /// § A snapshot's buckets may be newer than its end. Whoever makes it has the entries in between; whoever is sent it would skip what a later leader, that
     /// never had them, writes under the same indexes. So it is sent with all entries that are applied here, and ends with them.
     fn with_entries(&self, snapshot: GroupSnapshot) -> GroupSnapshot {
@@ -47,7 +83,7 @@ impl GroupMachine {
 
 impl RaftStateMachine<TypeConfig> for GroupMachine {
     type SnapshotData = SnapshotFile;
-    type SnapshotBuilder = GroupSnapshotBuilder;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let applied = self.state.applied();
@@ -98,13 +134,16 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<GroupSnapshotBuilder> {
+    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<SnapshotBuilder> {
         Some(self.get_snapshot_builder().await)
     }
 
-    async fn get_snapshot_builder(&mut self) -> GroupSnapshotBuilder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         // § The snapshot's index S is the one at its start: group-wide state is captured here, between two entries.
-        self.snapshots.builder(self.state.clone(), self.log.clone())
+        match &self.snapshots {
+            Some(store) => SnapshotBuilder::File(Box::new(store.builder(self.state.clone(), self.log.clone()))),
+            None => SnapshotBuilder::Live(Box::new(live_snapshot::current(&self.state)), self.log.clone()),
+        }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
@@ -112,7 +151,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
         if let Some(log_id) = meta.last_log_id {
             self.state.pending.unknown_through(log_id.leader_id);
         }
-        self.state.progress.install(self.snapshots.install(&self.state, &self.log, meta, snapshot)).await?;
+        self.state.progress.install(self.install(meta, snapshot)).await?;
         self.state.leader_applied.notify_one();
         Ok(())
     }
@@ -120,6 +159,9 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<openraft::alias::SnapshotOf<TypeConfig, SnapshotFile>>> {
-        Ok(self.snapshots.current().map(|current| self.with_entries(current)))
+        Ok(match &self.snapshots {
+            Some(store) => store.current().map(|current| self.with_entries(current)),
+            None => self.state.applied_id().map(|_| live_snapshot::current(&self.state)),
+        })
     }
 }

@@ -2,13 +2,15 @@
 //!
 //! `machine` implements openraft's state machine over `group_state`. `apply` applies an entry's ops; `group_op` and
 //! `move_op` apply those that concern the whole group or a slot move. `slots` records which slots the group holds, and
-//! `snapshot` saves and loads all of this state. `catch_up` keeps replicas that are behind within the memory limit.
+//! `snapshot` saves and loads all of this state; `live_snapshot` does so without files.
+//! `catch_up` keeps replicas that are behind within the memory limit.
 //! `observer` tells the node what has changed.
 
 mod apply;
 mod catch_up;
 mod group_op;
 mod group_state;
+mod live_snapshot;
 mod machine;
 mod move_op;
 mod observer;
@@ -17,7 +19,7 @@ mod probe;
 mod slots;
 mod snapshot;
 
-pub use catch_up::CatchUp;
+pub use catch_up::{CatchUp, GrowthGate};
 #[cfg(test)]
 pub use group_state::Witnessed;
 pub use group_state::{Applied, GroupState, Moved};

@@ -50,7 +50,7 @@ pub(super) struct Head {
 }
 
 impl Head {
-    fn capture(state: &GroupState) -> Self {
+    pub(super) fn capture(state: &GroupState) -> Self {
         let applied = state.applied();
         Self {
             last_log_id: applied.log_id,
@@ -77,7 +77,7 @@ impl Head {
         state.note_slots();
     }
 
-    fn meta(&self) -> SnapshotMeta {
+    pub(super) fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.last_log_id, last_membership: self.membership.clone() }
     }
 }
@@ -113,6 +113,7 @@ impl SnapshotStore {
         self.files.current()
     }
 
+    #[cfg(test)]
     pub fn directory(&self) -> &Path {
         self.files.directory()
     }
@@ -137,19 +138,7 @@ impl SnapshotStore {
         match self.files.publish(meta.clone(), &received.path).await {
             Ok(snapshot) => {
                 let (bytes, files) = (snapshot.snapshot.len, self.files.clone());
-                let (cleared, loaded) = (state.clone(), state.clone());
-                // The old data goes first, or the replica would need twice its memory. This thread owns the pages.
-                blocking(move || {
-                    cleared.keyspace.clear_for_import();
-                    cleared.keyspace.reclaim(usize::MAX);
-                })
-                .await?;
-                platform::collect_empty_pages();
-                let load_it = move || {
-                    platform::release_free_memory();
-                    load(files.disk(), &snapshot.snapshot.path, &loaded.keyspace)?.restore(&loaded)
-                };
-                blocking_on_new_thread(load_it).await??;
+                replace_state(state, move || SnapshotReader::open(files.disk(), &snapshot.snapshot.path)).await?;
                 tracing::info!(group = %state.id, bytes, "installed a snapshot");
             }
             Err(PublishError::Older(_)) => (),
@@ -162,6 +151,26 @@ impl SnapshotStore {
         }
         Ok(())
     }
+}
+
+/// Drops the replica's data and loads a snapshot in its place.
+pub(super) async fn replace_state(
+    state: &Arc<GroupState>,
+    open: impl FnOnce() -> io::Result<SnapshotReader> + Send + 'static,
+) -> io::Result<()> {
+    let (cleared, loaded) = (state.clone(), state.clone());
+    // The old data goes first, or the replica would need twice its memory. This thread owns the pages.
+    blocking(move || {
+        cleared.keyspace.clear_for_import();
+        cleared.keyspace.reclaim(usize::MAX);
+    })
+    .await?;
+    platform::collect_empty_pages();
+    let load_it = move || {
+        platform::release_free_memory();
+        load_from(open()?, &loaded.keyspace)?.restore(&loaded)
+    };
+    blocking_on_new_thread(load_it).await?
 }
 
 /// § What some bucket holds of later entries is committed: it is applied before anybody asks how far this replica is. The log has it, and had it on disk before
@@ -223,7 +232,10 @@ impl Loaded {
 }
 
 pub(in crate::raft) fn load(disk: &dyn Disk, path: &Path, keyspace: &Keyspace) -> io::Result<Loaded> {
-    let mut reader = SnapshotReader::open(disk, path)?;
+    load_from(SnapshotReader::open(disk, path)?, keyspace)
+}
+
+fn load_from(mut reader: SnapshotReader, keyspace: &Keyspace) -> io::Result<Loaded> {
     let mut block = Vec::new();
     if !reader.next(&mut block)? {
         return Err(reader.damaged("it has no header"));

@@ -72,7 +72,7 @@ impl Replica {
     fn receive(&self, snapshot: &GroupSnapshot) -> SnapshotFile {
         let path = self.directory.path().join("groups/received.tmp");
         let len = std::fs::copy(&snapshot.snapshot.path, &path).expect("copies");
-        SnapshotFile { path, len, behind: None }
+        SnapshotFile::new(path, len)
     }
 }
 
@@ -100,12 +100,12 @@ async fn transfer(disk: &dyn Disk, from: &mut GroupMachine, directory: &Path) ->
     let path = directory.join("received.tmp");
     let file = disk.create(&path).expect("creates");
     file.write_at(&bytes, 0).and_then(|()| file.sync()).expect("writes");
-    GroupSnapshot { meta, snapshot: SnapshotFile { path, len: bytes.len() as u64, behind: None } }
+    GroupSnapshot { meta, snapshot: SnapshotFile::new(path, bytes.len() as u64) }
 }
 
 /// Sends the snapshot of `from`, which has applied `last` entries behind its end.
 async fn send(from: &mut GroupMachine, to: &mut GroupMachine, last: u64) {
-    let directory = to.snapshots.directory().to_owned();
+    let directory = to.snapshots.as_ref().expect("on disk").directory().to_owned();
     let GroupSnapshot { meta, snapshot } = transfer(&RealDisk, from, &directory).await;
     to.install_snapshot(&meta, snapshot).await.expect("installs");
     to.log.purge(log_id(last)).await.expect("purges");
@@ -122,7 +122,12 @@ async fn a_snapshot_is_sent_with_all_entries_that_its_sender_has_applied() {
     let mut directories = Vec::new();
     let mut machine = |replica: Replica| {
         directories.push((replica.directory, replica._node_log));
-        GroupMachine { state: replica.state, log: replica.log, snapshots: replica.store, gate: Default::default() }
+        GroupMachine {
+            state: replica.state,
+            log: replica.log,
+            snapshots: Some(replica.store),
+            gate: Default::default(),
+        }
     };
     let [mut first, mut second, mut third] = ["first", "second", "third"].map(|key| machine(Replica::new(key, 50)));
     first.log.purge(log_id(50)).await.expect("purges");
@@ -386,7 +391,7 @@ async fn a_disk_that_fails_at_any_operation_of_an_install_leaves_a_whole_snapsho
             let mut sender = GroupMachine {
                 state: source.state,
                 log: source.log,
-                snapshots: source.store,
+                snapshots: Some(source.store),
                 gate: Default::default(),
             };
             sender.log.purge(log_id(50)).await.expect("purges");

@@ -107,6 +107,10 @@ impl PeerNetwork {
         &self.shared.disk
     }
 
+    pub(super) fn is_connected(&self) -> bool {
+        self.shared.link(self.node).is_some()
+    }
+
     /// What a follower needs behind a snapshot that it is sent.
     pub fn hold_entries_behind(&self, index: u64) -> Hold {
         self.acks.hold(self.target, index)

@@ -1,4 +1,4 @@
-//! A snapshot coming in: chunks to a temporary file, length and checksums compared, then installed.
+//! Receives a snapshot into a temporary file or into memory, compares its checksums, and installs it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,11 @@ use super::errors::Refusal;
 use super::link::Link;
 use super::registry::Registered;
 use super::tasks::Tasks;
+use crate::config::Storage;
 use crate::raft::blocking::blocking;
 use crate::raft::disk::{is_crowded, is_full};
 use crate::raft::log::{Disk, DiskFile};
-use crate::raft::snapshot::{SnapshotFile, verify, write_in_steps};
+use crate::raft::snapshot::{InMemory, Received, SnapshotFile, verify, write_in_steps};
 
 /// Steps that wait for the disk; twice what a sender may have in flight.
 const STEPS_WAITING_MAX: usize = 2 * super::send_snapshot::CHUNKS_IN_FLIGHT_MAX;
@@ -88,19 +89,32 @@ struct Incoming {
     free: Option<u64>,
 }
 
+/// Where the chunks go.
+enum Sink {
+    File(Arc<dyn DiskFile>),
+    Memory(Received),
+}
+
 impl Incoming {
-    async fn run(mut self, request: u64) {
+    /// `None` if the transfer was refused.
+    async fn open_sink(&mut self, request: u64) -> Option<Sink> {
+        if self.registered.place.storage == Storage::Memory {
+            return Some(Sink::Memory(Received::default()));
+        }
         // Not begun: it would take what space there is, to be given up, again and again.
         let (disk, directory) = (self.path.0.clone(), self.registered.place.directory.clone());
         self.free = blocking(move || disk.free_bytes(&directory)).await.flatten().ok();
         if self.free.is_some_and(|free| free < self.begin.len) {
-            return self.fail(request, None, Refusal::NoSpace);
+            self.fail(request, None, Refusal::NoSpace);
+            return None;
         }
         let (disk, path) = (self.path.0.clone(), self.path.1.clone());
-        let file = match blocking(move || disk.create(&path)).await.flatten() {
-            Ok(file) => file,
-            Err(error) => return self.fail(request, Some(&error), Refusal::Storage),
-        };
+        let created = blocking(move || disk.create(&path)).await.flatten();
+        created.inspect_err(|error| self.fail(request, Some(error), Refusal::Storage)).ok().map(Sink::File)
+    }
+
+    async fn run(mut self, request: u64) {
+        let Some(sink) = self.open_sink(request).await else { return };
         self.link.answer(request, codec::encode_answer(&[]));
         let mut crc32 = crc32fast::Hasher::new();
         let mut received = 0;
@@ -117,7 +131,7 @@ impl Incoming {
                     }
                     crc32.update(&chunk.bytes);
                     let length = chunk.bytes.len() as u64;
-                    if let Err(error) = write(&file, chunk.bytes, received).await {
+                    if let Err(error) = write(&sink, chunk.bytes, received).await {
                         return self.fail(request, Some(&error), Refusal::Storage);
                     }
                     received += length;
@@ -127,7 +141,12 @@ impl Incoming {
                     if crc32.finalize() != end.crc32 {
                         return self.fail(request, None, Refusal::SnapshotDamaged);
                     }
-                    return self.finish(request, file, received).await;
+                    return match sink {
+                        Sink::File(file) => self.finish(request, file, received).await,
+                        Sink::Memory(chunks) => {
+                            self.install(request, SnapshotFile::of_memory(InMemory::Received(chunks))).await;
+                        }
+                    };
                 }
                 Ok(None) | Err(_) => {
                     tracing::info!(group = %self.registered.group, received, len = self.begin.len, "a snapshot's transfer was broken off");
@@ -144,7 +163,8 @@ impl Incoming {
         match blocking(move || file.sync().and_then(|()| verify(&*disk, &path))).await.flatten() {
             Ok(()) => {
                 self.registered.place.space.take_snapshot(self.registered.group);
-                self.install(request, len).await;
+                let file = SnapshotFile::new(self.path.1.clone(), len);
+                self.install(request, file).await;
             }
             // What the error advises is for a file of this node's own.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -154,8 +174,7 @@ impl Incoming {
         }
     }
 
-    async fn install(self, request: u64, len: u64) {
-        let file = SnapshotFile { path: self.path.1.clone(), len, behind: None };
+    async fn install(self, request: u64, file: SnapshotFile) {
         match self.registered.port.install_snapshot(self.begin.vote, self.begin.meta, file).await {
             Some(answer) => self.link.answer(request, codec::encode_answer(&codec::encode_rare(&answer))),
             None => self.link.refuse(request, Refusal::Stopped),
@@ -194,9 +213,17 @@ fn advice(set_aside: &Path) -> String {
     )
 }
 
-async fn write(file: &Arc<dyn DiskFile>, bytes: Bytes, offset: u64) -> io::Result<()> {
-    let file = file.clone();
-    blocking(move || write_in_steps(&*file, &bytes, offset)).await.flatten()
+async fn write(sink: &Sink, bytes: Bytes, offset: u64) -> io::Result<()> {
+    match sink {
+        Sink::File(file) => {
+            let file = file.clone();
+            blocking(move || write_in_steps(&*file, &bytes, offset)).await.flatten()
+        }
+        Sink::Memory(chunks) => {
+            chunks.push(bytes);
+            Ok(())
+        }
+    }
 }
 
 #[cfg(test)]

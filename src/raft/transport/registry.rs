@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::codec::{AppendRequest, AppendResult};
 use crate::cluster::{GroupId, ReplicaId};
+use crate::config::Storage;
 use crate::raft::log::{Disk, Space};
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{LogId, SnapshotMeta, TypeConfig, Vote};
@@ -110,6 +111,8 @@ where
 
 /// What a replica has on its node, as far as the transport needs it.
 pub struct ReplicaPlace {
+    /// With `Storage::Memory`, received snapshots stay in memory.
+    pub storage: Storage,
     pub disk: Arc<dyn Disk>,
     /// Received snapshots are written here until they are installed.
     pub directory: PathBuf,

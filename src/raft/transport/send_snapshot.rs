@@ -1,4 +1,5 @@
-//! A snapshot going out: the file, and the entries behind it, in chunks of one frame each, a few of them unacknowledged at a time.
+//! Sends a snapshot in chunks of one frame each, a few of them unacknowledged at a time. It is either a file and the
+//! entries behind it, or the live state of a replica in memory.
 
 use std::future::Future;
 use std::io;
@@ -8,11 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, try_join};
 use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::raft::SnapshotResponse;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::codec::{self, SnapshotBegin, SnapshotChunk, SnapshotEnd};
@@ -23,8 +26,8 @@ use super::network::PeerNetwork;
 use crate::raft::blocking::blocking;
 use crate::raft::disk::is_crowded;
 use crate::raft::log::DiskFile;
-use crate::raft::snapshot::{EntriesBehind, SnapshotFile, verify};
-use crate::raft::types::{TypeConfig, Vote};
+use crate::raft::snapshot::{EntriesBehind, InMemory, LiveOutput, SnapshotFile, verify};
+use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::random;
 
 /// Together 2 MiB: enough for a fast link, and what entries of the same group wait behind at most.
@@ -61,26 +64,24 @@ async fn send_all(
     vote: Vote,
     snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
 ) -> Result<SnapshotResponse<TypeConfig>, SendError> {
-    let SnapshotFile { path, len, behind } = snapshot.snapshot;
-    let behind_bytes = behind.as_ref().map_or(0, EntriesBehind::bytes);
     let last = snapshot.meta.last_log_id.map_or(0, |last| last.index);
+    let SnapshotFile { path, len, behind, in_memory } = snapshot.snapshot;
+    if let Some(InMemory::Live(write)) = in_memory {
+        return send_live(network, vote, last, &*write).await;
+    }
+    let behind_bytes = behind.as_ref().map_or(0, EntriesBehind::bytes);
     let covered = behind.as_ref().map_or(last, EntriesBehind::after);
     // Not there: a newer snapshot replaced it, openraft asks for the current one and tries again.
     let (disk, opening) = (network.disk().clone(), path.clone());
     let opened = blocking(move || disk.open(&opening)).await.flatten();
     let file = opened.map_err(|error| NetworkError::new(&error))?;
-    let transfer = random::draw_u64();
-    let begin = SnapshotBegin { transfer, len: len + behind_bytes, vote, meta: snapshot.meta };
-    call(network, Kind::SnapshotBegin, begin.encode().into(), CHUNK_WAIT_MAX).await.map_err(unreachable)?;
+    let mut transfer = Transfer::begin(network, len + behind_bytes, vote, snapshot.meta).await?;
     // Not for one that is away, or has no room: openraft tries for ever.
     let _hold = network.hold_entries_behind(covered);
-
-    let mut crc32 = crc32fast::Hasher::new();
-    let mut unacknowledged = FuturesOrdered::new();
-    let (mut source, mut offset) = (Source { file, read: 0, len, behind, ready: BytesMut::new() }, 0);
+    let mut source = Source { file, read: 0, len, behind };
     loop {
-        let bytes = match source.next().await {
-            Ok(Some(bytes)) => bytes,
+        match source.next().await {
+            Ok(Some(piece)) => transfer.send(piece).await?,
             Ok(None) => break,
             Err(error) => {
                 if source.is_in_file() {
@@ -92,37 +93,99 @@ async fn send_all(
                 }
                 return Err(Unreachable::new(&error).into());
             }
-        };
-        if unacknowledged.len() == CHUNKS_IN_FLIGHT_MAX {
-            let acknowledged: Result<Bytes, CallError> = unacknowledged.next().await.expect("it is not empty");
-            acknowledged.map_err(unreachable)?;
         }
-        crc32.update(&bytes);
-        let size = bytes.len() as u64;
-        let chunk = SnapshotChunk { transfer, offset, bytes };
-        offset += size;
-        let sent = enqueue(network, Kind::SnapshotChunk, chunk.encode(), CHUNK_WAIT_MAX).await;
-        unacknowledged.push_back(sent.map_err(unreachable)?);
     }
-    while let Some(acknowledged) = unacknowledged.next().await {
-        acknowledged.map_err(unreachable)?;
-    }
-    let end = SnapshotEnd { transfer, crc32: crc32.finalize() };
-    let answer = call(network, Kind::SnapshotEnd, end.encode().into(), INSTALL_WAIT_MAX).await;
+    let answer = transfer.end().await;
     if answer == Err(CallError::Refused(Refusal::SnapshotDamaged)) {
         replace_damaged(network, &vote, &path).await;
     }
+    decode_answer(answer)
+}
+
+/// Sends a replica's state while it is encoded.
+///
+/// The snapshot may end behind the entry `asked_at`, which openraft takes for its end. The follower then passes over the
+/// entries in between when it is sent them.
+async fn send_live(
+    network: &PeerNetwork,
+    vote: Vote,
+    asked_at: u64,
+    write: &(dyn Fn(LiveOutput) -> BoxFuture<'static, io::Result<()>> + Send + Sync),
+) -> Result<SnapshotResponse<TypeConfig>, SendError> {
+    // Beginning a capture takes milliseconds, and openraft tries for ever.
+    if !network.is_connected() {
+        return Err(unreachable(CallError::NotConnected));
+    }
+    let ((meta, begun), (pieces, mut written)) = (oneshot::channel(), mpsc::channel(1));
+    let writing = write(LiveOutput { meta, pieces }).map_err(|error| SendError::from(Unreachable::new(&error)));
+    let sending = async move {
+        let meta = begun.await.map_err(|error| Unreachable::new(&error))?;
+        let mut transfer = Transfer::begin(network, 0, vote, meta).await?;
+        let hold = network.hold_entries_behind(asked_at);
+        while let Some(piece) = written.recv().await {
+            transfer.send(piece).await?;
+        }
+        Ok((transfer, hold))
+    };
+    // § The transfer is ended only after the writer has vouched for it.
+    let ((), (transfer, _hold)) = try_join(writing, sending).await?;
+    decode_answer(transfer.end().await)
+}
+
+/// The sender's end of one transfer.
+struct Transfer<'a> {
+    network: &'a PeerNetwork,
+    id: u64,
+    offset: u64,
+    crc32: crc32fast::Hasher,
+    unacknowledged: FuturesOrdered<BoxFuture<'static, Result<Bytes, CallError>>>,
+}
+
+impl<'a> Transfer<'a> {
+    /// `len` is the disk space that the receiver needs.
+    async fn begin(network: &'a PeerNetwork, len: u64, vote: Vote, meta: SnapshotMeta) -> Result<Self, SendError> {
+        let id = random::draw_u64();
+        let begin = SnapshotBegin { transfer: id, len, vote, meta };
+        call(network, Kind::SnapshotBegin, begin.encode().into(), CHUNK_WAIT_MAX).await.map_err(unreachable)?;
+        Ok(Self { network, id, offset: 0, crc32: crc32fast::Hasher::new(), unacknowledged: FuturesOrdered::new() })
+    }
+
+    async fn send(&mut self, mut piece: BytesMut) -> Result<(), SendError> {
+        while !piece.is_empty() {
+            if self.unacknowledged.len() == CHUNKS_IN_FLIGHT_MAX {
+                self.unacknowledged.next().await.expect("it is not empty").map_err(unreachable)?;
+            }
+            let bytes = piece.split_to(piece.len().min(CHUNK_BYTES)).freeze();
+            self.crc32.update(&bytes);
+            let chunk = SnapshotChunk { transfer: self.id, offset: self.offset, bytes };
+            self.offset += chunk.bytes.len() as u64;
+            let sent = enqueue(self.network, Kind::SnapshotChunk, chunk.encode(), CHUNK_WAIT_MAX).await;
+            self.unacknowledged.push_back(sent.map_err(unreachable)?.boxed());
+        }
+        Ok(())
+    }
+
+    /// Returns the receiver's answer, which comes when it has installed the snapshot.
+    async fn end(mut self) -> Result<Bytes, CallError> {
+        while let Some(acknowledged) = self.unacknowledged.next().await {
+            acknowledged?;
+        }
+        let end = SnapshotEnd { transfer: self.id, crc32: self.crc32.finalize() };
+        call(self.network, Kind::SnapshotEnd, end.encode().into(), INSTALL_WAIT_MAX).await
+    }
+}
+
+fn decode_answer(answer: Result<Bytes, CallError>) -> Result<SnapshotResponse<TypeConfig>, SendError> {
     codec::decode_rare(&answer.map_err(unreachable)?).map_err(|error| Unreachable::new(&error).into())
 }
 
-/// All that is sent, piece by piece.
+/// A file and the entries behind it, piece by piece.
 struct Source {
     file: Arc<dyn DiskFile>,
     /// Bytes read of the file's `len`.
     read: u64,
     len: u64,
     behind: Option<EntriesBehind>,
-    ready: BytesMut,
 }
 
 impl Source {
@@ -130,22 +193,17 @@ impl Source {
         self.read < self.len
     }
 
-    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+    async fn next(&mut self) -> io::Result<Option<BytesMut>> {
         if self.is_in_file() {
             let size = usize::try_from(self.len - self.read).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
             let bytes = blocking(read(self.file.clone(), self.read, size)).await.flatten()?;
             self.read += size as u64;
-            return Ok(Some(bytes.freeze()));
+            return Ok(Some(bytes));
         }
-        while self.ready.is_empty() {
-            let Some(behind) = &mut self.behind else { return Ok(None) };
-            match behind.read().await? {
-                Some(bytes) => self.ready = bytes,
-                None => return Ok(None),
-            }
+        match &mut self.behind {
+            Some(behind) => behind.read().await,
+            None => Ok(None),
         }
-        let size = self.ready.len().min(CHUNK_BYTES);
-        Ok(Some(self.ready.split_to(size).freeze()))
     }
 }
 

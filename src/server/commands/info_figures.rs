@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::GroupId;
+use crate::config::Storage;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts};
 use crate::metrics::CommandCounts;
 use crate::server::state::{ClientFilter, SaveFigures, Shared, SubscriptionFigures, TrackingFigures};
@@ -109,6 +110,7 @@ pub struct Figures {
     pub epoch: u64,
     pub leads_meta: bool,
     pub disk_full: bool,
+    pub storage: Storage,
     pub saves: SaveFigures,
     /// This node's replicas, in the order of their groups.
     pub groups: Vec<GroupFigures>,
@@ -241,6 +243,7 @@ impl Figures {
             node: shared.replication.node().to_string(),
             epoch: topology.epoch().0,
             leads_meta: shared.replication.leads_meta() && shared.replication.is_led(GroupId::META),
+            storage: topology.storage(),
             saves: shared.saves.figures(),
             disk_full: shared.replication.space().is_short(),
             groups,

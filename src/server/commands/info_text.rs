@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 
+use crate::config::Storage;
 use crate::keyspace::DATABASE_COUNT;
 use crate::server::commands::context::REDIS_VERSION;
 use crate::server::commands::info_figures::{Figures, ScriptFigures, Section, ratio};
@@ -30,11 +31,9 @@ const PERSISTENCE_HEAD: &[(&str, &str)] = &[
     ("current_save_keys_total", "0"),
     ("rdb_changes_since_last_save", "0"),
 ];
-const PERSISTENCE_REST: &[(&str, &str)] = &[
-    ("rdb_last_cow_size", "0"),
-    ("rdb_last_load_keys_expired", "0"),
-    ("rdb_last_load_keys_loaded", "0"),
-    ("aof_enabled", "1"),
+const PERSISTENCE_REST: &[(&str, &str)] =
+    &[("rdb_last_cow_size", "0"), ("rdb_last_load_keys_expired", "0"), ("rdb_last_load_keys_loaded", "0")];
+const PERSISTENCE_REWRITES: &[(&str, &str)] = &[
     ("aof_rewrite_in_progress", "0"),
     ("aof_rewrite_scheduled", "0"),
     ("aof_last_rewrite_time_sec", "-1"),
@@ -268,6 +267,8 @@ fn persistence(figures: &Figures, text: &mut Text) {
     text.field("rdb_current_bgsave_time_sec", saves.running_seconds.map_or(-1, u64::cast_signed));
     text.field("rdb_saves", saves.count);
     text.fields(PERSISTENCE_REST);
+    text.field("aof_enabled", u8::from(figures.storage == Storage::Disk));
+    text.fields(PERSISTENCE_REWRITES);
     // A log that cannot be written for another reason ends the node.
     text.field("aof_last_write_status", if figures.disk_full { "err" } else { "ok" });
     // A snapshot is what a rewrite is to Redis.

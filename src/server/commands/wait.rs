@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::clock::Timestamp;
 use crate::cluster::GroupId;
 use crate::command::{WireError, integer_argument, parse_integer};
+use crate::config::Storage;
 use crate::protocol::Args;
 use crate::raft::MembershipStatus;
 use crate::server::client::Session;
@@ -56,6 +57,14 @@ pub async fn wait(args: &Args<'_>, context: &mut CommandContext<'_>) {
         Ok(request) => request,
         Err(error) => return error.reply(context.reply),
     };
+    if request.durability == Durability::Synced && context.shared.replication.topology().storage() == Storage::Memory {
+        if request.wanted.local > 0 {
+            return WireError::WaitAofWithoutLog.reply(context.reply);
+        }
+        // No replica will ever sync the writes, so waiting is of no use.
+        context.reply.array(2);
+        return (0..2).for_each(|_| context.reply.integer(0));
+    }
     match (wait_for(&request, context.shared, context.session).await, request.durability) {
         (Ok(copies), Durability::Acknowledged) => context.reply.integer(copies.replicas),
         (Ok(copies), Durability::Synced) => {

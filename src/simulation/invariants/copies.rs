@@ -1,6 +1,7 @@
 //! A group never has fewer voters than were asked for, whatever moves, joins or leaves, and each of them is one that the topology knows.
 
 use crate::cluster::{ReplicaId, Topology};
+use crate::config::Storage;
 use crate::simulation::invariants::Seen;
 
 /// `newest`: of all that are seen.
@@ -15,7 +16,9 @@ pub fn look(seen: &Seen, replicas: usize, newest: &Topology) -> Result<(), Strin
         // Without a lease it may have been removed itself. A group that was dissolved is not there any more.
         let Some(info) = newest.group(group.id()).filter(|_| group.lease().is_some()) else { continue };
         // § What votes is deleted by nobody: it has a home. Unless the node that it was on has lost all it had, and another came in its place.
-        let is_member = |voter: &ReplicaId| newest.node(membership.members[voter]).is_some();
+        // In memory, a restart loses as much.
+        let is_member =
+            |voter: &ReplicaId| newest.node(membership.members[voter]).is_some() && newest.storage() == Storage::Disk;
         let is_given_up = |voter: &&ReplicaId| info.home_of(**voter).is_none() && is_member(voter);
         if let Some(voter) = voters.iter().find(is_given_up) {
             let (id, node) = (group.id(), seen.node);

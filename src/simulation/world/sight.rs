@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::cluster::{GroupId, MetaRole, MoveId, ReplicaId};
+use crate::config::Storage;
 use crate::raft::{Group, Held, Route};
 use crate::simulation::invariants::Seen;
 use crate::simulation::world::{SETTLING_MS, World};
@@ -40,7 +41,10 @@ impl World {
         let groups = newest.groups().iter().map(|(id, info)| (*id, info.replicas.keys().copied().collect()));
         let voters = newest.meta_members().into_iter().filter(|(_, (_, role))| *role == MetaRole::Voter);
         let meta = (GroupId::META, voters.map(|(replica, _)| replica).collect());
-        let settled = self.now_ms > self.joined_ms + SETTLING_MS;
+        // The topology names a restarted node's lost replicas until that node has asked for new ones.
+        let are_refilled =
+            self.scenario.storage == Storage::Disk || seen.iter().all(|seen| seen.replication.readiness().is_ok());
+        let settled = self.now_ms > self.joined_ms + SETTLING_MS && are_refilled;
         settled && seen.len() == self.members().len() && groups.chain([meta]).all(|(id, wanted)| whole(&id, wanted))
     }
 

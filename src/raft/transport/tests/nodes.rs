@@ -79,7 +79,7 @@ pub(super) fn place(directory: &Path) -> ReplicaPlace {
     let set_aside = directory.join("set-aside");
     let failed = tokio::sync::mpsc::channel(1).0;
     let (disk, directory, heard_commit) = (Arc::new(RealDisk), directory.to_owned(), Arc::default());
-    ReplicaPlace { disk, directory, space, set_aside, heard_commit, failed }
+    ReplicaPlace { storage: crate::config::Storage::Disk, disk, directory, space, set_aside, heard_commit, failed }
 }
 
 pub(super) fn start_with(config: TransportConfig, seen: Seen) -> Node {

@@ -115,7 +115,7 @@ impl RaftSnapshotBuilder<TypeConfig> for MemoryMachine {
         std::fs::rename(&written, &path)?;
         let meta = SnapshotMeta { last_log_id: machine.applied, last_membership: machine.membership.clone() };
         machine.snapshot = Some(meta.clone());
-        Ok(Snapshot { meta, snapshot: SnapshotFile { path, len, behind: None } })
+        Ok(Snapshot { meta, snapshot: SnapshotFile::new(path, len) })
     }
 }
 
@@ -172,6 +172,6 @@ impl RaftStateMachine<TypeConfig> for MemoryMachine {
         let path = self.file();
         let Some(meta) = self.0.lock().snapshot.clone() else { return Ok(None) };
         let len = std::fs::metadata(&path)?.len();
-        Ok(Some(Snapshot { meta, snapshot: SnapshotFile { path, len, behind: None } }))
+        Ok(Some(Snapshot { meta, snapshot: SnapshotFile::new(path, len) }))
     }
 }

@@ -1,0 +1,78 @@
+//! Keeps a log in memory short, for `--storage memory`.
+//!
+//! Applied entries are of use only to followers that lack them. Every replica keeps the newest few, for the case that
+//! it becomes the leader. A leader also keeps what its followers lack, within `--log-bytes-max`; a follower that is
+//! further behind is sent a snapshot.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::raft::group::handle::Group;
+use crate::raft::group::maintenance::ENTRIES_PURGED_AT_ONCE;
+use crate::raft::group::membership;
+use crate::raft::log::NodeLog;
+
+/// How often a log that grows slowly is trimmed.
+const TICK: Duration = Duration::from_millis(100);
+/// For openraft to take note of the snapshot, without which it purges nothing.
+const SNAPSHOT_WAIT: Duration = Duration::from_millis(1);
+/// The applied entries that all replicas of a node keep together, unless their share is below the minimum.
+const KEPT_BYTES: u64 = 8 << 20;
+const KEPT_BYTES_MIN: u64 = 1 << 20;
+/// What a leader may keep behind a snapshot at least. Even an empty one takes a while to send.
+const HELD_BYTES_MIN: u64 = 64 << 20;
+/// No entries are kept for a follower that has not answered for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+pub struct Trimmer {
+    pub group: Arc<Group>,
+    pub node_log: NodeLog,
+    pub log_bytes_max: u64,
+    /// Index before which no follower is to be sent entries any more.
+    pub floor: watch::Sender<u64>,
+}
+
+impl Trimmer {
+    /// Runs until it is aborted with its group.
+    pub async fn run(self) {
+        let (log, raft) = (&self.group.log, self.group.raft());
+        loop {
+            let _ = tokio::time::timeout(TICK, log.grown()).await;
+            self.group.state().metrics.log_bytes.set(log.bytes() as f64);
+            let share = (KEPT_BYTES / self.node_log.count_in_memory().max(1) as u64).max(KEPT_BYTES_MIN);
+            let kept_bytes = share.min(self.log_bytes_max / 2);
+            if log.bytes() <= kept_bytes {
+                continue;
+            }
+            // A core that has stopped is reported elsewhere.
+            if log.snapshot_index() < Some(self.group.applied_index()) {
+                let _ = raft.trigger().snapshot().await;
+            }
+            tokio::time::sleep(SNAPSHOT_WAIT).await;
+            if let Some(index) = log.purgeable(kept_bytes, ENTRIES_PURGED_AT_ONCE) {
+                let _ = raft.trigger().purge_log(self.spare_followers(index)).await;
+            }
+        }
+    }
+
+    /// Lowers `index` to what the followers have. Those that would make the log too long are given up instead.
+    fn spare_followers(&self, index: u64) -> u64 {
+        let Group { log, acks, .. } = &*self.group;
+        // § A follower that is sent a snapshot must find the entries behind it, or it would be sent one snapshot after
+        // the other. More is logged meanwhile the larger the snapshot is.
+        let held = acks.held();
+        let for_snapshot = held.map(|_| self.group.keyspace().counters().bytes.max(HELD_BYTES_MIN));
+        let bytes_max = self.log_bytes_max.max(for_snapshot.unwrap_or(0));
+        if log.bytes() > bytes_max {
+            self.floor.send_replace(index + 1);
+            return index;
+        }
+        let status = membership::status_with_answers(self.group.raft(), acks);
+        let answers = |replica| status.heard.get(replica).is_some_and(|age| *age < SILENCE_MAX);
+        let purged = log.purged_index();
+        let wanted = status.matched.iter().filter(|(replica, matched)| answers(*replica) && Some(**matched) >= purged);
+        wanted.map(|(_, matched)| *matched).chain(held).fold(index, u64::min)
+    }
+}

@@ -1,0 +1,176 @@
+//! Whether a group in memory has lost its quorum for good, and whether it is safe to replace it. Pure.
+//!
+//! The topology holds only the membership that a group should have. The memberships that it does have are in its
+//! replicas' logs, so the judgement rests on what the replicas report. A replica that is missing from the topology no
+//! longer exists. A replica that does not report is *silent*: it may be anywhere in its log, and vote for anyone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::cluster::{GroupInfo, NodeId, ReplicaId, Topology};
+use crate::raft::{LogId, ReplicaReport};
+
+/// What is known about one group's replicas at one time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Survey {
+    pub info: GroupInfo,
+    running: BTreeMap<ReplicaId, Log>,
+    /// Without the silent replicas of nodes that an operator has written off.
+    silent: BTreeSet<ReplicaId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Log {
+    last: Option<LogId>,
+    voters: Vec<BTreeSet<ReplicaId>>,
+}
+
+impl Survey {
+    pub fn new(topology: &Topology, info: &GroupInfo, reports: &BTreeMap<ReplicaId, ReplicaReport>) -> Self {
+        let mut survey = Self { info: info.clone(), running: BTreeMap::new(), silent: BTreeSet::new() };
+        for (replica, home) in info.replicas.iter().chain(&info.departing) {
+            let log = match reports.get(replica) {
+                // A founding replica may yet begin the group.
+                Some(ReplicaReport::Running { last: None, .. }) if info.founding.contains_key(replica) => {
+                    Log { last: None, voters: vec![info.founding.keys().copied().collect()] }
+                }
+                Some(ReplicaReport::Running { last, voters }) => Log { last: *last, voters: voters.clone() },
+                None if !topology.is_written_off(*home) => {
+                    survey.silent.insert(*replica);
+                    continue;
+                }
+                Some(ReplicaReport::Stopped) | None => continue,
+            };
+            survey.running.insert(*replica, log);
+        }
+        survey
+    }
+
+    /// § True only if no replica can be elected, whatever the silent ones hold. The reports are not of one instant, so
+    /// this counts only if [`Self::has_no_data`], or if a second survey is equal to the first.
+    pub fn has_lost_quorum(&self) -> bool {
+        let silent_may_win = !self.silent.is_empty() && self.possible_voter_count() >= self.quorum_min();
+        !silent_may_win && !self.running.iter().any(|(replica, log)| self.may_win(*replica, log))
+    }
+
+    /// Whether only new replicas are left, which no leader has ever reached.
+    pub fn has_no_data(&self) -> bool {
+        self.possible_voter_count() == 0
+    }
+
+    /// § For a fenced group: whether too few replicas have yet to confirm the fence to form any quorum.
+    pub fn denies_every_quorum(&self) -> bool {
+        self.silent.len() + self.running.len() < self.quorum_min()
+    }
+
+    /// For a fenced group: whether no replica is left that could hold a lease.
+    pub fn is_fully_stopped(&self) -> bool {
+        self.silent.is_empty() && self.running.is_empty()
+    }
+
+    /// Raft's rule: a voter wins with the votes of replicas whose logs are no newer than its own.
+    fn may_win(&self, candidate: ReplicaId, own: &Log) -> bool {
+        let may_grant = |voter: &&ReplicaId| {
+            self.silent.contains(voter) || self.running.get(voter).is_some_and(|log| log.last <= own.last)
+        };
+        own.voters.iter().any(|voters| voters.contains(&candidate))
+            && own.voters.iter().all(|voters| 2 * voters.iter().filter(may_grant).count() > voters.len())
+    }
+
+    /// A replica becomes a voter only by founding the group, or after it has been sent the log.
+    fn possible_voter_count(&self) -> usize {
+        let may_vote =
+            |(replica, log): &(&ReplicaId, &Log)| log.last.is_some() || self.info.founding.contains_key(replica);
+        self.silent.len() + self.running.iter().filter(may_vote).count()
+    }
+
+    /// § The smallest quorum that the group can have. The scheduler adds a replica only to a group that has all the
+    /// others (`placement.rs`), so the voters are at most one fewer than the topology names.
+    fn quorum_min(&self) -> usize {
+        (self.info.replicas.len() - 1) / 2 + 1
+    }
+}
+
+/// The nodes of the group that replaces `old`: the same ones, with the first choice for leader in front. A node that
+/// is written off gives way to the connected node with the fewest replicas.
+pub fn new_homes(topology: &Topology, old: &GroupInfo, connected: &BTreeSet<NodeId>) -> Vec<NodeId> {
+    let mut homes: Vec<NodeId> =
+        old.replicas.values().copied().filter(|home| !topology.is_written_off(*home)).collect();
+    let is_spare = |node: &NodeId| connected.contains(node) && !homes.contains(node);
+    let mut spares: Vec<NodeId> = topology.staying().filter(is_spare).collect();
+    spares.sort_by_cached_key(|node| topology.replicas_on(*node).count());
+    spares.truncate(old.replicas.len() - homes.len());
+    homes.extend(spares);
+    homes.sort_by_key(|home| (!connected.contains(home), *home != old.replicas[&old.preferred]));
+    homes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{GroupId, MetaOp, fixture_memory_topology, fixture_node};
+    use crate::raft::log_id_at;
+
+    /// Nodes 1 to 3 have a group with the replicas 4 to 6. Those that are `restarted` get the ids from 7 on.
+    fn after_restarts(replicas: u32, restarted: &[u8]) -> Topology {
+        let mut topology = fixture_memory_topology(3, 1, replicas);
+        for node in restarted {
+            let op = MetaOp::LoseReplicas { node: fixture_node(*node), below: topology.next_replica_id() };
+            topology.apply(&op).unwrap();
+        }
+        topology
+    }
+
+    /// Each report is a replica, the length of its log, and its sets of voters.
+    fn survey(topology: &Topology, reports: &[(u64, u64, &[&[u64]])]) -> Survey {
+        let report = |(replica, length, voters): &(u64, u64, &[&[u64]])| {
+            let last = length.checked_sub(1).map(log_id_at);
+            let voters = voters.iter().map(|set| set.iter().copied().map(ReplicaId).collect()).collect();
+            (ReplicaId(*replica), ReplicaReport::Running { last, voters })
+        };
+        Survey::new(topology, topology.group(GroupId(1)).unwrap(), &reports.iter().map(report).collect())
+    }
+
+    const FIRST: &[&[u64]] = &[&[4, 5, 6]];
+    const JOINT: &[&[u64]] = &[&[4, 5, 6], &[4, 6, 7]];
+    const SECOND: &[&[u64]] = &[&[4, 6, 7]];
+
+    #[test]
+    fn a_group_is_lost_only_if_no_replica_can_be_elected() {
+        let check = |case: &str, restarted: &[u8], reports: &[(u64, u64, &[&[u64]])], is_lost: bool| {
+            assert_eq!(survey(&after_restarts(3, restarted), reports).has_lost_quorum(), is_lost, "{case}");
+        };
+        check("not begun yet", &[], &[(4, 0, &[]), (5, 0, &[]), (6, 0, &[])], false);
+        check("all silent", &[], &[], false);
+        check("one restarted", &[2], &[(4, 9, FIRST), (6, 8, FIRST), (7, 0, &[])], false);
+        check("one restarted, one silent", &[2], &[(4, 9, FIRST), (7, 0, &[])], false);
+        check("two restarted", &[2, 3], &[(4, 9, FIRST), (7, 0, &[]), (8, 0, &[])], true);
+        check("two restarted, one silent", &[2, 3], &[(7, 0, &[]), (8, 0, &[])], true);
+        check("the second after the refill", &[2, 3], &[(4, 9, SECOND), (7, 9, SECOND), (8, 0, &[])], false);
+        check("the second during the change", &[2, 3], &[(4, 9, JOINT), (7, 9, JOINT), (8, 0, &[])], true);
+        check("the survivor may have finished it", &[2, 3], &[(7, 9, JOINT), (8, 0, &[])], false);
+    }
+
+    #[test]
+    fn an_old_membership_does_not_save_a_group_whose_newer_log_refuses_the_vote() {
+        let reports: &[(u64, u64, &[&[u64]])] = &[(4, 9, &[&[4, 5, 6], &[4, 5, 7]]), (6, 8, FIRST), (8, 0, &[])];
+        assert!(survey(&after_restarts(3, &[2, 2]), reports).has_lost_quorum());
+    }
+
+    #[test]
+    fn a_silent_sole_replica_is_awaited_until_its_node_is_written_off() {
+        let mut topology = after_restarts(1, &[]);
+        let (silent, connected) = (survey(&topology, &[]), [fixture_node(2), fixture_node(3)].into());
+        assert!(!silent.has_lost_quorum() && !silent.denies_every_quorum());
+        topology.apply(&MetaOp::Drain { node: fixture_node(1), successor: None, gone: true }).unwrap();
+        let written_off = survey(&topology, &[]);
+        assert!(written_off.has_lost_quorum() && written_off.denies_every_quorum());
+        assert_eq!(new_homes(&topology, &written_off.info, &connected), [fixture_node(2)]);
+    }
+
+    #[test]
+    fn a_connected_node_begins_the_new_group() {
+        let (topology, connected) = (after_restarts(3, &[]), [fixture_node(2), fixture_node(3)].into());
+        let homes = new_homes(&topology, topology.group(GroupId(1)).unwrap(), &connected);
+        assert_eq!(homes, [2, 3, 1].map(fixture_node));
+    }
+}

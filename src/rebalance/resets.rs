@@ -1,0 +1,101 @@
+//! Replaces groups in memory that have lost their quorum by empty ones. Acts on the node that leads the meta group.
+//!
+//! § A group is first fenced. It is reset only when enough of its replicas have confirmed that they have stopped
+//! (`quorum_loss.rs`), and any lease that the others hold has run out. So the old and the new group never serve a slot
+//! at the same time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::cluster::{GroupId, MetaOp};
+use crate::raft::{Replication, promise};
+use crate::rebalance::quorum_loss::{Survey, new_homes};
+use crate::rebalance::scheduler::propose;
+
+const INTERVAL: Duration = Duration::from_millis(200);
+/// While a fenced group waits for its reset.
+const BUSY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// What this node has seen since it began to lead the meta group.
+#[derive(Default)]
+struct Watch {
+    /// The last survey of each group that it showed without a quorum.
+    suspects: BTreeMap<GroupId, Survey>,
+    /// Since when each fenced group is known to be unable to form a quorum.
+    denied: BTreeMap<GroupId, Instant>,
+}
+
+/// Runs until aborted. `election_timeout` is this node's longest.
+pub async fn reset_lost_groups(replication: Arc<Replication>, election_timeout: Duration) {
+    // A lease is half of its holder's timeout, which the handshake keeps within 1.5 times of this node's.
+    let lease_wait = promise::wait_after_restart(election_timeout);
+    let mut watch = Watch::default();
+    loop {
+        if replication.leads_meta() && replication.is_founded() {
+            watch.look(&replication, lease_wait).await;
+        } else {
+            watch = Watch::default();
+        }
+        let topology = replication.newest_topology();
+        let is_busy = topology.groups().keys().any(|group| topology.is_fenced(*group));
+        tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { INTERVAL }).await;
+    }
+}
+
+impl Watch {
+    async fn look(&mut self, replication: &Replication, lease_wait: Duration) {
+        let surveyed = replication.newest_topology();
+        let reports = replication.survey_replicas().await;
+        let earlier_suspects = std::mem::take(&mut self.suspects);
+        self.denied.retain(|group, _| surveyed.is_fenced(*group));
+        for (&group, info) in surveyed.groups() {
+            // § The reports say nothing about replicas that the group has got meanwhile.
+            let topology = replication.newest_topology();
+            if topology.group(group) != Some(info) {
+                continue;
+            }
+            let survey = Survey::new(&topology, info, &reports);
+            if topology.is_fenced(group) {
+                if self.may_reset(group, &survey, lease_wait) {
+                    let homes = new_homes(&topology, info, &replication.reachable());
+                    propose(replication, &MetaOp::ResetGroup { group, homes }).await;
+                }
+            } else if survey.has_lost_quorum() {
+                if survey.has_no_data() || earlier_suspects.get(&group) == Some(&survey) {
+                    propose(replication, &MetaOp::FenceGroup { epoch: topology.epoch(), group }).await;
+                }
+                self.suspects.insert(group, survey);
+            }
+        }
+    }
+
+    fn may_reset(&mut self, group: GroupId, survey: &Survey, lease_wait: Duration) -> bool {
+        if survey.is_fully_stopped() {
+            return true;
+        }
+        survey.denies_every_quorum() && self.denied.entry(group).or_insert_with(Instant::now).elapsed() >= lease_wait
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{ReplicaId, fixture_memory_topology};
+    use crate::raft::ReplicaReport;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reset_waits_for_enough_confirmations_and_then_for_the_lease() {
+        let (topology, group, lease_wait) = (fixture_memory_topology(3, 1, 3), GroupId(1), Duration::from_secs(1));
+        let info = topology.group(group).unwrap();
+        let mut watch = Watch::default();
+        for (stopped, may_reset) in [(1, false), (1, false), (2, false), (2, true)] {
+            let reports = info.replicas.keys().take(stopped).map(|replica| (*replica, ReplicaReport::Stopped));
+            let reports: BTreeMap<ReplicaId, _> = reports.collect();
+            assert_eq!(watch.may_reset(group, &Survey::new(&topology, info, &reports), lease_wait), may_reset);
+            tokio::time::advance(lease_wait).await;
+        }
+    }
+}
