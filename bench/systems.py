@@ -5,7 +5,6 @@ Ports of clients end below 22,768: those of peers, 10,000 above, must not be of 
 import atexit
 import json
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -85,8 +84,6 @@ def wait_for(condition, what, seconds=60):
 
 
 MEMORY_ONLY = ["--save", "", "--appendonly", "no"]
-# Rewrites of the append-only file would only slow Redis down, so that it writes none here.
-FSYNC_ALWAYS = ["--save", "", "--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"]
 
 
 def start_redis_node(directory, port, flags):
@@ -132,15 +129,6 @@ def start_kvorum(binary, directory, base_port, extra, nodes=3):
     return System("kvorum", base_port, processes)
 
 
-def start_bare(directory, base_port):
-    """The three processes of bare.c."""
-    binary = os.path.join(directory, "bare")
-    subprocess.run(["cc", "-O2", "-o", binary, os.path.join(HERE, "bare.c")], check=True)
-    processes = [start_process([binary, directory, str(base_port), str(node)], subprocess.DEVNULL) for node in range(3)]
-    wait_for(lambda: all("myself" in cli(base_port + node, "CLUSTER", "NODES") for node in range(3)), "bare.c answering")
-    return System("bare", base_port, processes)
-
-
 def load_binary(built=[]):
     """Built when it is first asked for."""
     if not built:
@@ -168,29 +156,6 @@ def load(system, **flags):
         print(f"bench: {result['failed']} errors of {system.name} ({result['failure']}), {result['missing']} keys missing", file=sys.stderr)
     result["cpu_us"] = cpu * 1e6 / max(1, result["requests"])
     return result
-
-
-def redis_benchmark(system, command, pipeline, seconds, clients, size, keys):
-    """The same of redis-benchmark, which counts requests, not seconds: a short run first says how many those are.
-
-    With --cluster it ends at a tick of its 250 ms timer, and its summary counts the wait for that: the rate is that of its last progress line.
-    """
-    def run(requests):
-        words = ["redis-benchmark", "-p", str(system.port), *(["--cluster"] if len(system.processes) > 1 else []), "-t", command, "-n",
-                 str(requests), "-P", str(pipeline), "-c", str(clients), "-d", str(size), "-r", str(keys)]
-        before = system.cpu_seconds()
-        done = subprocess.run(words, capture_output=True, text=True, timeout=900)
-        cpu = system.cpu_seconds() - before
-        if done.returncode:
-            sys.exit(f"bench: redis-benchmark failed on {system.name}: {done.stderr[-500:]}")
-        # The first line is of its first millisecond.
-        rates = re.findall(r"overall: (\S+)\) avg_msec", done.stdout)[1:]
-        if not rates:
-            return run(requests * 4)
-        _, _, p50, _, p99, _ = done.stdout.split()[-6:]
-        return {"rps": float(rates[-1]), "p50": float(p50), "p99": float(p99), "cpu_us": cpu * 1e6 / requests}
-
-    return run(max(1000, int(run(20_000)["rps"] * seconds)))
 
 
 def fill(system, keys, **flags):

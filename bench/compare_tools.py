@@ -1,0 +1,123 @@
+"""The two load generators of compare.py. Each can set the keys that it will use, and run a load for a given time."""
+
+import binascii
+import functools
+import itertools
+import json
+import os
+import random
+import re
+import select
+import string
+import subprocess
+import time
+from dataclasses import dataclass
+
+from compare_servers import KEY_SLOTS, Servers, connect, encode
+from compare_suites import Load
+
+# A run's figures by name: "rps", and latencies in milliseconds like "set_p99".
+Figures = dict[str, float]
+
+FILL_BATCH_BYTES = 256 << 10
+PROGRESS_SECONDS = 0.25
+STALL_SECONDS_MAX = 60
+
+
+class RunError(Exception):
+    """The run gave no valid figures."""
+
+
+@functools.cache
+def hash_tags() -> dict[int, bytes]:
+    """What redis-benchmark writes over "{tag}" for each key slot: the first alphanumeric word that hashes to it."""
+    alphabet = (string.digits + string.ascii_letters).encode()
+    tags: dict[int, bytes] = {}
+    for length in (1, 2, 3):
+        for word in map(bytes, itertools.product(alphabet, repeat=length)):
+            tags.setdefault(binascii.crc_hqx(word, 0) % KEY_SLOTS, b"{" + word.ljust(4, b"}"))
+    return tags
+
+
+@dataclass(frozen=True)
+class RedisBenchmark:
+    binary: str
+    clients: int
+    seconds: float
+
+    @staticmethod
+    def key_numbers(servers: Servers, load: Load) -> int:
+        """The value for -r. With --cluster each number occurs under the hash tag of every key slot."""
+        return load.keys // KEY_SLOTS if servers.system.nodes > 1 else load.keys
+
+    def fill(self, servers: Servers, load: Load) -> None:
+        prefixes = {servers.ports[0]: [b"key:"]}
+        if servers.system.nodes > 1:
+            tags = hash_tags()
+            prefixes = {port: [b"key:%s:" % tags[s] for s in slots] for port, slots in servers.key_slots().items()}
+        value = random.randbytes(load.value_bytes)
+        numbers = range(self.key_numbers(servers, load))
+        for port, own in prefixes.items():
+            requests = (encode(b"SET", b"%s%012d" % (prefix, number), value) for prefix in own for number in numbers)
+            with connect(port) as connection, connection.makefile("rb") as replies:
+                while batch := list(itertools.islice(requests, 1 + FILL_BATCH_BYTES // (len(value) + 64))):
+                    connection.sendall(b"".join(batch))
+                    if errors := {replies.readline() for _ in batch} - {b"+OK\r\n"}:
+                        raise RunError(f"SET was answered with {errors.pop()!r}")
+
+    def run(self, servers: Servers, load: Load) -> Figures:
+        """Starts an endless run, and ends it at the progress line that is nearest to `seconds`.
+
+        redis-benchmark has no time limit, and its summary counts up to 250 ms of waiting after the last reply. The
+        "overall" rate of a progress line is exact: the replies so far, divided by the time so far.
+        """
+        command = [self.binary, "-h", "127.0.0.1", "-p", str(servers.ports[0]), "-t", load.command]
+        command += ["-n", "2000000000", "-P", str(load.pipeline), "-c", str(self.clients)]
+        command += ["-d", str(load.value_bytes), "-r", str(self.key_numbers(servers, load))]
+        command += ["--cluster"] if servers.system.nodes > 1 else []
+        output = b""
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+            assert process.stdout
+            pipe, end = process.stdout.fileno(), time.monotonic() + self.seconds
+            try:
+                while select.select([pipe], [], [], STALL_SECONDS_MAX)[0] and (output_part := os.read(pipe, 65536)):
+                    output += output_part
+                    rates = re.findall(rb"overall: (\S+)\) avg_msec", output_part)
+                    if rates and time.monotonic() > end - PROGRESS_SECONDS / 2:
+                        return {"rps": float(rates[-1])}
+            finally:
+                process.kill()
+        raise RunError(f"redis-benchmark ended early: {' '.join(output[-200:].decode(errors='replace').split())}")
+
+
+@dataclass(frozen=True)
+class KvorumLoad:
+    binary: str
+    clients: int
+    seconds: float
+    key_bytes: int
+    rate: int
+
+    def call(self, servers: Servers, load: Load, flags: str) -> str:
+        flags += f" --port {servers.ports[0]} --keys {load.keys}"
+        flags += f" --key-bytes {self.key_bytes} --value-bytes {load.value_bytes}"
+        done = subprocess.run([self.binary, *flags.split()], capture_output=True, text=True)
+        if done.returncode:
+            raise RunError(done.stderr.partition("\n")[0])
+        return done.stdout
+
+    def fill(self, servers: Servers, load: Load) -> None:
+        pipeline = min(64, 1 + FILL_BATCH_BYTES // load.value_bytes)
+        self.call(servers, load, f"--fill yes --clients 12 --pipeline {pipeline}")
+
+    def run(self, servers: Servers, load: Load) -> Figures:
+        flags = f"--clients {self.clients} --seconds {self.seconds} --rate {self.rate} --pipeline {load.pipeline}"
+        flags += f" --sets {int(load.command != 'get')} --gets {int(load.command != 'set')}"
+        report = json.loads(self.call(servers, load, flags))
+        figures = {"rps": report["rps"]}
+        for kind in ("set", "get", "late"):
+            if report[kind]["count"]:
+                figures |= {f"{kind}_{rank}": report[kind][rank] for rank in ("p50", "p99", "p999")}
+        if report["failed"]:
+            raise RunError(f"{report['failed']} requests failed: {report['failure']}")
+        return figures
