@@ -130,17 +130,37 @@ fn waiters_of_all_nodes_are_served_in_arrival_order_and_nothing_is_taken_for_one
     eventually(WAIT, || format!("remote sessions end with their clients:\n{}", metrics()), has_none);
 }
 
+/// Publishes rounds of numbers through one connection, and checks their order at every node. A round has a script for
+/// each key, and then a plain PUBLISH.
+fn check_order_of_messages(cluster: &Cluster, origin: usize, keys: &[String]) {
+    let mut subscribers: Vec<Connection> = cluster.nodes.iter().map(Node::connect).collect();
+    subscribers.iter_mut().for_each(|subscriber| assert_eq!(say(subscriber, "SUBSCRIBE c"), "subscribe c 1"));
+    // Two followers can be ready before they have a link, and messages without a link are dropped.
+    let are_linked = || cluster.nodes.iter().all(|node| node.ask(&["PUBSUB", "NUMSUB", "c"]).text() == "c 3");
+    eventually(WAIT, || "every node counts all subscribers".to_owned(), are_linked);
+    let script = "redis.call('set',KEYS[1],1)redis.call('publish','c',ARGV[1])";
+    let request = |number: usize| match keys.get(number % (keys.len() + 1)) {
+        Some(key) => format!("EVAL {script} 1 {key} {number}"),
+        None => format!("PUBLISH c {number}"),
+    };
+    let numbers = 0..100 * (keys.len() + 1);
+    say(&mut cluster.nodes[origin].connect(), &numbers.clone().map(request).collect::<Vec<_>>().join(" ; "));
+    for subscriber in &mut subscribers {
+        numbers.clone().for_each(|number| assert_eq!(receive(subscriber), format!("message c {number}")));
+    }
+}
+
 #[test]
 fn a_plain_message_does_not_overtake_one_of_the_same_connections_forwarded_script() {
     let (cluster, _, [origin, _]) = start();
-    let mut subscribers: Vec<Connection> = cluster.nodes.iter().map(Node::connect).collect();
-    subscribers.iter_mut().for_each(|subscriber| assert_eq!(say(subscriber, "SUBSCRIBE c"), "subscribe c 1"));
-    let script = "redis.call('set',KEYS[1],1)redis.call('publish','c',ARGV[1])";
-    let pair = |number: usize| format!("EVAL {script} 1 k {} ; PUBLISH c {}", 2 * number, 2 * number + 1);
-    say(&mut cluster.nodes[origin].connect(), &(0..100).map(pair).collect::<Vec<_>>().join(" ; "));
-    for subscriber in &mut subscribers {
-        (0..200).for_each(|number| assert_eq!(receive(subscriber), format!("message c {number}")));
-    }
+    check_order_of_messages(&cluster, origin, &["k".to_owned()]);
+}
+
+#[test]
+fn the_messages_of_one_connections_scripts_stay_in_order_across_leaders() {
+    let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3", "--park-ms-max", "30000"]);
+    let keys: Vec<String> = (0..7).map(|number| format!("k{number}")).collect();
+    check_order_of_messages(&cluster, 0, &keys);
 }
 
 #[test]

@@ -56,8 +56,10 @@ pub struct Session {
     pub channels: Vec<(NodeId, Channel)>,
     /// A time after the last forwarded request was answered; `None` until a replica read needs it.
     pub last_forwarded: Option<Boottime>,
-    /// Groups whose leaders, on other nodes, have published for this connection since its last own message.
+    /// Groups whose leaders, on other nodes, have published messages for this connection that may still be under way.
     pub publishers: Vec<GroupId>,
+    /// Whether this node has published messages for this connection that may still be under way.
+    pub has_published_here: bool,
     /// From MULTI until EXEC or DISCARD.
     pub transaction: Option<Transaction>,
     pub watched: Option<Box<Watched>>,
@@ -88,6 +90,7 @@ impl Session {
             channels: Vec::new(),
             last_forwarded: Some(Boottime::default()),
             publishers: Vec::new(),
+            has_published_here: false,
             transaction: None,
             watched: None,
             notifications: None,

@@ -17,6 +17,7 @@ pub enum Setting {
 }
 
 pub fn publish(kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<'_>) {
+    context.session.has_published_here = true;
     match pubsub::publish(context.shared, kind, &args[1], &args[2]) {
         Ok(count) => context.reply.integer(count as i64),
         Err(error) => WireError::from(error).reply(context.reply),

@@ -177,7 +177,7 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Sync => context.reply.error(&command::BackupError::NoReplicas.to_string()),
         NodeCommand::Shutdown => return observe::shutdown(args, context),
         NodeCommand::Publish(_) => {
-            across::await_earlier_messages(context.shared, context.session).await;
+            across::await_earlier_messages(context.shared.replication.node(), context.shared, context.session).await;
             run(command, args, context);
         }
         NodeCommand::Ping

@@ -108,6 +108,12 @@ impl Request {
         })
     }
 
+    /// False if it has neither a script nor a command that publishes.
+    pub fn may_publish(&self) -> bool {
+        let mut runs = self.commands().iter().map(|command| &command.row.run);
+        runs.any(|run| matches!(run, Run::Node(NodeCommand::Eval(_) | NodeCommand::Publish(_))))
+    }
+
     /// Whether it may change the connection or the node in a way that later requests have to see.
     pub fn is_barrier(&self) -> bool {
         self.commands().iter().any(|command| match command.row.run {

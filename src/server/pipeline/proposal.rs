@@ -12,6 +12,7 @@ use crate::planted::{self, Bug};
 use crate::protocol::Reply;
 use crate::raft::{ChunkOutcome, Group, Route};
 use crate::server::client::Session;
+use crate::server::commands::await_earlier_messages;
 use crate::server::evaluate::{Answer, Caller, Piece, Request, Tally, answer_all, decode_answers, encode_requests};
 use crate::server::forward::{Exchange, Response, Subject};
 use crate::server::pipeline::request_batch::marking;
@@ -41,6 +42,9 @@ pub async fn propose(
 ) -> Outcome {
     let is_here = |(_, key_slot): &Routable| matches!(shared.replication.route(*key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group));
     let requests: Vec<Routable> = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
+    if !session.publishers.is_empty() && requests.iter().any(|(request, _)| request.may_publish()) {
+        Box::pin(await_earlier_messages(shared.replication.node(), shared, session)).await;
+    }
     shared.replication.slot_requests().note(requests[0].1.slot(), requests.len());
     let (caller, bytes) = (caller(shared, session), requests.iter().map(|(request, _)| request.bytes).sum());
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
@@ -62,7 +66,9 @@ pub async fn propose(
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, .. } => {
             session.note_answer(group.id(), entry);
-            answers.try_recv().ok().filter(|answers| !answers.is_empty()).map_or(Outcome::Again, Outcome::Answered)
+            let answers = answers.try_recv().unwrap_or_default();
+            session.has_published_here |= answers.iter().any(|answer| answer.has_published);
+            if answers.is_empty() { Outcome::Again } else { Outcome::Answered(answers) }
         }
         ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Outcome::Again,
         ChunkOutcome::Unknown => Outcome::Unknown,
@@ -73,13 +79,16 @@ pub async fn propose(
 pub async fn forward(
     node: NodeId,
     mut requests: impl Iterator<Item = Routable>,
-    shared: &Shared,
+    shared: &Arc<Shared>,
     session: &mut Session,
 ) -> Outcome {
     let goes_along = |(request, key_slot): &Routable| {
         request.watched().is_none() && shared.replication.leader_of(*key_slot) == Some(node)
     };
     let requests: Vec<Routable> = requests.next().into_iter().chain(requests.take_while(goes_along)).collect();
+    if requests.iter().any(|(request, _)| request.may_publish()) {
+        await_earlier_messages(node, shared, session).await;
+    }
     let may_write = requests.iter().any(|(request, _)| request.may_write());
     let Some(exchange) = Exchange::begin(node, may_write, shared, session) else { return Outcome::Again };
     // § The watched keys may have changed unseen, unless the leader has kept this very remote session.

@@ -279,7 +279,8 @@ impl Turn<'_, '_> {
         answer.tally.add_to(&self.shared.stats);
         answer.tally.note_denials(self.shared, &self.session.client);
         if !answer.messages.is_empty() {
-            commands::await_earlier_messages(self.shared, self.session).await;
+            commands::await_earlier_messages(self.shared.replication.node(), self.shared, self.session).await;
+            self.session.has_published_here = true;
         }
         answer.messages.iter().for_each(|message| message.publish(self.shared));
         for piece in answer.pieces {

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cluster::{GroupId, NodeId};
 use crate::command::{self, Row};
 use crate::protocol::Args;
 use crate::server::client::Session;
 use crate::server::commands::across::asking::ask_once;
 use crate::server::per_group::Question;
-use crate::server::state::{Shared, target_of};
+use crate::server::state::{Relay, Shared, target_of};
 
 /// None of these questions is worth a longer wait.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -42,10 +43,17 @@ pub async fn is_full_elsewhere(
     seems_full && ask_once(shared, session, group, Question::LacksMemory(bytes()), WAIT_MAX).await.unwrap_or(false)
 }
 
-/// § To be called before this node publishes for the connection. The messages of its forwarded transactions and scripts
-/// have left from their leaders, and must not be overtaken.
-pub async fn await_earlier_messages(shared: &Arc<Shared>, session: &mut Session) {
-    for group in std::mem::take(&mut session.publishers) {
-        ask_once::<()>(shared, session, group, Question::Messages, WAIT_MAX).await;
+/// § To be called before `publisher`, which is this node or a leader, may publish for the connection. Only one node's
+/// messages stay in order on their way, so those that other nodes have published for the connection must arrive first.
+pub async fn await_earlier_messages(publisher: NodeId, shared: &Arc<Shared>, session: &mut Session) {
+    let is_here = publisher == shared.replication.node();
+    if !is_here && std::mem::take(&mut session.has_published_here) {
+        // The round trip shares its lane with the messages, and so follows them.
+        shared.tell_peers().await;
+    }
+    let is_elsewhere = |group: &mut GroupId| shared.replication.leader_of_group(*group) != Some(publisher);
+    for group in session.publishers.extract_if(.., |group| is_here || is_elsewhere(group)).collect::<Vec<_>>() {
+        // The leader makes the same round trip before it answers.
+        ask_once::<()>(shared, session, group, Question::Messages, Relay::WAIT_MAX + WAIT_MAX).await;
     }
 }
