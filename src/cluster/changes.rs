@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Epoch, GroupId, GroupInfo, MetaError, MetaOutcome, NodeId, ReplicaId, Topology, TopologyError};
-use crate::config::Storage;
 use crate::planted::{self, Bug};
 use crate::slot::{SLOT_COUNT, Slot};
 
@@ -176,15 +175,13 @@ impl Topology {
             return Err(MetaError::Leaves(new));
         }
         // Who is up the meta group does not know. The node that was asked has counted those; see `Replication::drain`.
-        let writes_off = gone && self.storage() == Storage::Memory;
         match self.check_places_without(node, |other| !self.is_given_up(other)) {
             // Groups in memory may be waiting for this word, however few nodes are left.
-            Err(MetaError::TooFewNodes { left: 1.., .. }) if writes_off => (),
+            Err(MetaError::TooFewNodes { left: 1.., .. }) if self.is_written_off(node) => (),
             checked => checked?,
         }
         let draining = Draining { successor };
-        let is_newly_written_off = writes_off && self.losses.written_off.insert(node);
-        let known = self.draining.insert(node, draining) == Some(draining) && !is_newly_written_off;
+        let known = self.draining.insert(node, draining) == Some(draining);
         let absence = self.absence_of(node).unwrap_or(Absence { counted_ms: 0, given_up: false });
         if known && (!gone || absence.given_up) {
             return Ok(MetaOutcome::Unchanged);

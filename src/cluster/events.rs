@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{Epoch, GroupId, MetaOp, MetaOutcome, Move, MoveId, MoveState, NodeId, NodeInfo, ReplicaId, Topology};
 use crate::clock::Timestamp;
 
+const ON_REQUEST: &str = "an operator asked for it";
 /// In the topology, which is copied and written down at each change.
 const RECENT_COUNT_MAX: usize = 256;
 /// Beside it: some 10 MB, of a thousand nodes that come and go. A node that flaps for years must not fill the memory of all.
@@ -171,9 +172,7 @@ impl Topology {
                 (self.absence_text(before, *node, *counted_ms, *given_up)?, "")
             }
             MetaOp::Drain { node, successor, gone } => self.drained(*node, *successor, *gone),
-            MetaOp::Stay { node } => {
-                (format!("{} is to stay after all", self.name_of(*node)), "an operator asked for it")
-            }
+            MetaOp::Stay { node } => (format!("{} is to stay after all", self.name_of(*node)), ON_REQUEST),
             MetaOp::StartMoves { to, why, .. } => (self.started(before, *to), why.as_str()),
             MetaOp::CommitMove { id } => {
                 let emptied = Some(self.slot_move(*id)?.from).filter(|from| !self.slots.contains(from))?;
@@ -196,14 +195,12 @@ impl Topology {
             MetaOp::Leaderless { groups, .. } => {
                 (format!("{} NOT SERVED", named(groups)), "the meta group's leader hears of no leader with a quorum")
             }
-            MetaOp::EvenSlots => ("slots are to be evened out".to_owned(), "an operator asked for it"),
-            MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), "an operator asked for it"),
-            MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), "an operator asked for it"),
+            MetaOp::EvenSlots => ("slots are to be evened out".to_owned(), ON_REQUEST),
+            MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), ON_REQUEST),
+            MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), ON_REQUEST),
             MetaOp::ChangeLibraries(_) => (bounded(&self.libraries_changed(before)?), "a client asked for it"),
-            MetaOp::ChangeUsers(_) => (self.users_changed(before)?, "an operator asked for it"),
-            MetaOp::SetGroups { count, .. } => {
-                (format!("the number of groups is set to {count}"), "an operator asked for it")
-            }
+            MetaOp::ChangeUsers(_) => (self.users_changed(before)?, ON_REQUEST),
+            MetaOp::SetGroups { count, .. } => (format!("the number of groups is set to {count}"), ON_REQUEST),
             MetaOp::SetMode { node, is_plain } => {
                 let value = if *is_plain { "no" } else { "yes" };
                 (format!("{} runs with --cluster-enabled {value}", self.name_of(*node)), "")
@@ -211,6 +208,7 @@ impl Topology {
             MetaOp::LoseReplicas { node, .. } => self.loss_text(*node),
             MetaOp::FenceGroup { group, .. } => (format!("group {group} is fenced"), "it cannot elect a leader"),
             MetaOp::ResetGroup { group, .. } => self.reset_text(*group)?,
+            MetaOp::WriteOff { node } => self.drained(*node, None, true),
             MetaOp::Configure(change) => {
                 let (what, why) = self.configured(before, change)?;
                 return Some(Event { at, epoch: self.epoch, what: bounded(&what), why: bounded(&why) });
@@ -226,7 +224,7 @@ impl Topology {
             None => format!("{name} is to leave the cluster"),
         };
         let said_gone = "an operator asked for it, and said that it will not come back";
-        (what, if gone { said_gone } else { "an operator asked for it" })
+        (what, if gone { said_gone } else { ON_REQUEST })
     }
 
     fn joined(&self, before: &Self, node: NodeId, outcome: &MetaOutcome) -> String {

@@ -4,9 +4,10 @@
 //! a node restarts        LoseReplicas   its replicas get new ids, and are filled from the others
 //! a quorum is gone       FenceGroup     every node stops its replica of the group
 //!                        ResetGroup     the group's slots go to a new, empty group
+//! remove-node --force    WriteOff       a reset need not wait for that node
 //! ```
 //!
-//! `raft/replication/recovery.rs` proposes the first op, and `rebalance/resets.rs` the other two.
+//! `raft/replication/recovery.rs` proposes the first op, and `rebalance/resets.rs` the next two.
 
 use std::collections::BTreeSet;
 
@@ -52,6 +53,17 @@ impl Topology {
         self.losses.written_off.remove(&node);
         self.replace_replicas(node, node);
         Ok(MetaOutcome::Changed)
+    }
+
+    /// § Only `remove-node --force` proposes this. That a node is silent, or is being replaced, proves nothing: it may be
+    /// cut off and still serve.
+    pub(super) fn write_off(&mut self, node: NodeId) -> Result<MetaOutcome, MetaError> {
+        self.check_memory_storage()?;
+        let mut changed = self.clone();
+        let is_new = self.node(node).is_some() && changed.losses.written_off.insert(node);
+        let outcome = changed.drain(node, None, true)?;
+        *self = changed;
+        Ok(if is_new { MetaOutcome::Changed } else { outcome })
     }
 
     pub(super) fn fence_group(&mut self, group: GroupId) -> Result<MetaOutcome, MetaError> {

@@ -96,8 +96,9 @@ fn only_a_forced_removal_writes_a_node_off() {
     let node = node(1);
     topology.apply(&MetaOp::Drain { node, successor: None, gone: false }).unwrap();
     topology.apply(&MetaOp::Absent { node, counted_ms: 1, given_up: true }).unwrap();
-    assert!(!topology.is_written_off(node));
     topology.apply(&MetaOp::Drain { node, successor: None, gone: true }).unwrap();
+    assert!(!topology.is_written_off(node));
+    topology.apply(&MetaOp::WriteOff { node }).unwrap();
     assert!(topology.is_written_off(node));
     topology.apply(&MetaOp::Stay { node }).unwrap();
     assert!(!topology.is_written_off(node));

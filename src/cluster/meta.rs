@@ -184,6 +184,10 @@ pub enum MetaOp {
         group: GroupId,
         homes: Vec<NodeId>,
     },
+    /// An operator promises that this node of a cluster in memory is dead. It leaves, and resets need not hear from it.
+    WriteOff {
+        node: NodeId,
+    },
 }
 
 /// What an applied entry did.
@@ -296,6 +300,7 @@ impl MetaOp {
                 | Self::LoseReplicas { .. }
                 | Self::FenceGroup { .. }
                 | Self::ResetGroup { .. }
+                | Self::WriteOff { .. }
         );
         if is_new { CONFIG_LEVEL } else { FIRST_LEVEL }
     }
@@ -366,8 +371,7 @@ impl Topology {
                 self.add_group(homes)?
             }
             MetaOp::Dissolve { epoch, group, why: _ } => {
-                self.check_epoch(*epoch)?;
-                self.dissolve(*group)?
+                self.check_epoch(*epoch).and_then(|()| self.dissolve(*group))?
             }
             MetaOp::EvenSlots => self.ask_for_evening(),
             MetaOp::ConfirmMove { id } => self.confirm_move(*id)?,
@@ -396,6 +400,7 @@ impl Topology {
             MetaOp::LoseReplicas { node, below } => self.lose_replicas(*node, *below)?,
             MetaOp::FenceGroup { epoch, group } => self.check_epoch(*epoch).and_then(|()| self.fence_group(*group))?,
             MetaOp::ResetGroup { group, homes } => self.reset_group(*group, homes)?,
+            MetaOp::WriteOff { node } => self.write_off(*node)?,
         };
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);

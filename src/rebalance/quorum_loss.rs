@@ -161,7 +161,7 @@ mod tests {
         let mut topology = after_restarts(1, &[]);
         let (silent, connected) = (survey(&topology, &[]), [fixture_node(2), fixture_node(3)].into());
         assert!(!silent.has_lost_quorum() && !silent.denies_every_quorum());
-        topology.apply(&MetaOp::Drain { node: fixture_node(1), successor: None, gone: true }).unwrap();
+        topology.apply(&MetaOp::WriteOff { node: fixture_node(1) }).unwrap();
         let written_off = survey(&topology, &[]);
         assert!(written_off.has_lost_quorum() && written_off.denies_every_quorum());
         assert_eq!(new_homes(&topology, &written_off.info, &connected), [fixture_node(2)]);

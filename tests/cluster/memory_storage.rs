@@ -1,7 +1,8 @@
 //! `--storage memory`: what survives which restarts, and how the mode is chosen.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
 
 use super::harness::{Cluster, Node, Reply, eventually};
 use super::settings::WAIT;
@@ -49,11 +50,14 @@ fn keys_left(cluster: &Cluster, value: &str) -> Vec<usize> {
     (0..KEY_COUNT).filter(exists).collect()
 }
 
+fn try_operate(node: &Node, words: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_kvorum"));
+    command.arg("cluster").args(words).args(["--node", &node.address().to_string()]).output().expect("it runs")
+}
+
 /// What `kvorum cluster WORDS` prints.
 fn operate(node: &Node, words: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kvorum"));
-    let output = command.arg("cluster").args(words).args(["--node", &node.address().to_string()]).output();
-    let output = output.expect("it runs");
+    let output = try_operate(node, words);
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -103,7 +107,14 @@ fn a_restarted_node_is_not_ready_until_it_votes() {
     cluster.nodes[1].start();
     let readiness = || cluster.nodes[1].ask_http("/readyz");
     eventually(WAIT, readiness, || operate(&cluster.nodes[2], &["events"]).contains("gets new replicas"));
-    assert!(readiness().contains(" 503 "), "{}", readiness());
+    // Longer than a node on disk waits for a group without a leader.
+    let since = Instant::now();
+    while since.elapsed() < Duration::from_secs(8) {
+        for path in ["/readyz", "/readyz/node"] {
+            assert!(cluster.nodes[1].ask_http(path).contains(" 503 "), "{path}");
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
     cluster.nodes[0].signal("CONT");
     wait_ready(&cluster.nodes[1]);
     cluster.nodes[2].kill();
@@ -170,6 +181,9 @@ fn with_one_replica_a_node_takes_only_its_own_keys_along() {
     dead.kill();
     let events = || operate(&cluster.nodes[0], &["events"]);
     eventually(WAIT, events, || events().contains("is away"));
+    let [old, new] = [&dead, &cluster.nodes[1]].map(|node| node.address().to_string());
+    let refusal = try_operate(&cluster.nodes[0], &["replace-node", &old, &new]).stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains("remove-node --force"), "{}", String::from_utf8_lossy(&refusal));
     assert_eq!(events().matches("is reset").count(), 1, "{}", events());
     operate(&cluster.nodes[0], &["remove-node", &dead.address().to_string(), "--force"]);
     assert_eq!(keys_left(&cluster, "w"), kept);
@@ -213,6 +227,9 @@ fn redis_words_choose_memory_and_a_node_that_joins_takes_it() {
 fn a_cluster_on_disk_stays_on_disk() {
     let mut cluster = Cluster::start(1, &[]);
     ask(&cluster, &["SET", "k", "v"]);
+    let other = start(1, &[]);
+    let refusal = try_operate(&cluster.nodes[0], &["add-node", &other.nodes[0].address().to_string()]).stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains("storage is memory here and disk in the cluster"));
     let node = &mut cluster.nodes[0];
     node.kill();
     node.flags.extend(MEMORY.map(str::to_owned));

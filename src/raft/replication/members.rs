@@ -56,9 +56,7 @@ impl Replication {
 
     /// Proposes that the node leaves, which it then does step by step. `gone`: it is not up and will not come back.
     pub async fn drain(&self, node: NodeId, successor: Option<NodeId>, gone: bool) -> Result<(), String> {
-        if self.newest_topology().is_paused() {
-            return Err("rebalancing is paused: first run `kvorum cluster resume-rebalance`".to_owned());
-        }
+        self.check_not_paused()?;
         let asked = Instant::now();
         while let Err(refusal) = self.check_leaving(node, successor, gone) {
             // A node that has just joined, or is back, is a member before it is connected.
@@ -69,11 +67,26 @@ impl Replication {
             tokio::time::sleep(CONNECT_PAUSE).await;
         }
         let gone = gone && !self.reachable().contains(&node);
-        // A group in memory that has lost its quorum is reset.
-        if gone && self.topology().storage() == Storage::Disk {
+        if gone {
             self.check_groups_go_on(node).await?;
         }
         self.propose_anywhere(&MetaOp::Drain { node, successor, gone }).await
+    }
+
+    /// `remove-node --force`. With storage in memory, groups that have no quorum without the node are then reset.
+    pub async fn drain_by_force(&self, node: NodeId) -> Result<(), String> {
+        if self.topology().storage() == Storage::Disk || self.reachable().contains(&node) {
+            return self.drain(node, None, true).await;
+        }
+        self.check_not_paused()?;
+        self.propose_anywhere(&MetaOp::WriteOff { node }).await
+    }
+
+    fn check_not_paused(&self) -> Result<(), String> {
+        if self.newest_topology().is_paused() {
+            return Err("rebalancing is paused: first run `kvorum cluster resume-rebalance`".to_owned());
+        }
+        Ok(())
     }
 
     /// A group changes its replicas by a quorum of those that it has. Without one, a removal would wait for nodes that are said not to come back.
@@ -89,8 +102,12 @@ impl Replication {
             let (there, away): (Vec<NodeId>, Vec<NodeId>) = homes.partition(|home| reachable.contains(home));
             if !away.is_empty() && away.len() >= there.len() {
                 let names: Vec<String> = away.into_iter().map(|node| topology.name_of(node)).collect();
+                let remedy = match topology.storage() {
+                    Storage::Disk => "first start a node again with its data directory, at any address",
+                    Storage::Memory => "if the node is dead, `kvorum cluster remove-node --force` gives up these keys",
+                };
                 return Err(format!(
-                    "group {group} has no quorum without {}, and cannot be rebuilt without one: first start a node again with its data directory, at any address",
+                    "group {group} has no quorum without {}, and cannot be rebuilt without one: {remedy}",
                     names.join(" and ")
                 ));
             }
@@ -107,9 +124,7 @@ impl Replication {
         if let Some(new) = successor.filter(|new| !reachable.contains(new)) {
             return Err(format!("{} is not connected: it cannot take over", topology.name_of(new)));
         }
-        if !(gone && topology.storage() == Storage::Memory && !reachable.contains(&node)) {
-            self.check_places_without(&topology, node, &reachable)?;
-        }
+        self.check_places_without(&topology, node, &reachable)?;
         let (left, replicas) =
             (topology.staying().filter(|other| *other != node).count(), topology.settings().replicas);
         let loses_copies = left < replicas as usize && topology.counting_on(node).next().is_some();
@@ -199,10 +214,21 @@ impl Replication {
         groups: Option<u32>,
         replicas: Option<u32>,
     ) -> Result<(), String> {
+        self.check_terms_and_storage_at(address, groups, replicas, None).await
+    }
+
+    /// The same for a node that may have been started with a `--storage`.
+    pub async fn check_terms_and_storage_at(
+        &self,
+        address: &Address,
+        groups: Option<u32>,
+        replicas: Option<u32>,
+        storage: Option<Storage>,
+    ) -> Result<(), String> {
         let wanted = WantedSettings { groups, replicas, hash_check: self.topology().settings().hash_check };
         // One that does not tell them refuses the join itself, if it has to.
         let Ok(terms) = ask_at(address, &self.joining_caller(), &ASK_TERMS).await else { return Ok(()) };
-        check_terms(&terms, wanted, None, self.election_timeout).map(drop)
+        check_terms(&terms, wanted, storage, self.election_timeout).map(drop)
     }
 
     /// A node that is alone and empty may join a cluster of release 0.1, as with `--join`.

@@ -17,7 +17,11 @@ impl Replication {
     /// The error names the replica that is awaited.
     pub fn node_readiness(&self, leader_wait: Duration) -> Result<(), String> {
         let topology = self.topology();
-        let mut behind = self.groups_being_refilled();
+        // § Also if the group has no leader: it may get one again, unless the next restart takes its last quorum.
+        if let Some(group) = self.groups_being_refilled().first() {
+            return Err(format!("the new replica of group {group} does not vote yet"));
+        }
+        let mut behind = Vec::new();
         for (id, replica) in topology.replicas_on(self.node) {
             let group = self.group(id).ok_or_else(|| format!("the replica of group {id} is starting"))?;
             // A departing replica may never hear what is committed.

@@ -187,7 +187,10 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
         },
         (b"SET-GROUPS", _) => Err("SET-GROUPS takes one argument: a number of groups, or auto".to_owned()),
         (b"REMOVE", [node]) => remove(&replication, node, None, false).await,
-        (b"REMOVE", [node, "force"]) => remove(&replication, node, None, true).await,
+        (b"REMOVE", [node, "force"]) => match replication.member_named(node) {
+            Ok(node) => replication.drain_by_force(node).await,
+            Err(error) => Err(error),
+        },
         (b"REMOVE", [node, "cancel"]) => match replication.member_named(node) {
             Ok(node) => replication.stay(node).await,
             Err(error) => Err(error),

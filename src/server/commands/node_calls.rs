@@ -127,7 +127,8 @@ async fn join(op: &[u8], held: &[&[u8]], replication: &Replication) -> Result<Ve
 async fn follow_invitation(address: &str, shared: &Shared) -> Result<(), String> {
     let address = Address::parse(address).ok_or_else(|| format!("'{address}' is not HOST:PORT"))?;
     shared.replication.check_meeting(&address).await?;
-    shared.replication.check_terms_at(&address, shared.config.groups, shared.config.replicas).await?;
+    let config = &shared.config;
+    shared.replication.check_terms_and_storage_at(&address, config.groups, config.replicas, config.storage).await?;
     shared.meeting.send_replace(Some(Meeting { address, asker: None }));
     Ok(())
 }
