@@ -8,6 +8,9 @@ pub mod clock;
 pub mod cluster;
 #[path = "../../src/command/mod.rs"]
 pub mod command;
+// Of `config`, these layers use only the types of settings.
+#[path = "../../src/config/units.rs"]
+pub mod config;
 #[path = "../../src/keyspace/mod.rs"]
 pub mod keyspace;
 #[path = "../../src/planted.rs"]
