@@ -133,8 +133,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let (connections, connections_received) = mpsc::channel(INBOX_MAX);
     let (sightings, sightings_received) = mpsc::channel(INBOX_MAX);
     let known = Arc::new(OnceLock::<Weak<Replication>>::new());
-    let (slots_known, is_known) = (known.clone(), membership_test(known.clone(), topology.clone()));
-    let inbox = PeerInbox { hints, questions, connections, known: Arc::new(is_known) };
+    let (slots_known, is_known) = (known.clone(), Arc::new(membership_test(known.clone(), topology.clone())));
     let storage = topology.storage();
     // Groups in memory take no notice of a full disk.
     let room = if storage == Storage::Disk { log.room() } else { Arc::default() };
@@ -143,13 +142,14 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
         let _on_worker = runtimes[0].enter();
-        Transport::start(wire, peers, Arc::new(inbox))?
+        Transport::start(wire, peers, Arc::new(PeerInbox { hints, questions, connections, known: is_known }))?
     };
     let timers = timers(config);
     let promised = promise::renew(&config.data_dir, timers.election_max)?;
     let seed = ReplicaSeed {
         data_directory: config.data_dir.clone(),
         observer: Arc::default(),
+        cycle: Arc::default(),
         space: Arc::new(Space::new(room)),
         memory: Arc::new(MemoryAccounts::new(parameters.clone(), level.clone())),
         log,

@@ -62,7 +62,7 @@ pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Re
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
 pub use memory::MemoryAccounts;
-pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Evaluation};
+pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
     PeerInbox, Question, ReplicaReport, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, UserFailure,

@@ -21,7 +21,7 @@ use crate::raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
 use crate::raft::group::room::RoomState;
 use crate::raft::log::Space;
 use crate::raft::memory::Evictor;
-use crate::raft::proposal::{Cohorts, PendingEntry, Submission, Window, reroute};
+use crate::raft::proposal::{Cohorts, Cycle, PendingEntry, Submission, Window, reroute};
 use crate::raft::state_machine::{GroupRaft, GroupState};
 use crate::raft::types::{Batch, Completion, LeaderId};
 
@@ -70,6 +70,7 @@ pub struct Proposer {
     /// Made for the first transaction or script.
     pub(super) scratch: Option<Box<Scratch>>,
     space: Arc<Space>,
+    cycle: Arc<Cycle>,
     seq: u64,
     /// The last stamp given out: stamps of one proposer never go back.
     stamp: Timestamp,
@@ -126,11 +127,12 @@ impl Proposer {
         queue: mpsc::Receiver<Submission>,
         intake: watch::Receiver<Intake>,
         space: Arc<Space>,
+        cycle: Arc<Cycle>,
         evictor: Evictor,
     ) -> Self {
         let (forming, cohorts, room) = (Forming::default(), Cohorts::default(), RoomState::default());
         let stamp = Timestamp(i64::MIN);
-        Self { state, raft, queue, intake, evictor, room, scratch: None, space, seq: 0, stamp, forming, cohorts }
+        Self { state, raft, queue, intake, evictor, room, scratch: None, space, cycle, seq: 0, stamp, forming, cohorts }
     }
 
     /// Runs until the group's handle is dropped or the intake's owner is.
@@ -148,6 +150,10 @@ impl Proposer {
                 () = self.state.waiters.marked.notified() => (),
                 // The next entry may hold evictions alone.
                 () = self.evictor.account.pressed.notified() => (),
+            }
+            self.take_waiting();
+            if !self.forming.is_full() {
+                self.cycle.next().await;
             }
             let admitted = self.form().await;
             let mut submissions = self.forming.take();
@@ -286,7 +292,8 @@ impl Proposer {
         let header = BatchHeader { level, kind, count, stamp, origin, seq, durable };
         let batch = encode(&header, &mut submissions);
         self.state.metrics.batch_bytes.record(batch.0.len() as f64);
-        let (place, proposed) = (leadership.window.enter(batch.0.len()), std::time::Instant::now());
+        let place = (leadership.window.enter(batch.0.len()), self.cycle.enter(self.state.id));
+        let proposed = std::time::Instant::now();
         self.state.pending.push(PendingEntry { leader, seq, submissions, _place: place, proposed });
         let state = self.state.clone();
         let completion = Completion::new(move |result: openraft::raft::ClientWriteResult<_>| match result {

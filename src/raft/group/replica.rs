@@ -39,7 +39,7 @@ use crate::raft::group::trimming::Trimmer;
 use crate::raft::lease::{Acks, Walls, restart_vote_delay};
 use crate::raft::log::{Disk, GroupLog, NodeLog, Space};
 use crate::raft::memory::{Evictor, MemoryAccounts};
-use crate::raft::proposal::submissions;
+use crate::raft::proposal::{Cycle, submissions};
 use crate::raft::snapshot::SnapshotTurns;
 use crate::raft::state_machine::{
     GroupMachine, GroupRaft, GroupState, GrowthGate, ObserverCell, Reporter, SnapshotStore,
@@ -69,6 +69,7 @@ pub struct ReplicaSeed {
     pub log_bytes_max: u64,
     pub snapshot_turns: SnapshotTurns,
     pub space: Arc<Space>,
+    pub cycle: Arc<Cycle>,
     pub memory: Arc<MemoryAccounts>,
     pub walls: Arc<Walls>,
     pub leaderships: Arc<ArcSwap<Leaderships>>,
@@ -215,7 +216,8 @@ impl Replica {
         });
         let mut tasks = JoinSet::new();
         let evictor = Evictor::new(seed.memory.clone(), account);
-        let proposer = Proposer::new(state.clone(), raft.clone(), queued, intake_seen, seed.space.clone(), evictor);
+        let (space, cycle) = (seed.space.clone(), seed.cycle.clone());
+        let proposer = Proposer::new(state.clone(), raft.clone(), queued, intake_seen, space, cycle, evictor);
         tasks.spawn_on(proposer.run(), runtime);
         let leadership = LeadershipTask {
             state,

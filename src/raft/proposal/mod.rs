@@ -2,11 +2,12 @@
 //!
 //! A `chunk` holds one connection's commands for one group. It waits in `submissions` until it is proposed, then in
 //! `pending` until its outcome is known. `inflights` limits the entries in flight, and `group_commit` decides which
-//! clients the next entry waits for. `waiters` holds the clients of blocking commands. `evaluation` turns transactions
-//! and scripts into ops, and `watches` holds the keys that clients WATCH.
+//! clients the next entry waits for. `cycle` keeps a node's groups in step. `waiters` holds the clients of blocking
+//! commands. `evaluation` turns transactions and scripts into ops, and `watches` holds the keys that clients WATCH.
 
 mod chunk;
 mod cue;
+mod cycle;
 mod evaluation;
 mod group_commit;
 mod inflights;
@@ -17,6 +18,7 @@ mod watches;
 
 pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item, WaiterId};
 pub use cue::Cue;
+pub use cycle::Cycle;
 pub use evaluation::{Evaluation, Lent};
 pub use group_commit::Cohorts;
 pub use inflights::Window;

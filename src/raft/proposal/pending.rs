@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 
 use crate::raft::proposal::chunk::ChunkOutcome;
+use crate::raft::proposal::cycle::Ticket;
 use crate::raft::proposal::inflights::Place;
 use crate::raft::proposal::submissions::Submission;
 use crate::raft::types::LeaderId;
@@ -23,8 +24,8 @@ pub struct PendingEntry {
     pub leader: LeaderId,
     pub seq: u64,
     pub submissions: Vec<Submission>,
-    /// In the proposer's window; freed with the entry.
-    pub _place: Place,
+    /// In the proposer's window and in the node's cycle; freed with the entry.
+    pub _place: (Place, Ticket),
     /// For the commit latency.
     pub proposed: std::time::Instant,
 }
@@ -115,8 +116,10 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
+    use crate::cluster::GroupId;
     use crate::protocol::Protocol;
     use crate::raft::proposal::chunk::Chunk;
+    use crate::raft::proposal::cycle::Cycle;
     use crate::raft::proposal::inflights::Window;
 
     fn leader(term: u64) -> LeaderId {
@@ -125,7 +128,7 @@ mod tests {
 
     fn push(pending: &Pending, term: u64, seq: u64) -> oneshot::Receiver<ChunkOutcome> {
         let (outcome, receiver) = oneshot::channel();
-        let place = Arc::new(Window::default()).enter(0);
+        let place = (Arc::new(Window::default()).enter(0), Arc::new(Cycle::default()).enter(GroupId(1)));
         let submissions = vec![Submission::new(Chunk::new(Protocol::Resp2), outcome)];
         pending.push(PendingEntry {
             leader: leader(term),
