@@ -306,6 +306,9 @@ pub enum WireError {
          the level rises by itself"
     )]
     FeatureLevel { needed: u16, current: u16 },
+    /// Release 0.1's reply to `CLIENT TRACKING ON`. No node sends it any more; it stays for programs that name it.
+    #[error("ERR CLIENT TRACKING ON is not supported: no client is told of keys that change")]
+    TrackingNotSupported,
     #[error("TRYAGAIN Multiple keys request during rehashing of slot")]
     TryAgain,
     #[error("LOADING Redis is loading the dataset in memory")]
