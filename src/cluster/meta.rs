@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Absence, Address, CONFIG_LEVEL, ClusterId, ClusterKey, ConfigChange, Epoch, FIRST_LEVEL, FoundingPlan, GroupCount,
-    GroupId, GroupInfo, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology,
-    UserChange, WantedSettings, events,
+    Absence, Address, ClusterId, ClusterKey, ConfigChange, Epoch, FoundingPlan, GroupCount, GroupId, GroupInfo,
+    LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, UserChange,
+    WantedSettings, events,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
@@ -288,21 +288,43 @@ impl MetaOp {
     /// The feature level that introduced this op. § It must not be logged or sent below that level, because older
     /// releases cannot decode it.
     pub fn level(&self) -> u16 {
-        let is_new = matches!(
-            self,
+        match self {
+            Self::Found(_)
+            | Self::Join { .. }
+            | Self::UpdateAddress { .. }
+            | Self::Forget { .. }
+            | Self::Place { .. }
+            | Self::Prefer { .. }
+            | Self::Departed { .. }
+            | Self::Absent { .. }
+            | Self::Drain { .. }
+            | Self::PauseRebalance
+            | Self::ResumeRebalance
+            | Self::StartMoves { .. }
+            | Self::CommitMove { .. }
+            | Self::AbortMove { .. }
+            | Self::FinishMove { .. }
+            | Self::MakeGroup { .. }
+            | Self::Dissolve { .. }
+            | Self::EvenSlots
+            | Self::ConfirmMove { .. }
+            | Self::RaiseLevel { .. }
+            | Self::Led { .. }
+            | Self::Keep { .. }
+            | Self::Stay { .. }
+            | Self::Leaderless { .. } => 1,
             Self::Configure(_)
-                | Self::ChangeLibraries(_)
-                | Self::ChangeUsers(_)
-                | Self::SetGroups { .. }
-                | Self::SetMode { .. }
-                | Self::OfferKey(_)
-                | Self::RequireKey { .. }
-                | Self::LoseReplicas { .. }
-                | Self::FenceGroup { .. }
-                | Self::ResetGroup { .. }
-                | Self::WriteOff { .. }
-        );
-        if is_new { CONFIG_LEVEL } else { FIRST_LEVEL }
+            | Self::ChangeLibraries(_)
+            | Self::SetGroups { .. }
+            | Self::SetMode { .. }
+            | Self::OfferKey(_)
+            | Self::RequireKey { .. }
+            | Self::ChangeUsers(_)
+            | Self::LoseReplicas { .. }
+            | Self::FenceGroup { .. }
+            | Self::ResetGroup { .. }
+            | Self::WriteOff { .. } => 2,
+        }
     }
 
     pub fn encode(&self) -> Vec<u8> {

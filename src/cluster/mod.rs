@@ -61,6 +61,7 @@ pub use status::{
     ClusterStatus, GroupCountStatus, GroupStatus, MoveProgress, MoveStatus, NodeMemory, NodeState, NodeStatus,
     ReplicaStatus,
 };
+pub(crate) use topology::LATEST_LEVEL;
 pub use topology::{
     Address, FIRST_LEVEL, GroupInfo, META_VOTER_COUNT_MAX, META_VOTER_COUNT_SAFE, MetaRole, NODE_COUNT_MAX, NodeInfo,
     Topology, TopologyError,

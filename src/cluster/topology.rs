@@ -69,6 +69,8 @@ pub enum MetaRole {
 
 /// The feature level of release 0.1, the lowest.
 pub const FIRST_LEVEL: u16 = 1;
+/// The feature level of this release. `raft/level.rs` has the rules.
+pub(crate) const LATEST_LEVEL: u16 = 3;
 
 /// See the module's text. Only a founded topology exists; a node that has none yet holds `None`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

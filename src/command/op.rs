@@ -9,6 +9,7 @@ use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
+use crate::cluster::LATEST_LEVEL;
 use crate::command::families;
 use crate::command::outline::Outline;
 use crate::command::parse::Argv;
@@ -38,6 +39,8 @@ pub struct EntryFacts {
     pub stamp: Timestamp,
     /// The proposer's number for the entry.
     pub seq: u64,
+    /// The feature level that the entry is logged with, which selects what its ops mean.
+    pub level: u16,
 }
 
 /// A batch that is not a run of ops.
@@ -118,7 +121,8 @@ pub fn key_slots_of(batch: &[u8]) -> Vec<KeySlot> {
 ///
 /// Panics if the op cannot be read: see the top of this file.
 pub fn apply(op: &Op, position: Position, stamp: Timestamp, keyspace: &Keyspace, reply: &mut Reply) -> Applied<()> {
-    apply_or_wait(op, position, EntryFacts { stamp, seq: position.index }, keyspace, reply, &mut None)
+    let entry = EntryFacts { stamp, seq: position.index, level: LATEST_LEVEL };
+    apply_or_wait(op, position, entry, keyspace, reply, &mut None)
 }
 
 /// Like [`apply`]. A blocking command that finds nothing sets `wait`.
@@ -139,7 +143,7 @@ pub fn apply_or_wait(
 fn try_apply(
     op: &Op,
     position: Position,
-    EntryFacts { stamp, seq }: EntryFacts,
+    EntryFacts { stamp, seq, level }: EntryFacts,
     keyspace: &Keyspace,
     reply: &mut Reply,
     wait: &mut Option<Box<Wait>>,
@@ -162,7 +166,7 @@ fn try_apply(
             let ranges = argument_ranges(body)?;
             let args = Argv::of_logged(Args::new(body, &ranges), body);
             let occasion =
-                Occasion { database: op.database, number: (seq, position.op), stamp, body_bytes: body.len() };
+                Occasion { database: op.database, number: (seq, position.op), stamp, level, body_bytes: body.len() };
             Ok(keyspace.apply_together(key_slots, position, |buckets| {
                 let mut db = DbMut::new(buckets, occasion);
                 reply_or_error(reply, |reply| run(args, &mut db, reply));
@@ -295,6 +299,17 @@ mod tests {
     }
 
     #[test]
+    fn a_database_or_several_key_slots_never_lower_the_level_of_an_op() {
+        let mut buffer = BytesMut::new();
+        let mut op = OpWriter::new(&mut buffer);
+        let levels = |op: &OpWriter<'_>| [OpCode::SET, OpCode::EVICT, OpCode(300)].map(|code| op.level(code));
+        assert_eq!(levels(&op), [1, 2, 3]);
+        op.set_database(1);
+        op.name_key_slots(&[key_slot()]);
+        assert_eq!(levels(&op), [2, 2, 3]);
+    }
+
+    #[test]
     fn the_extra_work_of_a_batch_adds_up() {
         let mut batch = BytesMut::new();
         for (request, pieces) in [
@@ -331,7 +346,7 @@ mod tests {
             keyspace.set_state(key_slot().slot(), SlotState::Owned);
             let position = Position { index: keyspace.read(key_slot(), Bucket::position).index + 1, op: 0 };
             let op = Op { code, key_slot: key_slot(), body, database: 0, is_joint: false };
-            let entry = EntryFacts { stamp: Timestamp(1), seq: 1 };
+            let entry = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL };
             let applied = try_apply(&op, position, entry, keyspace, &mut Reply::discard(), &mut None);
             assert!(matches!(applied, Ok(Applied::Done(())) | Err(DamagedBody)));
         });

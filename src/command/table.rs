@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use crate::cluster::LATEST_LEVEL;
 use crate::command::errors::WireError;
 use crate::command::families::{FAMILIES, OPS_WITHOUT_A_ROW};
 use crate::command::spec::{Applier, Declaration, DocsLine, Duration, Flag, OpCode, Row, Run};
@@ -108,6 +109,7 @@ impl Table {
         for (code, applier) in
             of_rows.chain(rows.iter().filter_map(|row| row.joint.map(joint))).chain(OPS_WITHOUT_A_ROW.iter().copied())
         {
+            assert!(code.level() <= LATEST_LEVEL, "code {} has no feature level: see `OpCode::level`", code.0);
             assert!(by_code[usize::from(code.0)].replace(applier).is_none(), "two ops have code {}", code.0);
         }
         let name_bytes_max = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
@@ -180,7 +182,7 @@ mod tests {
     fn the_ops_of_level_1_keep_their_own_encoding_and_later_ones_log_their_arguments() {
         for code in (0..=u16::MAX).map(OpCode) {
             match applier(code) {
-                None => assert!(code.0 == 0 || code.level() > 1, "{code:?}"),
+                None => assert!(code.0 == 0 || code.level() >= LATEST_LEVEL, "{code:?} is free in a released level"),
                 Some(Applier::Group) => assert!(code.is_group_wide(), "{code:?}"),
                 Some(Applier::Planned(_)) if matches!(code, OpCode::EVICT | OpCode::EVICT_VOLATILE) => (),
                 Some(Applier::Planned(_)) => assert!(code.level() == 1 && !code.is_group_wide(), "{code:?}"),

@@ -68,6 +68,11 @@ impl Collection {
         self.shape.encoding()
     }
 
+    /// The lowest feature level at which the collection may be stored.
+    pub(crate) fn level(&self) -> u16 {
+        self.shape.level()
+    }
+
     /// Panics if the type has no such encoding.
     pub fn set_encoding(&mut self, encoding: Encoding) {
         self.shape = Shape::new(self.value_type(), encoding);

@@ -31,20 +31,20 @@ pub enum Encoding {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Shape(u8);
 
-/// By number; new shapes go to the end.
-const SHAPES: [(ValueType, Encoding); 12] = [
-    (ValueType::String, Encoding::Raw),
-    (ValueType::List, Encoding::Listpack),
-    (ValueType::List, Encoding::Quicklist),
-    (ValueType::Set, Encoding::Intset),
-    (ValueType::Set, Encoding::Listpack),
-    (ValueType::Set, Encoding::Hashtable),
-    (ValueType::SortedSet, Encoding::Listpack),
-    (ValueType::SortedSet, Encoding::Skiplist),
-    (ValueType::Hash, Encoding::Listpack),
-    (ValueType::Hash, Encoding::ListpackEx),
-    (ValueType::Hash, Encoding::Hashtable),
-    (ValueType::Stream, Encoding::Stream),
+/// By number, each with the feature level that introduced it. New shapes go to the end.
+const SHAPES: [(ValueType, Encoding, u16); 12] = [
+    (ValueType::String, Encoding::Raw, 1),
+    (ValueType::List, Encoding::Listpack, 2),
+    (ValueType::List, Encoding::Quicklist, 2),
+    (ValueType::Set, Encoding::Intset, 2),
+    (ValueType::Set, Encoding::Listpack, 2),
+    (ValueType::Set, Encoding::Hashtable, 2),
+    (ValueType::SortedSet, Encoding::Listpack, 2),
+    (ValueType::SortedSet, Encoding::Skiplist, 2),
+    (ValueType::Hash, Encoding::Listpack, 2),
+    (ValueType::Hash, Encoding::ListpackEx, 2),
+    (ValueType::Hash, Encoding::Hashtable, 2),
+    (ValueType::Stream, Encoding::Stream, 2),
 ];
 
 impl Shape {
@@ -52,7 +52,7 @@ impl Shape {
 
     /// Panics if the type has no such encoding.
     pub fn new(value_type: ValueType, encoding: Encoding) -> Self {
-        let number = SHAPES.iter().position(|shape| *shape == (value_type, encoding));
+        let number = SHAPES.iter().position(|shape| (shape.0, shape.1) == (value_type, encoding));
         Self(number.expect("the type has this encoding") as u8)
     }
 
@@ -80,6 +80,10 @@ impl Shape {
 
     pub fn encoding(self) -> Encoding {
         SHAPES[usize::from(self.0)].1
+    }
+
+    pub(crate) fn level(self) -> u16 {
+        SHAPES[usize::from(self.0)].2
     }
 }
 

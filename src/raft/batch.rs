@@ -170,8 +170,8 @@ mod tests {
             assert!(decode(&short).is_err() && !is_durable(&short));
         }
         let mut bytes = vec![0; HEADER_BYTES];
-        bytes[0] = 3;
-        assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Level(3))));
+        bytes[0] = 99;
+        assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Level(99))));
         bytes[0] = 1;
         assert!(matches!(decode(&Batch(Bytes::from(bytes))), Err(BatchError::Kind(0))));
     }

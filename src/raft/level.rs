@@ -3,7 +3,8 @@
 //! | level | release | op codes | snapshot | oldest peer protocol |
 //! |---|---|---|---|---|
 //! | 1 | 0.1 | 1 to 30 | `KVSNAP01` | 6 |
-//! | 2 | 0.2 | all | `KVSNAP02` | 7 |
+//! | 2 | 0.2 | up to 285 | `KVSNAP02` | 7 |
+//! | 3 | 0.3 | up to 499 | `KVSNAP03` | 8 |
 //!
 //! The topology holds the cluster's level. A cluster is founded at the highest level that all founding nodes know, and
 //! the meta leader raises the level when every member is connected and knows a higher one. It never falls.
@@ -13,19 +14,28 @@
 //! replica of the meta group does.
 //!
 //! § Below a level, nothing of that level is logged, stored or sent, so that every node can go back to the older release.
-//! `Chunk::push_op` refuses ops above the level, and the transport sends nothing over a connection whose protocol is too
-//! old for it.
+//! Everything that another node must understand therefore states its level, and is checked on its only way out:
+//!
+//! | what | states its level in | is checked by |
+//! |---|---|---|
+//! | op code | `OpCode::level` | `Chunk::push_op` |
+//! | new option or meaning of a logged command | its function | `DbMut::require_level` |
+//! | value shape | `SHAPES` | the op that makes it; `DbMut` asserts that in debug builds |
+//! | meta op | `MetaOp::level` | `group/meta.rs`, before it is proposed |
+//! | frame, question to a peer | `Kind::level`, `ask_kinds!` | `Link::carries` |
+//!
+//! § An op is applied by the level of its entry, never by the node's, so that it replays as it first ran.
 
 use std::path::Path;
 use std::sync::LazyLock;
 
-const FEATURE_LEVEL: u16 = 2;
+use crate::cluster::LATEST_LEVEL;
 
 /// The highest feature level that this version knows. § A replica that meets a higher level stops instead of guessing.
 pub fn known_level() -> u16 {
     // Lets a test make a build with debug assertions pass for an earlier or a later release.
     static PRETENDED: LazyLock<Option<u16>> = LazyLock::new(|| std::env::var("_KVORUM_LEVEL").ok()?.parse().ok());
-    if cfg!(debug_assertions) { PRETENDED.unwrap_or(FEATURE_LEVEL) } else { FEATURE_LEVEL }
+    if cfg!(debug_assertions) { PRETENDED.unwrap_or(LATEST_LEVEL) } else { LATEST_LEVEL }
 }
 
 /// `Err` if this version cannot be a member of a cluster at `level`.

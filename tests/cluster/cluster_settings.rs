@@ -176,7 +176,7 @@ fn a_rewritten_file_keeps_the_percentage_and_does_not_undo_a_later_change() {
 #[test]
 fn below_level_2_settings_are_each_nodes_own_and_at_the_rise_the_meta_leaders_count() {
     let mut cluster = Cluster::prepare(3, &AT_EASE);
-    let builds = [Build::Current, Build::Current, Build::Previous];
+    let builds = [Build::Current, Build::Current, Build::Release01];
     add_flags(&mut cluster.nodes[0], &["--maxmemory", "1000"]);
     cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));
     cluster.nodes.iter().for_each(wait_ready);

@@ -199,7 +199,7 @@ fn without_a_quorum_nothing_changes_and_the_error_says_so() {
 #[test]
 fn below_level_2_no_library_is_loaded_and_flush_answers_ok() {
     let mut cluster = Cluster::prepare(2, &AT_EASE);
-    cluster.nodes.iter_mut().zip([Build::Current, Build::Previous]).for_each(|(node, build)| start_as(node, build));
+    cluster.nodes.iter_mut().zip([Build::Current, Build::Release01]).for_each(|(node, build)| start_as(node, build));
     cluster.nodes.iter().for_each(wait_ready);
     let (node, source) = (&cluster.nodes[0], library("f", "return 1"));
     assert!(load(node, &source).starts_with("ERR this command needs feature level 2, but the cluster is at level 1"));

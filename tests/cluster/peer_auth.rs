@@ -199,7 +199,7 @@ fn what_logs_in_a_restricted_client_lets_no_node_join() {
 fn an_invited_node_that_answers_like_release_0_1_is_not_sent_the_password() {
     let mut cluster = Cluster::prepare(1, &["--requirepass", PASSWORD]);
     cluster.add(&["--requirepass", "another"]);
-    cluster.nodes.iter_mut().zip([Build::Current, Build::Previous]).for_each(|(node, build)| start_as(node, build));
+    cluster.nodes.iter_mut().zip([Build::Current, Build::Release01]).for_each(|(node, build)| start_as(node, build));
     cluster.nodes.iter().for_each(wait_ready);
     let (port, recordings) = (free_ports(1)[0], Recordings::default());
     relay(port, cluster.nodes[1].port, &recordings);
@@ -214,7 +214,7 @@ fn an_upgraded_cluster_gets_a_key_and_demands_it() {
     let mut cluster = Cluster::prepare(2, &flags);
     let seed = cluster.nodes[0].address().to_string();
     cluster.add(&[&flags[..], &["--join", &seed]].concat());
-    for (node, build) in cluster.nodes.iter_mut().zip([Build::Previous, Build::Previous, Build::Current]) {
+    for (node, build) in cluster.nodes.iter_mut().zip([Build::Release01, Build::Release01, Build::Current]) {
         start_as(node, build);
     }
     for index in 0..2 {

@@ -278,7 +278,7 @@ fn messages_flow_while_a_node_is_dead_and_reach_it_when_it_is_back() {
 #[test]
 fn a_peer_of_release_0_1_is_sent_no_message() {
     let mut cluster = Cluster::prepare(3, &[]);
-    let builds = [Build::Current, Build::Current, Build::Previous];
+    let builds = [Build::Current, Build::Current, Build::Release01];
     cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));
     cluster.wait_ready();
     wait_for_links(&cluster);

@@ -292,7 +292,7 @@ fn reads_at_replicas_follow_a_slot_to_its_new_group() {
 #[test]
 fn followers_answer_no_reads_until_the_last_node_is_upgraded() {
     let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--groups", "1"]].concat());
-    let builds = [Build::Current, Build::Current, Build::Previous];
+    let builds = [Build::Current, Build::Current, Build::Release01];
     cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));
     cluster.wait_ready();
     let follower = usize::from(cluster.leader_of("k") == 0);

@@ -112,7 +112,7 @@ fn a_refused_change_says_why_and_changes_nothing() {
     let node = &mut cluster.nodes[0];
     let refusal =
         |node: &Node, words: &[&str]| node.ask(&[&["CLUSTER", "KVORUM", "SET-GROUPS"], words].concat()).text();
-    start_as(node, Build::Previous);
+    start_as(node, Build::Release01);
     wait_ready(node);
     let too_old = operate(node, &["set-groups", "2"]).unwrap_err();
     assert!(too_old.contains("upgrade"), "{too_old}");

@@ -1,7 +1,7 @@
-//! Upgrades from release 0.1, feature levels, and builds whose key hashes differ.
+//! Upgrades from earlier releases, feature levels, and builds whose key hashes differ.
 //!
-//! `KVORUM_PREVIOUS` may name a binary of release 0.1. Without it, this build stands in for that release: it then knows
-//! only feature level 1 and speaks only peer protocol 6.
+//! `KVORUM_RELEASE_0_1` and `KVORUM_RELEASE_0_2` may name binaries of those releases. Without them, this build stands in:
+//! it then knows only the release's feature level and speaks only its peer protocol.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,29 +15,46 @@ use super::growing::{AT_EASE, LIMIT, address, operate};
 use super::harness::{Cluster, Node, Reply, encode, eventually};
 use super::stored_data::{check_keys, unpack};
 
-const REFUSAL: &str = "the cluster is at feature level 2, this version knows 1: upgrade this node";
+/// The feature level of this build.
+const LEVEL: u64 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Build {
-    Previous,
+    Release01,
+    Release02,
     Current,
     /// The current release with other key hashes, as with another ahash or `target-cpu=native`.
     OtherHash,
-    /// A later release, which knows feature level 3.
+    /// A later release, which knows one more feature level.
     Next,
 }
 
+impl Build {
+    fn level(self) -> u64 {
+        match self {
+            Self::Release01 => 1,
+            Self::Release02 => 2,
+            Self::Current | Self::OtherHash => LEVEL,
+            Self::Next => LEVEL + 1,
+        }
+    }
+
+    fn program(self) -> String {
+        let variable = format!("KVORUM_RELEASE_0_{}", self.level());
+        std::env::var(&variable).unwrap_or_else(|_| {
+            if self.level() < LEVEL {
+                println!("{variable} is not set: this build stands in for that release");
+            }
+            env!("CARGO_BIN_EXE_kvorum").to_owned()
+        })
+    }
+}
+
 pub fn start_as(node: &mut Node, build: Build) {
-    let previous = std::env::var("KVORUM_PREVIOUS").ok().filter(|_| build == Build::Previous);
-    node.program[0] = previous.unwrap_or_else(|| env!("CARGO_BIN_EXE_kvorum").to_owned());
-    let (level, hash_variant) = match build {
-        Build::Previous => ("1", ""),
-        Build::Current => ("", ""),
-        Build::OtherHash => ("", "1"),
-        Build::Next => ("3", ""),
-    };
-    node.set_environment("_KVORUM_LEVEL", level);
-    node.set_environment("_KVORUM_HASH_VARIANT", hash_variant);
+    node.program[0] = build.program();
+    let pretended = if build.level() == LEVEL { String::new() } else { build.level().to_string() };
+    node.set_environment("_KVORUM_LEVEL", &pretended);
+    node.set_environment("_KVORUM_HASH_VARIANT", if build == Build::OtherHash { "1" } else { "" });
     node.start();
 }
 
@@ -66,8 +83,8 @@ fn level_at(node: &Node) -> u64 {
     status["feature_level"].as_u64().unwrap_or(1)
 }
 
-fn wait_for_level_2(cluster: &Cluster) {
-    cluster.nodes.iter().for_each(|node| eventually(LIMIT, || node.log(), || level_at(node) == 2));
+fn wait_for_latest_level(cluster: &Cluster) {
+    cluster.nodes.iter().for_each(|node| eventually(LIMIT, || node.log(), || level_at(node) == LEVEL));
 }
 
 /// The slot and the group of a key that the writers use and `node` leads. Waits until the node leads a group.
@@ -129,11 +146,17 @@ fn check_rounds(cluster: &Cluster, rounds: &[&str]) {
 }
 
 #[test]
-fn nodes_are_upgraded_one_by_one_under_load_and_can_go_back_until_the_last_one_is() {
-    if std::env::var_os("KVORUM_PREVIOUS").is_none() {
-        println!("KVORUM_PREVIOUS is not set: this build stands in for release 0.1");
-    }
-    let mut cluster = start_cluster(&[Build::Previous; 3]);
+fn nodes_of_release_0_1_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
+    check_rolling_upgrade(Build::Release01);
+}
+
+#[test]
+fn nodes_of_release_0_2_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
+    check_rolling_upgrade(Build::Release02);
+}
+
+fn check_rolling_upgrade(old: Build) {
+    let mut cluster = start_cluster(&[old; 3]);
     let stop = Arc::new(AtomicBool::new(false));
     let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(2));
     restart_as(&mut cluster, 0, Build::OtherHash);
@@ -141,21 +164,21 @@ fn nodes_are_upgraded_one_by_one_under_load_and_can_go_back_until_the_last_one_i
     restart_as(&mut cluster, 1, Build::Current);
     exercise(&mut cluster, 2, "two-upgraded");
 
-    // Node 1 is stopped to go back, so the level must not rise although node 2 was the last to run 0.1.
+    // Node 1 is stopped to go back, so the level must not rise although node 2 was the last to run the old release.
     assert_eq!(cluster.nodes[1].stop(), Some(0));
     assert_eq!(cluster.nodes[2].stop(), Some(0));
     start_as(&mut cluster.nodes[2], Build::Current);
     eventually(LIMIT, || cluster.nodes[2].log(), || cluster.nodes[2].is_ready());
-    start_as(&mut cluster.nodes[1], Build::Previous);
+    start_as(&mut cluster.nodes[1], old);
     wait_all_ready(&cluster);
-    restart_as(&mut cluster, 0, Build::Previous);
+    restart_as(&mut cluster, 0, old);
     restart_as(&mut cluster, 0, Build::Current);
-    assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [1; 3]);
+    assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [old.level(); 3]);
 
     restart_as(&mut cluster, 1, Build::OtherHash);
-    wait_for_level_2(&cluster);
+    wait_for_latest_level(&cluster);
     let events = operate(&cluster.nodes[0], &["events"]).unwrap();
-    assert!(events.contains("entries are written at feature level 2"), "{events}");
+    assert!(events.contains(&format!("entries are written at feature level {LEVEL}")), "{events}");
     exercise(&mut cluster, 1, "all-upgraded");
 
     stop.store(true, Ordering::Relaxed);
@@ -171,7 +194,7 @@ fn nodes_are_upgraded_one_by_one_under_load_and_can_go_back_until_the_last_one_i
 
 #[test]
 fn a_write_of_level_2_is_refused_alone_until_the_last_node_is_upgraded() {
-    let mut cluster = start_cluster(&[Build::Current, Build::Previous]);
+    let mut cluster = start_cluster(&[Build::Current, Build::Release01]);
     let mut keys = (0..).map(|number| format!("key:{number}"));
     let key = keys.find(|key| cluster.nodes[0].ask(&["GET", key]) == Reply::Null).unwrap();
     let refusal = "ERR this command needs feature level 2, but the cluster is at level 1: upgrade every node, and the \
@@ -219,16 +242,17 @@ fn the_first_write_of_level_2_after_a_start_is_never_refused() {
 }
 
 #[test]
-fn a_new_cluster_starts_at_level_2_and_refuses_release_0_1() {
+fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
     let mut cluster = start_cluster(&[Build::Current, Build::OtherHash, Build::Current]);
-    assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [2; 3]);
+    assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [LEVEL; 3]);
     let joiner = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &AT_EASE[..]].concat());
     assert_eq!(cluster.nodes[2].stop(), Some(0));
-    for node in [joiner, 2] {
+    for (node, old) in [joiner, 2].into_iter().flat_map(|node| [(node, Build::Release01), (node, Build::Release02)]) {
         let node = &mut cluster.nodes[node];
-        start_as(node, Build::Previous);
+        start_as(node, old);
         assert_eq!(node.wait(LIMIT), Some(1));
-        assert!(node.log().contains(REFUSAL), "{}", node.log());
+        let refusal = format!("is at feature level {LEVEL}, this version knows {}: upgrade this node", old.level());
+        assert!(node.log().contains(&refusal), "{}", node.log());
     }
     let events = operate(&cluster.nodes[0], &["events"]).unwrap();
     assert!(!events.contains("joined") && !events.contains("feature level"), "{events}");
@@ -237,19 +261,21 @@ fn a_new_cluster_starts_at_level_2_and_refuses_release_0_1() {
 }
 
 #[test]
-fn a_cluster_founded_with_a_node_of_release_0_1_starts_at_level_1() {
+fn a_cluster_founded_with_a_node_of_an_earlier_release_starts_at_its_level() {
     // The first node writes the founding plan.
-    for builds in [[Build::OtherHash, Build::Previous], [Build::Previous, Build::OtherHash]] {
+    for (old, place) in [(Build::Release01, 0), (Build::Release01, 1), (Build::Release02, 0), (Build::Release02, 1)] {
+        let mut builds = [Build::OtherHash; 2];
+        builds[place] = old;
         let mut cluster = start_cluster(&builds);
         assert_eq!(cluster.client().call(&["SET", "key", "value"]).unwrap().text(), "OK");
-        assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [1; 2]);
-        restart_as(&mut cluster, builds.iter().position(|build| *build == Build::Previous).unwrap(), Build::Current);
-        wait_for_level_2(&cluster);
+        assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [old.level(); 2]);
+        restart_as(&mut cluster, place, Build::Current);
+        wait_for_latest_level(&cluster);
     }
 }
 
 #[test]
-fn directories_of_release_0_1_rise_to_level_2_and_open_again_whatever_the_builds_hashes() {
+fn directories_of_release_0_1_rise_to_the_latest_level_and_open_again_whatever_the_builds_hashes() {
     let (mut cluster, keys) = unpack("cluster.tar.xz", 3);
     let [usual, other] = [Build::Current, Build::OtherHash];
     for builds in [[usual, other, other], [other, usual, other]] {
@@ -259,11 +285,11 @@ fn directories_of_release_0_1_rise_to_level_2_and_open_again_whatever_the_builds
             node.remove_flag("--log-bytes-max");
         }
         cluster.wait_ready();
-        wait_for_level_2(&cluster);
+        wait_for_latest_level(&cluster);
         check_keys(&cluster, &keys);
-        // The next start loads snapshots that were written at level 2, in the order of another hash.
+        // The next start loads snapshots that were written at that level, in the order of another hash.
         let mut client = cluster.client();
-        let has_snapshot = |node: &Node| files_in(&node.directory).values().any(|file| file.starts_with(b"KVSNAP02"));
+        let has_snapshot = |node: &Node| files_in(&node.directory).values().any(|file| file.starts_with(b"KVSNAP03"));
         while !cluster.nodes.iter().all(has_snapshot) {
             (0..5).for_each(|_| drop(client.call(&[&b"SET"[..], b"filler", &[b'.'; 200_000]])));
         }
@@ -298,8 +324,8 @@ fn a_file_of_a_newer_format_is_reported_as_such_and_kept() {
     for (name, start, reason) in [
         ("node.kvn", &b"KVNODE02"[..], "format version 2"),
         ("/wal-", &segment, "format version 2"),
-        ("groups/0-", b"KVSNAP03", "format version 3"),
-        ("groups/2-", b"KVSNAP03", "format version 3"),
+        ("groups/0-", b"KVSNAP04", "format version 4"),
+        ("groups/2-", b"KVSNAP04", "format version 4"),
     ] {
         let (mut cluster, _) = unpack("cluster.tar.xz", 3);
         let mut files = files_in(&cluster.nodes[0].directory).into_iter();
@@ -315,19 +341,19 @@ fn a_file_of_a_newer_format_is_reported_as_such_and_kept() {
 fn a_directory_or_an_entry_of_a_higher_feature_level_is_reported_as_newer() {
     let mut cluster = start_cluster(&[Build::Current]);
     let node_file = cluster.nodes[0].directory.join("node.kvn");
-    let at_level_2 = fs::read(&node_file).unwrap();
+    let before_the_rise = fs::read(&node_file).unwrap();
     restart_as(&mut cluster, 0, Build::Next);
     let node = &mut cluster.nodes[0];
-    eventually(LIMIT, || node.log(), || level_at(node) == 3);
+    eventually(LIMIT, || node.log(), || level_at(node) == LEVEL + 1);
     assert_eq!(node.ask(&["SET", "key", "value"]).text(), "OK");
     assert_eq!(node.stop(), Some(0));
     let before = files_in(&node.directory);
-    check_refused_as_newer(node, "feature level 3, this version knows 2");
+    check_refused_as_newer(node, "feature level 4, this version knows 3");
     assert!(files_in(&node.directory) == before, "the directory was changed");
 
     // As after a crash before the node file was written: only the log shows the level.
-    fs::write(&node_file, at_level_2).unwrap();
-    check_refused_as_newer(node, "feature level 3, this version knows 2");
+    fs::write(&node_file, before_the_rise).unwrap();
+    check_refused_as_newer(node, "feature level 4, this version knows 3");
     start_as(node, Build::Next);
     wait_all_ready(&cluster);
     assert_eq!(cluster.nodes[0].ask(&["GET", "key"]).text(), "value");

@@ -94,9 +94,16 @@ impl OpCode {
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 
-    /// The lowest feature level at which the op may be logged. § Release 0.1 knows codes 1 to 30 and stops at any other.
+    /// The lowest feature level at which the op may be logged. § A release stops at a code that it does not know, so the
+    /// codes of a released level never change, gaps included. The table refuses a code that has no level here.
     pub fn level(self) -> u16 {
-        if self.0 <= Self::MOVE.0 { 1 } else { 2 }
+        match self.0 {
+            0..=30 => 1,
+            31..=38 | 40..=50 | 100..=113 | 140..=157 | 170..=176 | 190..=205 => 2,
+            230..=242 | 260..=262 | 270..=273 | 280 | 285 => 2,
+            300..=499 => 3,
+            _ => u16::MAX,
+        }
     }
 
     /// Ops that the group carries out itself, over all its buckets.
@@ -245,7 +252,8 @@ impl<'a> OpWriter<'a> {
 
     /// The lowest feature level at which the op may be logged. `code` is its command's.
     pub fn level(&self, code: OpCode) -> u16 {
-        if self.database == 0 && !self.is_joint { self.recoded.unwrap_or(code).level() } else { 2 }
+        let of_header = if self.database == 0 && !self.is_joint { 1 } else { 2 };
+        self.recoded.unwrap_or(code).level().max(of_header)
     }
 
     /// Logs the op under another code than its command's. This is for an option that the command's own op cannot

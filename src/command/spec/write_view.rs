@@ -24,6 +24,7 @@ pub struct DbMut<'a, 'lock> {
     database: u8,
     number: (u64, u32),
     stamp: Timestamp,
+    level: u16,
     /// The work that the op's own size suggests.
     op_bytes: usize,
     has_changed: bool,
@@ -42,6 +43,8 @@ pub struct Occasion {
     /// The entry's sequence number, and the op's number in the entry.
     pub number: (u64, u32),
     pub stamp: Timestamp,
+    /// The entry's feature level.
+    pub level: u16,
     pub body_bytes: usize,
 }
 
@@ -67,13 +70,14 @@ pub enum Stored {
 
 impl<'a, 'lock> DbMut<'a, 'lock> {
     pub fn new(buckets: &'a mut LockedBuckets<'lock>, occasion: Occasion) -> Self {
-        let Occasion { database, number, stamp, body_bytes } = occasion;
+        let Occasion { database, number, stamp, level, body_bytes } = occasion;
         let op_bytes = body_bytes.saturating_mul(WORK_PER_BODY_BYTE);
         Self {
             buckets,
             database,
             number,
             stamp,
+            level,
             op_bytes,
             has_changed: false,
             has_emptied: false,
@@ -86,6 +90,13 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     /// The time of the write: its entry's stamp, which is the same on every replica.
     pub fn now(&self) -> Timestamp {
         self.stamp
+    }
+
+    /// Fails if the op's entry was logged below this feature level. § Older releases log any arguments, and their ops must
+    /// replay to the same state. So call this for a new option or payload at the point where they refuse it, and keep
+    /// their behaviour wherever it fails.
+    pub fn require_level(&self, needed: u16) -> Result<(), WireError> {
+        if needed <= self.level { Ok(()) } else { Err(WireError::FeatureLevel { needed, current: self.level }) }
     }
 
     /// The key's entry, of any type, marked as used.
@@ -193,6 +204,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
                 result = change.take().map(|change| change(&mut value));
             }
             let collection: Collection = value.into();
+            debug_assert!(collection.level() <= self.level, "the entry's feature level has no such shape");
             let is_empty = collection.is_empty();
             (is_missing, self.has_emptied) = (was_empty && is_empty, !was_empty && is_empty);
             collection
@@ -227,6 +239,9 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
 
     /// Like [`Self::set_string`], for a value of any type. The caller records the events, a `del` too.
     pub fn set_any(&mut self, key: &[u8], value: AnyValue, expiry: Expiry) -> Stored {
+        if let AnyValue::Collection(collection) = &value {
+            debug_assert_eq!(self.require_level(collection.level()), Ok(()));
+        }
         let old_expire_at = self.entry(key).map(|entry| entry.expire_at());
         let is_nothing = matches!(&value, AnyValue::Collection(collection) if collection.is_empty());
         self.has_changed |= old_expire_at.is_some() || !is_nothing;
@@ -346,8 +361,10 @@ mod tests {
         let look = || keyspace.read(key_slot, |bucket| (bucket.len(), bucket.position()));
         let position = Position { index: 1, op: 0 };
         let applied = keyspace.apply_together(&[key_slot], position, |buckets| {
-            let mut db =
-                DbMut::new(buckets, Occasion { database: 0, number: (1, 0), stamp: Timestamp(1), body_bytes: 0 });
+            let mut db = DbMut::new(
+                buckets,
+                Occasion { database: 0, number: (1, 0), stamp: Timestamp(1), level: 2, body_bytes: 0 },
+            );
             db.compute(LOCKED_BYTES_MAX, || ());
             // Under the lock, this read would never return.
             let seen = db.compute(1, look);

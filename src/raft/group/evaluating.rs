@@ -93,7 +93,7 @@ impl Proposer {
             return None;
         }
         let (entry, state, scratch) = (self.next_entry(), self.state.clone(), self.scratch.take());
-        let chunk = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, state.level.load(Ordering::Relaxed)));
+        let chunk = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
         let abandon = Abandon::default();
         let is_abandoned = abandon.0.clone();
         *self.state.evaluated_at.lock() = None;

@@ -41,7 +41,7 @@ pub use meta::{MetaRaft, MetaState, ProposeError};
 pub use moves::TROUBLE_BYTES_MAX;
 pub use read_rounds::{Confirmation, Staleness};
 pub use replica::{Founding, MetaReplica, Replica, ReplicaSeed};
-pub use replica_reads::{ASK_READ_INDEX, answer_read_index};
+pub use replica_reads::answer_read_index;
 pub use settings::{Reads, Timers};
 pub use waiting::Waiting;
 pub use watching::Watch;

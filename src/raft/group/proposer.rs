@@ -261,11 +261,11 @@ impl Proposer {
         if deadline <= Instant::now() { Verdict::Now { leadership, in_vain: true } } else { Verdict::At(deadline) }
     }
 
-    /// Fixes the next entry's number and stamp.
+    /// Fixes the next entry's number, stamp and level. § A transaction is logged at the level that it was evaluated at.
     pub(super) fn next_entry(&mut self) -> EntryFacts {
         self.seq += 1;
         self.stamp = self.stamp.max(self.state.stamp()).max(self.state.clock.now(Boottime::now()));
-        EntryFacts { stamp: self.stamp, seq: self.seq }
+        EntryFacts { stamp: self.stamp, seq: self.seq, level: self.state.level.load(Ordering::Relaxed) }
     }
 
     pub(super) async fn propose(&mut self, leadership: &Leadership, submissions: Vec<Submission>, in_vain: bool) {
@@ -276,7 +276,7 @@ impl Proposer {
     pub(super) async fn propose_as(
         &mut self,
         leadership: &Leadership,
-        (kind, EntryFacts { stamp, seq }): (BatchKind, EntryFacts),
+        (kind, EntryFacts { stamp, seq, level }): (BatchKind, EntryFacts),
         mut submissions: Vec<Submission>,
         in_vain: bool,
     ) {
@@ -288,7 +288,6 @@ impl Proposer {
         self.state.metrics.batch_ops.record(f64::from(count));
         self.state.metrics.ops.increment(u64::from(count));
         let durable = submissions.iter().any(|submission| submission.chunk.durable);
-        let level = self.state.level.load(Ordering::Relaxed);
         let header = BatchHeader { level, kind, count, stamp, origin, seq, durable };
         let batch = encode(&header, &mut submissions);
         self.state.metrics.batch_bytes.record(batch.0.len() as f64);

@@ -17,11 +17,9 @@ use crate::keyspace::{Keyspace, Time};
 use crate::planted::{self, Bug};
 use crate::raft::group::handle::Group;
 use crate::raft::group::read_rounds::{Confirmation, Ended, Staleness};
-use crate::raft::transport::Transport;
+use crate::raft::transport::{ASK_READ_INDEX, Transport};
 use crate::raft::types::LogId;
 
-/// The `ask` kind. The body is postcard of (group, asking replica), the answer postcard of an optional [`ReadIndex`].
-pub const ASK_READ_INDEX: u8 = 43;
 /// § Leaders of release 0.1 tell followers of commits that they have not applied. At this level none of them is left.
 const LEVEL_MIN: u16 = 2;
 

@@ -60,7 +60,9 @@ pub struct Lent<'a> {
 
 impl<'a> Evaluation<'a> {
     /// `chunk` may hold evictions, which then go ahead of all else.
-    pub(in crate::raft) fn new(lent: Lent<'a>, entry: EntryFacts, chunk: Chunk) -> Self {
+    pub(in crate::raft) fn new(lent: Lent<'a>, entry: EntryFacts, mut chunk: Chunk) -> Self {
+        // A chunk of evictions comes with the level of its own ops only.
+        chunk.level = entry.level;
         let Lent { source, watches, scratch, is_abandoned } = lent;
         let mut evictions = Bytes::copy_from_slice(chunk.op_bytes());
         let mut evaluation = Self {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues, GroupId, MetaOp, NodeId};
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::peers::ASK_CONFIG;
+use crate::raft::transport::ASK_CONFIG;
 use crate::random;
 
 /// How often the background task looks for new connections.
@@ -216,7 +216,7 @@ impl Replication {
     /// True if the peer answered.
     async fn exchange_config(&self, node: NodeId) -> bool {
         // § Release 0.1 does not know the question.
-        if self.newest_topology().level() < CONFIG_LEVEL || !self.transport.carries(node, CONFIG_LEVEL) {
+        if self.newest_topology().level() < CONFIG_LEVEL {
             return false;
         }
         let body = postcard::to_stdvec(&self.config.0.lock().known).expect("numbers and texts encode");

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use crate::cluster::{ClusterKey, KeyRollout, KeyState, MetaOp, NodeId, Topology};
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::peers::ASK_HAS_KEY;
+use crate::raft::transport::ASK_HAS_KEY;
 use crate::random;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);

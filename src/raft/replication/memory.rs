@@ -7,12 +7,10 @@ use futures_util::future::join_all;
 
 use crate::cluster::{NodeId, NodeMemory};
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::peers::ASK_MEMORY;
+use crate::raft::transport::ASK_MEMORY;
 
 /// A node that does not answer in this time is shown without its memory.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
-/// The feature level that introduced [`ASK_MEMORY`].
-const LEVEL_MIN: u16 = 2;
 
 impl Replication {
     /// The data of all replicas here, led or not, and its limit.
@@ -32,7 +30,7 @@ impl Replication {
             let answer = self.ask(node, ASK_MEMORY, &[], ANSWER_WAIT_MAX).await.ok()?;
             Some((node, postcard::from_bytes(&answer).ok()?))
         };
-        let peers = self.reachable().into_iter().filter(|node| self.transport.carries(*node, LEVEL_MIN));
+        let peers = self.reachable().into_iter();
         join_all(peers.map(ask)).await.into_iter().flatten().chain([(self.node, self.memory())]).collect()
     }
 }

@@ -19,7 +19,7 @@ use crate::command::OpCode;
 use crate::keyspace::{AccessHint, Picker};
 use crate::raft::memory::Report;
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::peers::ASK_MEMORY_REPORT;
+use crate::raft::transport::ASK_MEMORY_REPORT;
 
 const INTERVAL: Duration = Duration::from_millis(50);
 /// While a node is pressed, reports follow each other this closely.

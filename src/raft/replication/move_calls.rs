@@ -21,9 +21,8 @@ use tokio::time::Instant;
 use crate::clock::{Boottime, STAMP_LEAD_MS_MAX, Timestamp};
 use crate::cluster::{GroupId, MetaOp, Move, MoveId, MoveState, Topology};
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::peers::{ASK_MOVE, ASK_MOVE_PART};
 use crate::raft::state_machine::{Held, MoveOp};
-use crate::raft::transport::ASK_BYTES_MAX;
+use crate::raft::transport::{ASK_BYTES_MAX, ASK_MOVE, ASK_MOVE_PART};
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// A part of a page and what the question says of it fit one message.

@@ -13,49 +13,17 @@ use tokio::task::JoinSet;
 use crate::cluster::{Address, FIRST_LEVEL, GroupId, MetaError, MetaOp, NodeId, Probe, ReplicaId, Topology};
 use crate::config::Storage;
 use crate::raft::bootstrap::Newcomer;
-use crate::raft::group::{ASK_READ_INDEX, ProposeError, answer_read_index};
+use crate::raft::group::{ProposeError, answer_read_index};
 use crate::raft::replication::addresses::{check_reachable, check_same_side};
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::proposal_parts;
-use crate::raft::transport::{ASK_BYTES_MAX, AskReply, PeerState, Receiver};
+use crate::raft::transport::{
+    ASK_ACKNOWLEDGED, ASK_BYTES_MAX, ASK_COMMIT, ASK_CONFIG, ASK_HAS_KEY, ASK_JOIN, ASK_LED_GROUPS, ASK_MEMORY,
+    ASK_MEMORY_REPORT, ASK_MOVE, ASK_MOVE_PART, ASK_PROPOSE, ASK_PROPOSE_PART, ASK_READ_INDEX, ASK_ROLLED_BACK,
+    ASK_SERVER, ASK_SLOT_LOADS, ASK_SLOT_RATES, ASK_SURVEY, ASK_TRANSFER, AskReply, PeerState, Receiver,
+};
 use crate::random;
 
-/// `ask` kinds: the body is postcard of (group, replica): hand leadership of the group to the replica.
-const ASK_TRANSFER: u8 = 1;
-/// The body is a meta op: propose it.
-const ASK_PROPOSE: u8 = 2;
-/// The body is empty: what is known of the groups led there?
-pub(super) const ASK_LED_GROUPS: u8 = 3;
-/// A step of a move; see `move_calls.rs`.
-pub(super) const ASK_MOVE: u8 = 4;
-/// The body is empty: what does each slot led there cost?
-pub(super) const ASK_SLOT_LOADS: u8 = 5;
-/// The beginning of a page that is too long for its step; see `move_calls.rs`.
-pub(super) const ASK_MOVE_PART: u8 = 6;
-/// The body is postcard of a group that is led there: commit an entry in it.
-const ASK_COMMIT: u8 = 7;
-/// The body is empty: how often is each slot asked for, as the scheduler there has seen it?
-pub(super) const ASK_SLOT_RATES: u8 = 8;
-/// The body is postcard of a join's meta op, encoded, and what the newcomer is: admit it.
-const ASK_JOIN: u8 = 9;
-/// The body is postcard of (group, replica): that replica has lost acknowledged entries; see `rollback.rs`.
-pub(super) const ASK_ROLLED_BACK: u8 = 10;
-/// The body is postcard of a list of (group, replica): what have those replicas acknowledged to leaders there?
-pub(super) const ASK_ACKNOWLEDGED: u8 = 11;
-/// The body is empty: is the cluster key on disk there?
-pub(super) const ASK_HAS_KEY: u8 = 12;
-/// The body is empty: what do the data replicas there hold? See `recovery.rs`.
-pub(super) const ASK_SURVEY: u8 = 13;
-/// The body and the answer are postcard of the cluster-wide parameters that each side knows; see `cluster_config.rs`.
-pub(super) const ASK_CONFIG: u8 = 20;
-/// The body is empty: how much memory does the data there take?
-pub(super) const ASK_MEMORY: u8 = 21;
-/// The body is a part of a meta op that is too long for [`ASK_PROPOSE`]; see `proposal_parts.rs`.
-const ASK_PROPOSE_PART: u8 = 27;
-/// The body is a report of memory use with access hints; see `memory_reports.rs`.
-pub(super) const ASK_MEMORY_REPORT: u8 = 30;
-/// The body is for the server layer; see `server_questions.rs`.
-pub(super) const ASK_SERVER: u8 = 51;
 /// Beyond it questions are dropped, and asked again.
 const ANSWERED_AT_ONCE: usize = 64;
 /// Each follower of each group that is led here asks for one read index at a time.

@@ -19,7 +19,7 @@ use crate::config::Storage;
 use crate::planted::{self, Bug};
 use crate::raft::group::Group;
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::peers::ASK_SURVEY;
+use crate::raft::transport::ASK_SURVEY;
 use crate::raft::types::LogId;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

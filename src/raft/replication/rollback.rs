@@ -27,7 +27,7 @@ use crate::raft::group::membership;
 use crate::raft::lease::Acks;
 use crate::raft::log::NodeLog;
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::peers::{ASK_ACKNOWLEDGED, ASK_ROLLED_BACK};
+use crate::raft::transport::{ASK_ACKNOWLEDGED, ASK_ROLLED_BACK};
 use crate::raft::types::{LeaderId, TypeConfig};
 
 const TELL_INTERVAL: Duration = Duration::from_millis(100);
@@ -161,9 +161,6 @@ impl Replication {
     }
 
     async fn tell(&self, node: NodeId, group: GroupId, replica: ReplicaId) -> Option<Answer> {
-        if self.levels.lock().get(&node).is_none_or(|level| *level < LEVEL_MIN) {
-            return None;
-        }
         let body = postcard::to_stdvec(&(group, replica)).expect("two numbers encode");
         postcard::from_bytes(&self.ask(node, ASK_ROLLED_BACK, &body, ANSWER_WAIT_MAX).await.ok()?).ok()
     }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::cluster::{CONFIG_LEVEL, NodeId};
+use crate::cluster::NodeId;
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::peers::{ASK_SERVER, Question};
-use crate::raft::transport::PeerState;
+use crate::raft::replication::peers::Question;
+use crate::raft::transport::{ASK_SERVER, PeerState};
 
 /// Questions that wait for this node's server layer. Further ones get no answer.
 const INBOX_MAX: usize = 1024;
@@ -55,7 +55,6 @@ impl Replication {
 
     /// `None` if the peer does not answer in time. § Release 0.1 does not know the question and is not asked.
     pub async fn ask_server(&self, node: NodeId, body: &[u8], wait_max: Duration) -> Option<Bytes> {
-        self.transport.carries(node, CONFIG_LEVEL).then_some(())?;
         let asking = async {
             let _place = self.server_questions.places.acquire().await.ok()?;
             self.ask(node, ASK_SERVER, body, wait_max).await.ok()

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{GroupId, NodeId};
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::peers::{ASK_SLOT_LOADS, ASK_SLOT_RATES};
+use crate::raft::transport::{ASK_SLOT_LOADS, ASK_SLOT_RATES};
 use crate::slot::{SLOT_COUNT, Slot};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);

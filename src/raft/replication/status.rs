@@ -13,9 +13,8 @@ use crate::cluster::{
 };
 use crate::raft::group::{Group, MembershipStatus, membership};
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::peers::ASK_LED_GROUPS;
 use crate::raft::replication::stalls::Stall;
-use crate::raft::transport::ASK_BYTES_MAX;
+use crate::raft::transport::{ASK_BYTES_MAX, ASK_LED_GROUPS};
 
 /// A leader that does not answer by then is shown without its figures.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -97,7 +97,8 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
         None
     };
     let mut isolation = (header.kind == BatchKind::Isolated).then(|| state.keyspace.isolate(op::key_slots_of(&body)));
-    let mut entry_run = EntryRun::new(state, log_id.index, EntryFacts { stamp, seq: header.seq }, body);
+    let mut entry_run =
+        EntryRun::new(state, log_id.index, EntryFacts { stamp, seq: header.seq, level: header.level }, body);
     entry_run.is_own = own.is_some();
     entry_run.report = state.reporter.begin_entry(&state.keyspace, header.origin == state.origin);
     match own {
@@ -327,7 +328,7 @@ mod tests {
         chunk.push_move(slot, &MoveOp::Begin { id, attempt, stamp }, b"");
         let (checksum, later) = (checksum_of(0, b""), Timestamp(1700));
         chunk.push_move(slot, &MoveOp::Adopt { id, attempt, number: 0, checksum, stamp: later }, b"");
-        let mut run = EntryRun::new(&state, 1, EntryFacts { stamp, seq: 1 }, chunk.ops.freeze());
+        let mut run = EntryRun::new(&state, 1, EntryFacts { stamp, seq: 1, level: 2 }, chunk.ops.freeze());
         for expected in [stamp, later] {
             run.apply_next(&mut Reply::discard()).expect("sound");
             assert_eq!(run.facts.stamp, expected);

@@ -15,6 +15,7 @@ use siphasher::sip::SipHasher13;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
 
+use super::ask_kinds::level_of_ask;
 use super::channels::Channel;
 use super::errors::{CallError, LinkError};
 use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind};
@@ -262,7 +263,7 @@ impl Transport {
 
     /// Whether there is a connection to `node` whose protocol can carry data of this feature level.
     pub fn carries(&self, node: NodeId, level: u16) -> bool {
-        self.shared.link(node).is_some_and(|link| link.protocol >= protocol_of(level))
+        self.shared.link(node).is_some_and(|link| link.carries(level))
     }
 
     /// openraft's network for one group. Appends of entries before index `floor` are given up (see `network.rs`).
@@ -310,7 +311,7 @@ impl Transport {
         for peer in self.shared.peers.read().values().filter(|peer| is_for(peer.node)) {
             let is_lost = match peer.link.load().as_ref() {
                 // § Release 0.1 would take the frame for damage. It has no subscribers, so nothing is lost.
-                Some(link) if link.protocol == PROTOCOL_OLDEST => false,
+                Some(link) if !link.carries(Kind::Messages.level()) => false,
                 Some(link) => !link.send_message(record.get_or_insert_with(|| encode_record(parts)).clone()),
                 None => true,
             };
@@ -322,8 +323,7 @@ impl Transport {
 
     /// Sends one peer a record that travels with the published messages. False if it is dropped.
     pub fn send_record(&self, node: NodeId, parts: &[&[u8]]) -> bool {
-        let link = self.shared.link(node).filter(|link| link.protocol > PROTOCOL_OLDEST);
-        link.is_some_and(|link| link.send_message(encode_record(parts)))
+        self.shared.link(node).is_some_and(|link| link.send_message(encode_record(parts)))
     }
 
     /// The next messages that peers have published. For one task. Cancel-safe.
@@ -333,7 +333,7 @@ impl Transport {
 
     /// `None` without a connection to `node`, or if that node is stopping or runs release 0.1.
     pub fn open_channel(&self, node: NodeId) -> Option<Channel> {
-        self.shared.link(node).filter(|link| link.protocol > PROTOCOL_OLDEST).and_then(Channel::open)
+        self.shared.link(node).filter(|link| link.carries(Kind::Channel.level())).and_then(Channel::open)
     }
 
     /// The next channel that a peer has opened. For one task. Cancel-safe.
@@ -344,11 +344,12 @@ impl Transport {
     /// Returns when every connected peer has confirmed `Link::retire_channels`, or has gone.
     pub async fn retire_channels(&self) {
         let links: Vec<_> = self.shared.peers.read().values().filter_map(|peer| peer.link.load_full()).collect();
-        let current = links.iter().filter(|link| link.protocol > PROTOCOL_OLDEST);
+        let current = links.iter().filter(|link| link.carries(Kind::Channel.level()));
         futures_util::future::join_all(current.map(|link| link.retire_channels())).await;
     }
 
-    /// A request to another node's layer above, answered by its `Receiver::ask`.
+    /// A request to another node's layer above, answered by its `Receiver::ask`. A peer whose release does not know
+    /// the kind counts as not connected.
     pub async fn ask(&self, node: NodeId, kind: u8, body: &[u8], wait_max: Duration) -> Result<Bytes, CallError> {
         if body.len() > ASK_BYTES_MAX {
             return Err(CallError::TooLarge);
@@ -356,7 +357,8 @@ impl Transport {
         let mut question = BytesMut::with_capacity(1 + body.len());
         question.put_u8(kind);
         question.put_slice(body);
-        let link = self.shared.link(node).ok_or(CallError::NotConnected)?;
+        let link =
+            self.shared.link(node).filter(|link| link.carries(level_of_ask(kind))).ok_or(CallError::NotConnected)?;
         let reply = link.request(Header::of_node(Kind::Ask, 0), question.freeze().into())?;
         tokio::time::timeout(wait_max, reply).await.unwrap_or(Err(CallError::TimedOut))
     }
@@ -404,7 +406,7 @@ impl Shared {
                 EntryPayload::Normal(batch) => level_of(batch),
                 EntryPayload::Blank | EntryPayload::Membership(_) => None,
             });
-            if link.protocol < protocol_of(levels.fold(self.level.load(Ordering::Relaxed), u16::max)) {
+            if !link.carries(levels.fold(self.level.load(Ordering::Relaxed), u16::max)) {
                 link.close(LinkError::Outdated);
                 return None;
             }

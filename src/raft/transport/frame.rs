@@ -65,9 +65,7 @@ pub enum Kind {
     Ask = 11,
     Ping = 12,
     Pong = 13,
-    /// Since protocol 7.
     Messages = 14,
-    /// Since protocol 7.
     Channel = 15,
 }
 
@@ -91,6 +89,26 @@ impl Kind {
             15 => Self::Channel,
             _ => return None,
         })
+    }
+
+    /// The feature level that introduced the frame. An older peer would take it for damage.
+    pub fn level(self) -> u16 {
+        match self {
+            Self::Append
+            | Self::Heartbeat
+            | Self::Vote
+            | Self::PreVote
+            | Self::TransferLeader
+            | Self::SnapshotBegin
+            | Self::SnapshotChunk
+            | Self::SnapshotEnd
+            | Self::Reply
+            | Self::Hint
+            | Self::Ask
+            | Self::Ping
+            | Self::Pong => 1,
+            Self::Messages | Self::Channel => 2,
+        }
     }
 
     /// Control overtakes bulk; bulk of one group stays in order.

@@ -5,7 +5,7 @@
 //! hello    "KVPEER\r\n" 8 | version u16 | oldest u16 | cluster id 16 | node id 20 | hash of the test vector u64 |
 //!          settings fingerprint u32 | election timeout u32 (ms) | password check u64 | crc32 of all before u32                little-endian
 //! verdict  0 u8 | 0 u16                       accepted, protocol 6
-//!          0 u8 | 0 u16 | password digest u64   accepted, protocol 7
+//!          0 u8 | 0 u16 | password digest u64   accepted, from protocol 7 on
 //!          1 u8 | length u16 | text           refused, with the reason, which both sides log
 //!
 //! dialler:  hello ............................... verdict
@@ -27,13 +27,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::challenge;
 use super::errors::LinkError;
 use super::wire::Duplex;
-use crate::cluster::{Address, ClusterId, ClusterKey, FIRST_LEVEL, KeyState, NodeId};
+use crate::cluster::{Address, ClusterId, ClusterKey, FIRST_LEVEL, KeyState, LATEST_LEVEL, NodeId};
 
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Raised whenever the handshake, frames or bodies change their form.
-pub const PROTOCOL_VERSION: u16 = 7;
+pub const PROTOCOL_VERSION: u16 = 8;
 /// The protocol of release 0.1.
 pub const PROTOCOL_OLDEST: u16 = 6;
+const _: () = assert!(PROTOCOL_VERSION - PROTOCOL_OLDEST == LATEST_LEVEL - FIRST_LEVEL, "one protocol for each level");
 
 /// The version of a hello that wants no connection: the text of the refusal is where its node is registered.
 const INQUIRY: u16 = 0;
@@ -47,7 +48,7 @@ const REASON_BYTES_MAX: usize = 1024;
 
 /// The protocol of the release that introduced this feature level. An older peer cannot read the level's data.
 pub fn protocol_of(level: u16) -> u16 {
-    if level > FIRST_LEVEL { PROTOCOL_VERSION } else { PROTOCOL_OLDEST }
+    PROTOCOL_OLDEST + (level.clamp(FIRST_LEVEL, LATEST_LEVEL) - FIRST_LEVEL)
 }
 
 /// The values in a hello that come from ahash. Only protocol 6 uses them.
@@ -415,8 +416,13 @@ mod tests {
     async fn every_mismatch_is_refused_with_both_values_on_both_sides() {
         let cases = [
             (Hello { cluster: ClusterId([3; 16]), ..hello(1) }, "cluster id", "01".repeat(16), "03".repeat(16)),
-            (Hello { version: 9, oldest: 8, ..hello(1) }, "protocol version", "6 to 7".to_owned(), "8 to 9".to_owned()),
-            (Hello { version: 2, oldest: 0, ..hello(1) }, "protocol version", "6 to 7".to_owned(), "0 to 2".to_owned()),
+            (
+                Hello { version: 10, oldest: 9, ..hello(1) },
+                "protocol version",
+                "6 to 8".to_owned(),
+                "9 to 10".to_owned(),
+            ),
+            (Hello { version: 2, oldest: 0, ..hello(1) }, "protocol version", "6 to 8".to_owned(), "0 to 2".to_owned()),
             (Hello { settings_fingerprint: 80, ..hello(1) }, "settings fingerprint", "8".to_owned(), "80".to_owned()),
             (
                 Hello { election_timeout: 601, ..hello(1) },

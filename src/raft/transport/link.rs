@@ -22,6 +22,7 @@ use super::channels::Channels;
 use super::codec::{AppendResult, decode_append_answer, decode_reply};
 use super::errors::{CallError, LinkError, Refusal};
 use super::frame::{Header, Kind};
+use super::handshake::protocol_of;
 use super::lanes::{Body, Lanes, Outgoing};
 use super::stats::PeerStats;
 
@@ -84,6 +85,11 @@ impl Link {
         }
     }
 
+    /// Whether the peer's release knows this feature level. § No message of a higher level is queued.
+    pub fn carries(&self, level: u16) -> bool {
+        self.protocol >= protocol_of(level)
+    }
+
     /// Queues an append or heartbeat; the reply comes by the returned future, which may be dropped.
     pub fn request_append(
         self: &Arc<Self>,
@@ -109,7 +115,7 @@ impl Link {
     fn enqueue(&self, mut header: Header, body: Body, reply: ReplyTo) -> Result<u64, CallError> {
         header.request = self.next_request.fetch_add(1, Ordering::Relaxed);
         let mut state = self.state.lock();
-        if state.is_closed {
+        if state.is_closed || !self.carries(header.kind.level()) {
             return Err(CallError::NotConnected);
         }
         if state.lanes.push(header, body).is_err() {
@@ -142,7 +148,7 @@ impl Link {
     /// Queues a frame that has no reply. A peer that lets its replies pile up loses the connection.
     pub fn send(&self, header: Header, body: Body) {
         let mut state = self.state.lock();
-        if state.is_closed {
+        if state.is_closed || !self.carries(header.kind.level()) {
             return;
         }
         if state.lanes.push(header, body).is_err() {
@@ -175,7 +181,7 @@ impl Link {
     /// Queues the record of a published message. False if it is dropped.
     pub fn send_message(&self, record: Bytes) -> bool {
         let mut state = self.state.lock();
-        let is_queued = !state.is_closed && state.lanes.messages.push(record);
+        let is_queued = !state.is_closed && self.carries(Kind::Messages.level()) && state.lanes.messages.push(record);
         drop(state);
         self.wake.notify_one();
         is_queued

@@ -12,6 +12,7 @@
 //! | `inbound` | what comes in, to the replica it names or to the node layer |
 //! | `registry` | the replicas that take part |
 //! | `appends` | appends on the receiving side, pipelined |
+//! | `ask_kinds` | the questions that nodes ask each other, and their feature levels |
 //! | `messages` | published messages: their records and queues |
 //! | `channels`, `channel_frames` | streams of messages for forwarded requests |
 //! | `throttle` | which messages about strangers are logged |
@@ -20,6 +21,7 @@
 //! Nothing here decides anything: a frame that cannot be delivered is refused, and Raft sends again.
 
 mod appends;
+mod ask_kinds;
 mod challenge;
 mod channel_frames;
 mod channels;
@@ -47,6 +49,7 @@ mod tasks;
 mod throttle;
 mod wire;
 
+pub(crate) use ask_kinds::*;
 pub use channels::{CHANNEL_BYTES_MAX, Channel, ChannelSender};
 #[cfg(test)]
 pub use copies::{Copied, WrittenFrames};

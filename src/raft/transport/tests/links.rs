@@ -150,26 +150,35 @@ async fn raw_of_version(node: &Node, version: u16) -> Result<TcpStream, String> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_of_protocol_6_is_sent_nothing_of_feature_level_2() {
+async fn a_peer_is_sent_nothing_above_the_feature_level_of_its_protocol() {
+    check_nothing_newer_is_sent(1, crate::raft::transport::ASK_CONFIG).await;
+    check_nothing_newer_is_sent(2, u8::MAX).await;
+}
+
+async fn check_nothing_newer_is_sent(known: u16, newer_question: u8) {
+    let (protocol, newer) = (PROTOCOL_OLDEST + known - 1, known + 1);
     let config = config(1);
     let level = config.level.clone();
     let node = start_with(config, knowing_node_0());
     let mut network = node.transport.network(GROUP, Arc::default(), watch::channel(0).1);
     let mut network = network.new_client(1, &Member { node: node_id(0) }).await;
-    let mut entry_of_level_2 = append(1, 0);
-    entry_of_level_2.entries[0].payload = EntryPayload::Normal(Batch(vec![2, 0].into()));
+    let mut newer_entry = append(1, 0);
+    newer_entry.entries[0].payload = EntryPayload::Normal(Batch(newer.to_le_bytes().to_vec().into()));
     // First the entry alone shows that the level has risen, then this node knows it.
-    for (node_level, request) in [(1, entry_of_level_2), (2, append(1, 0))] {
-        let mut old = raw_of_version(&node, 6).await.unwrap();
+    for (node_level, request) in [(known, newer_entry), (newer, append(1, 0))] {
+        let mut old = raw_of_version(&node, protocol).await.unwrap();
         until("connected", || node.seen.changes.lock().last() == Some(&(node_id(0), true))).await;
-        assert!(node.transport.carries(node_id(0), 1) && !node.transport.carries(node_id(0), 2));
+        assert!(node.transport.carries(node_id(0), known) && !node.transport.carries(node_id(0), newer));
+        assert_eq!(node.transport.ask(node_id(0), newer_question, b"", DEADLINE).await, Err(CallError::NotConnected));
         level.store(node_level, std::sync::atomic::Ordering::Relaxed);
         assert!(network.append_entries(request, option()).await.is_err());
         assert_eq!(old.read(&mut [0; 1]).await.unwrap(), 0, "closed without a frame");
         until("disconnected", || node.seen.changes.lock().last() == Some(&(node_id(0), false))).await;
     }
-    let refusal = raw_of_version(&node, 6).await.unwrap_err();
-    assert!(refusal.contains("7 to 7 here, 6 to 6 there; upgrade the older node"), "{refusal}");
+    let refusal = raw_of_version(&node, protocol).await.unwrap_err();
+    let expected =
+        format!("{} to {PROTOCOL_VERSION} here, 6 to {protocol} there; upgrade the older node", protocol + 1);
+    assert!(refusal.contains(&expected), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
