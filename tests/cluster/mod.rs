@@ -57,6 +57,7 @@ mod scripts;
 mod set_groups;
 mod settings;
 pub mod shim;
+mod slowness;
 mod status_page;
 mod stored_data;
 mod tls;

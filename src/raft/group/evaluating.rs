@@ -10,8 +10,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::time::Instant;
-
 use crate::command::op::EntryFacts;
 use crate::keyspace::Scratch;
 use crate::planted::{self, Bug};
@@ -96,7 +94,6 @@ impl Proposer {
         let chunk = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
         let abandon = Abandon::default();
         let is_abandoned = abandon.0.clone();
-        *self.state.evaluated_at.lock() = None;
         let mut work = std::pin::pin!(blocking(move || {
             let mut scratch = scratch.unwrap_or_else(|| Box::new(Scratch::new(&state.keyspace)));
             let GroupState { keyspace: source, watches, .. } = &*state;
@@ -112,7 +109,6 @@ impl Proposer {
             }
             result = &mut work => (result, true),
         };
-        *self.state.evaluated_at.lock() = Some(Instant::now());
         // Blocking work fails only when the process is ending.
         let (scratch, evaluated) = result.ok()?;
         self.scratch = Some(scratch);

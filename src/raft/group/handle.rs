@@ -15,6 +15,7 @@ use crate::keyspace::{Keyspace, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
 use crate::raft::group::election::won;
+use crate::raft::group::liveness::Liveness;
 use crate::raft::group::read_rounds::ReadRounds;
 use crate::raft::lease::{Acks, LeaseGuard};
 use crate::raft::log::GroupLog;
@@ -23,6 +24,7 @@ use crate::raft::proposal::{Chunk, ChunkOutcome, Cue, Submissions};
 #[cfg(test)]
 use crate::raft::state_machine::Witnessed;
 use crate::raft::state_machine::{GroupRaft, GroupState};
+use crate::raft::types::LogId;
 use crate::slot::KeySlot;
 
 const STAMP_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -30,8 +32,6 @@ const STAMP_WAIT_MAX: Duration = Duration::from_millis(500);
 const CONFIRMATION_POLL: Duration = Duration::from_millis(1);
 /// A replica this close to its leader's log catches up in no time.
 pub const LAG_ENTRIES_MAX: u64 = 64;
-/// The longest a client waits for an outcome; then its connection is closed (rule (e)).
-pub const OUTCOME_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The group cannot answer here: it has no leader, or leads elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -67,6 +67,7 @@ pub struct Group {
     pub(super) transfers: mpsc::Sender<TransferRequest>,
     pub(in crate::raft) leads: watch::Receiver<bool>,
     pub(in crate::raft) acks: Arc<Acks>,
+    pub(super) liveness: Arc<Liveness>,
     pub(super) memory: Arc<MemoryAccounts>,
     pub(in crate::raft) account: Arc<Account>,
     pub(super) read_index_wait: Duration,
@@ -253,10 +254,19 @@ impl Group {
     }
 
     /// Afterwards the local state covers everything acknowledged before the call (Raft section 6.4, ReadIndex).
+    pub async fn read_index(&self) -> Result<(), NoLeader> {
+        let begun = self.confirm_by_quorum().await?;
+        self.liveness.in_time(Instant::now(), self.state.progress.reach(begun)).await.ok_or(NoLeader)
+    }
+
+    /// Confirms the leadership by a round of heartbeats, and returns the last entry that a client may know of.
+    ///
+    /// § Reads may follow at once, as under a lease. The leader has applied an entry of its own, and no client learns of
+    /// a later op before the leader has applied it (`raft/lease/progress.rs`).
     ///
     /// § openraft counts an answer as of the newest request that ends at the same entry, also of one that was not answered, or not even sent, yet: two answers
     /// that sat in sockets while this leader stood still would confirm it after another was elected. What counts is what `raft/lease/acks.rs` has heard.
-    pub async fn read_index(&self) -> Result<(), NoLeader> {
+    async fn confirm_by_quorum(&self) -> Result<Option<LogId>, NoLeader> {
         let asked = Boottime::now();
         let read = async {
             while planted::leadership_goes_on() && !self.state.has_replayed() {
@@ -268,7 +278,9 @@ impl Group {
             }
             let linearizer =
                 self.raft.get_read_linearizer(openraft::ReadPolicy::ReadIndex).await.map_err(|_| NoLeader)?;
-            linearizer.await_ready(&self.raft).await.map_err(|_| NoLeader)?;
+            if self.state.applied_id().is_none_or(|applied| applied.leader_id != leader) {
+                linearizer.await_ready(&self.raft).await.map_err(|_| NoLeader)?;
+            }
             let own = self.state.replica;
             while !self.acks.confirm(leader, own, &self.state.applied().membership, asked) {
                 tokio::time::sleep(CONFIRMATION_POLL).await;
@@ -278,12 +290,13 @@ impl Group {
             }
             Ok(())
         };
-        tokio::time::timeout(self.read_index_wait, read).await.unwrap_or(Err(NoLeader))
+        tokio::time::timeout(self.read_index_wait, read).await.unwrap_or(Err(NoLeader))?;
+        Ok(self.state.progress.begun())
     }
 
-    /// For a client's read that the lease did not cover: as `read_index`, and counted, unless this node has no leases.
+    /// For a client's read that the lease did not cover: confirms the leadership, and counts the miss unless this node has no leases.
     pub async fn read_past_lease(&self) -> Result<(), NoLeader> {
-        self.read_index().await?;
+        self.confirm_by_quorum().await?;
         if self.state.lease.is_given() {
             self.state.metrics.lease_misses.increment(1);
         }
@@ -293,7 +306,7 @@ impl Group {
     /// True if this replica led at some time during the call, by its lease or, where it has none, by a ReadIndex: one that is cut off does not know.
     pub async fn confirms_leadership(&self) -> bool {
         let is_leased = self.lease().is_some_and(|lease| lease.confirm());
-        is_leased || self.read_index().await.is_ok()
+        is_leased || self.confirm_by_quorum().await.is_ok()
     }
 
     /// Sets the gauges of this replica. `is_led`: the group has a leader that hears from its quorum.
@@ -311,30 +324,20 @@ impl Group {
         metrics.keyspace_misses.absolute(misses);
     }
 
-    /// Proposes the chunk and waits for its outcome, at most [`OUTCOME_WAIT_MAX`]. Dropping the future abandons the reply,
-    /// and of the ops those that were not proposed yet.
+    /// Proposes the chunk and waits for its outcome, which is unknown only after an outage (`liveness.rs`). Dropping
+    /// the future abandons the reply, and of the ops those that were not proposed yet.
     pub async fn submit(&self, chunk: Chunk) -> ChunkOutcome {
         let since = Instant::now();
         // What found no room, or no proposer, did not happen.
-        let Some(Some(outcome)) = self.in_time(since, self.queue.enqueue(chunk)).await else {
+        let Some(Some(outcome)) = self.liveness.in_time(since, self.queue.enqueue(chunk)).await else {
             return ChunkOutcome::Reroute;
         };
-        self.in_time(since, outcome).await.and_then(Result::ok).unwrap_or(ChunkOutcome::Unknown)
+        self.liveness.in_time(since, outcome).await.and_then(Result::ok).unwrap_or(ChunkOutcome::Unknown)
     }
 
-    /// Waits for a step of a proposal until [`OUTCOME_WAIT_MAX`] after `since`. § The wait counts from the end of the
-    /// last evaluation if that is later, so that a slow script does not make the outcome of the writes behind it unknown.
-    pub(super) async fn in_time<T>(&self, mut since: Instant, step: impl Future<Output = T>) -> Option<T> {
-        let mut step = std::pin::pin!(step);
-        loop {
-            if let Ok(result) = tokio::time::timeout_at(since + OUTCOME_WAIT_MAX, &mut step).await {
-                return Some(result);
-            }
-            since = self.state.evaluated_at.lock().unwrap_or_else(Instant::now);
-            if since + OUTCOME_WAIT_MAX <= Instant::now() {
-                return None;
-            }
-        }
+    /// See [`Liveness::is_at_long_work`].
+    pub(crate) fn is_at_long_work(&self) -> bool {
+        self.liveness.is_at_long_work()
     }
 
     /// Logs the group's time: an op without effect. Whatever becomes of it, it does not take long. Whether it was committed for certain.

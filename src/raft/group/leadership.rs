@@ -12,11 +12,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::clock::{Boottime, Timestamp, alarm_unless_near};
-use crate::cluster::ReplicaId;
+use crate::cluster::{DiskSpace, ReplicaId};
 use crate::planted::{self, Bug};
 use crate::raft::group::election::{LeaderSighting, led_before, sighted, won};
 use crate::raft::group::handle::{TransferError, TransferRequest};
 use crate::raft::group::leader_transfer::{self, Late, Leaderships};
+use crate::raft::group::liveness::{Liveness, Look};
 use crate::raft::group::proposer::{Intake, Leadership};
 use crate::raft::group::settings::Reads;
 use crate::raft::lease::{Acks, Walls, lease_of};
@@ -42,6 +43,7 @@ pub struct LeadershipTask {
     pub sightings: mpsc::Sender<LeaderSighting>,
     pub election_timeout_max: Duration,
     pub reads: Reads,
+    pub liveness: Arc<Liveness>,
     pub acks: Arc<Acks>,
     pub space: Arc<Space>,
     pub walls: Arc<Walls>,
@@ -66,15 +68,17 @@ impl LeadershipTask {
             self.evaluate().await;
             tokio::select! {
                 biased;
-                changed = changes.changed() => if changed.is_err() { return self.close() },
+                changed = changes.changed() => if changed.is_err() { break },
                 () = self.state.leader_applied.notified() => (),
                 _ = tick.tick() => self.slew(),
                 request = self.transfers.recv() => match request {
                     Some(request) => self.serve_transfer(request).await,
-                    None => return self.close(),
+                    None => break,
                 },
             }
         }
+        self.close();
+        self.liveness.end();
     }
 
     fn close(&mut self) {
@@ -108,7 +112,23 @@ impl LeadershipTask {
                 }
             }
         }
+        self.liveness.note(self.look(own));
         self.report().await;
+    }
+
+    fn look(&self, own: Option<LeaderId>) -> Look {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let (replica, membership) = (self.state.replica, &metrics.membership_config);
+        Look {
+            has_quorum: own
+                .is_some_and(|own| self.acks.hears_quorum(own, replica, membership, self.election_timeout_max)),
+            is_open: self.current.is_some(),
+            is_short_of_space: self.space.of_group(replica, membership) != DiskSpace::Enough,
+            logged: metrics.last_log_index,
+            committed: metrics.local_committed.map(|entry| entry.index),
+            applied: self.state.applied_id().map(|entry| entry.index),
+        }
     }
 
     /// In which order the others would stand for election if this node were lost.

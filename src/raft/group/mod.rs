@@ -7,7 +7,7 @@
 //! log segments and directories. `room` keeps the proposer's entries within the memory limit, and `evaluating`
 //! forms those of transactions and scripts. `waiting` and `watching` serve blocking commands and WATCH. `meta` is the
 //! group that holds the topology. `replica_reads` and `read_rounds` let a follower answer reads. `trimming` purges a
-//! log that is kept in memory.
+//! log that is kept in memory. `liveness` decides whether the deadlines of requests run.
 
 mod election;
 mod evaluating;
@@ -15,6 +15,7 @@ mod handle;
 mod image;
 pub mod leader_transfer;
 mod leadership;
+mod liveness;
 mod maintenance;
 pub mod membership;
 pub mod meta;
@@ -31,8 +32,9 @@ mod waiting;
 mod watching;
 
 pub use election::LeaderSighting;
-pub use handle::{Group, NoLeader, OUTCOME_WAIT_MAX, TransferError};
+pub use handle::{Group, NoLeader, TransferError};
 pub use leader_transfer::{Heir, Late, Leaderships};
+pub use liveness::OUTCOME_WAIT_MAX;
 pub use membership::{ChangeError, MembershipStatus};
 #[cfg(test)]
 pub use meta::MetaMachine;

@@ -207,6 +207,7 @@ impl Replica {
             transfers,
             leads: leads_seen,
             acks: acks.clone(),
+            liveness: Arc::default(),
             memory: seed.memory.clone(),
             account: account.clone(),
             read_index_wait: seed.timers.election_max,
@@ -228,6 +229,7 @@ impl Replica {
             sightings: seed.sightings.clone(),
             election_timeout_max: seed.timers.election_max,
             reads: seed.reads,
+            liveness: handle.liveness.clone(),
             acks: acks.clone(),
             space: seed.space.clone(),
             walls: seed.walls.clone(),
@@ -261,6 +263,7 @@ impl Replica {
         let _ = self.group.raft().shutdown().await;
         self.group.state().pending.unknown_all();
         self.tasks.shutdown().await;
+        self.group.liveness.end();
         // § Whoever still holds the handle must not read under a lease, and clients must drop what they have cached.
         self.group.state().lease.clear();
         if self.group.leads() {

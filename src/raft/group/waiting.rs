@@ -32,12 +32,13 @@ impl Group {
         let mut waiting = Waiting { group: self, id, outcome: None, timeout_ms: None, first_outcome: None };
         let chunk = Chunk::of_attempt(id, &request, self.state.level.load(Ordering::Relaxed), self.time().clock)?;
         let since = Instant::now();
-        waiting.outcome = self.in_time(since, self.queue.enqueue(chunk)).await.flatten();
+        waiting.outcome = self.liveness.in_time(since, self.queue.enqueue(chunk)).await.flatten();
+        let outage = self.liveness.in_time(since, std::future::pending::<()>());
         tokio::select! {
             biased;
             Ok(timeout_ms) = registered => waiting.timeout_ms = Some(timeout_ms),
             outcome = waiting.outcome() => waiting.first_outcome = Some(outcome),
-            _ = self.in_time(since, std::future::pending::<()>()) => waiting.first_outcome = Some(ChunkOutcome::Unknown),
+            _ = outage => waiting.first_outcome = Some(ChunkOutcome::Unknown),
         }
         Ok(waiting)
     }
@@ -57,7 +58,7 @@ impl Waiting<'_> {
     /// Stops waiting. § An attempt that is under way is waited for, since it may have taken something.
     pub async fn withdraw(&mut self) -> ChunkOutcome {
         self.group.state.waiters.withdraw(self.id);
-        self.group.in_time(Instant::now(), self.outcome()).await.unwrap_or(ChunkOutcome::Unknown)
+        self.group.liveness.in_time(Instant::now(), self.outcome()).await.unwrap_or(ChunkOutcome::Unknown)
     }
 
     /// The request as it is to be tried elsewhere.

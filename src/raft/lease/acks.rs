@@ -17,6 +17,9 @@ use crate::clock::Boottime;
 use crate::cluster::ReplicaId;
 use crate::raft::types::{LeaderId, StoredMembership};
 
+/// A disk that takes longer than this over one write counts as hung, and no longer as slow.
+pub const DISK_WAIT_MAX: Duration = Duration::from_secs(30);
+
 /// Of one group.
 #[derive(Debug, Default)]
 pub struct Acks(Mutex<State>);

@@ -10,7 +10,7 @@ mod clock_offsets;
 mod progress;
 pub mod restart_vote_delay;
 
-pub use acks::{Acks, Hold};
+pub use acks::{Acks, DISK_WAIT_MAX, Hold};
 pub use cell::{LeaseCell, LeaseGuard, lease_of};
 pub use clock_offsets::Walls;
 pub use progress::Progress;

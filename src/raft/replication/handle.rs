@@ -213,6 +213,11 @@ impl Replication {
         self.transport.retire_channels().await;
     }
 
+    /// Whether `node` shows within an election timeout that it runs and can be reached.
+    pub(crate) async fn is_responsive(&self, node: NodeId) -> bool {
+        self.transport.answers_within(node, self.election_timeout).await
+    }
+
     pub fn hints(&self) -> Arc<Hints> {
         self.hints.load_full()
     }

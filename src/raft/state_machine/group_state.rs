@@ -35,8 +35,6 @@ pub struct GroupState {
     pub pending: Pending,
     pub waiters: Waiters,
     pub watches: Watches,
-    /// When the last evaluation of transactions and scripts ended; `None` while one runs.
-    pub evaluated_at: Mutex<Option<Instant>>,
     /// Woken when an entry of a new leader id is applied: a new leader's lease may start.
     pub leader_applied: Notify,
     /// Woken after each applied entry.
@@ -119,7 +117,6 @@ impl GroupState {
             pending: Pending::default(),
             waiters: Waiters::default(),
             watches: Watches::default(),
-            evaluated_at: Mutex::new(Some(Instant::now())),
             leader_applied: Notify::new(),
             entries_applied: Notify::new(),
             metrics: GroupMetrics::new(id.0),

@@ -266,6 +266,12 @@ impl Transport {
         self.shared.link(node).is_some_and(|link| link.carries(level))
     }
 
+    /// Whether `node` shows within `wait` that it runs and can be reached.
+    pub(crate) async fn answers_within(&self, node: NodeId, wait: Duration) -> bool {
+        let Some(link) = self.shared.link(node) else { return false };
+        link.answers_within(wait).await
+    }
+
     /// openraft's network for one group. Appends of entries before index `floor` are given up (see `network.rs`).
     pub fn network(&self, group: GroupId, acks: Arc<Acks>, floor: watch::Receiver<u64>) -> GroupNetwork {
         GroupNetwork { shared: Arc::clone(&self.shared), group, acks, floor, progress: None }

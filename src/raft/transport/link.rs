@@ -254,6 +254,17 @@ impl Link {
         self.start.elapsed().saturating_sub(Duration::from_millis(self.heard_ms.load(Ordering::Relaxed)))
     }
 
+    /// Says after `wait` whether anything has come from the peer meanwhile. A silent peer is pinged halfway.
+    pub async fn answers_within(&self, wait: Duration) -> bool {
+        let before = self.heard_ms.load(Ordering::Relaxed);
+        tokio::time::sleep(wait / 2).await;
+        if self.heard_ms.load(Ordering::Relaxed) == before {
+            self.send(Header::of_node(Kind::Ping, 0), Body::default());
+        }
+        tokio::time::sleep(wait / 2).await;
+        self.heard_ms.load(Ordering::Relaxed) != before
+    }
+
     pub fn connected_for(&self) -> Duration {
         self.start.elapsed()
     }

@@ -23,7 +23,7 @@ use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_all, settled_groups};
 use crate::server::commands::scan::append_keys;
 use crate::server::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
-use crate::server::state::Shared;
+use crate::server::state::{Patience, Shared};
 
 /// The reply is no snapshot: a key that is written or deleted meanwhile may or may not be in it.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
@@ -52,7 +52,7 @@ async fn read_whole<T, F>(shared: &Shared, read: impl Fn(Vec<Arc<Group>>) -> F) 
 where
     F: Future<Output = Result<T, ReadAllError>>,
 {
-    let give_up = Instant::now() + shared.config.park_time_max();
+    let mut patience = Patience::default();
     let read = &read;
     loop {
         let found = read_all(shared, |groups| async move {
@@ -67,7 +67,7 @@ where
         if let Some(found) = found.await? {
             return Ok(found);
         }
-        if Instant::now() >= give_up {
+        if patience.is_over(shared) {
             return Err(WireError::LeadershipMoved);
         }
         tokio::task::yield_now().await;
@@ -199,14 +199,14 @@ enum Flush {
 /// unnoticed between two ops. While no slot is unsettled and none has departed, any move is frozen and adopted by ops
 /// that are queued behind the flushes.
 async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) -> Flush {
-    let give_up = Instant::now() + shared.config.park_time_max();
+    let mut patience = Patience::default();
     // Each group's count of departed slots when the first ops were submitted.
     let mut departed: BTreeMap<GroupId, u64> = BTreeMap::new();
     let mut emptied: BTreeSet<GroupId> = BTreeSet::new();
     loop {
         // § An error tells the client that nothing happened, so none may be sent once a group has been emptied.
         let refused = |error| if emptied.is_empty() { Flush::Refused(error) } else { Flush::Unknown };
-        let groups = match settled_groups(shared, give_up).await {
+        let groups = match settled_groups(shared, &mut patience).await {
             Ok(groups) => groups,
             Err(error) => return refused(error),
         };
@@ -229,6 +229,7 @@ async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) ->
         }
         let is_left = |group: &&Arc<Group>| departed.contains_key(&group.id()) && !emptied.contains(&group.id());
         let submitted = groups.iter().filter(is_left).map(|group| empty(group, database, protocol));
+        let began = Instant::now();
         for (group, outcome) in join_all(submitted).await {
             match outcome {
                 // § A slot may have left before the op.
@@ -241,7 +242,8 @@ async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) ->
         if departed.len() == emptied.len() {
             return Flush::Done;
         }
-        if Instant::now() >= give_up {
+        patience.note_attempt(began);
+        if patience.is_over(shared) {
             return if emptied.is_empty() { Flush::Refused(WireError::ClusterDown) } else { Flush::Unknown };
         }
         tokio::task::yield_now().await;

@@ -13,7 +13,7 @@ use crate::command::WireError;
 use crate::raft::{Group, Route};
 use crate::server::per_group::ReadAllError;
 pub use crate::server::per_group::{read_leading, read_led};
-use crate::server::state::{Routed, Shared, wait_for_route};
+use crate::server::state::{Patience, Routed, Shared, wait_for_route};
 use crate::slot::KeySlot;
 
 /// The pause before a read is retried after a group has lost its leader.
@@ -21,8 +21,8 @@ const NO_LEADER_PAUSE: Duration = Duration::from_millis(20);
 
 /// The group that this node leads for a key slot; `None` if another node does. Waits for a leader, within bounds.
 pub async fn route_in_time(key_slot: KeySlot, shared: &Shared) -> Result<Option<Arc<Group>>, WireError> {
-    let give_up = Instant::now() + shared.config.park_time_max();
-    match wait_for_route(key_slot, 0, shared, give_up).await {
+    let patience = &mut Patience::default();
+    match wait_for_route(key_slot, 0, shared, patience).await {
         Routed::Local(group) => Ok(Some(group)),
         Routed::Forward(_) | Routed::Elsewhere(_) => Ok(None),
         Routed::Down => Err(WireError::ClusterDown),
@@ -31,7 +31,7 @@ pub async fn route_in_time(key_slot: KeySlot, shared: &Shared) -> Result<Option<
 
 /// The groups that this node leads, in the order of their ids. Waits until every group with a replica here has a leader,
 /// within bounds.
-async fn led_groups(shared: &Shared, give_up: Instant) -> Result<Vec<Arc<Group>>, WireError> {
+async fn led_groups(shared: &Shared, patience: &mut Patience) -> Result<Vec<Arc<Group>>, WireError> {
     let replication = &shared.replication;
     let mut led = Vec::new();
     // § The list comes from the topology, because a replica that is still starting is not among the running groups yet.
@@ -42,19 +42,19 @@ async fn led_groups(shared: &Shared, give_up: Instant) -> Result<Vec<Arc<Group>>
     let topology = replication.topology();
     let here = topology.replicas_on(replication.node()).map(|(group, _)| group);
     for group in here.filter(|group| is_in_use(*group)) {
-        led.extend(led_until(group, shared, give_up).await?);
+        led.extend(led_until(group, shared, patience).await?);
     }
     Ok(led)
 }
 
 /// The groups that this node leads, at a moment when no slot of any of them waits for a move's outcome.
-pub async fn settled_groups(shared: &Shared, give_up: Instant) -> Result<Vec<Arc<Group>>, WireError> {
+pub async fn settled_groups(shared: &Shared, patience: &mut Patience) -> Result<Vec<Arc<Group>>, WireError> {
     loop {
-        let groups = led_groups(shared, give_up).await?;
+        let groups = led_groups(shared, patience).await?;
         if groups.iter().all(|group| group.slot_version().is_some()) {
             return Ok(groups);
         }
-        if Instant::now() >= give_up {
+        if patience.is_over(shared) {
             return Err(WireError::ClusterDown);
         }
         tokio::task::yield_now().await;
@@ -66,15 +66,15 @@ pub async fn read_all<T, F>(shared: &Shared, read: impl Fn(Vec<Arc<Group>>) -> F
 where
     F: Future<Output = Result<T, ReadAllError>>,
 {
-    let give_up = Instant::now() + shared.config.park_time_max();
+    let patience = &mut Patience::default();
     loop {
         let mut changes = shared.replication.changes();
-        match read(led_groups(shared, give_up).await?).await {
+        match read(led_groups(shared, patience).await?).await {
             Ok(value) => return Ok(value),
             Err(ReadAllError::Refused(error)) => return Err(error),
-            Err(ReadAllError::NoLeader) if Instant::now() >= give_up => return Err(WireError::ClusterDown),
+            Err(ReadAllError::NoLeader) if patience.is_over(shared) => return Err(WireError::ClusterDown),
             Err(ReadAllError::NoLeader) => {
-                let pause = give_up.min(Instant::now() + NO_LEADER_PAUSE);
+                let pause = patience.until(shared).min(Instant::now() + NO_LEADER_PAUSE);
                 // Retry after a change of routes or after the pause, whichever comes first.
                 let _ = tokio::time::timeout_at(pause, changes.changed()).await;
             }
@@ -83,7 +83,7 @@ where
 }
 
 /// The group if this node leads it, once it has a leader and none of its slots waits for a move's outcome.
-async fn led_until(id: GroupId, shared: &Shared, give_up: Instant) -> Result<Option<Arc<Group>>, WireError> {
+async fn led_until(id: GroupId, shared: &Shared, patience: &mut Patience) -> Result<Option<Arc<Group>>, WireError> {
     let mut changes = shared.replication.changes();
     loop {
         match shared.replication.route_group(id) {
@@ -92,7 +92,7 @@ async fn led_until(id: GroupId, shared: &Shared, give_up: Instant) -> Result<Opt
             Route::Moved(_) | Route::Down => return Ok(None),
             Route::Local(_) | Route::Park => (),
         }
-        if !matches!(tokio::time::timeout_at(give_up, changes.changed()).await, Ok(Ok(()))) {
+        if !patience.await_change(id, &mut changes, shared).await {
             return Err(WireError::ClusterDown);
         }
     }

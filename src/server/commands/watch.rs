@@ -13,7 +13,7 @@ use crate::server::client::{RemoteWatch, Session};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::read_leading;
 use crate::server::forward::{Call, CallWriter, Exchange, Response, Subject};
-use crate::server::state::{Routed, Shared, target_of, wait_for_route};
+use crate::server::state::{Patience, Routed, Shared, target_of, wait_for_route};
 use crate::slot::KeySlot;
 
 /// Until a group that has lost its leader is asked again.
@@ -61,9 +61,11 @@ async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Re
     if keys.is_empty() {
         return Ok(());
     }
-    let give_up = Instant::now() + shared.config.park_time_max();
-    while Instant::now() < give_up {
-        let is_watched = match wait_for_route(key_slot, args.span(), shared, give_up).await {
+    let mut patience = Patience::default();
+    while !patience.is_over(shared) {
+        let routed = wait_for_route(key_slot, args.span(), shared, &mut patience).await;
+        let began = Instant::now();
+        let is_watched = match routed {
             Routed::Local(group) => watch_here(&group, &keys, session).await,
             Routed::Forward(node) => watch_at(node, &keys, shared, session).await,
             Routed::Elsewhere(error) => return Err(error),
@@ -72,6 +74,7 @@ async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Re
         if is_watched {
             return Ok(());
         }
+        patience.note_attempt(began);
         tokio::time::sleep(NO_LEADER_PAUSE).await;
     }
     Err(WireError::ClusterDown)

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
-use tokio::time::Instant;
 
 use crate::cluster::{GroupId, NodeId};
 use crate::planted::{self, Bug};
@@ -25,8 +24,6 @@ pub struct Exchange {
     node: NodeId,
     channel: Channel,
     is_write: bool,
-    /// Set once a newer leader is known.
-    give_up: Option<Instant>,
     client: Arc<Client>,
     /// A response that waits for the pushes that its call has caused.
     arrived: Option<(Bytes, (Response, FeedMark))>,
@@ -58,7 +55,7 @@ impl Exchange {
                 channel
             }
         };
-        Some(Self { node, channel, is_write, give_up: None, client: session.client.clone(), arrived: None })
+        Some(Self { node, channel, is_write, client: session.client.clone(), arrived: None })
     }
 
     /// Identifies the remote session.
@@ -103,31 +100,29 @@ impl Exchange {
     }
 
     /// § A leader that is paused or cut off does not break its links. Once all subjects have a newer leader, a write
-    /// waits for one more election timeout, and a read does not wait at all.
+    /// waits only while the former leader is responsive, since that node may still be applying the write and bounds
+    /// its own wait. A read does not wait at all.
     async fn next_message(
         &mut self,
         subjects: impl Iterator<Item = Subject> + Clone,
         shared: &Shared,
     ) -> Option<Bytes> {
         let mut changes = shared.replication.changes();
-        let give_up = loop {
-            if let Some(give_up) = self.give_up {
-                break give_up;
-            }
-            if subjects.clone().all(|subject| self.is_superseded(subject, shared))
-                && !planted::is(Bug::SilentLeaderIsAwaited)
-            {
-                let patience = self.is_write.then(|| shared.config.election_timeout_max());
-                self.give_up = Some(Instant::now() + patience.unwrap_or_default());
-                continue;
-            }
+        while !subjects.clone().all(|subject| self.is_superseded(subject, shared))
+            || planted::is(Bug::SilentLeaderIsAwaited)
+        {
             tokio::select! {
                 biased;
                 message = self.channel.receive() => return message,
                 Ok(()) = changes.changed() => (),
             }
-        };
-        tokio::time::timeout_at(give_up, self.channel.receive()).await.ok()?
+        }
+        let silence = async { while self.is_write && Box::pin(shared.replication.is_responsive(self.node)).await {} };
+        tokio::select! {
+            biased;
+            message = self.channel.receive() => message,
+            () = silence => None,
+        }
     }
 
     /// Waits for the call's only response. One that never comes counts as `NotDone` for a read, and `Unknown` for a write.

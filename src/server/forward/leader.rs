@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use tokio::time::Instant;
-
 use crate::cluster::GroupId;
 use crate::protocol::Args;
 use crate::raft::Route;
@@ -12,16 +10,16 @@ use crate::server::forward::exchange::{Exchange, Subject};
 use crate::server::forward::messages::{Call, CallWriter, Response};
 pub use crate::server::per_group::AtLeader;
 use crate::server::per_group::answer_for_group;
-use crate::server::state::Shared;
+use crate::server::state::{Patience, Shared};
 
-/// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader until `give_up`.
+/// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader within `patience`.
 pub async fn ask_leader(
     shared: &Arc<Shared>,
     session: &mut Session,
     group: GroupId,
     args: &Args<'_>,
     is_write: bool,
-    give_up: Instant,
+    mut patience: Patience,
 ) -> AtLeader {
     let mut changes = shared.replication.changes();
     loop {
@@ -42,7 +40,7 @@ pub async fn ask_leader(
             Route::Down => return AtLeader::NotDone,
             Route::Moved(_) | Route::Park => (),
         }
-        if !matches!(tokio::time::timeout_at(give_up, changes.changed()).await, Ok(Ok(()))) {
+        if !patience.await_change(group, &mut changes, shared).await {
             return AtLeader::NotDone;
         }
     }

@@ -15,7 +15,7 @@ use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::raft::BlockingRequest;
 use crate::server::client::{Output, Session};
 use crate::server::pipeline::waiter::{Ending, Visit, Waiter};
-use crate::server::state::{Routed, Shared, Signal, Unblocked, wait_for_route};
+use crate::server::state::{Patience, Routed, Shared, Signal, Unblocked, wait_for_route};
 
 /// How often a waiter checks that its group still has a quorum.
 pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,32 +49,34 @@ impl BlockingCommand<'_, '_> {
         let mut request = BlockingRequest { target, args: OwnedArgs::copy(args), database, protocol };
         // Set by the first attempt that finds nothing. The inner `None` means no limit.
         let mut deadline: Option<Option<Instant>> = None;
-        let mut give_up = Instant::now() + shared.config.park_time_max();
+        let mut patience = Patience::default();
         let error = loop {
             let mut changes = shared.replication.changes();
-            let routed = wait_for_route(target.key_slot, args.span(), shared, give_up).await;
+            let routed = wait_for_route(target.key_slot, args.span(), shared, &mut patience).await;
             if let Err(error) = self.check_permission(target.row, args) {
                 self.session.note_refusal(&error, shared);
                 self.is_denied = true;
                 break error.into();
             }
+            let began = Instant::now();
             let begun = match &routed {
                 Routed::Elsewhere(error) => break error.clone(),
-                Routed::Local(group) if Instant::now() < give_up => {
+                Routed::Local(group) if !patience.is_over(shared) => {
                     Waiter::begin_here(group, &mut request, shared, self.session).await
                 }
-                Routed::Forward(node) if Instant::now() < give_up => {
+                Routed::Forward(node) if !patience.is_over(shared) => {
                     Waiter::begin_at(*node, &mut request, shared, self.session).await
                 }
                 Routed::Local(_) | Routed::Forward(_) | Routed::Down => break WireError::ClusterDown,
             };
+            patience.note_attempt(began);
             let (visit, interruption) = match begun {
                 Err(visit) => (visit, None),
                 Ok(mut waiter) => {
                     let timeout = Some(Duration::from_millis(waiter.timeout_ms)).filter(|timeout| !timeout.is_zero());
                     let deadline = *deadline.get_or_insert_with(|| Instant::now().checked_add(timeout?));
                     let (ending, interruption) = self.wait(&mut waiter, deadline, target.row, args).await?;
-                    give_up = Instant::now() + shared.config.park_time_max();
+                    patience = Patience::default();
                     (waiter.finish(ending, shared, self.session).await, interruption)
                 }
             };

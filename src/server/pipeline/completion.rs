@@ -14,43 +14,26 @@ use crate::protocol::{Replies, Reply};
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
 use crate::server::client::{Place, Session};
 use crate::server::pipeline::request_batch::{Job, Pass, Stretch, Task, Trust, is_of_load};
-use crate::server::state::{Detour, Routed, Shared, refusal_at, wait_for_route_with};
+use crate::server::state::{Detour, Patience, Routed, refusal_at, wait_for_route_with};
 
 /// First wait before a request is routed again while the route has not changed; doubles up to the last.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
-/// How long a turn may go on trying. Set when it first has to, so that a hundred parked requests do not wait a hundred
-/// times.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Patience {
-    until: Option<Instant>,
-}
-
-impl Patience {
-    /// When to give up.
-    pub fn until(&mut self, shared: &Shared) -> Instant {
-        *self.until.get_or_insert_with(|| Instant::now() + shared.config.park_time_max())
-    }
-
-    /// For ReadIndexes, of which one that is refused was a part of the wait. Groups are asked also when the turn's patience is over.
-    fn of_reads(self) -> Self {
-        Self { until: self.until.filter(|until| Instant::now() < *until) }
-    }
-}
-
 impl Stretch {
     /// Afterwards every step has its reply, or an unknown outcome. Steps at the end may have been removed, undone.
     pub async fn settle(&mut self, pass: &mut Pass<'_>, patience: &mut Patience) {
         let mut backoff = BACKOFF_MIN;
-        let mut of_reads = patience.of_reads();
+        // A refused ReadIndex is a part of the wait. Groups are asked also when the turn's patience is over.
+        let mut of_reads = patience.rest_or_new();
         loop {
             if self.dispel_doubts(pass, &mut of_reads).await {
                 // One that was answered is none of the next one's wait.
-                of_reads = patience.of_reads();
-            } else {
-                patience.until = patience.until.or(of_reads.until);
+                of_reads = patience.rest_or_new();
+            } else if !patience.has_begun() {
+                *patience = of_reads;
             }
+            let began = patience.has_begun().then(Instant::now);
             let forwarded = if self.has_forwarded { self.forward(pass) } else { Vec::new() };
             self.submit(pass.session).await;
             self.finish_jobs(pass).await;
@@ -61,9 +44,14 @@ impl Stretch {
             let mut again: Vec<usize> = Vec::new();
             again.extend((0..self.steps.len()).filter(|step| self.steps[*step].place == Place::Pending));
             if again.first().is_none_or(|first| self.has_forwarded && self.cut_at(*first)) {
+                began.into_iter().for_each(|began| patience.exclude(began));
                 return;
             }
+            began.into_iter().for_each(|began| patience.note_attempt(began));
             self.route_again(&again, pass, patience, backoff).await;
+            if !patience.is_over(pass.shared) {
+                of_reads = *patience;
+            }
             again.retain(|step| self.is_pending(*step));
             self.execute_all(&again, pass);
             backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
@@ -204,7 +192,7 @@ impl Stretch {
         // § All by the same routes; see `Turn::collect`.
         loop {
             let version = pass.shared.replication.version();
-            self.give_routes(again, pass, give_up).await;
+            self.give_routes(again, pass, patience).await;
             if version == pass.shared.replication.version() {
                 return;
             }
@@ -216,11 +204,11 @@ impl Stretch {
         self.steps.get(step).is_some_and(|step| step.place == Place::Pending)
     }
 
-    async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, give_up: Instant) {
+    async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, patience: &mut Patience) {
         for step in again.iter().filter(|step| self.is_pending(**step)).copied().collect::<Vec<_>>() {
             let Some(target) = self.steps[step].task.target() else { continue };
             let detour = Detour::of_client(&pass.session.client, pass.shared);
-            let routed = wait_for_route_with(detour, target.key_slot, pass.bytes.len(), pass.shared, give_up).await;
+            let routed = wait_for_route_with(detour, target.key_slot, pass.bytes.len(), pass.shared, patience).await;
             let args = pass.requests.get(self.steps[step].request, pass.bytes);
             let refusal =
                 if let Routed::Local(group) = &routed { refusal_at(group, target, &args, pass.shared) } else { None };
@@ -229,12 +217,12 @@ impl Stretch {
             }
             let error = match routed {
                 _ if let Some(error) = refusal => error,
-                Routed::Local(group) if Instant::now() < give_up => {
+                Routed::Local(group) if !patience.is_over(pass.shared) => {
                     self.steps[step].task =
                         Task::Keyed { target, load: self.load_of(group, pass.shared, pass.session) };
                     continue;
                 }
-                Routed::Forward(node) if Instant::now() < give_up => {
+                Routed::Forward(node) if !patience.is_over(pass.shared) => {
                     (self.steps[step].task, self.has_forwarded) = (Task::Forwarded { target, node }, true);
                     continue;
                 }

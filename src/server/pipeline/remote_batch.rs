@@ -13,6 +13,7 @@ use crate::server::forward::Remainder;
 use crate::server::pipeline::dispatch::{Dispatch, dispatch_keyed};
 use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
 use crate::server::pipeline::splitting::is_splittable;
+use crate::server::state::{route_after_long_work, target_of};
 
 /// With so many bytes of replies, the reads at the end of a batch are left for the origin's next call.
 const RESPONSE_BYTES: usize = 1 << 20;
@@ -25,6 +26,16 @@ pub struct BatchReplies {
     pub remainder: Remainder,
 }
 
+/// Holds a batch back whose first request has no route because of long work here. The origin then sends it again.
+async fn await_long_work(pass: &Pass<'_>) {
+    let first = (!pass.requests.is_empty()).then(|| pass.requests.get(0, pass.bytes));
+    if let Some(target) =
+        first.and_then(|args| target_of(command::table::resolve(&args).ok()?, &args, pass.shared).ok())
+    {
+        route_after_long_work(target.key_slot, pass.shared).await;
+    }
+}
+
 impl Stretch {
     /// Runs the first of the pass's requests, as many as one batch takes.
     pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>) -> BatchReplies {
@@ -35,6 +46,9 @@ impl Stretch {
             if version == pass.shared.replication.version() {
                 break;
             }
+        }
+        if self.steps.is_empty() {
+            Box::pin(await_long_work(pass)).await;
         }
         let ran = self.execute(0..self.steps.len(), pass);
         self.steps.truncate(ran);

@@ -17,10 +17,9 @@ use crate::server::backup;
 use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Rest, Session, assemble, bytes_of};
 use crate::server::commands::{self, CommandContext};
 use crate::server::pipeline::blocking::BlockingCommand;
-use crate::server::pipeline::completion::Patience;
 use crate::server::pipeline::dispatch::Dispatch;
 use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
-use crate::server::state::{Client, Detour, Routed, Shared, Signal, Source, wait_for_route_with};
+use crate::server::state::{Client, Detour, Patience, Routed, Shared, Signal, Source, wait_for_route_with};
 use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
 use crate::slot::KeySlot;
 
@@ -429,9 +428,8 @@ impl Turn<'_, '_> {
 
     /// Waits for a leader of the key slot's group. § Nothing behind the request runs meanwhile.
     async fn park(&mut self, request: usize, key_slot: KeySlot, patience: &mut Patience) -> Parked {
-        let give_up = patience.until(self.shared);
         let detour = Detour::of_client(&self.session.client, self.shared);
-        match wait_for_route_with(detour, key_slot, self.bytes.len(), self.shared, give_up).await {
+        match wait_for_route_with(detour, key_slot, self.bytes.len(), self.shared, patience).await {
             // The walk goes on with this request and finds the route itself.
             Routed::Local(_) | Routed::Forward(_) | Routed::Elsewhere(_) => Parked::Routed,
             Routed::Down => {

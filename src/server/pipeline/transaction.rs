@@ -23,7 +23,7 @@ use crate::server::pipeline::dispatch::{Dispatch, dispatch};
 use crate::server::pipeline::proposal::{Outcome, answer_with, caller, forward, propose};
 use crate::server::pipeline::request_batch::STEP_COUNT_MAX;
 use crate::server::pipeline::request_pipeline::Turn;
-use crate::server::state::{Routed, moved, refusal_at, target_of, wait_for_route};
+use crate::server::state::{Patience, Routed, moved, refusal_at, target_of, wait_for_route};
 use crate::slot::KeySlot;
 
 /// The pause before a request is routed again, unless the routes change earlier.
@@ -203,10 +203,10 @@ impl Turn<'_, '_> {
                 commands::fetch_scripts(self.shared, request.commands()).await;
             }
         }
-        let mut give_up = None;
+        let mut patience = Patience::default();
         while !waiting.is_empty() {
             let mut changes = self.shared.replication.changes();
-            let answers = match self.evaluate(&mut waiting, &mut give_up).await {
+            let answers = match self.evaluate(&mut waiting, &mut patience).await {
                 Outcome::Answered(answers) => answers,
                 Outcome::Failed(error) => vec![answer_with(self.session, |reply| error.reply(reply))],
                 Outcome::Again => {
@@ -235,7 +235,7 @@ impl Turn<'_, '_> {
     }
 
     /// Routes the first request, and has it evaluated together with those behind it that go to the same group.
-    async fn evaluate(&mut self, waiting: &mut VecDeque<Waiting>, give_up: &mut Option<Instant>) -> Outcome {
+    async fn evaluate(&mut self, waiting: &mut VecDeque<Waiting>, patience: &mut Patience) -> Outcome {
         let first = &mut waiting[0];
         let request = first.request.clone();
         let Some(key_slot) = first.key_slot else {
@@ -250,15 +250,13 @@ impl Turn<'_, '_> {
                 Err(_) => Outcome::Unknown,
             };
         };
-        let until = *give_up.get_or_insert_with(|| Instant::now() + self.shared.config.park_time_max());
-        let routed = wait_for_route(key_slot, request.bytes, self.shared, until).await;
+        let routed = wait_for_route(key_slot, request.bytes, self.shared, patience).await;
+        let (in_time, began) = (!patience.is_over(self.shared), Instant::now());
         let requests = waiting.iter().map_while(|waiting| Some((waiting.request.clone(), waiting.key_slot?)));
         let requests = requests.collect::<Vec<_>>().into_iter();
         let outcome = match routed {
-            Routed::Local(group) if Instant::now() < until => {
-                propose(&group, requests, self.shared, self.session).await
-            }
-            Routed::Forward(node) if Instant::now() < until => forward(node, requests, self.shared, self.session).await,
+            Routed::Local(group) if in_time => propose(&group, requests, self.shared, self.session).await,
+            Routed::Forward(node) if in_time => forward(node, requests, self.shared, self.session).await,
             Routed::Local(_) | Routed::Forward(_) | Routed::Down => return Outcome::Failed(WireError::ClusterDown),
             // The watched keys may have changed at their new leader. The client tries again, and is redirected then.
             Routed::Elsewhere(_) if request.watched().is_some() => {
@@ -267,7 +265,9 @@ impl Turn<'_, '_> {
             Routed::Elsewhere(error) => return Outcome::Failed(error),
         };
         if matches!(outcome, Outcome::Answered(_)) {
-            *give_up = None;
+            *patience = Patience::default();
+        } else {
+            patience.note_attempt(began);
         }
         outcome
     }

@@ -23,7 +23,7 @@ use crate::server::per_group::{AtLeader, answer_for_group};
 use crate::server::pipeline::{
     BatchReplies, Outcome, Pass, QUORUM_CHECK_INTERVAL, Stretch, Visit, Waiter, answer_with, propose,
 };
-use crate::server::state::{Shared, target_of};
+use crate::server::state::{Shared, route_after_long_work, route_group_after_long_work, target_of};
 use crate::slot::KeySlot;
 
 /// A response and its data.
@@ -124,7 +124,7 @@ impl RemoteSession<'_> {
         }
         let outcome = match requests {
             Err(WatchLost) => Outcome::Answered(vec![answer_with(session, Reply::null_array)]),
-            Ok(requests) => match shared.replication.route(requests.first()?.key_slot?) {
+            Ok(requests) => match route_after_long_work(requests.first()?.key_slot?, shared).await {
                 Route::Local(group) => {
                     let routable = |request: Request| request.key_slot.map(|slot| (Arc::new(request), slot));
                     propose(&group, requests.into_iter().filter_map(routable), shared, session).await
@@ -142,7 +142,7 @@ impl RemoteSession<'_> {
     }
 
     async fn ask_group(&mut self, group: GroupId, args: &Args<'_>) -> Responded {
-        let Route::Local(group) = self.shared.replication.route_group(group) else { return not_done() };
+        let Route::Local(group) = route_group_after_long_work(group, self.shared).await else { return not_done() };
         match answer_for_group(self.shared, &mut self.session, &group, args).await {
             AtLeader::Done(reply) => self.replied(reply),
             AtLeader::NotDone => not_done(),
@@ -153,7 +153,7 @@ impl RemoteSession<'_> {
     /// The origin has checked the keys, and sends only those that are not watched yet.
     async fn watch(&mut self, args: &Args<'_>) -> Responded {
         let keys: Vec<Bytes> = args.iter().map(Bytes::copy_from_slice).collect();
-        match self.shared.replication.route(KeySlot::of_key(&keys[0])) {
+        match route_after_long_work(KeySlot::of_key(&keys[0]), self.shared).await {
             Route::Local(group) if commands::watch_here(&group, &keys, &mut self.session).await => {
                 self.replied(BytesMut::new())
             }
@@ -173,7 +173,7 @@ impl RemoteSession<'_> {
             }
             None => return not_done(),
         };
-        let Route::Local(group) = shared.replication.route(target.key_slot) else { return not_done() };
+        let Route::Local(group) = route_after_long_work(target.key_slot, shared).await else { return not_done() };
         let mut request =
             BlockingRequest { target, args: OwnedArgs::copy(args), database: *database, protocol: *protocol };
         let visit = match Waiter::begin_here(&group, &mut request, shared, &mut self.session).await {

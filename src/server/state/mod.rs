@@ -1,8 +1,8 @@
 //! State that all connections of a node share.
 //!
 //! `shared` holds all of it. `clients` lists who is connected, `pause` implements CLIENT PAUSE, `route` waits for a key
-//! slot's leader within the limits of `parking`, and `migrations` and `slot_intents` track the slot moves that clients
-//! have requested or announced. `scan_marks` remembers which groups each SCAN began with.
+//! slot's leader within the limits of `parking` and `patience`, and `migrations` and `slot_intents` track the slot moves
+//! that clients have requested or announced. `scan_marks` remembers which groups each SCAN began with.
 //! `large_requests` limits how many large requests are in memory at once.
 //! `mailbox` holds the pushes that wait for a client; `subscriptions` and `monitors` post most of them.
 //! `feeds` connects those, and the `tracker`, to the other nodes in plain mode.
@@ -21,6 +21,7 @@ mod migrations;
 mod monitors;
 mod observer;
 mod parking;
+mod patience;
 mod pause;
 mod route;
 mod running_scripts;
@@ -44,6 +45,7 @@ pub use large_requests::{LARGE_BYTES_MIN, Reservation};
 pub use mailbox::{Mailbox, Push};
 pub use migrations::{KeySlotRange, Migration, MigrationState};
 pub use monitors::Source;
+pub use patience::{Patience, route_after_long_work, route_group_after_long_work};
 pub use pause::Paused;
 pub use route::{Detour, Routed, moved, wait_for_route, wait_for_route_with};
 pub use running_scripts::{RunningFunction, RunningScript, ScriptKind};

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tokio::time::Instant;
-
 use crate::cluster::NodeId;
 use crate::command::WireError;
 use crate::raft::{Group, Route};
 use crate::server::state::clients::Client;
+use crate::server::state::patience::Patience;
 use crate::server::state::shared::Shared;
 use crate::server::stats::LatencyEvent;
 use crate::slot::KeySlot;
@@ -42,9 +41,9 @@ impl Detour {
     }
 }
 
-/// Parks a request until its key slot has a route, at most until `give_up`.
-pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, give_up: Instant) -> Routed {
-    wait_for_route_with(Detour::of_node(shared), key_slot, bytes, shared, give_up).await
+/// Parks a request until its key slot has a route, or its patience ends.
+pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, patience: &mut Patience) -> Routed {
+    wait_for_route_with(Detour::of_node(shared), key_slot, bytes, shared, patience).await
 }
 
 /// Like [`wait_for_route`], for a client whose detour may differ from its node's.
@@ -53,7 +52,7 @@ pub async fn wait_for_route_with(
     key_slot: KeySlot,
     bytes: usize,
     shared: &Shared,
-    give_up: Instant,
+    patience: &mut Patience,
 ) -> Routed {
     // Subscribed before the route is looked at, so no change in between is missed.
     let mut changes = shared.replication.changes();
@@ -69,8 +68,13 @@ pub async fn wait_for_route_with(
             Route::Moved(_) | Route::Park => (),
         }
         let parked = parked.get_or_insert_with(|| shared.parking.enter(bytes, &shared.stats.node));
-        let until = parked.shed_at(shared.config.park_time_max()).map_or(give_up, |shed| shed.min(give_up));
-        if !matches!(tokio::time::timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
+        let group = shared.replication.topology().group_of(key_slot.slot());
+        let change = Box::pin(patience.await_change(group, &mut changes, shared));
+        let has_changed = match parked.shed_at(shared.config.park_time_max()) {
+            Some(shed) => tokio::time::timeout_at(shed, change).await.unwrap_or(false),
+            None => change.await,
+        };
+        if !has_changed {
             break Routed::Down;
         }
     };

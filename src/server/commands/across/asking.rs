@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
 use crate::cluster::{GroupId, NodeId};
 use crate::protocol::OwnedArgs;
 use crate::server::client::Session;
 use crate::server::forward::{AtLeader, ask_leader};
 use crate::server::per_group::{Question, decode_answer};
-use crate::server::state::Shared;
+use crate::server::state::{Patience, Shared};
 
 /// Questions that are asked one after another. A client has one channel to each other node, which carries one call at a
 /// time, so the groups that such a node leads share a lane. Every other group has its own.
@@ -31,8 +30,8 @@ pub async fn ask_once<T: DeserializeOwned>(
     question: Question<'_>,
     wait: Duration,
 ) -> Option<T> {
-    let (words, give_up) = (question.words(&[]), Instant::now() + wait);
-    match tokio::time::timeout_at(give_up, ask_leader(shared, session, group, &words.args(), false, give_up)).await {
+    let (words, patience) = (question.words(&[]), Patience::default());
+    match tokio::time::timeout(wait, ask_leader(shared, session, group, &words.args(), false, patience)).await {
         Ok(AtLeader::Done(reply)) => decode_answer(&reply).ok(),
         Ok(AtLeader::NotDone | AtLeader::Unknown) | Err(_) => None,
     }
@@ -44,10 +43,10 @@ pub async fn ask_each(
     session: &mut Session,
     questions: Vec<(GroupId, OwnedArgs)>,
     is_write: bool,
-    give_up: Instant,
+    patience: Patience,
 ) -> Vec<(GroupId, AtLeader)> {
     if let [(group, words)] = &questions[..] {
-        return vec![(*group, ask_leader(shared, session, *group, &words.args(), is_write, give_up).await)];
+        return vec![(*group, ask_leader(shared, session, *group, &words.args(), is_write, patience).await)];
     }
     // § As after any forwarded call, a later read at a replica must be no older than these answers.
     session.last_forwarded = None;
@@ -62,7 +61,7 @@ pub async fn ask_each(
             let mut outcomes = Vec::new();
             for (group, words) in questions {
                 outcomes
-                    .push((group, ask_leader(shared, &mut borrowed, group, &words.args(), is_write, give_up).await));
+                    .push((group, ask_leader(shared, &mut borrowed, group, &words.args(), is_write, patience).await));
             }
             (lane, borrowed, outcomes)
         }

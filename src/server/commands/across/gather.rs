@@ -14,11 +14,12 @@ use tokio::time::Instant;
 use crate::cluster::GroupId;
 use crate::command::WireError;
 use crate::protocol::OwnedArgs;
+use crate::raft::Route;
 use crate::server::client::Session;
 use crate::server::commands::across::asking::ask_each;
 use crate::server::forward::AtLeader;
 use crate::server::per_group::{Covered, decode_answer};
-use crate::server::state::Shared;
+use crate::server::state::{Patience, Shared};
 use crate::slot::SlotSet;
 
 /// The first pause before the slots that are left are tried again, unless the routes change earlier. It doubles.
@@ -81,12 +82,17 @@ async fn gather<T: DeserializeOwned>(
     is_write: bool,
     parts: &mut Vec<Covered<T>>,
 ) -> Result<(), WriteError> {
-    let (mut give_up, mut backoff) = (Instant::now() + shared.config.park_time_max(), BACKOFF_MIN);
+    let (mut patience, mut backoff) = (Patience::default(), BACKOFF_MIN);
     loop {
         let (mut changes, before) = (shared.replication.changes(), left);
+        // Leaders are awaited first, so that the wait is no part of the attempt.
+        for group in by_group(&left, shared).into_keys() {
+            let is_parked = || matches!(shared.replication.route_group(group), Route::Park);
+            while is_parked() && patience.await_change(group, &mut changes, shared).await {}
+        }
         let questions = by_group(&left, shared).into_iter().map(|(group, slots)| (group, words(slots))).collect();
-        let mut refusal = None;
-        for (group, outcome) in ask_each(shared, session, questions, is_write, give_up).await {
+        let (mut refusal, began) = (None, Instant::now());
+        for (group, outcome) in ask_each(shared, session, questions, is_write, patience).await {
             match outcome {
                 AtLeader::Done(reply) => match decode_answer::<Covered<T>>(&reply) {
                     Ok(part) if part.slots.is_empty() => (),
@@ -104,6 +110,7 @@ async fn gather<T: DeserializeOwned>(
                 AtLeader::NotDone | AtLeader::Unknown => (),
             }
         }
+        patience.note_attempt(began);
         // § Only after all outcomes have been seen: an unknown one outweighs a refusal.
         if let Some(error) = refusal {
             return Err(WriteError::Refused(error));
@@ -111,8 +118,8 @@ async fn gather<T: DeserializeOwned>(
         if left.is_empty() {
             return Ok(());
         } else if left != before {
-            give_up = Instant::now() + shared.config.park_time_max();
-        } else if Instant::now() >= give_up {
+            patience = Patience::default();
+        } else if patience.is_over(shared) {
             return Err(WriteError::Refused(WireError::ClusterDown));
         }
         let _ = tokio::time::timeout(backoff, changes.changed()).await;

@@ -1,0 +1,135 @@
+//! Groups that are slow but have a leader with a quorum: their requests are answered.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::harness::{Cluster, Connection, Node, eventually};
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// Longer than a request waits for a leader or for an outcome during an outage.
+const LONG_WORK: Duration = Duration::from_secs(7);
+const PLAIN: [&str; 4] = ["--groups", "1", "--cluster-enabled", "no"];
+
+/// While this lives, the node's next entry takes as long to apply as the test likes.
+struct LongWork(PathBuf);
+
+impl LongWork {
+    fn at(node: &Node) -> Self {
+        let path = node.directory.with_extension("halts").join("apply");
+        std::fs::write(&path, "").expect("writes");
+        Self(path)
+    }
+
+    fn wait_until_begun(&self) {
+        eventually(LIMIT, || "an entry waits".to_owned(), || self.0.with_extension("reached").exists());
+    }
+}
+
+impl Drop for LongWork {
+    fn drop(&mut self) {
+        std::fs::remove_file(&self.0).expect("it was written");
+    }
+}
+
+fn start_with_failpoints(count: usize, flags: &[&str]) -> Option<Cluster> {
+    if !cfg!(debug_assertions) {
+        println!("skipped: only builds with debug assertions have failpoints");
+        return None;
+    }
+    let mut cluster = Cluster::prepare(count, flags);
+    for node in &mut cluster.nodes {
+        let halts = node.directory.with_extension("halts");
+        std::fs::create_dir(&halts).expect("a directory");
+        node.set_environment("_KVORUM_HALTS", &halts.display().to_string());
+        node.start();
+    }
+    cluster.wait_ready();
+    assert_eq!(say(&cluster.nodes[0], "SET k v"), "OK");
+    Some(cluster)
+}
+
+/// Sends commands that are separated by semicolons, and counts them.
+fn send(node: &Node, lines: &str) -> (Connection, usize) {
+    let mut connection = node.connect();
+    connection.set_timeout(LIMIT);
+    connection.send_raw(format!("{}\r\n", lines.replace(';', "\r\n")).as_bytes()).expect("sends");
+    (connection, lines.split(';').count())
+}
+
+fn last_reply((mut connection, count): (Connection, usize)) -> String {
+    let mut receive = || connection.receive().map_or_else(|error| error.to_string(), |reply| reply.text());
+    (0..count).fold(String::new(), |_, _| receive())
+}
+
+fn say(node: &Node, lines: &str) -> String {
+    last_reply(send(node, lines))
+}
+
+/// Sends every kind of request to every node, and checks the replies after `meanwhile`.
+fn check_all_are_answered(nodes: &[&Node], meanwhile: impl FnOnce()) {
+    let cases = [
+        ("INCR a#", "1"),
+        ("SET b# v;GET b#", "v"),
+        ("MULTI;INCR c#;EXEC", "1"),
+        ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 d#", "1"),
+        ("BLPOP e# 0.01", "(nil)"),
+        ("XREAD BLOCK 1 STREAMS f# $", "(nil)"),
+        ("WATCH g#", "OK"),
+        ("SELECT 1;FLUSHDB", "OK"),
+        ("SELECT 2;DBSIZE", "0"),
+    ];
+    let send_all = |node: &&Node| cases.map(|(lines, _)| send(node, &lines.replace('#', &node.port.to_string())));
+    let sent: Vec<_> = nodes.iter().map(send_all).collect();
+    meanwhile();
+    for (node, sent) in nodes.iter().zip(sent) {
+        assert_eq!(sent.map(last_reply), cases.map(|(_, reply)| reply), "{}", node.log());
+    }
+}
+
+#[test]
+fn requests_behind_long_work_on_a_lone_node_are_answered_and_reads_go_on() {
+    let Some(cluster) = start_with_failpoints(1, &["--read-mode", "read-index"]) else { return };
+    let node = &cluster.nodes[0];
+    let work = LongWork::at(node);
+    check_all_are_answered(&[node], move || {
+        work.wait_until_begun();
+        std::thread::sleep(LONG_WORK);
+        assert_eq!(say(node, "GET k"), "v");
+    });
+}
+
+#[test]
+fn requests_behind_long_work_are_answered_although_the_leadership_is_handed_over() {
+    let Some(cluster) = start_with_failpoints(3, &PLAIN) else { return };
+    let first = cluster.leader_of("k");
+    let [leader, heir, origin] = [0, 1, 2].map(|offset| &cluster.nodes[(first + offset) % 3]);
+    let work = LongWork::at(leader);
+    let in_flight = send(origin, "INCR first");
+    work.wait_until_begun();
+    check_all_are_answered(&[leader, origin], move || {
+        std::thread::sleep(LONG_WORK / 2);
+        eventually(LIMIT, || heir.log(), || say(heir, "CLUSTER FAILOVER") == "OK");
+        std::thread::sleep(LONG_WORK / 2);
+        drop(work);
+    });
+    assert_eq!(last_reply(in_flight), "1");
+}
+
+#[test]
+fn requests_wait_for_a_new_leader_that_has_much_to_apply() {
+    let Some(mut cluster) = start_with_failpoints(3, &[&PLAIN[..], &["--park-ms-max", "4000"]].concat()) else {
+        return;
+    };
+    let first = cluster.leader_of("k");
+    let others = [1, 2].map(|offset| (first + offset) % 3);
+    let work = others.map(|node| LongWork::at(&cluster.nodes[node]));
+    cluster.nodes[first].kill();
+    // A write that is forwarded before the loss is noticed has an unknown outcome.
+    let reached = || work.iter().any(|work| work.0.with_extension("reached").exists());
+    eventually(LIMIT, || "a new leader applies".to_owned(), reached);
+    std::thread::sleep(Duration::from_millis(500));
+    check_all_are_answered(&others.map(|node| &cluster.nodes[node]), move || {
+        std::thread::sleep(LONG_WORK);
+        drop(work);
+    });
+}
