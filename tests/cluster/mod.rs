@@ -65,6 +65,7 @@ mod tools;
 mod tracking;
 mod transactions;
 mod transcripts;
+mod typed_load;
 mod unix_socket;
 mod unread;
 mod upgrades;

@@ -1,10 +1,10 @@
-//! Data directories written by release 0.1 open with every key. `tests/fixtures/release-0.1/make.py` says what they hold.
+//! Data directories written by earlier releases open whole. `tests/fixtures/release-*/make.py` say what they hold.
 
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use super::harness::{Cluster, Node, Reply, eventually};
+use super::harness::{Cluster, ClusterClient, Node, Reply, eventually, read_reply};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const TAR_BLOCK_BYTES: usize = 512;
@@ -17,14 +17,20 @@ pub struct StoredKey {
     expire_at_ms: i64,
 }
 
-/// Nodes on copies of the directories in a fixture, at other ports than 0.1 used. They are not started.
+/// The nodes and the keys of a fixture of release 0.1.
 pub fn unpack(fixture: &str, node_count: usize) -> (Cluster, Vec<StoredKey>) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/release-0.1").join(fixture);
+    let (cluster, listing) = unpack_archive(&format!("release-0.1/{fixture}"), node_count);
+    (cluster, str::from_utf8(&listing).expect("text").lines().map(parse_key).collect())
+}
+
+/// Nodes on copies of the directories in a fixture, at new ports and not started, and the file that lists their data.
+fn unpack_archive(fixture: &str, node_count: usize) -> (Cluster, Vec<u8>) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(fixture);
     let mut archive = Vec::new();
     lzma_rs::xz_decompress(&mut &fs::read(path).expect("the fixture is there")[..], &mut archive)
         .expect("the fixture is an xz file");
     let cluster = Cluster::prepare(node_count, &[]);
-    let mut keys = Vec::new();
+    let mut listing = Vec::new();
     for (name, content) in tar_files(&archive) {
         match name.strip_prefix("node-").and_then(|rest| rest.split_once('/')) {
             Some((number, inner)) => {
@@ -32,10 +38,10 @@ pub fn unpack(fixture: &str, node_count: usize) -> (Cluster, Vec<StoredKey>) {
                 fs::create_dir_all(path.parent().expect("a parent")).expect("creates");
                 fs::write(path, content).expect("writes");
             }
-            None => keys.extend(str::from_utf8(content).expect("text").lines().map(parse_key)),
+            None => listing = content.to_vec(),
         }
     }
-    (cluster, keys)
+    (cluster, listing)
 }
 
 /// The names and contents in a ustar archive that holds only regular files.
@@ -64,23 +70,30 @@ fn parse_key(line: &str) -> StoredKey {
 pub fn check_keys(cluster: &Cluster, keys: &[StoredKey]) {
     let mut client = cluster.client();
     for StoredKey { key, value, expire_at_ms } in keys {
-        let mut answer = |command: &[u8]| {
-            let mut reply = None;
-            // A read fails while a leader is elected or a peer's new address is not registered yet.
-            let what = || format!("{} can be read\n{}", key.escape_ascii(), cluster.nodes[0].log());
-            eventually(LIMIT, what, || {
-                reply = client.call(&[command, key]).ok().filter(|reply| !matches!(reply, Reply::Error(_)));
-                reply.is_some()
-            });
-            reply.expect("it was read")
-        };
+        let mut answer = |command: &[u8]| read(cluster, &mut client, &[command, key]);
         assert!(answer(b"GET") == Reply::Bulk(value.clone()), "the value of {}", key.escape_ascii());
         assert_eq!(answer(b"PEXPIRETIME"), Reply::Integer(*expire_at_ms), "{}", key.escape_ascii());
     }
+    check_key_count(cluster, keys.len());
+}
+
+/// Asks until there is no error. A read fails while a leader is elected or a peer's new address is not registered yet.
+pub fn read(cluster: &Cluster, client: &mut ClusterClient, words: &[impl AsRef<[u8]>]) -> Reply {
+    let mut reply = None;
+    let shown: Vec<_> = words.iter().take(3).map(|word| String::from_utf8_lossy(word.as_ref())).collect();
+    let what = || format!("{shown:?} is answered\n{}", cluster.nodes[0].log());
+    eventually(LIMIT, what, || {
+        reply = client.call(words).ok().filter(|reply| !matches!(reply, Reply::Error(_)));
+        reply.is_some()
+    });
+    reply.expect("it was read")
+}
+
+fn check_key_count(cluster: &Cluster, count: usize) {
     // Each node counts the groups that it leads, so the sum can be off while a leadership moves.
     let sizes = || cluster.nodes.iter().map(|node| node.ask(&["DBSIZE"]).text().parse::<usize>().ok());
-    let what = || format!("the nodes hold {} keys, not {:?}", keys.len(), sizes().collect::<Vec<_>>());
-    eventually(LIMIT, what, || sizes().sum::<Option<usize>>() == Some(keys.len()));
+    let what = || format!("the nodes hold {count} keys, not {:?}", sizes().collect::<Vec<_>>());
+    eventually(LIMIT, what, || sizes().sum::<Option<usize>>() == Some(count));
 }
 
 fn check_fixture(fixture: &str, node_count: usize, key_count_min: usize) {
@@ -102,4 +115,44 @@ fn the_directories_of_a_cluster_of_release_0_1_open_with_every_key() {
 #[test]
 fn the_directory_of_a_single_node_of_release_0_1_opens_with_every_key() {
     check_fixture("single.tar.xz", 1, 30);
+}
+
+/// Every recorded request gets the reply that release 0.2 gave, with the elements in the same order.
+fn check_answers(cluster: &Cluster, mut answers: &[u8]) {
+    let (mut client, mut key_count) = (cluster.client(), 0);
+    while !answers.is_empty() {
+        let [request, expected] = [(); 2].map(|()| read_reply(&mut answers).expect("RESP"));
+        let words: Vec<_> = request.items().iter().map(Reply::text).collect();
+        let found = read(cluster, &mut client, &words);
+        assert!(found == expected, "{:.80}\nnow: {:.900}\n0.2: {:.900}", request.text(), found.text(), expected.text());
+        // Database 0 comes last.
+        key_count = if words[0] == "SELECT" { 0 } else { key_count + usize::from(words[0] == "PEXPIRETIME") };
+    }
+    assert!(key_count > 100, "{key_count} keys");
+    check_key_count(cluster, key_count);
+}
+
+fn check_fixture_of_0_2(fixture: &str, node_count: usize) {
+    let (mut cluster, answers) = unpack_archive(&format!("release-0.2/{fixture}"), node_count);
+    // The second start replays the old entries on a node whose feature level has risen.
+    for _ in 0..2 {
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.wait_ready();
+        super::upgrades::wait_for_latest_level(&cluster);
+        check_answers(&cluster, &answers);
+        for (node, user) in cluster.nodes.iter().flat_map(|node| [(node, "before"), (node, "after")]) {
+            assert_eq!(node.ask(&["AUTH", user, &format!("{user}-password")]).text(), "OK");
+        }
+        cluster.nodes.iter_mut().for_each(Node::kill);
+    }
+}
+
+#[test]
+fn the_directories_of_a_cluster_of_release_0_2_open_with_every_value_user_and_function() {
+    check_fixture_of_0_2("cluster.tar.xz", 3);
+}
+
+#[test]
+fn the_directory_of_a_single_node_of_release_0_2_opens_with_every_value_user_and_function() {
+    check_fixture_of_0_2("single.tar.xz", 1);
 }

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use super::failures::{Written, check_nothing_lost, write_at_ease};
 use super::growing::{AT_EASE, LIMIT, address, operate};
-use super::harness::{Cluster, Node, Reply, encode, eventually};
-use super::stored_data::{check_keys, unpack};
+use super::harness::{Cluster, ClusterClient, Node, Reply, encode, eventually};
+use super::stored_data::{check_keys, read, unpack};
+use super::typed_load::TypedLoad;
 
 /// The feature level of this build.
 const LEVEL: u64 = 3;
@@ -83,7 +84,7 @@ fn level_at(node: &Node) -> u64 {
     status["feature_level"].as_u64().unwrap_or(1)
 }
 
-fn wait_for_latest_level(cluster: &Cluster) {
+pub fn wait_for_latest_level(cluster: &Cluster) {
     cluster.nodes.iter().for_each(|node| eventually(LIMIT, || node.log(), || level_at(node) == LEVEL));
 }
 
@@ -159,6 +160,7 @@ fn check_rolling_upgrade(old: Build) {
     let mut cluster = start_cluster(&[old; 3]);
     let stop = Arc::new(AtomicBool::new(false));
     let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(2));
+    let typed_load = (old != Build::Release01).then(|| TypedLoad::start(&stop, &cluster.ports()));
     restart_as(&mut cluster, 0, Build::OtherHash);
     exercise(&mut cluster, 0, "one-upgraded");
     restart_as(&mut cluster, 1, Build::Current);
@@ -184,12 +186,39 @@ fn check_rolling_upgrade(old: Build) {
     stop.store(true, Ordering::Relaxed);
     let written: Vec<Written> = clients.into_iter().map(|client| client.join().unwrap()).collect();
     check_nothing_lost(&cluster, &written);
+    if let Some(load) = typed_load {
+        load.check(&cluster);
+    }
     check_rounds(&cluster, &["one-upgraded", "two-upgraded", "all-upgraded"]);
     let sum = |count: fn(&Written) -> u64| written.iter().map(count).sum::<u64>();
     let writes = sum(|written| written.keys.values().map(|(last, _)| *last).max().unwrap_or(0));
     let (errors, unknown) = (sum(|written| written.errors.len() as u64), sum(|written| written.unknown as u64));
     println!("{writes} writes, {errors} answered with an error, {unknown} with an unknown outcome, none lost");
     assert!(writes > 100 && !cluster.nodes.iter().any(|node| node.log().contains("requirepass differs")));
+}
+
+#[test]
+fn nodes_of_release_0_2_and_upgraded_ones_forward_requests_to_each_other() {
+    let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--cluster-enabled", "no", "--groups", "3"]].concat());
+    cluster.nodes.iter_mut().for_each(|node| start_as(node, Build::Release02));
+    wait_all_ready(&cluster);
+    let stop = Arc::new(AtomicBool::new(false));
+    let load = TypedLoad::start(&stop, &cluster.ports());
+    let large = "0123456789".repeat(60_000);
+    for upgraded in 0..3 {
+        restart_as(&mut cluster, upgraded, Build::Current);
+        // Both releases lead a group.
+        cluster.nodes.iter().for_each(|node| drop(slot_led_by(node)));
+        for (port, key) in cluster.ports().into_iter().flat_map(|port| ["a", "b", "c"].map(|key| (port, key))) {
+            let mut client = ClusterClient::new(&[port]);
+            let requests = [&["MULTI"][..], &["SET", key, &large], &["GET", key], &["EXEC"], &["GET", key]];
+            let [.., executed, got] = requests.map(|words| read(&cluster, &mut client, words).text());
+            assert!(executed == format!("OK {large}") && got == large, "{key} at {port}: {executed:.80}, {got:.80}");
+        }
+    }
+    wait_for_latest_level(&cluster);
+    stop.store(true, Ordering::Relaxed);
+    load.check(&cluster);
 }
 
 #[test]
