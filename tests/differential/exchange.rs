@@ -90,7 +90,7 @@ const SAMPLES: &[Sample] = &[
 fn values_survive_dump_and_restore_between_kvorum_and_the_oracle() {
     let oracles = Oracle::start_all();
     if oracles.is_empty() {
-        return println!("SKIPPED: exchanging payloads needs valkey-server or redis-server");
+        return println!("SKIPPED: exchanging payloads needs Valkey 9.1, or KVORUM_ORACLE");
     }
     let cluster = Cluster::start(1, &["--appendfsync", "no"]);
     let [mut ours, mut also_ours] = [cluster.nodes[0].connect(), cluster.nodes[0].connect()];

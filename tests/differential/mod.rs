@@ -4,7 +4,7 @@
 //!
 //! | variable | sets |
 //! |---|---|
-//! | `KVORUM_ORACLE` | the main oracle's program; by default `valkey-server`, else `redis-server` |
+//! | `KVORUM_ORACLE` | the main oracle's program; by default `valkey-server`, if that is release 9.1 |
 //! | `KVORUM_DIFFERENTIAL_FAMILY` | the one family to run; by default each in turn |
 //! | `KVORUM_DIFFERENTIAL_SEED` | the seed |
 //! | `KVORUM_DIFFERENTIAL_COMMANDS` | the number of commands per family and protocol |
@@ -63,7 +63,7 @@ fn random_commands_get_the_oracles_replies_in_resp3() {
 fn compare_in(protocol: &str) {
     let oracles = Oracle::start_all();
     if oracles.is_empty() {
-        return println!("SKIPPED: the differential test needs valkey-server or redis-server");
+        return println!("SKIPPED: the differential test needs Valkey 9.1, or KVORUM_ORACLE");
     }
     let cluster = Cluster::start(1, &["--appendfsync", "no"]);
     let chosen = std::env::var("KVORUM_DIFFERENTIAL_FAMILY").ok();

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use crate::cluster::harness::{Connection, eventually, free_ports};
 
-/// Redis releases that `.ci/install` provides under these names, for the cases that the main oracle cannot answer.
-const FURTHER_PROGRAMS: [&str; 2] = ["redis-server-7.4", "redis-server-8.8"];
+/// The programs that `.ci/install` provides. Releases differ in their error texts, corner cases
+/// and file formats, so a program of another release counts as not installed.
+const RELEASES: [(&str, &str); 4] =
+    [("valkey-server", "9.1"), ("redis-server-7.4", "7.4"), ("redis-server-8.8", "8.8"), ("redis-server", "7.0")];
 
 pub struct Oracle {
     child: Child,
@@ -39,14 +41,28 @@ impl Version {
 }
 
 impl Oracle {
-    /// The installed oracles, the main one first. A main oracle that `KVORUM_ORACLE` names must exist.
+    /// The installed oracles, the main one first. Empty without the main one, since the others only fill its
+    /// gaps. A main oracle that `KVORUM_ORACLE` names must exist, and may be of any release.
     pub fn start_all() -> Vec<Self> {
-        let start = |program: &str| Self::start_program(program, &[]);
         let main = match std::env::var("KVORUM_ORACLE") {
-            Ok(program) => Some(start(&program).expect("KVORUM_ORACLE names a program")),
-            Err(_) => ["valkey-server", "redis-server"].into_iter().find_map(start),
+            Ok(program) => Some(Self::start_program(&program, &[]).expect("KVORUM_ORACLE names a program")),
+            Err(_) => Self::start_known("valkey-server", &[]),
         };
-        main.into_iter().chain(FURTHER_PROGRAMS.into_iter().filter_map(start)).collect()
+        let further =
+            ["redis-server-7.4", "redis-server-8.8"].into_iter().filter_map(|name| Self::start_known(name, &[]));
+        main.map_or_else(Vec::new, |main| [main].into_iter().chain(further).collect())
+    }
+
+    /// Starts a program of [`RELEASES`], or says that its tests are skipped.
+    pub fn start_known(program: &str, flags: &[&str]) -> Option<Self> {
+        let (_, release) = RELEASES.iter().find(|(name, _)| *name == program).expect("a listed program");
+        // Asked before the start, because another release may refuse the flags or the files that they name.
+        let printed = Command::new(program).arg("--version").output().map(|output| output.stdout).unwrap_or_default();
+        if !String::from_utf8_lossy(&printed).contains(&format!(" v={release}.")) {
+            println!("SKIPPED: {program} is not installed in release {release}");
+            return None;
+        }
+        Self::start_program(program, flags)
     }
 
     /// The first of `oracles` that is at least one of the versions in `since`. If there is none, says that `subject` is

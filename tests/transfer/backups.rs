@@ -179,11 +179,12 @@ fn redis_cli_gets_a_file_and_a_replica_is_refused() {
     assert!(node.ask(&["SYNC"]).text().contains("cannot feed a Redis replica"));
     node.ask(&["SET", "key", "value"]);
     node.ask(&["FUNCTION", "LOAD", LIBRARY]);
+    let help = Command::new("redis-cli").arg("--help").output().map(|output| [output.stdout, output.stderr].concat());
+    if !String::from_utf8_lossy(&help.unwrap_or_default()).contains("--functions-rdb") {
+        return println!("SKIPPED: redis-cli is not installed in release 7.0 or later");
+    }
     for (flag, key_count) in [("--rdb", 1), ("--functions-rdb", 0)] {
-        let Ok(output) = Command::new("redis-cli").args(["-p", &node.port.to_string(), flag]).arg(&path).output()
-        else {
-            return println!("SKIPPED: redis-cli is not installed");
-        };
+        let output = Command::new("redis-cli").args(["-p", &node.port.to_string(), flag]).arg(&path).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         let file = fs::read(&path).unwrap();
         assert!(keys_in(&file).len() == key_count && String::from_utf8_lossy(&file).contains(LIBRARY), "{flag}");

@@ -38,11 +38,7 @@ pub fn fail(cluster: &Cluster, words: &[&str], expected: &str) -> String {
 }
 
 pub fn start_oracle(program: &str, flags: &[&str]) -> Option<Oracle> {
-    let oracle = Oracle::start_program(program, &[&["--repl-diskless-sync-delay", "0"], flags].concat());
-    if oracle.is_none() {
-        println!("SKIPPED: {program} is not installed");
-    }
-    oracle
+    Oracle::start_known(program, &[&["--repl-diskless-sync-delay", "0"], flags].concat())
 }
 
 /// A file with these records and a sound checksum.
