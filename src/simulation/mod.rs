@@ -39,6 +39,7 @@ mod scenario;
 mod scripts;
 mod seeds;
 mod silent_leader;
+mod slow_disks;
 mod total;
 mod whole;
 mod world;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -54,6 +55,7 @@ pub struct Machine {
     pub outside: bool,
     /// A process has run as the member that the directory holds.
     has_run: bool,
+    is_disk_stalled: Arc<AtomicBool>,
     directory: TempDir,
     log: SimulatedLog,
     scenario: Scenario,
@@ -82,11 +84,17 @@ impl Machine {
             disk_fails: false,
             outside: index >= scenario.nodes,
             has_run: false,
+            is_disk_stalled: Arc::default(),
             directory: tempfile::tempdir().expect("a directory"),
             log: SimulatedLog::default(),
             scenario,
             network,
         }
+    }
+
+    /// The log writes nothing more until the process is restarted.
+    pub fn stall_disk(&self) {
+        self.is_disk_stalled.store(true, Ordering::Relaxed);
     }
 
     pub fn config(&self) -> Config {
@@ -181,7 +189,8 @@ impl Machine {
         let place = Place { file, is_restart, log, wire, disk: self.log.disk(), runtime: runtime.handle().clone() };
         let (life, reason) = (live(self.config(), place, shared.clone()), failure.clone());
         runtime.spawn(async move { *reason.lock() = Some(life.await) });
-        runtime.spawn(write_log(writer, Chance(random::draw_u64())));
+        self.is_disk_stalled = Arc::default();
+        runtime.spawn(write_log(writer, self.is_disk_stalled.clone(), Chance(random::draw_u64())));
         self.process = Some(Process { runtime, shared, failure, missed: 0, paused: false });
     }
 
@@ -333,8 +342,8 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
 }
 
 /// The log's thread: a batch, then the time a disk takes to sync it.
-async fn write_log(mut writer: SimulatedWriter, mut chance: Chance) {
-    while writer.step() {
+async fn write_log(mut writer: SimulatedWriter, is_stalled: Arc<AtomicBool>, mut chance: Chance) {
+    while is_stalled.load(Ordering::Relaxed) || writer.step() {
         let slow = chance.below(200) == 0;
         let ms = if slow { 20 + chance.below(200) } else { chance.below(3) };
         tokio::time::sleep(Duration::from_micros(200) + Duration::from_millis(ms)).await;

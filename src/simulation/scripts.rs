@@ -19,11 +19,12 @@ use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OV
 use crate::simulation::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::silent_leader::SILENT_LEADER;
+use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
 use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 48] = [
+pub const SCRIPTS: [Scenario; 50] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -69,6 +70,8 @@ pub const SCRIPTS: [Scenario; 48] = [
     BROKEN_WATCH,
     PLAIN_HAND_OVERS,
     SILENT_LEADER,
+    SLOW_DISKS,
+    UNLEASED_SLOW_DISKS,
     MEMORY_RESTARTS,
     PLAIN_MEMORY_RESTARTS,
     MEMORY_RESETS,
@@ -158,7 +161,7 @@ pub fn others(world: &World, known: &[usize]) -> Vec<usize> {
     (0..world.machines.len()).filter(|node| !known.contains(node)).collect()
 }
 
-fn await_leader(world: &mut World) -> Result<usize, String> {
+pub fn await_leader(world: &mut World) -> Result<usize, String> {
     match world.pass_until(LEADER_WAIT_MS_MAX, |world| world.leader(FIRST).is_some())? {
         true => Ok(world.leader(FIRST).expect("it was there")),
         false => {

@@ -20,6 +20,7 @@ use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OV
 use crate::simulation::scenario::{DRAWN, Scenario};
 use crate::simulation::scripts::SCRIPTS;
 use crate::simulation::silent_leader::SILENT_LEADER;
+use crate::simulation::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
 #[cfg(tokio_unstable)]
 use crate::simulation::total::{add, add_violation};
 use crate::simulation::total::{check, print};
@@ -197,6 +198,14 @@ fn transactions_and_scripts_are_atomic_isolated_and_durable() {
 #[test]
 fn forwarded_requests_are_linearizable_and_done_at_most_once() {
     (1..=BANK_SEEDS).for_each(|seed| FORWARDING.iter().for_each(|script| run_seed(seed, script.name)));
+    print();
+}
+
+#[test]
+fn reads_go_on_beside_slow_disks_and_leases_stay_safe() {
+    for script in [SLOW_DISKS, UNLEASED_SLOW_DISKS] {
+        run_seed(2, script.name);
+    }
     print();
 }
 

@@ -1,9 +1,10 @@
 //! Groups that are slow but have a leader with a quorum: their requests are answered.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::harness::{Cluster, Connection, Node, eventually};
+use super::shim::Shim;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Longer than a request waits for a leader or for an outcome during an outage.
@@ -132,4 +133,40 @@ fn requests_wait_for_a_new_leader_that_has_much_to_apply() {
         std::thread::sleep(LONG_WORK);
         drop(work);
     });
+}
+
+/// Slows the disks at these distances from the leader down, and reads at every node while a write waits for them.
+fn check_reads_go_on(read_mode: &str, slow: &[usize]) {
+    let mut cluster = Cluster::prepare(3, &[&PLAIN[..], &["--read-mode", read_mode]].concat());
+    let shims = ["a", "b", "c"].iter().map(|name| Shim::build(cluster.directory(), name));
+    let Some(shims) = shims.collect::<Option<Vec<_>>>() else {
+        println!("skipped: there is no C compiler");
+        return;
+    };
+    shims.iter().zip(&mut cluster.nodes).for_each(|(shim, node)| shim.load_into(node));
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    assert_eq!(say(&cluster.nodes[0], "SET k v;WAIT 2 0"), "2");
+    let first = cluster.leader_of("k");
+    slow.iter().for_each(|offset| shims[(first + offset) % 3].slow_syncs(LONG_WORK));
+    let (write, began) = (send(&cluster.nodes[first], "INCR n"), Instant::now());
+    while began.elapsed() < LONG_WORK / 2 {
+        for node in &cluster.nodes {
+            assert_eq!([say(node, "GET k"), say(node, "READONLY;GET k")], ["v", "v"], "{}", node.log());
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    shims.iter().for_each(|shim| shim.slow_syncs(Duration::ZERO));
+    assert_eq!(say(&cluster.nodes[first], "GET n"), "(nil)", "the reads did not wait for the disks");
+    assert_eq!(last_reply(write), "1");
+}
+
+#[test]
+fn reads_go_on_and_a_write_is_answered_while_both_followers_sync_slowly() {
+    check_reads_go_on("lease", &[1, 2]);
+}
+
+#[test]
+fn reads_without_a_lease_go_on_while_all_disks_sync_slowly() {
+    check_reads_go_on("read-index", &[0, 1, 2]);
 }

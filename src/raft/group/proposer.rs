@@ -27,8 +27,8 @@ use crate::raft::types::{Batch, Completion, LeaderId};
 
 /// Full entries in flight per leadership. More would only make batches smaller.
 const WINDOW_ENTRIES: usize = 4;
-/// Bytes in flight beyond which no other entry follows. § openraft answers a heartbeat only when what came before it is on the disk: with more of large values
-/// under way leases end, and reads of a healthy group wait.
+/// Bytes in flight beyond which no other entry follows. A follower of release 0.2 answers a heartbeat only when the
+/// entries before it are on the disk, so more would end leases during an upgrade.
 const WINDOW_BYTES: usize = 4 << 20;
 /// A batch is full when it holds this many ops, or `BATCH_BYTES_MAX`; one larger chunk makes a larger entry.
 const BATCH_OPS_MAX: u32 = 1024;

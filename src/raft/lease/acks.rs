@@ -65,7 +65,10 @@ impl Drop for Hold {
 #[derive(Debug, Clone, Copy)]
 struct Acked {
     leader: LeaderId,
+    /// Of the last request that the follower has answered with its disk up to date.
     sent: Boottime,
+    /// Of the last request upon which the follower has promised not to vote. Never before `sent`.
+    promised: Boottime,
     /// Index of the last entry of an accepted request; 0 before the first.
     last: u64,
     /// Nanoseconds from sending entries to hearing that they were accepted, smoothed; `None` before the first.
@@ -126,17 +129,29 @@ impl Acks {
     pub fn record(&self, replica: ReplicaId, leader: LeaderId, sent: Boottime, last: Option<u64>) {
         let took = last.map(|_| Boottime::now().saturating_since(sent).as_nanos() as u64);
         let mut state = self.0.lock();
-        let acked = Acked { leader, sent, last: last.unwrap_or(0), took };
+        let acked = Acked { leader, sent, promised: sent, last: last.unwrap_or(0), took };
         let known = state.followers.entry(replica).or_insert(acked);
         match leader.cmp(&known.leader) {
             Ordering::Greater => *known = acked,
             Ordering::Equal => {
                 known.sent = known.sent.max(sent);
+                known.promised = known.promised.max(sent);
                 known.last = known.last.max(acked.last);
                 known.took_as_well(took);
             }
             Ordering::Less => (),
         }
+    }
+
+    /// `replica` has answered a heartbeat while its disk is behind (`transport/heartbeats.rs`). § That counts only if it
+    /// has acknowledged `leader` before, and so has stored its vote; false otherwise.
+    pub(crate) fn record_promise(&self, replica: ReplicaId, leader: LeaderId, sent: Boottime) -> bool {
+        let mut state = self.0.lock();
+        let Some(known) = state.followers.get_mut(&replica).filter(|known| known.leader == leader) else {
+            return false;
+        };
+        known.promised = known.promised.max(sent);
+        true
     }
 
     /// Chooses whom entries go to first: of the other voters as many as make a quorum with the leader, in the order of `turns`, which is that of
@@ -200,6 +215,7 @@ impl Acks {
     }
 
     /// For each follower that has acknowledged `leader`: how long ago the last request was sent that it has accepted.
+    /// § Promises do not count, so that a node whose disk hangs is given neither a leadership nor a vote.
     pub fn ages(&self, leader: LeaderId) -> BTreeMap<ReplicaId, Duration> {
         let (state, now) = (self.0.lock(), Boottime::now());
         let acked = state.followers.iter().filter(|(_, acked)| acked.leader == leader);
@@ -212,7 +228,7 @@ impl Acks {
         let acked = |voter: &u64| match state.followers.get(&ReplicaId(*voter)) {
             // It acknowledges itself at any time.
             _ if *voter == own.0 => Some(Boottime(u64::MAX)),
-            Some(acked) if acked.leader == leader => Some(acked.sent),
+            Some(acked) if acked.leader == leader => Some(acked.promised),
             Some(_) | None => None,
         };
         let sets = membership.membership().get_joint_config();
@@ -307,6 +323,18 @@ mod tests {
         assert_eq!([3, 4].map(|term| acks.ages(leader(term)).len()), [1, 0]);
         acks.record(ReplicaId(2), leader(4), Boottime(35), None);
         assert_eq!(acks.quorum(leader(4), OWN, &three), Some(Boottime(35)));
+    }
+
+    #[test]
+    fn a_promise_prolongs_the_lease_of_an_acknowledged_leader_and_says_nothing_of_the_disk() {
+        let (three, acks, now) = (membership(&[&[1, 2, 3]]), acks(&[(2, 40)]), Boottime::now());
+        assert!(
+            !acks.record_promise(ReplicaId(3), leader(3), now) && !acks.record_promise(ReplicaId(2), leader(4), now)
+        );
+        assert_eq!(acks.quorum(leader(3), OWN, &three), Some(Boottime(40)));
+        assert!(acks.record_promise(ReplicaId(2), leader(3), now));
+        assert_eq!(acks.quorum(leader(3), OWN, &three), Some(now));
+        assert!(acks.ages(leader(3))[&ReplicaId(2)] >= now.saturating_since(Boottime(40)));
     }
 
     fn form_front(acks: &Acks, membership: &StoredMembership, turns: &[u64]) {

@@ -2,7 +2,7 @@
 //!
 //! openraft's stream answers in order and ends with the first error. The ids of requests in it are kept in the same order;
 //! when it ends, those still there are refused, and the next frame opens a new stream. Heartbeats have a stream of their
-//! own, or they would wait behind entries that are being written to disk.
+//! own, or they would wait behind entries that are being written to disk; see `heartbeats.rs`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,6 +13,8 @@ use tokio::sync::mpsc;
 
 use super::codec::{AppendRequest, encode_append_answer};
 use super::errors::Refusal;
+use super::frame::Kind;
+use super::heartbeats::{self, Answer, PROMISE_LEVEL};
 use super::link::Link;
 use super::registry::Registered;
 use super::tasks::Tasks;
@@ -49,16 +51,21 @@ pub struct AppendStream {
 }
 
 impl AppendStream {
-    pub fn open(registered: Arc<Registered>, link: Arc<Link>, tasks: &Tasks) -> Self {
+    pub fn open(registered: Arc<Registered>, kind: Kind, link: Arc<Link>, tasks: &Tasks) -> Self {
         let (input, mut receiver) = mpsc::channel(APPENDS_WAITING_MAX);
         let waiting = Arc::new(Mutex::new(Waiting::default()));
         let runtime = registered.runtime.clone();
         let (ids, replica) = (Arc::clone(&waiting), Arc::clone(&registered));
         let pump = async move {
             let requests = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context)).boxed();
+            let answers = if kind == Kind::Heartbeat && link.carries(PROMISE_LEVEL) {
+                heartbeats::answer_all(replica.port.clone(), requests)
+            } else {
+                replica.port.stream_append(requests).map(Answer::Core).boxed()
+            };
             tokio::select! {
                 biased;
-                () = answer_in_order(&replica, requests, &ids, &link) => {}
+                () = answer_in_order(&replica, answers, &ids, &link) => {}
                 () = replica.gone() => {}
             }
             let mut ids = ids.lock();
@@ -97,24 +104,26 @@ impl AppendStream {
 
 async fn answer_in_order(
     registered: &Registered,
-    requests: openraft::base::BoxStream<'static, AppendRequest>,
+    mut answers: openraft::base::BoxStream<'static, Answer>,
     waiting: &Mutex<Waiting>,
     link: &Link,
 ) {
-    let mut results = registered.port.stream_append(requests);
-    while let Some(result) = results.next().await {
+    while let Some(answer) = answers.next().await {
         // The core may answer before `push` has let go of the lock, but not before the id is in.
         let request = {
             let mut waiting = waiting.lock();
             let (request, vote) = waiting.requests.pop_front().expect("openraft answers each request once, in order");
-            if matches!(result, Ok(Ok(_))) {
-                waiting.accepted = Some(vote);
+            match answer {
+                Answer::Core(Ok(Ok(_))) => waiting.accepted = Some(vote),
+                Answer::Core(_) => (),
+                Answer::Promise { accepted } => waiting.accepted = accepted.or(waiting.accepted),
             }
             request
         };
-        match result {
-            Ok(result) => link.answer(request, encode_append_answer(&result)),
-            Err(fatal) => {
+        match answer {
+            Answer::Promise { .. } => link.refuse(request, Refusal::Syncing),
+            Answer::Core(Ok(result)) => link.answer(request, encode_append_answer(&result)),
+            Answer::Core(Err(fatal)) => {
                 // The failure watch says why a replica ended that was not told to.
                 tracing::debug!(group = %registered.group, replica = %registered.replica, %fatal, "append refused: the replica has stopped");
                 link.refuse(request, Refusal::Stopped);

@@ -79,7 +79,11 @@ impl CallError {
             Self::NotConnected | Self::QueueFull | Self::TooLarge => false,
             Self::Refused(refusal) => match refusal {
                 Refusal::NoSuchReplica | Refusal::Busy | Refusal::NoSpace => false,
-                Refusal::Stopped | Refusal::NoTransfer | Refusal::SnapshotDamaged | Refusal::Storage => true,
+                Refusal::Stopped
+                | Refusal::NoTransfer
+                | Refusal::SnapshotDamaged
+                | Refusal::Storage
+                | Refusal::Syncing => true,
             },
         }
     }
@@ -103,6 +107,9 @@ pub enum Refusal {
     Storage = 6,
     #[error("no space on the disk there")]
     NoSpace = 7,
+    /// To a heartbeat, since protocol 8: the replica follows the sender, but cannot vouch for its log yet.
+    #[error("the disk there is still writing")]
+    Syncing = 8,
 }
 
 impl Refusal {
@@ -115,6 +122,7 @@ impl Refusal {
             5 => Self::SnapshotDamaged,
             6 => Self::Storage,
             7 => Self::NoSpace,
+            8 => Self::Syncing,
             _ => return None,
         })
     }

@@ -241,7 +241,7 @@ impl<'a> Inbound<'a> {
                 Err(unsent) => append = unsent,
             }
         }
-        let stream = AppendStream::open(registered, Arc::clone(self.link), &self.shared.tasks);
+        let stream = AppendStream::open(registered, header.kind, Arc::clone(self.link), &self.shared.tasks);
         if stream.push(header.request, append, self.link).is_err() {
             self.link.refuse(header.request, Refusal::Stopped);
         }

@@ -13,6 +13,7 @@
 //! | `registry` | the replicas that take part |
 //! | `appends` | appends on the receiving side, pipelined |
 //! | `ask_kinds` | the questions that nodes ask each other, and their feature levels |
+//! | `heartbeats` | heartbeats on the receiving side, which do not wait for the disk |
 //! | `messages` | published messages: their records and queues |
 //! | `channels`, `channel_frames` | streams of messages for forwarded requests |
 //! | `throttle` | which messages about strangers are logged |
@@ -34,6 +35,7 @@ mod frame;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod handshake;
+mod heartbeats;
 mod inbound;
 mod lanes;
 mod link;

@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::codec::{self, AppendRequest, AppendResult};
 use super::endpoint::Shared;
-use super::errors::CallError;
+use super::errors::{CallError, Refusal};
 use super::frame::{Header, Kind};
 use super::lanes::Body;
 use super::registry::Registered;
@@ -166,11 +166,17 @@ impl PeerNetwork {
             if planted::is(Bug::AcknowledgeBeforeQuorum) && last.is_some() {
                 return Ok(Ok(last));
             }
-            let result = tokio::select! {
+            let answer = tokio::select! {
                 biased;
-                answer = reply => answer.map_err(unreachable)?,
+                answer = reply => answer,
                 () = is_below(self.floor.clone(), begins) => return Err(unreachable(CallError::Behind)),
             };
+            let is_promise = kind == Kind::Heartbeat && matches!(answer, Err(CallError::Refused(Refusal::Syncing)));
+            if is_promise && self.acks.record_promise(self.target, leader, sent) {
+                // § No entry is acknowledged. openraft takes only the time from a heartbeat's answer.
+                return Ok(Ok(None));
+            }
+            let result = answer.map_err(unreachable)?;
             if matches!(&result, Err(StreamAppendError::Conflict(missing)) if Some(missing.index) <= durable) {
                 return Err(self.refuse_rollback());
             }

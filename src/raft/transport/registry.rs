@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
+use openraft::alias::InstantOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::Fatal;
@@ -48,6 +49,10 @@ pub trait RaftPort: Send + Sync + 'static {
     fn last_log_id(&self) -> Option<LogId>;
     /// The last entry that is applied here; `None` also if `vote` is that of a deposed leader.
     fn applied(&self, vote: &Vote) -> Option<LogId>;
+    /// Whether the replica follows the leader of `vote`, and has renewed its promise not to vote at or after `since`.
+    fn has_renewed(&self, _vote: Vote, _since: InstantOf<TypeConfig>) -> BoxFuture<'static, bool> {
+        Box::pin(std::future::ready(false))
+    }
 }
 
 /// Answers are `None` when the core has stopped.
@@ -106,6 +111,14 @@ where
         let metrics = self.metrics();
         let metrics = metrics.borrow_watched();
         metrics.last_applied.filter(|_| *vote >= metrics.vote)
+    }
+
+    fn has_renewed(&self, vote: Vote, since: InstantOf<TypeConfig>) -> BoxFuture<'static, bool> {
+        let raft = self.clone();
+        Box::pin(async move {
+            let own = raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await;
+            own.is_ok_and(|(own, renewed)| own == vote && vote.committed && renewed >= Some(since))
+        })
     }
 }
 

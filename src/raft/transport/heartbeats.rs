@@ -1,0 +1,86 @@
+//! Heartbeats on the receiving side, answered without waiting for the disk.
+//!
+//! openraft renews a follower's promise not to vote as soon as a heartbeat arrives, but answers only when all earlier
+//! entries are on the disk. If that answer does not come at once, the leader is told of the promise alone, which is all
+//! that its lease and its ReadIndex need.
+//!
+//! * § The promise is read from the Raft core, which is also what refuses votes: its vote is the heartbeat's, and was
+//!   renewed after the heartbeat arrived.
+//! * § It survives a restart, because a replica with a stored vote waits out all leases (`lease/restart_vote_delay.rs`).
+//!   The leader counts a promise only after an ordinary answer, which proves that the vote is stored (`lease/acks.rs`).
+//! * § A disk that takes longer than `DISK_WAIT_MAX` has hung. Its replica falls silent, which also bounds the answers
+//!   that the core holds back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{FutureExt, StreamExt, stream};
+use openraft::alias::InstantOf;
+use openraft::base::BoxStream;
+use openraft::errors::Fatal;
+use openraft::type_config::TypeConfigExt;
+
+use super::codec::{AppendRequest, AppendResult};
+use super::registry::RaftPort;
+use crate::raft::lease::DISK_WAIT_MAX;
+use crate::raft::types::{TypeConfig, Vote};
+
+/// The feature level of the releases that know [`Answer::Promise`].
+pub const PROMISE_LEVEL: u16 = 3;
+/// How long the ordinary answer is waited for. It is preferred, since it also shows that the disk works.
+const ANSWER_WAIT: Duration = Duration::from_millis(1);
+
+type CoreAnswer = Result<AppendResult, Fatal<TypeConfig>>;
+
+pub enum Answer {
+    Core(CoreAnswer),
+    /// The replica follows the sender. `accepted` is the vote of an earlier heartbeat that the core has accepted since.
+    Promise {
+        accepted: Option<Vote>,
+    },
+}
+
+/// A heartbeat that the core has yet to answer.
+struct Unanswered {
+    vote: Vote,
+    arrived: InstantOf<TypeConfig>,
+    answer: BoxStream<'static, CoreAnswer>,
+}
+
+/// Answers each heartbeat, in order. Like openraft's stream, this one ends after its first error.
+pub fn answer_all(port: Arc<dyn RaftPort>, requests: BoxStream<'static, AppendRequest>) -> BoxStream<'static, Answer> {
+    let answers = stream::unfold(Some((port, requests, None)), |state| async move {
+        let (port, mut requests, mut oldest) = state?;
+        let answer = answer(port.as_ref(), requests.next().await?, &mut oldest).await?;
+        let goes_on = matches!(answer, Answer::Core(Ok(Ok(_))) | Answer::Promise { .. });
+        Some((answer, goes_on.then_some((port, requests, oldest))))
+    });
+    answers.boxed()
+}
+
+/// `oldest` is kept to measure how long the disk takes. `None` ends the stream.
+async fn answer(port: &dyn RaftPort, request: AppendRequest, oldest: &mut Option<Unanswered>) -> Option<Answer> {
+    let mut accepted = None;
+    if let Some(Unanswered { vote, arrived, answer }) = oldest {
+        let is_hung = TypeConfig::now() - *arrived > DISK_WAIT_MAX;
+        let late = if is_hung { Some(answer.next().await) } else { answer.next().now_or_never() };
+        if let Some(late) = late {
+            late?.ok()?.ok()?;
+            accepted = Some(*vote);
+            *oldest = None;
+        }
+    }
+    let (vote, arrived) = (request.vote, TypeConfig::now());
+    let mut answer = port.stream_append(stream::iter([request]).boxed());
+    let has_promised = async {
+        tokio::time::sleep(ANSWER_WAIT).await;
+        port.has_renewed(vote, arrived).await
+    };
+    tokio::select! {
+        biased;
+        answer = answer.next() => return answer.map(Answer::Core),
+        true = has_promised => (),
+    }
+    oldest.get_or_insert(Unanswered { vote, arrived, answer });
+    Some(Answer::Promise { accepted })
+}
