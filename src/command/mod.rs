@@ -17,12 +17,14 @@
 //! | `table.rs` | look-up by name and by op code |
 //! | `introspection/` | COMMAND and HELP |
 //! | `outline.rs` | what an op names, without applying it |
+//! | `feed.rs` | what an op is expected to give to blocked clients |
 //! | `request.rs` | planning or reading a routed request |
 //! | `op.rs` | decoding and applying an op |
 //! | `growth.rs` | how much memory a request or an op may add |
 
 mod errors;
 mod families;
+mod feed;
 mod growth;
 mod introspection;
 pub mod op;
@@ -43,6 +45,7 @@ pub use families::plan_expire_due;
 pub use families::sort_lookup_option;
 pub use families::{dump_libraries, open_libraries, rdb_file};
 pub use families::{eviction_code, plan_eviction};
+pub(crate) use feed::Feed;
 pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
 pub use introspection::{command_reply, help_reply};
 pub use outline::Outline;

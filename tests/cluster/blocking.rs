@@ -155,3 +155,71 @@ fn consumers_with_short_timeouts_get_every_element_once() {
     });
     assert_eq!((taken.len(), taken.iter().collect::<BTreeSet<_>>().len()), (JOBS, JOBS));
 }
+
+/// The metrics are refreshed by a timer, so this logs one more op and waits for a newer count.
+fn logged_ops(node: &Node) -> usize {
+    let shown = || {
+        let page = node.ask_http("/metrics");
+        let counts = page.lines().filter(|line| line.starts_with("kvorum_ops_total{"));
+        counts.map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap()).sum::<usize>()
+    };
+    let stale = shown();
+    assert_eq!(say(node, "DEL nothing"), "0");
+    eventually(Duration::from_secs(30), || "the metrics are refreshed".to_owned(), || shown() > stale);
+    shown()
+}
+
+#[test]
+fn a_write_logs_attempts_only_for_the_waiters_that_it_serves() {
+    const WAITERS: usize = 40;
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    assert_eq!(say(node, "XGROUP CREATE s g $ MKSTREAM"), "OK");
+    let members = (0..WAITERS).map(|number| format!("{number} m{number}")).collect::<Vec<_>>().join(" ");
+    for (wait, in_vain, feed) in [
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "XGROUP CREATECONSUMER s g d".to_owned(), "XADD s *"),
+        ("BLMPOP 0 1 q LEFT COUNT 100", format!("RPUSH {{q}}other q {members}"), "RPUSH q"),
+        ("BZMPOP 0 1 z MIN COUNT 100", format!("SADD {{z}}other z {members}"), "ZADD z"),
+    ] {
+        let mut waiters = block_all(node, [wait; WAITERS]);
+        let before = logged_ops(node);
+        for line in [in_vain, format!("{feed} {members}")] {
+            assert!(!matches!(node.ask(&words(&line)), Reply::Error(_)), "{line}");
+        }
+        assert!(answer(&mut waiters[0]).contains("m39"), "{wait}");
+        wait_for_blocked(node, WAITERS - 1);
+        // The group logs an op of its own now and then.
+        let logged = logged_ops(node) - before;
+        assert!((3..10).contains(&logged), "{wait}: {logged} ops");
+        drop(waiters);
+        wait_for_blocked(node, 0);
+    }
+}
+
+#[test]
+fn a_stream_serves_each_consumer_group_in_order_and_each_reader_from_its_id() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    for group in ["g", "h"] {
+        assert_eq!(say(node, &format!("XGROUP CREATE s {group} $ MKSTREAM")), "OK");
+    }
+    let mut lines = ["XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS s >"; 11];
+    lines[6..9].fill("XREADGROUP GROUP h c BLOCK 0 STREAMS s >");
+    lines[9..].copy_from_slice(&["XREAD BLOCK 0 STREAMS s 5", "XREAD BLOCK 0 STREAMS s $"]);
+    let (mut waiters, mut blocked) = (block_all(node, lines), lines.len());
+    for (line, served) in [
+        ("XADD s 1 f v", &[(0, "s 1-0"), (6, "s 1-0"), (10, "s 1-0")][..]),
+        ("XADD s 6 f v", &[(1, "s 6-0"), (7, "s 6-0"), (9, "s 6-0")]),
+        ("XGROUP SETID s g 0", &[(2, "s 1-0"), (3, "s 6-0")]),
+        ("XGROUP DESTROY s g", &[(4, "NOGROUP"), (5, "NOGROUP")]),
+        ("DEL s", &[(8, "NOGROUP")]),
+    ] {
+        say(node, line);
+        for (waiter, expected) in served {
+            let reply = answer(&mut waiters[*waiter]);
+            assert!(reply.starts_with(expected), "{line}: waiter {waiter} got {reply}");
+        }
+        blocked -= served.len();
+        wait_for_blocked(node, blocked);
+    }
+}

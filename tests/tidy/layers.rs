@@ -61,7 +61,19 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "command",
-        &["errors", "parse", "spec", "families", "table", "introspection", "outline", "request", "op", "growth"],
+        &[
+            "errors",
+            "parse",
+            "spec",
+            "families",
+            "table",
+            "introspection",
+            "outline",
+            "feed",
+            "request",
+            "op",
+            "growth",
+        ],
     ),
     (
         "server",

@@ -9,6 +9,7 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::Float80;
 use crate::keyspace::ValueType;
+use crate::keyspace::types::stream::StreamId;
 use crate::protocol::{Args, OwnedArgs};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,12 +24,27 @@ pub struct Wait {
     /// Words of the request to replace before it is run again, each with its index counted from the request's end, where
     /// 0 is the last word. XREAD turns `$` into an id this way.
     pub replaced_words: Vec<(usize, Bytes)>,
+    /// The most elements that the command takes from one key.
+    pub count_max: usize,
+    /// XREADGROUP's consumer group, whose consumers compete for the entries.
+    pub group: Option<Bytes>,
+    /// For XREAD, the id after which it reads each key.
+    pub after_ids: Vec<StreamId>,
 }
 
 impl Wait {
     pub fn new<'a>(keys: impl IntoIterator<Item = &'a [u8]>, value_type: ValueType, timeout_ms: u64) -> Self {
         let keys = keys.into_iter().map(Bytes::copy_from_slice).collect();
-        Self { keys, value_type, timeout_ms, needs_keys: false, replaced_words: Vec::new() }
+        Self {
+            keys,
+            value_type,
+            timeout_ms,
+            needs_keys: false,
+            replaced_words: Vec::new(),
+            count_max: 1,
+            group: None,
+            after_ids: Vec::new(),
+        }
     }
 
     /// The request as it is to be run again.

@@ -3,7 +3,8 @@
 //! A `chunk` holds one connection's commands for one group. It waits in `submissions` until it is proposed, then in
 //! `pending` until its outcome is known. `inflights` limits the entries in flight, and `group_commit` decides which
 //! clients the next entry waits for. `cycle` keeps a node's groups in step. `waiters` holds the clients of blocking
-//! commands. `evaluation` turns transactions and scripts into ops, and `watches` holds the keys that clients WATCH.
+//! commands, and `wait_queues` picks those that a key can serve. `evaluation` turns transactions and scripts into ops,
+//! and `watches` holds the keys that clients WATCH.
 
 mod chunk;
 mod cue;
@@ -13,6 +14,7 @@ mod group_commit;
 mod inflights;
 mod pending;
 pub mod submissions;
+mod wait_queues;
 mod waiters;
 mod watches;
 

@@ -9,6 +9,8 @@
 //!   second attempt, and a timeout has to wait for the first one's outcome.
 //! * The proposer also looks at the ops that it is about to propose, and puts the attempts that they may satisfy into the
 //!   same entry. That saves a commit, and no later command can overtake a waiter.
+//! * § Only the waiters that a key can serve make an attempt (`wait_queues.rs`). Whenever an attempt ends or a waiter
+//!   leaves, its keys are marked again, so that what it has left over goes to the next waiter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,11 +20,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::clock::Timestamp;
-use crate::command::{Outline, Target, Wait, WireError};
-use crate::keyspace::{Keyspace, Lookup, Time, ValueType};
+use crate::command::{Feed, Outline, Target, Wait, WireError};
+use crate::keyspace::Keyspace;
 use crate::protocol::{OwnedArgs, Protocol};
 use crate::raft::proposal::chunk::{Chunk, ChunkOutcome, WaiterId};
 use crate::raft::proposal::submissions::Submission;
+use crate::raft::proposal::wait_queues::{KeyQueues, Seat, Stock};
 use crate::slot::KeySlot;
 
 /// The most attempts that one entry takes, and their bytes. The others follow in the next entry.
@@ -61,10 +64,8 @@ pub struct Waiters {
 #[derive(Debug, Default)]
 struct Registry {
     waiters: BTreeMap<WaiterId, Waiter>,
-    queues: BTreeMap<KeySlot, BTreeMap<Bytes, Vec<Queue>>>,
+    queues: BTreeMap<KeySlot, BTreeMap<Bytes, KeyQueues>>,
     marked: BTreeSet<Bytes>,
-    /// Counts the ops that may have fed an awaited key.
-    feeds: u64,
 }
 
 #[derive(Debug)]
@@ -72,39 +73,21 @@ struct Waiter {
     request: BlockingRequest,
     /// Told the timeout when the first attempt has found nothing.
     registered: Option<oneshot::Sender<u64>>,
+    /// `Some` while the waiter stands in the queues of its keys.
     wait: Option<Wait>,
     timeout_reply: BytesMut,
     /// The channel to the connection; `None` while an attempt is under way.
     idle: Option<oneshot::Sender<ChunkOutcome>>,
     /// The next attempt is the last one, whatever it finds.
     is_leaving: bool,
-    /// `Registry::feeds` at the last attempt.
-    tried_at: u64,
-}
-
-/// The waiters of one key that wait for the same thing.
-#[derive(Debug)]
-struct Queue {
-    kind: Kind,
-    waiters: BTreeSet<WaiterId>,
-    /// `Registry::feeds` at the last op that may have fed the key.
-    fed_at: u64,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Kind {
-    database: u8,
-    value_type: ValueType,
-    needs_key: bool,
 }
 
 /// The attempts for one entry.
 struct Round<'a> {
-    keyspace: &'a Keyspace,
-    stamp: Timestamp,
+    stock: Stock<'a>,
     level: u16,
-    /// Keys to look at, each with the number of elements that the entry may add to it.
-    keys: BTreeMap<Bytes, usize>,
+    /// Keys to look at, each with what the entry may add to it.
+    keys: BTreeMap<Bytes, Vec<Feed>>,
     attempts: Vec<Submission>,
     bytes: usize,
 }
@@ -120,7 +103,6 @@ impl Waiters {
             timeout_reply: BytesMut::new(),
             idle: None,
             is_leaving: false,
-            tried_at: 0,
         };
         self.registry.lock().waiters.insert(id, waiter);
         (id, receiver)
@@ -131,7 +113,8 @@ impl Waiters {
         let mut registry = self.registry.lock();
         let Some(waiter) = registry.waiters.get_mut(&id) else { return };
         waiter.is_leaving = true;
-        waiter.leave_if_idle();
+        registry.leave_if_idle(id);
+        self.publish(&mut registry);
     }
 
     /// The waiter's request as it would be tried next.
@@ -141,17 +124,22 @@ impl Waiters {
 
     pub fn remove(&self, id: WaiterId) {
         let mut registry = self.registry.lock();
-        let Some(waiter) = registry.waiters.remove(&id) else { return };
-        for key in waiter.wait.iter().flat_map(|wait| &wait.keys) {
-            registry.leave_queues(key, id);
-        }
+        registry.leave_queues(id);
+        registry.waiters.remove(&id);
+        self.publish(&mut registry);
+    }
+
+    /// To be called at apply when an attempt has ended its command. The next waiter is first in line from here on.
+    pub fn note_served(&self, id: WaiterId) {
+        let mut registry = self.registry.lock();
+        registry.leave_queues(id);
         self.publish(&mut registry);
     }
 
     pub fn awaited_keys(&self) -> AwaitedKeys {
         let registry = self.registry.lock();
         let keys = registry.queues.values().flat_map(BTreeMap::values);
-        let needed = keys.clone().filter(|queues| queues.iter().any(|queue| queue.kind.needs_key)).count();
+        let needed = keys.clone().filter(|queues| queues.is_needed()).count();
         AwaitedKeys { all: keys.count(), needed }
     }
 
@@ -166,11 +154,12 @@ impl Waiters {
         let mut guard = self.registry.lock();
         let registry = &mut *guard;
         let Some(waiter) = registry.waiters.get_mut(&id) else { return };
-        (waiter.idle, waiter.tried_at) = (Some(outcome), registry.feeds);
+        waiter.idle = Some(outcome);
         if let (Some((wait, timeout_reply)), Some(registered)) = (said, waiter.registered.take()) {
             waiter.request.args = wait.applied_to(&waiter.request.args.args());
-            for key in &wait.keys {
-                queue_of(&mut registry.queues, key, Kind::of(&wait, &waiter.request)).waiters.insert(id);
+            for (key_index, key) in wait.keys.iter().enumerate() {
+                let queues = registry.queues.entry(KeySlot::of_key(key)).or_default().entry(key.clone()).or_default();
+                queues.join(Seat { id, database: waiter.request.database, wait: &wait, key_index });
             }
             let _ = registered.send(wait.timeout_ms);
             (waiter.wait, waiter.timeout_reply) = (Some(wait), timeout_reply);
@@ -178,7 +167,7 @@ impl Waiters {
             // Those behind this waiter may have been held back for its attempt.
             registry.marked.extend(waiter.wait.iter().flat_map(|wait| wait.keys.iter().cloned()));
         }
-        waiter.leave_if_idle();
+        registry.leave_if_idle(id);
         self.publish(registry);
     }
 
@@ -187,8 +176,8 @@ impl Waiters {
     pub fn ignores_wrong_type(&self, id: WaiterId, keyspace: &Keyspace, stamp: Timestamp) -> bool {
         let registry = self.registry.lock();
         let Some(Waiter { wait: Some(wait), request, .. }) = registry.waiters.get(&id) else { return false };
-        let kind = Kind::of(wait, request);
-        !kind.needs_key && wait.keys.iter().all(|key| kind.elements(key, keyspace, stamp).is_none())
+        let stock = Stock { keyspace, stamp };
+        !wait.needs_keys && wait.keys.iter().all(|key| stock.get(key, request.database, wait.value_type).is_none())
     }
 
     /// To be called when an op has been applied, unless it is an attempt that found nothing.
@@ -200,10 +189,8 @@ impl Waiters {
             return;
         }
         if op.may_feed() {
-            registry.feeds += 1;
             for key in &keys {
-                let queues = registry.queues.get_mut(&KeySlot::of_key(key)).and_then(|keys| keys.get_mut(key));
-                queues.into_iter().flatten().for_each(|queue| queue.fed_at = registry.feeds);
+                registry.queues_of(key).into_iter().for_each(KeyQueues::note_fed);
             }
         }
         registry.marked.extend(keys);
@@ -214,14 +201,15 @@ impl Waiters {
     /// the first attempts of clients that have come later.
     pub fn add_attempts(&self, submissions: &mut Vec<Submission>, keyspace: &Keyspace, stamp: Timestamp, level: u16) {
         let mut registry = self.registry.lock();
-        let keys = std::mem::take(&mut registry.marked).into_iter().map(|key| (key, 0)).collect();
+        let keys = std::mem::take(&mut registry.marked).into_iter().map(|key| (key, Vec::new())).collect();
         let newcomers: Vec<_> = submissions.extract_if(.., |submission| submission.chunk.waiter.is_some()).collect();
         let bytes: usize = submissions.iter().chain(&newcomers).map(|submission| submission.chunk.bytes()).sum();
         let bytes = bytes.saturating_sub(OTHER_BYTES_MAX);
-        let mut round = Round { keyspace, stamp, level, keys, attempts: Vec::new(), bytes };
+        let mut round = Round { stock: Stock { keyspace, stamp }, level, keys, attempts: Vec::new(), bytes };
         submissions.iter().for_each(|submission| registry.expect(&submission.chunk, &mut round.keys));
-        while let Some((key, added)) = round.keys.pop_first() {
-            for id in registry.due_waiters(&key, added, &round) {
+        while let Some((key, expected)) = round.keys.pop_first() {
+            let Some(queues) = registry.queues_of(&key) else { continue };
+            for id in queues.due(&key, &expected, round.stock, ATTEMPTS_MAX) {
                 if round.is_full() {
                     registry.marked.insert(key);
                     break;
@@ -244,40 +232,45 @@ impl Waiters {
     }
 }
 
-impl Waiter {
-    fn leave_if_idle(&mut self) {
-        if let Some(outcome) = self.idle.take_if(|_| self.is_leaving) {
-            let _ = outcome.send(ChunkOutcome::FoundNothing { timeout_reply: std::mem::take(&mut self.timeout_reply) });
+impl Registry {
+    fn queues_of(&mut self, key: &[u8]) -> Option<&mut KeyQueues> {
+        self.queues.get_mut(&KeySlot::of_key(key))?.get_mut(key)
+    }
+
+    fn leave_if_idle(&mut self, id: WaiterId) {
+        let Some(waiter) = self.waiters.get_mut(&id).filter(|waiter| waiter.is_leaving) else { return };
+        if let Some(outcome) = waiter.idle.take() {
+            let _ =
+                outcome.send(ChunkOutcome::FoundNothing { timeout_reply: std::mem::take(&mut waiter.timeout_reply) });
+            self.leave_queues(id);
         }
     }
-}
 
-impl Registry {
-    fn queues_of(&self, key: &[u8]) -> &[Queue] {
-        self.queues.get(&KeySlot::of_key(key)).and_then(|keys| keys.get(key)).map_or(&[], Vec::as_slice)
-    }
-
-    fn leave_queues(&mut self, key: &Bytes, id: WaiterId) {
-        let key_slot = KeySlot::of_key(key);
-        let Some(keys) = self.queues.get_mut(&key_slot) else { return };
-        let Some(queues) = keys.get_mut(key) else { return };
-        queues.retain_mut(|queue| !queue.waiters.remove(&id) || !queue.waiters.is_empty());
-        if !queues.is_empty() {
-            // The element that this waiter was to get may still be there.
-            self.marked.insert(key.clone());
-        } else if keys.remove(key).is_some() && keys.is_empty() {
-            self.queues.remove(&key_slot);
+    fn leave_queues(&mut self, id: WaiterId) {
+        let Some(waiter) = self.waiters.get_mut(&id) else { return };
+        let Some(wait) = waiter.wait.take() else { return };
+        for (key_index, key) in wait.keys.iter().enumerate() {
+            let key_slot = KeySlot::of_key(key);
+            let Some(keys) = self.queues.get_mut(&key_slot) else { continue };
+            let Some(queues) = keys.get_mut(key) else { continue };
+            queues.leave(Seat { id, database: waiter.request.database, wait: &wait, key_index });
+            if !queues.is_empty() {
+                // The element that this waiter was to get may still be there.
+                self.marked.insert(key.clone());
+            } else if keys.remove(key).is_some() && keys.is_empty() {
+                self.queues.remove(&key_slot);
+            }
         }
     }
 
     /// The awaited keys that the op may change. An argument that merely looks like such a key does no harm.
-    fn awaited_keys_of(&self, op: Outline<'_>) -> Vec<Bytes> {
+    fn awaited_keys_of(&self, op: Outline<'_>) -> BTreeSet<Bytes> {
         let (is_joint, key_slot) = (op.header.is_joint, op.header.key_slot);
         if op.concerns_all_keys() {
             return self.queues.values().flat_map(BTreeMap::keys).cloned().collect();
         }
         if !is_joint && !self.queues.contains_key(&key_slot) {
-            return Vec::new();
+            return BTreeSet::new();
         }
         let awaited = |word: &[u8]| {
             let key_slot = if is_joint { KeySlot::of_key(word) } else { key_slot };
@@ -286,30 +279,15 @@ impl Registry {
         op.words().filter_map(awaited).collect()
     }
 
-    /// Notes the awaited keys that the chunk's ops may feed, and with how many elements at most, as far as that shows.
-    fn expect(&self, chunk: &Chunk, keys: &mut BTreeMap<Bytes, usize>) {
+    /// Notes the awaited keys that the chunk's ops may feed, and with what, as far as that shows.
+    fn expect(&self, chunk: &Chunk, keys: &mut BTreeMap<Bytes, Vec<Feed>>) {
         for op in Outline::all(chunk.op_bytes()).filter(|op| op.may_feed()) {
             for key in self.awaited_keys_of(op) {
-                let added = if chunk.waiter.is_some() { 1 } else { op.words().take(ATTEMPTS_MAX).count().max(2) - 1 };
-                *keys.entry(key).or_default() += added;
+                if let Some(feed) = Feed::of(op, &key) {
+                    keys.entry(key).or_default().push(feed);
+                }
             }
         }
-    }
-
-    /// The key's waiters that may find something, in their order, including those whose attempt is under way.
-    fn due_waiters(&self, key: &[u8], added: usize, round: &Round<'_>) -> Vec<WaiterId> {
-        let mut due = Vec::new();
-        for Queue { kind, waiters, fed_at } in self.queues_of(key) {
-            let (elements, all) = (kind.elements(key, round.keyspace, round.stamp), waiters.iter().copied());
-            match (kind.value_type, elements) {
-                (_, None) if kind.needs_key => due.extend(all),
-                // Reading a stream takes nothing away, and only an attempt tells whether an entry is new to a waiter.
-                (ValueType::Stream, _) if added > 0 => due.extend(all),
-                (ValueType::Stream, Some(_)) => due.extend(all.filter(|id| self.waiters[id].tried_at < *fed_at)),
-                (_, _) => due.extend(all.take(elements.unwrap_or(0) + added)),
-            }
-        }
-        due
     }
 
     /// Adds the waiter's attempt to the round, unless one is under way.
@@ -317,14 +295,14 @@ impl Registry {
         let waiter = self.waiters.get_mut(&id).expect("a queue holds only registered waiters");
         // § Nothing is taken for a client that is known to have gone.
         let Some(outcome) = waiter.idle.take_if(|outcome| !outcome.is_closed()) else { return };
-        let chunk = Chunk::of_attempt(id, &waiter.request, round.level, round.stamp);
+        let chunk = Chunk::of_attempt(id, &waiter.request, round.level, round.stock.stamp);
         let chunk = chunk.expect("the first attempt was planned from the same request");
         // BLMOVE feeds its destination, for which others may wait.
         let (sources, mut fed) =
             (waiter.wait.as_ref().map(|wait| wait.keys.clone()).unwrap_or_default(), BTreeMap::new());
         self.expect(&chunk, &mut fed);
-        for (key, added) in fed.into_iter().filter(|(key, _)| !sources.contains(key)) {
-            *round.keys.entry(key).or_default() += added;
+        for (key, feeds) in fed.into_iter().filter(|(key, _)| !sources.contains(key)) {
+            round.keys.entry(key).or_default().extend(feeds);
         }
         round.bytes += chunk.bytes();
         round.attempts.push(Submission::new(chunk, outcome));
@@ -335,37 +313,6 @@ impl Round<'_> {
     fn is_full(&self) -> bool {
         self.attempts.len() >= ATTEMPTS_MAX || self.bytes >= ATTEMPT_BYTES_MAX
     }
-}
-
-impl Kind {
-    fn of(wait: &Wait, request: &BlockingRequest) -> Self {
-        Self { database: request.database, value_type: wait.value_type, needs_key: wait.needs_keys }
-    }
-
-    /// How many waiters the key can serve at most; `None` unless it holds the awaited type.
-    fn elements(self, key: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> Option<usize> {
-        keyspace.read_owned(KeySlot::of_key(key), self.database, |bucket| {
-            match bucket.peek(key, Time::new(stamp, stamp)) {
-                Lookup::Hit(entry) if entry.value_type() == self.value_type => {
-                    Some(entry.collection()?.part(0).len().max(1))
-                }
-                Lookup::Hit(_) | Lookup::Miss | Lookup::Due => None,
-            }
-        })?
-    }
-}
-
-fn queue_of<'a>(
-    queues: &'a mut BTreeMap<KeySlot, BTreeMap<Bytes, Vec<Queue>>>,
-    key: &Bytes,
-    kind: Kind,
-) -> &'a mut Queue {
-    let queues = queues.entry(KeySlot::of_key(key)).or_default().entry(key.clone()).or_default();
-    let index = queues.iter().position(|queue| queue.kind == kind).unwrap_or_else(|| {
-        queues.push(Queue { kind, waiters: BTreeSet::new(), fed_at: 0 });
-        queues.len() - 1
-    });
-    &mut queues[index]
 }
 
 impl Chunk {

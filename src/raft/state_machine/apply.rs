@@ -207,12 +207,15 @@ impl<'a> EntryRun<'a> {
             {
                 waiters.keep_waiting(id, outcome, None);
             }
-            (_, _) => drop(outcome.send(ChunkOutcome::Replied {
-                entry: self.facts.seq,
-                replies: reply.take_replies(),
-                ends,
-                jobs,
-            })),
+            (_, _) => {
+                waiter.into_iter().for_each(|id| waiters.note_served(id));
+                drop(outcome.send(ChunkOutcome::Replied {
+                    entry: self.facts.seq,
+                    replies: reply.take_replies(),
+                    ends,
+                    jobs,
+                }));
+            }
         }
         Ok(())
     }

@@ -86,7 +86,7 @@ impl Pop {
     ) -> Result<(), WireError> {
         let timeout_ms = Wait::parse_seconds(timeout, db.now())?;
         if !self.take(keys.clone(), db, reply)? {
-            db.wait(Wait::new(keys, ValueType::List, timeout_ms));
+            db.wait(Wait { count_max: self.count.unwrap_or(1), ..Wait::new(keys, ValueType::List, timeout_ms) });
             reply.null_array();
         }
         Ok(())

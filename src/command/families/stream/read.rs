@@ -115,7 +115,7 @@ fn check_keys(args: &mut Argv<'_>) -> Result<(), WireError> {
 
 fn xread(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let request = ReadRequest::parse(args, Reader::Plain, db.time().clock)?;
-    let (mut found, mut newest_ids) = (Vec::new(), Vec::new());
+    let (mut found, mut newest_ids, mut after_ids) = (Vec::new(), Vec::new(), Vec::new());
     for (index, (key, word)) in request.sources().enumerate() {
         let stream = db.get::<Stream>(key)?;
         let after = match (word, stream.as_ref().and_then(Stream::top_id)) {
@@ -128,6 +128,7 @@ fn xread(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireE
             }
             _ => parse_id(word)?,
         };
+        after_ids.extend(request.timeout_ms.map(|_| after));
         let readable = stream.map(|stream| (key, request.ranks_after(&stream, after), stream));
         found.extend(readable.filter(|(_, ranks, _)| !ranks.is_empty()));
     }
@@ -136,7 +137,7 @@ fn xread(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireE
     {
         // § `$` means the last id of now. Looked up again after the wait, it would skip the entries that ended it.
         let replaced_words = newest_ids.into_iter().map(|(index, id)| (index, Bytes::from(id.to_string()))).collect();
-        db.wait(Wait { replaced_words, ..wait });
+        db.wait(Wait { replaced_words, after_ids, ..wait });
     }
     reply_stream_count(found.len(), reply);
     for (key, ranks, stream) in found {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use crate::clock::Timestamp;
 use crate::command::errors::{StreamError, WireError};
 use crate::command::families::stream::ids::{parse_id, reply_id};
@@ -97,7 +99,8 @@ fn xreadgroup(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
     }
     sources.iter().for_each(|(key, _, changes)| changes.notify(key, db));
     if !is_served && let Some(wait) = reading.request.wait() {
-        db.wait(Wait { needs_keys: true, ..wait });
+        let group = Some(Bytes::copy_from_slice(reading.group));
+        db.wait(Wait { needs_keys: true, count_max: reading.request.count, group, ..wait });
     }
     replied
 }

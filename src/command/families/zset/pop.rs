@@ -114,7 +114,7 @@ impl Pop {
     ) -> Result<(), WireError> {
         let timeout_ms = Wait::parse_seconds(timeout, db.now())?;
         if !self.take(keys.clone(), db, reply)? {
-            db.wait(Wait::new(keys, ValueType::SortedSet, timeout_ms));
+            db.wait(Wait { count_max: self.count, ..Wait::new(keys, ValueType::SortedSet, timeout_ms) });
             reply.null_array();
         }
         Ok(())
