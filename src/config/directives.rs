@@ -55,7 +55,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     (
         "port unixsocket unixsocketperm protected-mode requirepass maxclients timeout tcp-keepalive dir appendfsync
          cluster-enabled proto-max-bulk-len client-query-buffer-limit maxmemory maxmemory-policy maxmemory-samples
-         tracking-table-max-keys slowlog-log-slower-than slowlog-max-len latency-monitor-threshold
+         maxmemory-clients tracking-table-max-keys slowlog-log-slower-than slowlog-max-len latency-monitor-threshold
          notify-keyspace-events logfile pidfile daemonize supervised tls-port tls-cert-file tls-key-file
          tls-ca-cert-file tls-auth-clients tls-client-cert-file tls-client-key-file",
         Rule::Same,
@@ -156,7 +156,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
          zset-max-listpack-entries zset-max-listpack-value zset-max-ziplist-entries zset-max-ziplist-value
          hll-sparse-max-bytes stream-node-max-bytes stream-node-max-entries stream-idmp-duration stream-idmp-maxsize
          array-slice-size array-sparse-kmax array-sparse-kmin vset-force-single-threaded-execution
-         maxmemory-clients maxmemory-eviction-tenacity lfu-decay-time lfu-log-factor active-expire-effort
+         maxmemory-eviction-tenacity lfu-decay-time lfu-log-factor active-expire-effort
          activerehashing activedefrag active-defrag-* lazyfree-lazy-eviction lazyfree-lazy-expire
          lazyfree-lazy-server-del lazyfree-lazy-user-del lazyfree-lazy-user-flush lazyexpire-nested-arbitrary-keys
          jemalloc-bg-thread disable-thp oom-score-adj oom-score-adj-values key-memory-histograms",

@@ -263,6 +263,10 @@ pub struct Config {
     /// Pause a client whose unsent replies exceed this size, until it reads some of them.
     #[arg(long, default_value = "1gb", value_name = "SIZE", help_heading = "Limits")]
     pub client_output_limit: ByteSize,
+    /// Most memory for the buffers of all clients of this node: a size, or a percentage (10%) of --maxmemory; 0 means no
+    /// limit. At the limit, large requests and replies wait, and the largest clients that make no progress are closed.
+    #[arg(long, default_value = "256mb", value_name = "SIZE|PERCENT", help_heading = "Limits")]
+    pub maxmemory_clients: MemoryLimit,
     /// Most memory that data may take on each node: a size, or a percentage (60%) of the container's or machine's
     /// memory; 0 means no limit. Cluster-wide.
     #[arg(long, default_value = "0", value_name = "SIZE|PERCENT", help_heading = "Limits")]

@@ -195,6 +195,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     live(OUTPUT_LIMIT, Kind::Memory { min: OUTPUT_LIMIT_MIN, max: OUTPUT_LIMIT_MAX }, |config| {
         config.client_output_limit.0.to_string()
     }),
+    live("maxmemory-clients", Kind::MemoryLimit, |config| config.maxmemory_clients.to_string()),
     // Of normal clients the hard limit is in force, within the bounds of the one above. The class `pubsub` is in force
     // too; the rest is remembered.
     row(
@@ -330,8 +331,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     row("bind-source-addr", Kind::Only(""), Initial::Text(""), Change::Allowed),
     // A replica that cannot write does not acknowledge.
     row("replica-ignore-disk-write-errors", Kind::Only("no"), Initial::Text("no"), Change::Allowed),
-    // No client is disconnected for the memory of all.
-    row("maxmemory-clients", Kind::Memory { min: 0, max: 0 }, Initial::Text("0"), Change::Allowed),
     // Remembered: encodings.
     remembered("hash-max-listpack-entries", COUNT, "512").or("hash-max-ziplist-entries"),
     remembered("hash-max-listpack-value", COUNT, "64").or("hash-max-ziplist-value"),

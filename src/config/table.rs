@@ -47,6 +47,8 @@ pub struct Tunables {
     pub proto_max_bulk_len: usize,
     pub client_query_buffer_limit: usize,
     pub client_output_limit: usize,
+    /// `maxmemory-clients`, with a percentage resolved. 0 is no limit.
+    pub maxmemory_clients_bytes: usize,
     /// For subscribers and monitors.
     pub pubsub_output_limit: BufferLimit,
     pub script_time_limit_ms: u64,
@@ -443,6 +445,7 @@ impl Tunables {
             W::from_str(&values[name], true).expect("the row lists only words of this type")
         }
         let maxmemory: MemoryLimit = values[MAXMEMORY].parse().expect("the row takes only memory limits");
+        let of_clients: MemoryLimit = values["maxmemory-clients"].parse().expect("the row takes only memory limits");
         let password = &values["requirepass"];
         Self {
             maxclients: number(values, "maxclients"),
@@ -453,6 +456,7 @@ impl Tunables {
             proto_max_bulk_len: number(values, "proto-max-bulk-len"),
             client_query_buffer_limit: number(values, "client-query-buffer-limit"),
             client_output_limit: number(values, "client-output-limit"),
+            maxmemory_clients_bytes: ByteSize(of_clients.bytes_of(maxmemory.bytes_of(memory_bytes))).as_usize(),
             pubsub_output_limit: pubsub_limit(&values[OUTPUT_LIMITS]),
             script_time_limit_ms: number(values, "script-time-limit-ms"),
             script_memory_limit: number(values, "script-memory-limit"),

@@ -107,7 +107,6 @@ fn what_would_promise_what_kvorum_does_not_do_is_refused() {
         ("min-slaves-to-write", "1"),
         ("cluster-allow-reads-when-down", "yes"),
         ("cluster-require-full-coverage", "yes"),
-        ("maxmemory-clients", "1mb"),
         ("cluster-announce-hostname", "a.example"),
         ("cluster-preferred-endpoint-type", "hostname"),
     ] {

@@ -14,6 +14,8 @@ const COLLECT_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) const CONNECTIONS: &str = "kvorum_connections";
 pub(super) const CONNECTIONS_TOTAL: &str = "kvorum_connections_total";
 pub(super) const CONNECTIONS_REJECTED: &str = "kvorum_connections_rejected_total";
+pub(super) const EVICTED_CLIENTS: &str = "kvorum_evicted_clients_total";
+pub(super) const CLIENT_BUFFERS_BYTES: &str = "kvorum_client_buffers_bytes";
 pub(super) const NET_INPUT_BYTES: &str = "kvorum_net_input_bytes_total";
 pub(super) const NET_OUTPUT_BYTES: &str = "kvorum_net_output_bytes_total";
 pub(super) const LIMIT_REACHED: &str = "kvorum_limit_reached_total";
@@ -90,6 +92,12 @@ static METRICS: &[(&str, Described, &str)] = &[
     (CONNECTIONS, Gauge, "Client connections now."),
     (CONNECTIONS_TOTAL, Counter, "Client connections accepted."),
     (CONNECTIONS_REJECTED, Counter, "Client connections refused because of maxclients or protected mode."),
+    (EVICTED_CLIENTS, Counter, "Clients closed because of maxmemory-clients."),
+    (
+        CLIENT_BUFFERS_BYTES,
+        Gauge,
+        "Memory that counts towards maxmemory-clients, including that for other nodes' clients.",
+    ),
     (NET_INPUT_BYTES, Counter, "Bytes received from clients."),
     (NET_OUTPUT_BYTES, Counter, "Bytes sent to clients."),
     (LIMIT_REACHED, Counter, "Times that a named limit was reached, by limit."),

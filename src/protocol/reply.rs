@@ -92,9 +92,19 @@ impl Replies {
         self.large.is_empty().then(|| std::mem::take(&mut self.bytes))
     }
 
+    /// The large values, which are held by reference count.
+    pub(crate) fn shared_values(&self) -> impl Iterator<Item = &Bytes> {
+        self.large.iter().map(|large| &large.value)
+    }
+
+    /// The length of `range` with its large values.
+    pub(crate) fn total_len_of(&self, range: &Range<usize>) -> usize {
+        range.len() + self.large_in(range).iter().map(|large| large.value.len()).sum::<usize>()
+    }
+
     /// Appends what `range` comes to.
     pub fn append_to(&self, out: &mut BytesMut, range: Range<usize>) {
-        out.reserve(range.len() + self.large_in(&range).iter().map(|large| large.value.len()).sum::<usize>());
+        out.reserve(self.total_len_of(&range));
         let is_all = self.append_some(out, &mut self.cursor(range.start), range.end, usize::MAX);
         debug_assert!(is_all);
     }

@@ -7,6 +7,7 @@ mod addresses;
 mod announcing;
 mod bitmaps;
 mod blocking;
+mod client_memory;
 mod clocks;
 mod cluster_settings;
 mod commands;

@@ -23,7 +23,7 @@ fn send_word(connection: &mut Connection, mib: usize) {
     connection.send_raw(b"\r\n").expect("sends");
 }
 
-fn peak_memory_mib(node: &Node) -> usize {
+pub fn peak_memory_mib(node: &Node) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("it runs");
     let line = status.lines().find(|line| line.starts_with("VmHWM:")).expect("it has memory");
     line.split_whitespace().nth(1).expect("a number").parse::<usize>().expect("a number") / 1024

@@ -3,7 +3,7 @@
 //! The server layer opens one for each client whose requests it forwards. A channel ends when either end is dropped, or
 //! with its link. There is no flow control, so the two ends must take turns. `channel_frames.rs` has the format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,12 +20,23 @@ pub const CHANNEL_BYTES_MAX: usize = (2 << 30) + (64 << 20);
 const CHANNEL_COUNT_MAX: usize = 1 << 18;
 /// Messages that may wait for a channel's reader. One more closes the channel.
 const UNREAD_COUNT_MAX: usize = 16;
+/// So many pieces of a message are joined before other tasks get their turn.
+const JOINED_COUNT_MAX: usize = 8;
 
 /// One end of a channel. Dropping it closes the channel.
 #[derive(Debug)]
 pub struct Channel {
     sender: ChannelSender,
-    inbox: mpsc::Receiver<Bytes>,
+    inbox: mpsc::Receiver<Message>,
+    /// The start of the message that is being joined, and its remaining pieces.
+    joining: Option<Box<(Vec<u8>, VecDeque<Bytes>)>>,
+}
+
+/// § The reader joins the pieces, because the link's task also carries heartbeats and must make no long copy.
+#[derive(Debug)]
+enum Message {
+    Whole(Bytes),
+    Pieces(Box<[Bytes]>),
 }
 
 /// Sends on a channel without keeping it open.
@@ -52,9 +63,10 @@ struct State {
 #[derive(Debug)]
 struct Inbox {
     /// `None` once the peer has confirmed that nothing more will come.
-    sender: Option<mpsc::Sender<Bytes>>,
+    sender: Option<mpsc::Sender<Message>>,
     /// The start of a message whose end has not come.
-    partial: Vec<u8>,
+    partial: Vec<Bytes>,
+    partial_bytes: usize,
 }
 
 impl Channel {
@@ -69,11 +81,16 @@ impl Channel {
         let inbox = state.add(id);
         link.send_on_channel(ChannelFrame::signal(id, Piece::Open));
         drop(state);
-        Some(Self { sender: ChannelSender { link, id }, inbox })
+        Some(Self { sender: ChannelSender { link, id }, inbox, joining: None })
     }
 
     pub fn sender(&self) -> &ChannelSender {
         &self.sender
+    }
+
+    /// Whether the peer's release knows this feature level.
+    pub(crate) fn carries(&self, level: u16) -> bool {
+        self.sender.link.carries(level)
     }
 
     /// Whether the peer has closed it, or the link has ended.
@@ -83,7 +100,21 @@ impl Channel {
 
     /// `None` once no message will come any more. Cancel-safe.
     pub async fn receive(&mut self) -> Option<Bytes> {
-        self.inbox.recv().await
+        if self.joining.is_none() {
+            let pieces = match self.inbox.recv().await? {
+                Message::Whole(bytes) => return Some(bytes),
+                Message::Pieces(pieces) => pieces.into_vec(),
+            };
+            self.joining = Some(Box::new((Vec::with_capacity(pieces.iter().map(Bytes::len).sum()), pieces.into())));
+        }
+        let (joined, pieces) = self.joining.as_deref_mut()?;
+        loop {
+            pieces.drain(..pieces.len().min(JOINED_COUNT_MAX)).for_each(|piece| joined.extend_from_slice(&piece));
+            if pieces.is_empty() {
+                return self.joining.take().map(|joining| joining.0.into());
+            }
+            tokio::task::yield_now().await;
+        }
     }
 }
 
@@ -146,7 +177,8 @@ impl Link {
             }
             Piece::Open if state.inboxes.len() >= CHANNEL_COUNT_MAX => drop(refuse()),
             Piece::Open => {
-                return Ok(Some(Channel { inbox: state.add(id), sender: ChannelSender { link: self.clone(), id } }));
+                let sender = ChannelSender { link: self.clone(), id };
+                return Ok(Some(Channel { sender, inbox: state.add(id), joining: None }));
             }
             Piece::Last | Piece::More => {
                 // This end may have been dropped meanwhile.
@@ -172,26 +204,32 @@ impl Link {
 }
 
 impl State {
-    fn add(&mut self, id: ChannelId) -> mpsc::Receiver<Bytes> {
+    fn add(&mut self, id: ChannelId) -> mpsc::Receiver<Message> {
         let (sender, receiver) = mpsc::channel(UNREAD_COUNT_MAX);
-        self.inboxes.insert(id, Inbox { sender: Some(sender), partial: Vec::new() });
+        self.inboxes.insert(id, Inbox { sender: Some(sender), partial: Vec::new(), partial_bytes: 0 });
         receiver
     }
 }
 
 impl Inbox {
     /// False if the peer has passed a limit.
-    fn take_in(&mut self, ChannelFrame { piece, mut bytes, .. }: ChannelFrame) -> bool {
-        if piece == Piece::More || !self.partial.is_empty() {
-            if self.partial.len() + bytes.len() > CHANNEL_BYTES_MAX {
+    fn take_in(&mut self, ChannelFrame { piece, bytes, .. }: ChannelFrame) -> bool {
+        let message = if piece == Piece::Last && self.partial.is_empty() {
+            Message::Whole(bytes)
+        } else {
+            // An empty piece takes memory too.
+            self.partial_bytes += if piece == Piece::More { bytes.len().max(size_of::<Bytes>()) } else { bytes.len() };
+            if self.partial_bytes > CHANNEL_BYTES_MAX {
                 return false;
             }
-            self.partial.extend_from_slice(&bytes);
+            // A copy, because the piece would keep the link's whole read buffer alive.
+            self.partial.push(Bytes::copy_from_slice(&bytes));
             if piece == Piece::More {
                 return true;
             }
-            bytes = std::mem::take(&mut self.partial).into();
-        }
-        self.sender.as_ref().is_some_and(|sender| sender.try_send(bytes).is_ok())
+            self.partial_bytes = 0;
+            Message::Pieces(std::mem::take(&mut self.partial).into())
+        };
+        self.sender.as_ref().is_some_and(|sender| sender.try_send(message).is_ok())
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! `session` holds the connection's settings, `reply_locations` puts replies in request order, `output` buffers them
 //! until they are written, and `notifications` sends pushes about slots that move. `transaction` holds what
-//! MULTI has queued and WATCH has registered. `stream` is the socket.
+//! MULTI has `queued` and WATCH has registered. `stream` is the socket.
 
 mod notifications;
 mod output;
+mod queued;
 mod reply_locations;
 mod session;
 mod stream;
@@ -14,8 +15,9 @@ mod transaction;
 
 pub use notifications::notify_clients;
 pub use output::{Output, whole_reply_bytes_max};
+pub use queued::{Queued, QueuedList, offload_if_long};
 pub use reply_locations::{Assembled, Place, Rest, assemble, bytes_of};
 pub use session::{Flow, ReplyMode, Session};
 pub use stream::{Accepted, ReadHalf, Stream};
 pub use tracking::{Cueing, SessionTracking};
-pub use transaction::{Queued, RemoteWatch, TRANSACTION_BYTES_MAX, Transaction, Watched};
+pub use transaction::{RemoteWatch, TRANSACTION_BYTES_MAX, Transaction, Watched};

@@ -2,22 +2,26 @@
 //!
 //! Most replies leave with one `try_write` right after their turn. What the socket does not take waits here while the
 //! connection goes on reading, since a client may well send its whole pipeline before it reads the first reply. Beyond
-//! the limits the connection stops reading until the client does.
+//! the limits the connection runs nothing further until the client reads.
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Bytes, BytesMut};
 use tokio::io::Interest;
 
 use crate::protocol::{Protocol, Reply};
 use crate::server::client::reply_locations::Rest;
 use crate::server::client::stream::WriteHalf;
-use crate::server::state::{Client, Mailbox, Shared};
+use crate::server::state::{Account, Activity, Buffer, Client, Mailbox, Shared};
 
-/// Reply bytes that wait on this node, all connections together, before each is held to [`SMALL_BYTES`].
+/// Reply bytes that may wait on a node without `maxmemory-clients`, all connections together.
 const NODE_BYTES_MAX: usize = 1 << 30;
+/// What may wait for each connection even on a node that is at its limit.
+const ASSURED_BYTES: usize = 64 << 10;
+/// A reply up to this size is never refused for lack of room.
 const SMALL_BYTES: usize = 1 << 20;
 /// Of the replies of one stretch, what is made before some of it is sent.
 const PART_BYTES: usize = 256 << 10;
@@ -32,29 +36,54 @@ pub struct Output<'a> {
     /// Replies of the turn under way.
     pub reply: Reply,
     /// Replies of earlier turns that the socket has not taken yet, in parts: one buffer would be copied each time that it grows.
-    waiting: VecDeque<BytesMut>,
+    waiting: VecDeque<Part>,
+    /// How much of the first part was sent. Its memory is freed only when all of it is.
+    sent_bytes: usize,
     waiting_bytes: usize,
     /// `waiting_bytes`' share of the node's total.
     counted: usize,
     node_bytes: &'a AtomicUsize,
-    /// What others see of `waiting`.
-    client_bytes: &'a AtomicUsize,
+    client: &'a Client,
     pub written_bytes: u64,
+    /// How many of `written_bytes` the account knows as progress.
+    noted_bytes: u64,
+}
+
+#[derive(Debug)]
+enum Part {
+    Own(BytesMut),
+    /// A large push, which other clients get too.
+    Shared(Bytes),
+}
+
+impl Part {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Own(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
+        }
+    }
 }
 
 impl<'a> Output<'a> {
-    pub fn new(stream: impl Into<WriteHalf<'a>>, node_bytes: &'a AtomicUsize, client_bytes: &'a AtomicUsize) -> Self {
+    pub fn new(stream: impl Into<WriteHalf<'a>>, node_bytes: &'a AtomicUsize, client: &'a Client) -> Self {
         let reply = Reply::new(Protocol::Resp2);
         Self {
             stream: stream.into(),
             reply,
             waiting: VecDeque::new(),
+            sent_bytes: 0,
             waiting_bytes: 0,
             counted: 0,
             node_bytes,
-            client_bytes,
+            client,
             written_bytes: 0,
+            noted_bytes: 0,
         }
+    }
+
+    pub(crate) fn account(&self) -> &'a Account {
+        &self.client.account
     }
 
     /// Puts all pushes that have arrived ahead of the next reply. § Only between two replies.
@@ -69,7 +98,11 @@ impl<'a> Output<'a> {
     /// where large ones share their memory with other clients'. § Only between two replies.
     pub fn take_some_pushes(&mut self, client: &Client) {
         if self.waiting.is_empty() {
-            client.mailbox.take(&mut self.reply, PART_BYTES);
+            if let Some(large) = client.mailbox.take_until_large(&mut self.reply, PART_BYTES) {
+                self.keep_reply();
+                self.waiting_bytes += large.len();
+                self.waiting.push_back(Part::Shared(large));
+            }
             if !client.mailbox.is_empty() {
                 client.announce_pushes();
             }
@@ -121,23 +154,20 @@ impl<'a> Output<'a> {
                 }
                 return Ok(());
             }
-            let mut part = self.take_reply();
-            part.advance(sent);
-            self.keep(part);
+            self.keep_reply();
+            (self.sent_bytes, self.waiting_bytes) = (sent, self.waiting_bytes - sent);
         } else {
-            if !self.reply.is_empty() {
-                let part = self.take_reply();
-                self.keep(part);
-            }
-            while let Some(part) = self.waiting.front_mut() {
-                let sent = try_write(&self.stream, part)?;
+            self.keep_reply();
+            while let Some(part) = self.waiting.front().map(Part::bytes) {
+                let sent = try_write(&self.stream, &part[self.sent_bytes..])?;
                 self.written_bytes += sent as u64;
                 self.waiting_bytes -= sent;
-                if sent < part.len() {
-                    part.advance(sent);
+                self.sent_bytes += sent;
+                if self.sent_bytes < part.len() {
                     break;
                 }
                 self.waiting.pop_front();
+                self.sent_bytes = 0;
             }
             if self.waiting.is_empty() {
                 self.waiting = VecDeque::new();
@@ -150,24 +180,29 @@ impl<'a> Output<'a> {
     /// § Replies that wait must not hold on to a much larger buffer, which one that was refused or muted has left.
     fn take_reply(&mut self) -> BytesMut {
         let part = self.reply.take();
-        if self.reply.buffer().capacity() <= KEPT_BYTES_MAX.max(2 * part.len()) {
-            return part;
+        let spare_bytes = self.reply.buffer().capacity();
+        // The spare room would keep the whole allocation alive after the part is sent.
+        if part.len() + spare_bytes > KEPT_BYTES_MAX {
+            *self.reply.buffer_mut() = BytesMut::new();
         }
-        *self.reply.buffer_mut() = BytesMut::new();
-        BytesMut::from(&part[..])
+        if spare_bytes <= KEPT_BYTES_MAX.max(2 * part.len()) { part } else { BytesMut::from(&part[..]) }
     }
 
-    fn keep(&mut self, part: BytesMut) {
+    fn keep_reply(&mut self) {
+        if self.reply.is_empty() {
+            return;
+        }
+        let part = self.take_reply();
         self.waiting_bytes += part.len();
         match self.waiting.back_mut() {
-            Some(last) if last.capacity() - last.len() >= part.len() => last.extend_from_slice(&part),
+            Some(Part::Own(last)) if last.capacity() - last.len() >= part.len() => last.extend_from_slice(&part),
             // With room for what comes next, or a pipeline's small replies would each have their own.
             _ if part.len() < SMALL_PART_BYTES => {
                 let mut roomy = BytesMut::with_capacity(SMALL_PART_BYTES);
                 roomy.extend_from_slice(&part);
-                self.waiting.push_back(roomy);
+                self.waiting.push_back(Part::Own(roomy));
             }
-            _ => self.waiting.push_back(part),
+            _ => self.waiting.push_back(Part::Own(part)),
         }
     }
 
@@ -179,7 +214,9 @@ impl<'a> Output<'a> {
             self.node_bytes.fetch_sub(self.counted - bytes, Ordering::Relaxed);
         }
         self.counted = bytes;
-        self.client_bytes.store(bytes, Ordering::Relaxed);
+        self.client.memory.output_bytes.store(bytes, Ordering::Relaxed);
+        self.account().set(Buffer::Output, bytes + self.sent_bytes);
+        self.account().note_progress(self.written_bytes - std::mem::replace(&mut self.noted_bytes, self.written_bytes));
     }
 
     /// Bytes of earlier turns' replies that the socket has not taken.
@@ -189,14 +226,25 @@ impl<'a> Output<'a> {
 
     /// All that the socket has not taken, in order.
     #[cfg(test)]
-    pub fn unsent(&self) -> impl Iterator<Item = &BytesMut> {
-        self.waiting.iter().chain([self.reply.buffer()])
+    pub fn unsent(&self) -> impl Iterator<Item = &[u8]> {
+        let mut sent = self.sent_bytes;
+        self.waiting
+            .iter()
+            .map(move |part| &part.bytes()[std::mem::take(&mut sent)..])
+            .chain([&self.reply.buffer()[..]])
     }
 
     /// True if more replies may be made before the client has read some.
     pub fn has_room(&self, bytes_max: usize) -> bool {
-        let small = self.waiting_bytes < SMALL_BYTES;
-        small || (self.waiting_bytes < bytes_max && self.node_bytes.load(Ordering::Relaxed) < NODE_BYTES_MAX)
+        self.waiting_bytes < ASSURED_BYTES || (self.waiting_bytes < bytes_max && self.node_has_room())
+    }
+
+    fn node_has_room(&self) -> bool {
+        let budget = self.account().budget();
+        if budget.bytes_max() == usize::MAX || self.client.switches.no_evict.load(Ordering::Relaxed) {
+            return self.node_bytes.load(Ordering::Relaxed) < NODE_BYTES_MAX;
+        }
+        !budget.is_exceeded()
     }
 
     /// Ends when the socket takes bytes again; never if nothing waits. Cancel-safe.
@@ -221,13 +269,45 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Appends all, and sends it on the way: no more is made than there is room for, a part aside. What is left is large values by reference count.
-    pub async fn append_all(&mut self, mut rest: Rest<'_>, bytes_max: usize) -> io::Result<()> {
-        while !rest.is_empty() {
-            self.make_room(bytes_max).await?;
-            self.append(&mut rest);
+    /// Appends the replies before the one with index `end`, a part at a time, and sends them on the way.
+    pub async fn append_until(&mut self, rest: &mut Rest<'_>, end: usize, bytes_max: usize) -> io::Result<()> {
+        while rest.appended_count() < end {
+            if self.reply.len() >= PART_BYTES {
+                self.pace(bytes_max).await?;
+            }
+            rest.append_next(self.reply.buffer_mut(), PART_BYTES);
         }
         Ok(())
+    }
+
+    /// Appends `bytes` without sending anything. Other tasks get their turn between the parts of a long copy.
+    pub async fn append_long(&mut self, bytes: &[u8]) {
+        self.reply.buffer_mut().reserve(bytes.len());
+        for part in bytes.chunks(SMALL_BYTES) {
+            self.reply.append_raw(part);
+            if part.len() == SMALL_BYTES {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Sends until the next part of a long reply may be copied. That is when the socket has taken all earlier parts, unless
+    /// further requests wait: those run as long as there is room, whether or not the client reads. Cancel-safe.
+    pub async fn pace(&mut self, bytes_max: usize) -> io::Result<()> {
+        self.send()?;
+        let account = self.account();
+        let has_backlog = || account.has_backlog.load(Ordering::Relaxed);
+        while !self.waiting.is_empty() && !has_backlog() {
+            let _paused = account.enter(Activity::Paused);
+            tokio::select! {
+                biased;
+                writable = self.stream.writable() => writable?,
+                // This task sets the flag itself, and then polls again; see `server/net/input.rs`.
+                () = std::future::poll_fn(|_| if has_backlog() { Poll::Ready(()) } else { Poll::Pending }) => (),
+            }
+            self.send()?;
+        }
+        self.make_room(bytes_max).await
     }
 
     /// Sends until there is room again. Cancel-safe.
@@ -240,6 +320,7 @@ impl<'a> Output<'a> {
             tokio::task::yield_now().await;
         }
         while !self.has_room(bytes_max) {
+            let _paused = self.account().enter(Activity::Paused);
             self.stream.writable().await?;
             self.send()?;
         }
@@ -311,6 +392,12 @@ mod tests {
     use super::*;
     use crate::server::client::reply_locations::{Place, assemble};
 
+    fn pipelining_client() -> std::sync::Arc<Client> {
+        let client = crate::server::state::Clients::default().stand_in(1, ([127, 0, 0, 1], 1).into());
+        client.account.has_backlog.store(true, Ordering::Relaxed);
+        client
+    }
+
     async fn connect() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let accepted = async { listener.accept().await.unwrap().0 };
@@ -323,8 +410,8 @@ mod tests {
         const VALUE_BYTES: usize = 4 << 20;
         const READS: usize = 60;
         let (mut server, mut client) = connect().await;
-        let (node_bytes, client_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        let mut output = Output::new(server.split().1, &node_bytes, &client_bytes);
+        let (node_bytes, owner) = (AtomicUsize::new(0), pipelining_client());
+        let mut output = Output::new(server.split().1, &node_bytes, &owner);
         let (mut replies, mut places) = (Reply::new(Protocol::Resp2), Vec::new());
         let value = bytes::Bytes::from(vec![b'v'; VALUE_BYTES]);
         for _ in 0..READS {
@@ -333,10 +420,10 @@ mod tests {
             places.push(Place::Foreign { buffer: 0, start, end: replies.len() as u32 });
         }
         let mut buffers = [replies.take_replies()];
-        let (_, rest) = assemble(&mut output.reply, 0, &places, &mut buffers);
+        let (_, mut rest) = assemble(&mut output.reply, 0, &places, &mut buffers);
         let reply_bytes = VALUE_BYTES + format!("${VALUE_BYTES}\r\n\r\n").len();
         let send = async {
-            output.append_all(rest, SMALL_BYTES).await?;
+            output.append_until(&mut rest, READS, SMALL_BYTES).await?;
             output.drain().await
         };
         let read = async {
@@ -354,15 +441,15 @@ mod tests {
         let (sent, most) = tokio::join!(send, read);
         sent.unwrap();
         assert!(most <= SMALL_BYTES + 2 * PART_BYTES, "{most} bytes waited");
-        assert_eq!((client_bytes.load(Ordering::Relaxed), node_bytes.load(Ordering::Relaxed)), (0, 0));
+        assert_eq!((owner.memory.output_bytes.load(Ordering::Relaxed), node_bytes.load(Ordering::Relaxed)), (0, 0));
     }
 
     #[tokio::test]
     async fn a_large_reply_that_was_taken_back_leaves_no_large_buffer() {
         let (mut server, _client) = connect().await;
         server.writable().await.unwrap();
-        let (node_bytes, client_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        let mut output = Output::new(server.split().1, &node_bytes, &client_bytes);
+        let (node_bytes, owner) = (AtomicUsize::new(0), pipelining_client());
+        let mut output = Output::new(server.split().1, &node_bytes, &owner);
         let block = vec![b'v'; 8 << 20];
         let refuse = |output: &mut Output<'_>| {
             output.reply.append_raw(&block);
@@ -382,15 +469,15 @@ mod tests {
     #[tokio::test]
     async fn replies_the_socket_does_not_take_wait_and_leave_in_order() {
         let (mut server, mut client) = connect().await;
-        let (node_bytes, client_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        let mut output = Output::new(server.split().1, &node_bytes, &client_bytes);
+        let (node_bytes, owner) = (AtomicUsize::new(0), pipelining_client());
+        let mut output = Output::new(server.split().1, &node_bytes, &owner);
         let block: Vec<u8> = (0..=255).cycle().take(1 << 20).collect();
         for _ in 0..64 {
             output.reply.append_raw(&block);
             output.send().unwrap();
         }
-        assert!(client_bytes.load(Ordering::Relaxed) > SMALL_BYTES && !output.has_room(SMALL_BYTES));
-        assert_eq!(node_bytes.load(Ordering::Relaxed), client_bytes.load(Ordering::Relaxed));
+        assert!(owner.memory.output_bytes.load(Ordering::Relaxed) > SMALL_BYTES && !output.has_room(SMALL_BYTES));
+        assert_eq!(node_bytes.load(Ordering::Relaxed), owner.memory.output_bytes.load(Ordering::Relaxed));
         let read = async {
             let mut received = vec![0; 64 << 20];
             client.read_exact(&mut received).await.unwrap();
@@ -399,6 +486,6 @@ mod tests {
         let (drained, received) = tokio::join!(output.drain(), read);
         drained.unwrap();
         assert!(received.chunks(1 << 20).all(|chunk| chunk == block));
-        assert_eq!((client_bytes.load(Ordering::Relaxed), node_bytes.load(Ordering::Relaxed)), (0, 0));
+        assert_eq!((owner.memory.output_bytes.load(Ordering::Relaxed), node_bytes.load(Ordering::Relaxed)), (0, 0));
     }
 }

@@ -38,6 +38,8 @@ pub enum Assembled {
 #[derive(Debug)]
 pub struct Rest<'a> {
     places: &'a [Place],
+    /// The number of replies in all, those before `places` included.
+    count: usize,
     buffers: &'a [Replies],
     /// What the connection's reply buffer held from `kept` on.
     own: Replies,
@@ -65,17 +67,33 @@ pub fn assemble<'a>(
         // With its large values, which a read that was made again may have left.
         reply.truncate(0);
         *reply.buffer_mut() = buffer;
-        return (assembled, Rest { places: &[], buffers, own: Replies::default(), kept, cursor: None });
+        return (
+            assembled,
+            Rest { places: &[], count: places.len(), buffers, own: Replies::default(), kept, cursor: None },
+        );
     }
     let needs_own = rest.iter().any(|place| matches!(place, Place::Own { .. }));
     let own = if needs_own { reply.split_off(kept) } else { Replies::default() };
     reply.truncate(kept);
-    (assembled, Rest { places: rest, buffers, own, kept, cursor: None })
+    (assembled, Rest { places: rest, count: places.len(), buffers, own, kept, cursor: None })
 }
 
 impl Rest<'_> {
     pub fn is_empty(&self) -> bool {
         self.places.is_empty()
+    }
+
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// The number of replies that were appended whole.
+    pub fn appended_count(&self) -> usize {
+        self.count - self.places.len()
+    }
+
+    pub fn buffers(&self) -> impl Iterator<Item = &Replies> + Clone {
+        self.buffers.iter().chain([&self.own])
     }
 
     /// Appends the next reply, with its large values, or so many bytes of it.

@@ -145,6 +145,12 @@ impl Session {
         self.transaction.iter_mut().for_each(Transaction::abort);
     }
 
+    /// The memory of the open transaction and the watched keys.
+    pub fn transaction_bytes(&self) -> usize {
+        let queued = self.transaction.as_ref().map_or(0, |transaction| transaction.commands().bytes());
+        queued + self.watched.as_deref().map_or(0, Watched::bytes)
+    }
+
     pub fn note_write(&mut self, group: GroupId) {
         self.last_answer(group);
     }

@@ -6,31 +6,24 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::command::{NodeCommand, Row, Run, TransactionError, WireError};
-use crate::protocol::{Args, OwnedArgs};
+use crate::acl::Permissions;
+use crate::command::{AclError, Row, TransactionError, WireError};
+use crate::protocol::Args;
 use crate::raft::{ChannelSender, Watch};
+use crate::server::client::queued::{OVERHEAD_BYTES, Queued, QueuedList};
 use crate::server::state::Client;
 use crate::slot::KeySlot;
 
 /// The most that a transaction may queue, and that a transaction or script may write.
 pub const TRANSACTION_BYTES_MAX: usize = 256 << 20;
 const WATCHED_BYTES_MAX: usize = 64 << 20;
-/// What a queued command or a watched key counts for beside its bytes, and what each word of a command does.
-const OVERHEAD_BYTES: usize = 128;
-const WORD_OVERHEAD_BYTES: usize = 8;
-
-/// A command that runs later than its request is in the read buffer.
-#[derive(Debug)]
-pub struct Queued {
-    pub row: &'static Row,
-    pub args: OwnedArgs,
-}
 
 /// An open transaction.
 #[derive(Debug)]
 pub struct Transaction {
-    commands: Vec<Queued>,
-    bytes: usize,
+    commands: QueuedList,
+    /// Those of the user at MULTI.
+    permissions: Arc<Permissions>,
     /// A command was refused, so EXEC runs nothing.
     is_aborted: bool,
     /// CLIENT LIST shows the number of commands.
@@ -72,32 +65,17 @@ impl Drop for RemoteWatch {
     }
 }
 
-impl Queued {
-    pub fn is_script(&self) -> bool {
-        matches!(self.row.run, Run::Node(NodeCommand::Eval(_)))
-    }
-
-    pub fn new(row: &'static Row, args: &Args<'_>) -> Self {
-        Self { row, args: OwnedArgs::copy(args) }
-    }
-
-    pub fn bytes_of(args: &Args<'_>) -> usize {
-        OVERHEAD_BYTES + args.iter().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>()
-    }
-}
-
 impl Transaction {
-    pub fn open(client: Arc<Client>) -> Self {
+    pub fn open(client: Arc<Client>, permissions: Arc<Permissions>) -> Self {
         client.switches.queued.store(1, Ordering::Relaxed);
-        Self { commands: Vec::new(), bytes: 0, is_aborted: false, client }
+        Self { commands: QueuedList::default(), permissions, is_aborted: false, client }
     }
 
     pub fn queue(&mut self, row: &'static Row, args: &Args<'_>) -> Result<(), WireError> {
         if self.is_aborted {
             return Ok(());
         }
-        self.bytes += Queued::bytes_of(args);
-        if self.bytes > TRANSACTION_BYTES_MAX {
+        if self.commands.bytes() + Queued::bytes_of(args) > TRANSACTION_BYTES_MAX {
             return Err(TransactionError::TooLarge.into());
         }
         self.commands.push(Queued::new(row, args));
@@ -108,19 +86,27 @@ impl Transaction {
     /// § To be called for every request that is refused while the transaction is open, so that the others do not run
     /// without it.
     pub fn abort(&mut self) {
-        (self.is_aborted, self.commands) = (true, Vec::new());
+        (self.is_aborted, self.commands) = (true, QueuedList::default());
     }
 
-    pub fn commands(&self) -> &[Queued] {
+    pub fn commands(&self) -> &QueuedList {
         &self.commands
     }
 
     pub fn rows(&self) -> impl Iterator<Item = &'static Row> {
-        self.commands.iter().map(|command| command.row)
+        self.commands.rows().iter().copied()
+    }
+
+    /// § The user may have lost a permission since a command was checked and queued.
+    pub fn check_again(&self, permissions: &Arc<Permissions>) -> Result<(), AclError> {
+        if Arc::ptr_eq(permissions, &self.permissions) {
+            return Ok(());
+        }
+        self.commands.iter().try_for_each(|Queued { row, args }| permissions.check(row, &args.args()))
     }
 
     /// The commands to run.
-    pub fn close(mut self) -> Result<Vec<Queued>, WireError> {
+    pub fn close(mut self) -> Result<QueuedList, WireError> {
         if self.is_aborted { Err(TransactionError::Aborted.into()) } else { Ok(std::mem::take(&mut self.commands)) }
     }
 }
@@ -143,6 +129,10 @@ impl Watched {
             new.push(key.1);
         }
         Ok(new)
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub fn count(&self) -> usize {

@@ -190,6 +190,7 @@ pub struct StatFigures {
     pub denied_auths: u64,
     pub denied_requests: [u64; 3],
     pub mailbox_overflows: u64,
+    pub evicted_clients: u64,
 }
 
 #[derive(Debug, Default, Clone)]
@@ -375,6 +376,7 @@ fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
         denied_auths: load(&shared.stats.denied_auths),
         denied_requests: shared.stats.denied_requests.each_ref().map(load),
         mailbox_overflows: load(&shared.stats.mailbox_overflows),
+        evicted_clients: load(&shared.stats.evicted_clients),
     }
 }
 

@@ -57,7 +57,7 @@ const STATS_SYNC: &[(&str, &str)] = &[("sync_full", "0"), ("sync_partial_ok", "0
 const STATS_EXPIRY: &[(&str, &str)] =
     &[("expired_stale_perc", "0.00"), ("expired_time_cap_reached_count", "0"), ("expire_cycle_cpu_milliseconds", "0")];
 const STATS_EVICTION: &[(&str, &str)] =
-    &[("evicted_clients", "0"), ("total_eviction_exceeded_time", "0"), ("current_eviction_exceeded_time", "0")];
+    &[("total_eviction_exceeded_time", "0"), ("current_eviction_exceeded_time", "0")];
 const STATS_REST: &[(&str, &str)] = &[
     ("latest_fork_usec", "0"),
     ("total_forks", "0"),
@@ -298,6 +298,7 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.fields(STATS_EXPIRY);
     text.field("evicted_keys", stats.evicted_keys);
     text.field("evicted_scripts", figures.scripts.evicted_count);
+    text.field("evicted_clients", stats.evicted_clients);
     text.fields(STATS_EVICTION);
     text.field("keyspace_hits", stats.keyspace_hits);
     text.field("keyspace_misses", stats.keyspace_misses);

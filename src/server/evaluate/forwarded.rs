@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::command::table;
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, Requests};
-use crate::server::client::{Queued, Watched};
+use crate::server::client::{Queued, QueuedList, Watched};
 use crate::server::evaluate::request::{Answer, Request, Work};
-use crate::server::forward::{Call, CallWriter};
+use crate::server::forward::{Call, CallWriter, read_commands};
 use crate::slot::KeySlot;
 
 /// What a request is beside its commands.
@@ -40,10 +40,11 @@ pub fn encode_requests<'r>(requests: impl Iterator<Item = (&'r Request, KeySlot)
 /// Takes `watched` if the first request needs it. `None` if the call is damaged, or names a command that is unknown here.
 pub fn decode_requests(
     outlines: &Bytes,
-    commands: &Requests,
     data: &[u8],
     watched: &mut Option<Box<Watched>>,
 ) -> Option<Result<Vec<Request>, WatchLost>> {
+    let mut commands = Requests::default();
+    read_commands(data, &mut commands)?;
     let queued = |args: Args<'_>| Some(Queued::new(table::resolve(&args).ok()?, &args));
     let mut commands = (0..commands.len()).map(|index| queued(commands.get(index, data)));
     let mut requests = Vec::new();
@@ -56,8 +57,11 @@ pub fn decode_requests(
         }
         let (row, work) = match command_count {
             Some(count) => {
-                let commands = (0..count).map(|_| commands.next()?).collect::<Option<_>>()?;
-                (table::lookup(b"exec")?, Work::Transaction { commands, watched })
+                let mut list = QueuedList::default();
+                for _ in 0..count {
+                    list.push(commands.next()??);
+                }
+                (table::lookup(b"exec")?, Work::Transaction { commands: list, watched })
             }
             None => commands.next()?.filter(|call| call.is_script()).map(|call| (call.row, Work::Script(call)))?,
         };

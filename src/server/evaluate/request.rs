@@ -10,7 +10,7 @@ use crate::acl::Permissions;
 use crate::command::{ChannelKind, Flag, NodeCommand, Row, Run};
 use crate::keyspace::Marking;
 use crate::protocol::Protocol;
-use crate::server::client::{Cueing, Queued, Watched};
+use crate::server::client::{Cueing, Queued, QueuedList, Watched};
 use crate::server::evaluate::tally::Tally;
 use crate::server::state::{Client, Shared};
 use crate::slot::KeySlot;
@@ -27,7 +27,7 @@ pub struct Request {
 
 #[derive(Debug)]
 pub enum Work {
-    Transaction { commands: Vec<Queued>, watched: Option<Box<Watched>> },
+    Transaction { commands: QueuedList, watched: Option<Box<Watched>> },
     Script(Queued),
 }
 
@@ -72,7 +72,21 @@ pub struct Message {
     pub body: Bytes,
 }
 
+impl Piece {
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Reply(bytes) => size_of::<Self>() + bytes.len(),
+            Self::Command(_) => size_of::<Self>(),
+        }
+    }
+}
+
 impl Answer {
+    /// The memory of its pieces.
+    pub fn bytes(&self) -> usize {
+        self.pieces.iter().map(Piece::bytes).sum()
+    }
+
     /// Whether the commands that it leaves to the connection are such commands of `request`.
     pub fn fits(&self, request: &Request) -> bool {
         self.pieces.iter().all(|piece| match piece {
@@ -92,6 +106,18 @@ impl Request {
         }
     }
 
+    /// The rows of its commands, each once.
+    fn rows(&self) -> &[&'static Row] {
+        match &self.work {
+            Work::Transaction { commands, .. } => commands.rows(),
+            Work::Script(call) => std::slice::from_ref(&call.row),
+        }
+    }
+
+    pub fn has_script(&self) -> bool {
+        self.rows().iter().any(|row| matches!(row.run, Run::Node(NodeCommand::Eval(_))))
+    }
+
     pub fn watched(&self) -> Option<&Watched> {
         match &self.work {
             Work::Transaction { watched, .. } => watched.as_deref().filter(|watched| watched.count() > 0),
@@ -101,7 +127,7 @@ impl Request {
 
     /// False if running it twice does no harm.
     pub fn may_write(&self) -> bool {
-        self.commands().iter().any(|Queued { row, .. }| match row.run {
+        self.rows().iter().any(|row| match row.run {
             Run::Read(_) => false,
             Run::Node(NodeCommand::Eval(_)) => !row.has(Flag::Readonly),
             Run::Node(_) | Run::Write { .. } | Run::Logged { .. } | Run::Container => true,
@@ -110,13 +136,12 @@ impl Request {
 
     /// False if it has neither a script nor a command that publishes.
     pub fn may_publish(&self) -> bool {
-        let mut runs = self.commands().iter().map(|command| &command.row.run);
-        runs.any(|run| matches!(run, Run::Node(NodeCommand::Eval(_) | NodeCommand::Publish(_))))
+        self.rows().iter().any(|row| matches!(row.run, Run::Node(NodeCommand::Eval(_) | NodeCommand::Publish(_))))
     }
 
     /// Whether it may change the connection or the node in a way that later requests have to see.
     pub fn is_barrier(&self) -> bool {
-        self.commands().iter().any(|command| match command.row.run {
+        self.rows().iter().any(|row| match row.run {
             Run::Node(command) => {
                 !matches!(command, NodeCommand::Eval(_) | NodeCommand::Ping | NodeCommand::Publish(_))
             }

@@ -56,7 +56,7 @@ enum Step {
 pub enum Interruption {
     /// A script without keys has come to a command with this key slot, and is to be routed by it.
     NeedsKeys(KeySlot),
-    /// A slot has left the group, or the leadership is ending.
+    /// A slot has left the group, the leadership is ending, or the reply has to wait for room.
     Reroute,
     Stopped(Stop),
     Refused(WireError),
@@ -84,9 +84,10 @@ pub fn answer_all<'r>(
     answers
 }
 
-/// Answers a request that names no key, or returns the key slot that it has turned out to need.
-pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer, KeySlot> {
-    answer(request, caller, None).map_err(|needed| needed.expect("only a request with a place is routed again"))
+/// Answers a request that names no key, or returns the key slot that it has turned out to need. `Err(None)` if the node has
+/// no room for its reply.
+pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer, Option<KeySlot>> {
+    answer(request, caller, None)
 }
 
 fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> Result<Answer, Option<KeySlot>> {
@@ -104,6 +105,9 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         Work::Transaction { commands, .. } => running.transaction(commands, request.watched(), &mut reply),
         Work::Script(call) => running.script(call.row, &call.args.args(), &mut reply),
     };
+    let reply_bytes = running.pieces.iter().map(Piece::bytes).sum::<usize>() + reply.total_len();
+    let result =
+        result.and_then(|()| caller.client.account.try_admit(reply_bytes).then_some(()).ok_or(Interruption::Reroute));
     let has_messages = result.is_ok() && !running.messages.is_empty();
     let messages = if has_messages { running.hand_over_messages() } else { Vec::new() };
     let has_published = has_messages && messages.is_empty();

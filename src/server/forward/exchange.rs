@@ -13,6 +13,7 @@ use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
 use crate::raft::{Channel, ChannelSender, Route};
 use crate::server::client::Session;
+use crate::server::forward::incoming::Incoming;
 use crate::server::forward::messages::{Call, CallHead, CallWriter, Opening, Response, Written, seal, unseal};
 use crate::server::state::{Client, FeedMark, Shared};
 use crate::slot::KeySlot;
@@ -27,6 +28,8 @@ pub struct Exchange {
     client: Arc<Client>,
     /// A response that waits for the pushes that its call has caused.
     arrived: Option<(Bytes, (Response, FeedMark))>,
+    /// The data of a long response, as far as it has been pulled.
+    gathering: Option<Box<(Incoming, BytesMut)>>,
 }
 
 /// What a call was routed by.
@@ -55,7 +58,7 @@ impl Exchange {
                 channel
             }
         };
-        Some(Self { node, channel, is_write, client: session.client.clone(), arrived: None })
+        Some(Self { node, channel, is_write, client: session.client.clone(), arrived: None, gathering: None })
     }
 
     /// Identifies the remote session.
@@ -94,9 +97,26 @@ impl Exchange {
         if self.arrived.is_none() {
             self.arrived = self.next_message(subjects, shared).await.and_then(unseal);
         }
+        if let (_, (Response::Long { bytes }, _)) = *self.arrived.as_ref()? {
+            Box::pin(self.gather(bytes as usize)).await?;
+        }
         let (_, (_, mark)) = self.arrived.as_ref()?;
         shared.catch_up(self.node, *mark, &self.client).await;
         self.arrived.take().map(|(data, (response, _))| (data, response))
+    }
+
+    /// Replaces the announcement of a long response by that response, once this node has room for it. Cancel-safe.
+    async fn gather(&mut self, bytes: usize) -> Option<()> {
+        let open = || Box::new((Incoming::open(bytes, &self.channel, &self.client), BytesMut::new()));
+        let (incoming, data) = &mut **self.gathering.get_or_insert_with(open);
+        if data.capacity() == 0 {
+            incoming.park(&self.channel);
+            self.client.account.admit(bytes).await;
+        }
+        incoming.fill(data, bytes, &mut self.channel).await?;
+        let ((_, data), (announced, (_, mark))) = (*self.gathering.take()?, self.arrived.take()?);
+        self.arrived = Some((data.freeze(), (unseal(announced)?.1, mark)));
+        Some(())
     }
 
     /// § A leader that is paused or cut off does not break its links. Once all subjects have a newer leader, a write
@@ -151,6 +171,11 @@ impl Exchange {
         received
     }
 
+    /// For the tails of a `LongBatch`.
+    pub fn into_channel(self) -> (NodeId, Channel) {
+        (self.node, self.channel)
+    }
+
     /// Gives the channel back to the session. § No response must be outstanding.
     pub fn keep(self, session: &mut Session) {
         session.channels.push((self.node, self.channel));
@@ -178,7 +203,7 @@ fn head(call: Call, session: &Session) -> CallHead {
     }
 }
 
-fn note_written(written: &Written, session: &mut Session) {
+pub fn note_written(written: &Written, session: &mut Session) {
     for (group, entry) in written {
         match entry {
             Some(entry) if session.answered_by(*group) < Some(*entry) => session.note_answer(*group, *entry),

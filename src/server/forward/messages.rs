@@ -7,6 +7,9 @@
 //! The first message is an [`Opening`]. After it the origin sends calls, whose data is commands and whose trailer is a
 //! [`CallHead`]. The leader sends responses, whose data is replies in RESP and whose trailer is a [`Response`] and a
 //! `FeedMark`.
+//!
+//! From protocol 8 on, a response may announce more bytes than it holds. The origin then asks for them with [`Pull`], and
+//! each piece comes as a bare message, without a trailer.
 
 use std::net::SocketAddr;
 
@@ -18,6 +21,13 @@ use crate::cluster::GroupId;
 use crate::protocol::{ArgRange, Args, Requests};
 use crate::server::client::SessionTracking;
 
+/// The feature level of `Response::Long`, `Response::LongBatch` and `Call::Pull`. Older origins get whole responses.
+pub const LONG_LEVEL: u16 = 3;
+/// Replies beyond this size stay at the leader until the origin pulls them.
+pub const WHOLE_BYTES_MAX: usize = 512 << 10;
+/// Pieces are longer than a frame, so that the link lets small messages pass them.
+pub const PIECE_BYTES_MIN: usize = 192 << 10;
+pub const PIECE_BYTES_MAX: usize = 1 << 20;
 /// Room for a usual trailer.
 const TRAILER_BYTES: usize = 64;
 
@@ -58,6 +68,29 @@ pub enum Call {
     Unwatch,
     /// Has no response: the channel carries the steps of a backup from here on (`server/backup/leader.rs`).
     Backup,
+    /// Only while a long response is incomplete.
+    Pull(Pull),
+}
+
+/// What an origin says about the rest of a long response. Only `Next` is answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, serde::Deserialize)]
+pub enum Pull {
+    /// Asks for the next piece, of at most this size.
+    Next { bytes: usize },
+    /// The origin waits for room, so the client is not to blame for the time until the next piece.
+    Park,
+    /// The client has set CLIENT NO-EVICT.
+    NoEvict,
+    /// The rest is not needed.
+    Discard,
+}
+
+/// The part of a reply that follows its first byte, and is left to be pulled.
+#[derive(Debug, Clone, Copy, Serialize, serde::Deserialize)]
+pub struct Tail {
+    /// An index into the response's `ends`.
+    pub reply: usize,
+    pub bytes: u32,
 }
 
 /// The groups that a session has written to; see `Session::written`.
@@ -80,6 +113,10 @@ pub enum Response {
     Waiting { timeout_ms: u64 },
     /// A blocking command has stopped waiting, and has taken nothing. The data is its reply for a timeout.
     FoundNothing,
+    /// The data is a message that holds only the actual response, whose data of this size is to be pulled.
+    Long { bytes: u32 },
+    /// Like `Batch`. The tails are to be pulled, one after the other.
+    LongBatch { ends: Vec<u32>, remainder: Remainder, written: Written, tails: Vec<Tail> },
 }
 
 /// What has become of a batch's commands behind the last one in `ends`.

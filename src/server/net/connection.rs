@@ -2,7 +2,8 @@
 //!
 //! One task per connection, which owns all of this; others reach it through `server/state/clients.rs`. What a client can make it hold is
 //! bounded: the read buffer by `client-query-buffer-limit`, and grown as bytes arrive or have arrived before, never by an announced length alone;
-//! replies by `server/client/output.rs`; requests per turn by `REQUEST_COUNT_MAX`.
+//! replies by `server/client/output.rs`; requests per turn by `REQUEST_COUNT_MAX`; all clients together by
+//! `server/state/budget/`.
 //!
 //! § A client that has not authenticated can hold one request of 20 KiB (`protocol/limits.rs`) and
 //! `UNREAD_BYTES_MAX_UNAUTHENTICATED` of replies. Beyond either it is closed. Its requests are decoded one at a time,
@@ -19,10 +20,11 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::acl::DEFAULT_USER;
 use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
-use crate::server::client::{Accepted, Flow, Output, ReadHalf, ReplyMode, Session};
+use crate::server::client::{Accepted, Flow, Output, ReplyMode, Session};
+use crate::server::net::input::Input;
 use crate::server::net::{handshake, size_limits};
 use crate::server::pipeline::{Stretch, Turn};
-use crate::server::state::{Client, LARGE_BYTES_MIN, Meeting, Reservation, Shared, Signal};
+use crate::server::state::{Activity, Buffer, Client, LARGE_BYTES_MIN, Meeting, Reservation, Shared, Signal};
 use crate::server::stats::Verdict;
 
 /// Requests of one turn; the rest of what has arrived makes the next.
@@ -58,12 +60,12 @@ pub(super) async fn serve_registered(accepted: Accepted, registered: Registered,
     let Some(mut stream) = handshake::open(accepted, &client, shared.tls()).await else { return };
     let may_be_kept = stream.is_tcp() && !shared.config.exit_with_parent;
     let (read_half, write_half) = stream.split();
-    let output = Output::new(write_half, &shared.output_bytes, &registered.client.memory.output_bytes);
+    let output = Output::new(write_half, &shared.output_bytes, &registered.client);
     let session = Session::new(client, password_needed);
     let mut connection = Connection {
         shared: &shared,
         session,
-        read_half,
+        input: Input::new(read_half, &registered.client.account),
         output,
         buffer: BytesMut::new(),
         read_bytes: READ_BYTES_MIN,
@@ -99,6 +101,7 @@ impl Drop for Registered {
         self.shared.pubsub.forget(&self.client);
         self.shared.monitors.remove(&self.client);
         self.shared.tracker.stop(&self.client);
+        self.client.account.release_all();
         if self.client.mailbox.has_overflowed() {
             tracing::info!(client = %self.client.addr, "closed a client that passed client-output-buffer-limit");
             self.shared.stats.mailbox_overflows.fetch_add(1, Ordering::Relaxed);
@@ -111,7 +114,7 @@ impl Drop for Registered {
 struct Connection<'a> {
     shared: &'a Arc<Shared>,
     session: Session,
-    read_half: ReadHalf<'a>,
+    input: Input<'a>,
     output: Output<'a>,
     buffer: BytesMut,
     /// How much the next read asks for at least.
@@ -149,12 +152,15 @@ impl Connection<'_> {
             if !self.session.client.mailbox.is_empty() {
                 self.send_pushes().await?;
             }
+            if self.input.is_ahead() {
+                tokio::task::yield_now().await;
+            }
             let event = match self.session.client.signal() {
                 Signal::Kill => return Ok(()),
                 Signal::Drain => {
                     for _ in 0..LAST_LOOKS {
                         // § Where a turn says that the connection is to end, what it ran is still in the buffer.
-                        if self.answer_arrived().await? == Flow::Close || !self.read_half.has_unread() {
+                        if self.answer_arrived().await? == Flow::Close || !self.input.has_unread() {
                             break;
                         }
                     }
@@ -163,7 +169,7 @@ impl Connection<'_> {
                 Signal::Leave => match self.wait_until_quiet().await {
                     Some(event) => event,
                     // The timer may be noticed before what has arrived.
-                    None if self.read_half.has_unread() => continue,
+                    None if self.input.has_unread() => continue,
                     None => return self.farewell().await,
                 },
                 Signal::None | Signal::Trim => self.wait().await,
@@ -173,6 +179,11 @@ impl Connection<'_> {
                 Event::Read(Ok(0)) => return self.farewell().await,
                 Event::Read(Ok(count)) => {
                     self.shared.stats.count_read(count as u64);
+                    let account = self.output.account();
+                    // Sending more is no progress for a client that leaves its replies unread.
+                    if account.bytes_in(Buffer::Requests) > 0 && self.output.waiting_bytes() == 0 {
+                        account.note_progress(count as u64);
+                    }
                     if self.answer().await? == Flow::Close {
                         return self.farewell().await;
                     }
@@ -216,15 +227,20 @@ impl Connection<'_> {
 
     async fn wait(&mut self) -> Event {
         let output_bytes_max = self.shared.parameters.tunables().client_output_limit;
-        let may_read = self.output.has_room(output_bytes_max);
+        let has_room = self.output.has_room(output_bytes_max);
         let wanted = self.next_read_bytes();
         let (shared, announced) = (self.shared, self.reader.wanted());
         let Session { client, notifications, .. } = &mut self.session;
         let read = async {
+            if client.account.bytes_in(Buffer::Requests) > 0 {
+                let _served = client.account.enter(Activity::Served);
+                client.account.wait_for_room().await;
+            }
             if announced < LARGE_BYTES_MIN {
-                return fill(&mut self.read_half, &mut self.buffer, wanted).await;
+                return fill(&mut self.input, &mut self.buffer, wanted).await;
             }
             if self.reservation.is_none() {
+                let _served = client.account.enter(Activity::Served);
                 self.reservation = Some(shared.large_requests.reserve(announced).await);
             }
             if self.buffer.capacity() == self.buffer.len() {
@@ -232,15 +248,15 @@ impl Connection<'_> {
             }
             // Little beyond the word's end: the next request has no reservation yet.
             let bytes_max = announced.saturating_sub(self.buffer.len()) + READ_BYTES_MIN;
-            self.read_half.read_buf(&mut (&mut self.buffer).limit(bytes_max)).await
+            self.input.read_buf(&mut (&mut self.buffer).limit(bytes_max)).await
         };
         tokio::select! {
             biased;
             writable = self.output.writable() => Event::Writable(writable),
-            read = read, if may_read => Event::Read(read),
+            read = read => Event::Read(read),
             // After reading, or a stream of pushes would keep a subscriber's requests from being read.
             () = client.signalled() => Event::Signalled,
-            push = notified(notifications), if may_read => Event::Notified(push),
+            push = notified(notifications), if has_room => Event::Notified(push),
         }
     }
 
@@ -248,6 +264,9 @@ impl Connection<'_> {
     async fn answer(&mut self) -> io::Result<Flow> {
         self.read_bytes = if self.buffer.len() >= READ_BYTES_MIN { READ_BYTES_MAX } else { READ_BYTES_MIN };
         loop {
+            if self.output.waiting_bytes() > 0 && self.make_room().await? == Flow::Close {
+                return Ok(Flow::Close);
+            }
             let is_stranger = self.session.must_authenticate(self.shared);
             // AUTH lifts the limits for the very next request.
             let requests_max = if is_stranger { 1 } else { REQUEST_COUNT_MAX };
@@ -278,16 +297,20 @@ impl Connection<'_> {
             if last && !discards {
                 break;
             }
-            let (client, bytes_max) = (&self.session.client, self.shared.parameters.tunables().client_output_limit);
-            tokio::select! {
-                biased;
-                made = self.output.make_room(bytes_max) => made?,
-                // One that reads nothing must not hold up a stop for as long as it likes.
-                () = client.killed() => return Ok(Flow::Close),
-            }
         }
         self.publish_memory();
         Ok(Flow::Continue)
+    }
+
+    async fn make_room(&mut self) -> io::Result<Flow> {
+        let bytes_max = self.shared.parameters.tunables().client_output_limit;
+        tokio::select! {
+            biased;
+            made = self.output.make_room(bytes_max) => made.map(|()| Flow::Continue),
+            // A client that reads nothing must not hold up a stop for as long as it likes.
+            () = self.session.client.killed() => Ok(Flow::Close),
+            never = self.input.read_ahead(self.shared) => match never {},
+        }
     }
 
     /// Answers the unfinished request with an error if its announced lengths are too large. The rest of it is read and
@@ -329,7 +352,7 @@ impl Connection<'_> {
     /// § What is unread when a socket is closed makes the kernel reset it, and replies on their way may be lost with it.
     async fn answer_arrived(&mut self) -> io::Result<Flow> {
         let wanted = self.next_read_bytes();
-        let arrived = fill(&mut self.read_half, &mut self.buffer, wanted);
+        let arrived = fill(&mut self.input, &mut self.buffer, wanted);
         match tokio::time::timeout(LAST_LOOK, arrived).await {
             Ok(Ok(1..)) => self.answer().await,
             Ok(_) | Err(_) => Ok(Flow::Continue),
@@ -351,6 +374,8 @@ impl Connection<'_> {
 
     async fn answer_turn(&mut self) -> io::Result<Flow> {
         let client = self.session.client.clone();
+        let _served = client.account.enter(Activity::Served);
+        client.account.has_backlog.store(self.input.is_ahead(), Ordering::Relaxed);
         let turn = Turn {
             shared: self.shared,
             session: &mut self.session,
@@ -365,6 +390,7 @@ impl Connection<'_> {
             biased;
             flow = turn.run() => flow,
             () = client.killed() => Ok(Flow::Close),
+            never = self.input.read_ahead(self.shared) => match never {},
         }
     }
 
@@ -409,6 +435,10 @@ impl Connection<'_> {
         let memory = &self.session.client.memory;
         memory.query_bytes.store(self.buffer.len(), Ordering::Relaxed);
         memory.query_free_bytes.store(self.buffer.capacity() - self.buffer.len(), Ordering::Relaxed);
+        let transaction_bytes = self.session.transaction_bytes();
+        memory.transaction_bytes.store(transaction_bytes, Ordering::Relaxed);
+        let bytes = self.buffer.len() + transaction_bytes;
+        self.output.account().set(Buffer::Requests, if bytes < LARGE_BYTES_MIN { 0 } else { bytes });
     }
 
     /// Idle: gives back what it does not need.
@@ -460,14 +490,14 @@ async fn notified(notifications: &mut Option<broadcast::Receiver<Bytes>>) -> Byt
 
 /// Reads what has arrived. The buffer is empty-handed until there is something to read, so that idle connections that were
 /// trimmed stay small. Cancel-safe.
-async fn fill(read_half: &mut ReadHalf<'_>, buffer: &mut BytesMut, wanted: usize) -> io::Result<usize> {
+async fn fill(input: &mut Input<'_>, buffer: &mut BytesMut, wanted: usize) -> io::Result<usize> {
     if buffer.capacity() == 0 {
-        read_half.readable().await?;
+        input.readable().await?;
     }
     if buffer.capacity() - buffer.len() < READ_BYTES_MIN / 2 {
         buffer.reserve(wanted);
     }
-    read_half.read_buf(buffer).await
+    input.read_buf(buffer).await
 }
 
 #[cfg(test)]

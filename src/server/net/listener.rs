@@ -20,7 +20,7 @@ use crate::platform::{self, SocketFile};
 use crate::server::client::Accepted;
 use crate::server::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
 use crate::server::net::{connection, handshake};
-use crate::server::state::{Shared, Signal};
+use crate::server::state::{Eviction, Shared, Signal};
 
 /// Pause after accept failed, usually for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -78,9 +78,11 @@ impl Listener {
         }
         let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (mut eviction, mut next_review) = (Eviction::default(), Duration::ZERO);
         loop {
             tokio::select! {
                 () = stopped(&mut stop) => break,
+                () = tokio::time::sleep(next_review) => next_review = eviction.review(&self.shared),
                 _ = sweep.tick() => {
                     let timeout_s = self.shared.parameters.tunables().timeout_s;
                     self.shared.clients.sweep(u64::from(timeout_s) * 1000);

@@ -7,6 +7,7 @@
 mod connection;
 mod gateway;
 mod handshake;
+mod input;
 mod listener;
 #[cfg(test)]
 mod simulated;

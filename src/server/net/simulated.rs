@@ -46,7 +46,7 @@ impl SimulatedConnection {
         RequestReader::new(limits).decode(bytes, &mut requests).expect("the simulation sends what it should");
         let (_, write_half) = self.socket.split();
         let client = self.session.client.clone();
-        let mut output = Output::new(write_half, &self.shared.output_bytes, &client.memory.output_bytes);
+        let mut output = Output::new(write_half, &self.shared.output_bytes, &client);
         let turn = Turn {
             shared: &self.shared,
             session: &mut self.session,

@@ -162,7 +162,10 @@ async fn read(
         (Some(ReadOutcome::Done), reply) if reply.total_len() > REPLY_BYTES_MAX => {
             return Err(WireError::ReplyTooLarge.into());
         }
-        (Some(ReadOutcome::Done), mut reply) => return Ok(reply.take()),
+        (Some(ReadOutcome::Done), mut reply) => {
+            session.client.account.admit(reply.total_len()).await;
+            return Ok(reply.take());
+        }
         (Some(ReadOutcome::Compute(_)), _) => unreachable!("no command that is split computes"),
         (Some(ReadOutcome::Due), _) if group.refuses_expiry() => return Err(WireError::DiskFull.into()),
         // § The clock alone expires no key. The log deletes the keys that are due, and the read is answered behind that.

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster::GroupId;
 use crate::command::WireError;
-use crate::protocol::{Replies, Reply};
+use crate::protocol::Replies;
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
 use crate::server::client::{Place, Session};
 use crate::server::pipeline::request_batch::{Job, Pass, Stretch, Task, Trust, is_of_load};
@@ -48,6 +48,11 @@ impl Stretch {
                 return;
             }
             began.into_iter().for_each(|began| patience.note_attempt(began));
+            if !self.long_replies.is_empty() {
+                let began = Instant::now();
+                Box::pin(self.gather_tails(pass)).await;
+                patience.exclude(began);
+            }
             self.route_again(&again, pass, patience, backoff).await;
             if !patience.is_over(pass.shared) {
                 of_reads = *patience;
@@ -102,27 +107,6 @@ impl Stretch {
             .collect();
         self.execute_all(&steps, pass);
         all
-    }
-
-    /// Long computations run where they block nobody.
-    async fn finish_jobs(&mut self, pass: &Pass<'_>) {
-        let protocol = pass.session.protocol;
-        for job in std::mem::take(&mut self.jobs) {
-            let computed = compute(&pass.shared.computing, move || {
-                let mut reply = Reply::new(protocol);
-                job.job.run(&mut reply);
-                reply.take()
-            });
-            // A panic there is a bug that has been reported; to the client the outcome of a read is simply not known.
-            self.steps[job.step].place = match computed.await {
-                Ok(bytes) => {
-                    let end = u32::try_from(bytes.len()).expect("a reply is below 4 GiB");
-                    self.buffers.push(bytes.into());
-                    Place::Foreign { buffer: self.buffers.len() as u32 - 1, start: 0, end }
-                }
-                Err(_) => Place::Unknown,
-            };
-        }
     }
 
     /// Submits all chunks at once and takes in what became of them.

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use crate::cluster::NodeId;
 use crate::protocol::Replies;
 use crate::server::client::Place;
-use crate::server::forward::{Call, CallWriter, Exchange, Remainder, Response, Subject};
+use crate::server::forward::{Call, CallWriter, Exchange, Remainder, Response, Subject, note_written};
 use crate::server::pipeline::request_batch::{Pass, Step, Stretch, Task};
 
 /// A call that is under way, and the steps that it is for.
@@ -42,10 +42,21 @@ impl Stretch {
     /// Waits for the responses, and places their replies. Returns whether any step was answered.
     pub(super) async fn await_forwarded(&mut self, calls: Vec<Forwarded>, pass: &mut Pass<'_>) -> bool {
         let mut has_answers = false;
-        for Forwarded { exchange, steps } in calls {
+        for Forwarded { mut exchange, steps } in calls {
             let subjects = steps.iter().filter_map(|step| self.steps[*step].task.target());
             let subjects = subjects.map(|target| Subject::KeySlot(target.key_slot));
-            let (data, response) = exchange.complete(subjects, pass.shared, pass.session).await;
+            let (data, response) = match exchange.receive(subjects, pass.shared).await {
+                Some((data, Response::LongBatch { ends, remainder, written, tails }))
+                    if tails.iter().all(|tail| tail.reply < steps.len()) =>
+                {
+                    note_written(&written, pass.session);
+                    self.long_replies.add(exchange, &tails, &steps, pass.session);
+                    // § `assemble` would send a batch's only buffer as it is, without the tails in between.
+                    self.buffers.push(Replies::default());
+                    (data, Response::Batch { ends, remainder, written })
+                }
+                received => exchange.end(received, pass.session),
+            };
             let unknown = match response {
                 Response::NotDone => continue,
                 Response::Batch { ends, remainder, .. } if are_in_range(&ends, steps.len(), data.len()) => {
@@ -58,6 +69,8 @@ impl Stretch {
                 | Response::Batch { .. }
                 | Response::Replied { .. }
                 | Response::Evaluated { .. }
+                | Response::Long { .. }
+                | Response::LongBatch { .. }
                 | Response::Waiting { .. }
                 | Response::FoundNothing => &steps[..],
             };

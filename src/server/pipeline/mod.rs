@@ -6,11 +6,14 @@
 //! transactions and scripts. `forwarding` sends a batch's commands to other leaders, where `remote_batch` runs them.
 //! `replica_reads` answers the reads of READONLY connections at followers.
 //! `splitting` serves the commands that are divided among several groups.
+//! `large_reads` builds large replies as the node has room, and `long_replies` passes forwarded ones on in pieces.
 
 mod blocking;
 mod completion;
 mod dispatch;
 mod forwarding;
+mod large_reads;
+mod long_replies;
 mod proposal;
 mod remote_batch;
 mod replica_reads;

@@ -11,7 +11,7 @@ use crate::command::WireError;
 use crate::planted::{self, Bug};
 use crate::protocol::Reply;
 use crate::raft::{ChunkOutcome, Group, Route};
-use crate::server::client::Session;
+use crate::server::client::{Session, offload_if_long};
 use crate::server::commands::await_earlier_messages;
 use crate::server::evaluate::{Answer, Caller, Piece, Request, Tally, answer_all, decode_answers, encode_requests};
 use crate::server::forward::{Exchange, Response, Subject};
@@ -41,7 +41,22 @@ pub async fn propose(
     session: &mut Session,
 ) -> Outcome {
     let is_here = |(_, key_slot): &Routable| matches!(shared.replication.route(*key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group));
-    let requests: Vec<Routable> = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
+    let requests: Arc<[Routable]> = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
+    loop {
+        let outcome = propose_once(group, requests.clone(), shared, session).await;
+        // An evaluation whose reply had no room was discarded.
+        if !matches!(outcome, Outcome::Again) || !session.client.account.reserve_deferred().await {
+            return outcome;
+        }
+    }
+}
+
+async fn propose_once(
+    group: &Arc<Group>,
+    requests: Arc<[Routable]>,
+    shared: &Arc<Shared>,
+    session: &mut Session,
+) -> Outcome {
     if !session.publishers.is_empty() && requests.iter().any(|(request, _)| request.may_publish()) {
         Box::pin(await_earlier_messages(shared.replication.node(), shared, session)).await;
     }
@@ -85,7 +100,7 @@ pub async fn forward(
     let goes_along = |(request, key_slot): &Routable| {
         request.watched().is_none() && shared.replication.leader_of(*key_slot) == Some(node)
     };
-    let requests: Vec<Routable> = requests.next().into_iter().chain(requests.take_while(goes_along)).collect();
+    let requests: Arc<[Routable]> = requests.next().into_iter().chain(requests.take_while(goes_along)).collect();
     if requests.iter().any(|(request, _)| request.may_publish()) {
         await_earlier_messages(node, shared, session).await;
     }
@@ -98,14 +113,18 @@ pub async fn forward(
         exchange.keep(session);
         return Outcome::Answered(vec![answer_with(session, Reply::null_array)]);
     }
-    let (call, commands) = encode_requests(requests.iter().map(|(request, key_slot)| (&**request, *key_slot)));
+    let (sent, bytes) = (requests.clone(), requests.iter().map(|(request, _)| request.bytes).sum());
+    let encode = move || encode_requests(sent.iter().map(|(request, key_slot)| (&**request, *key_slot)));
+    let Some((call, commands)) = offload_if_long(bytes, encode).await else { return Outcome::Again };
     let Some(exchange) = exchange.send(call, commands, session) else { return Outcome::Again };
     match exchange.complete([Subject::KeySlot(requests[0].1)].into_iter(), shared, session).await {
         (_, Response::NotDone) => Outcome::Again,
         (data, Response::Evaluated { .. }) => {
-            let answers = decode_answers(&data, requests.iter().map(|(request, _)| &**request));
+            let (sent, bytes) = (requests.clone(), data.len());
+            let decode = move || decode_answers(&data, sent.iter().map(|(request, _)| &**request));
+            let answers = offload_if_long(bytes, decode).await.flatten();
             shared.stats.node.forwarded_requests.increment(answers.as_ref().map_or(0, Vec::len) as u64);
-            let publishing = answers.iter().flatten().zip(&requests).filter(|(answer, _)| answer.has_published);
+            let publishing = answers.iter().flatten().zip(&*requests).filter(|(answer, _)| answer.has_published);
             for group in publishing.map(|(_, (_, key_slot))| shared.replication.topology().group_of(key_slot.slot())) {
                 if !session.publishers.contains(&group) {
                     session.publishers.push(group);

@@ -8,15 +8,18 @@ use bytes::BytesMut;
 use crate::clock::Boottime;
 use crate::command::{self, Run, WireError};
 use crate::protocol::REPLY_BYTES_MAX;
+use crate::raft::CHANNEL_BYTES_MAX;
 use crate::server::client::Place;
-use crate::server::forward::Remainder;
+use crate::server::forward::{Outgoing, Remainder, Tail};
 use crate::server::pipeline::dispatch::{Dispatch, dispatch_keyed};
 use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
 use crate::server::pipeline::splitting::is_splittable;
-use crate::server::state::{route_after_long_work, target_of};
+use crate::server::state::{ADMITTED_BYTES_MIN, route_after_long_work, target_of};
 
 /// With so many bytes of replies, the reads at the end of a batch are left for the origin's next call.
 const RESPONSE_BYTES: usize = 1 << 20;
+/// A reply up to this size always travels in the response.
+const TAIL_BYTES_MIN: usize = 64;
 
 /// The replies to a forwarded batch; see `Response::Batch`.
 #[derive(Debug)]
@@ -24,6 +27,8 @@ pub struct BatchReplies {
     pub data: BytesMut,
     pub ends: Vec<u32>,
     pub remainder: Remainder,
+    /// What does not fit `data`.
+    pub long: Option<(Vec<Tail>, Outgoing)>,
 }
 
 /// Holds a batch back whose first request has no route because of long work here. The origin then sends it again.
@@ -37,8 +42,9 @@ async fn await_long_work(pass: &Pass<'_>) {
 }
 
 impl Stretch {
-    /// Runs the first of the pass's requests, as many as one batch takes.
-    pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>) -> BatchReplies {
+    /// Runs the first of the pass's requests, as many as one batch takes. Replies that would take the data beyond
+    /// `whole_bytes_max` are left to be pulled.
+    pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>, whole_bytes_max: usize) -> BatchReplies {
         // § All by the same routes; see `Turn::collect`.
         loop {
             let version = pass.shared.replication.version();
@@ -50,14 +56,17 @@ impl Stretch {
         if self.steps.is_empty() {
             Box::pin(await_long_work(pass)).await;
         }
-        let ran = self.execute(0..self.steps.len(), pass);
+        let mut ran = self.begin(pass);
+        if pass.reply.len() >= ADMITTED_BYTES_MIN {
+            ran = Box::pin(self.admit_last_read(ran, pass)).await;
+        }
         self.steps.truncate(ran);
         if self.steps.iter().any(|step| !matches!(step.place, Place::Own { .. })) {
             self.settle_once(pass).await;
             self.note_writes(pass.session);
         }
         self.note_slot_requests(Boottime::now(), pass.shared);
-        let replies = self.join_replies(pass);
+        let replies = self.join_replies(pass, whole_bytes_max);
         self.clear();
         replies
     }
@@ -89,31 +98,52 @@ impl Stretch {
         }
     }
 
-    fn join_replies(&self, pass: &mut Pass<'_>) -> BatchReplies {
+    fn join_replies(&mut self, pass: &mut Pass<'_>, whole_bytes_max: usize) -> BatchReplies {
         let (mut ends, mut remainder) = (Vec::with_capacity(self.steps.len()), Remainder::NotDone);
-        let own = pass.reply.take_replies();
-        let bytes = own.bytes().len() + self.buffers.iter().map(|buffer| buffer.bytes().len()).sum::<usize>();
-        let mut data = BytesMut::with_capacity(bytes + 64 + 4 * self.steps.len());
+        let own = self.buffers.len();
+        self.buffers.push(pass.reply.take_replies());
+        if self.buffers[own].bytes().len() >= ADMITTED_BYTES_MIN {
+            // Its spare room would keep the whole allocation alive.
+            *pass.reply.buffer_mut() = BytesMut::new();
+        }
+        let bytes = self.buffers.iter().map(|buffer| buffer.bytes().len()).sum::<usize>();
+        let mut data = BytesMut::with_capacity(bytes.min(whole_bytes_max) + 64 + 4 * self.steps.len());
+        let (mut tails, mut spans, mut total_bytes) = (Vec::new(), Vec::new(), 0);
         let has_effect = |step: &Step| step.place != Place::Pending && !step.changes_nothing();
         let needed_count = self.steps.iter().rposition(has_effect).map_or(0, |last| last + 1);
         for (index, step) in self.steps.iter().enumerate() {
-            if index >= needed_count && data.len() >= RESPONSE_BYTES {
+            if index >= needed_count && total_bytes >= RESPONSE_BYTES {
                 break;
             }
-            match step.place {
-                Place::Pending => (),
-                Place::Own { start, end } if data.len() <= REPLY_BYTES_MAX => own.append_to(&mut data, start..end),
-                Place::Foreign { buffer, start, end } if data.len() <= REPLY_BYTES_MAX => {
-                    self.buffers[buffer as usize].append_to(&mut data, start as usize..end as usize);
+            let (buffer, mut range) = match step.place {
+                Place::Pending => (own, 0..0),
+                Place::Own { start, end } if total_bytes <= REPLY_BYTES_MAX => (own, start..end),
+                Place::Foreign { buffer, start, end } if total_bytes <= REPLY_BYTES_MAX => {
+                    (buffer as usize, start as usize..end as usize)
                 }
                 // Replies that do not fit a response are lost, so the client must lose its connection.
                 Place::Unknown | Place::Own { .. } | Place::Foreign { .. } => {
                     remainder = Remainder::Unknown;
                     break;
                 }
+            };
+            let replies = &self.buffers[buffer];
+            let bytes = replies.total_len_of(&range);
+            total_bytes += bytes;
+            // The origin counts errors by their text, so it needs them whole.
+            if data.len() + bytes > whole_bytes_max && bytes > TAIL_BYTES_MIN && replies.bytes()[range.start] != b'-' {
+                if total_bytes > CHANNEL_BYTES_MAX {
+                    remainder = Remainder::Unknown;
+                    break;
+                }
+                tails.push(Tail { reply: index, bytes: u32::try_from(bytes - 1).expect("a message is below 4 GiB") });
+                spans.push((buffer, range.start + 1..range.end));
+                range.end = range.start + 1;
             }
+            replies.append_to(&mut data, range);
             ends.push(u32::try_from(data.len()).expect("at most two replies' worth of bytes"));
         }
-        BatchReplies { data, ends, remainder }
+        let long = (!tails.is_empty()).then(|| (tails, Outgoing::new(std::mem::take(&mut self.buffers), &spans)));
+        BatchReplies { data, ends, remainder, long }
     }
 }

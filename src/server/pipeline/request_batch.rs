@@ -18,6 +18,7 @@ use crate::raft::{CHUNK_BYTES_MAX, Chunk, Confirmation, Cue, Group, LeaseGuard};
 use crate::server::client::{Cueing, Place, Session};
 use crate::server::commands::{self, CommandContext};
 use crate::server::pipeline::dispatch::Keyed;
+use crate::server::pipeline::long_replies::LongReplies;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
@@ -107,6 +108,8 @@ pub struct Stretch {
     pub jobs: Vec<Job>,
     /// Replies made elsewhere; see [`Place::Foreign`].
     pub buffers: Vec<Replies>,
+    /// Replies of which other nodes still hold the larger part.
+    pub long_replies: LongReplies,
     /// The steps' places, side by side for `assemble`; kept for its memory.
     pub places: Vec<Place>,
     /// Some step is, or was, for another node.

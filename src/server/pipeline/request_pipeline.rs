@@ -8,18 +8,19 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::clock::Boottime;
 use crate::command::{NodeCommand, Row, Target, WireError};
 use crate::protocol::{Args, Reply, Requests};
 use crate::server::backup;
-use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Rest, Session, assemble, bytes_of};
+use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Session, assemble, bytes_of};
 use crate::server::commands::{self, CommandContext};
 use crate::server::pipeline::blocking::BlockingCommand;
 use crate::server::pipeline::dispatch::Dispatch;
 use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
-use crate::server::state::{Client, Detour, Patience, Routed, Shared, Signal, Source, wait_for_route_with};
+use crate::server::state::{ADMITTED_BYTES_MIN, Detour, Patience, Routed, Shared, Signal, Source, wait_for_route_with};
 use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
 use crate::slot::KeySlot;
 
@@ -114,6 +115,7 @@ impl Turn<'_, '_> {
             if let Some(request) = excepted.filter(|request| next > *request) {
                 self.session.end_caching_exception(&self.requests.get(request, self.bytes));
             }
+            self.output.account().release_replies();
             if next < self.requests.len() {
                 self.output.make_room(self.shared.parameters.tunables().client_output_limit).await?;
             }
@@ -211,11 +213,11 @@ impl Turn<'_, '_> {
             bytes: self.bytes,
         };
         let began = Boottime::now();
-        let answered = match self.stretch.steps[0].task {
-            Task::AtReplica { .. } => self.stretch.execute_at_replicas(&mut pass),
-            _ => self.stretch.execute(0..self.stretch.steps.len(), &mut pass),
-        };
+        let mut answered = self.stretch.begin(&mut pass);
         let worked = Boottime::now().saturating_since(began);
+        if pass.reply.len() - mark >= ADMITTED_BYTES_MIN {
+            answered = Box::pin(self.stretch.admit_last_read(answered, &mut pass)).await;
+        }
         self.stretch.steps.truncate(answered);
         if self.stretch.steps.iter().any(|step| !matches!(step.place, Place::Own { .. })) {
             self.stretch.settle(&mut pass, patience).await;
@@ -225,21 +227,29 @@ impl Turn<'_, '_> {
         // Settling may have left the last steps for the next batch.
         let answered = self.stretch.steps.len();
         self.account(began, worked);
-        let Stretch { steps, places, buffers, .. } = &mut *self.stretch;
+        let Stretch { steps, places, buffers, long_replies, .. } = &mut *self.stretch;
         places.clear();
         places.extend(steps.iter().map(|step| step.place));
         let (assembled, mut rest) = assemble(&mut self.output.reply, mark, places, buffers);
         match self.session.reply_mode {
             ReplyMode::On => {
-                self.output.append(&mut rest);
-                let client = &self.session.client;
-                if !rest.is_empty() && append_all(self.output, rest, self.shared, client).await? == Flow::Close {
-                    return Ok((answered, Flow::Close));
+                if long_replies.is_empty() {
+                    self.output.append(&mut rest);
+                }
+                if !rest.is_empty() {
+                    if steps.last().is_some_and(|last| last.request + 1 < self.requests.len()) {
+                        self.output.account().has_backlog.store(true, Ordering::Relaxed);
+                    }
+                    let bytes_max = self.shared.parameters.tunables().client_output_limit;
+                    Box::pin(long_replies.send(rest, self.output, bytes_max)).await?;
                 }
             }
             // The request whose reply is to be skipped has not run yet.
             ReplyMode::SkipNext if answered == 0 => (),
             ReplyMode::Off | ReplyMode::SkipNext | ReplyMode::SkipThis => self.mute(mark),
+        }
+        if !self.stretch.long_replies.is_empty() {
+            self.stretch.long_replies.close(self.session);
         }
         self.stretch.buffers.clear();
         match assembled {
@@ -380,7 +390,7 @@ impl Turn<'_, '_> {
             self.session.end_blocking_read(invalidation_count, target.row, &args, self.shared);
         }
         let mark = self.output.reply.len();
-        self.output.reply.append_raw(&reply);
+        self.output.append_long(&reply).await;
         self.mute(mark);
         Ok(Flow::Continue)
     }
@@ -462,14 +472,5 @@ fn verdict(step: &Step, failed: bool) -> Option<(&'static Row, Verdict)> {
         Task::InPlace { .. } | Task::Keyed { .. } | Task::Forwarded { .. } | Task::AtReplica { .. } => {
             Some((step.task.row()?, ran))
         }
-    }
-}
-/// As the client reads. One that reads nothing must not hold up a stop for as long as it likes.
-async fn append_all(output: &mut Output<'_>, rest: Rest<'_>, shared: &Shared, client: &Client) -> io::Result<Flow> {
-    let bytes_max = shared.parameters.tunables().client_output_limit;
-    tokio::select! {
-        biased;
-        appended = output.append_all(rest, bytes_max) => appended.map(|()| Flow::Continue),
-        () = client.killed() => Ok(Flow::Close),
     }
 }

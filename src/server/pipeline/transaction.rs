@@ -15,7 +15,7 @@ use crate::clock::Boottime;
 use crate::command::{self, Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
 use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::raft::{CHUNK_BYTES_MAX, Route};
-use crate::server::client::{Flow, Queued, ReplyMode, Transaction};
+use crate::server::client::{Flow, Queued, ReplyMode, Transaction, offload_if_long};
 use crate::server::commands::{self, CommandContext};
 use crate::server::evaluate::{Answer, Piece, Request, Work, answer_without_keys};
 use crate::server::pipeline::completion::compute;
@@ -28,6 +28,8 @@ use crate::slot::KeySlot;
 
 /// The pause before a request is routed again, unless the routes change earlier.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
+/// After queueing so many commands a connection lets other tasks run, since queueing waits for nothing.
+const QUEUED_COUNT_MAX: usize = 256;
 
 /// A transaction or script that waits for its answer.
 struct Waiting {
@@ -78,6 +80,9 @@ impl Turn<'_, '_> {
         }
         if was_muted {
             self.mute(mark);
+        }
+        if next - first >= QUEUED_COUNT_MAX {
+            tokio::task::yield_now().await;
         }
         Ok((next - first, flow))
     }
@@ -133,16 +138,16 @@ impl Turn<'_, '_> {
         let session = &mut *self.session;
         match command {
             TransactionCommand::Multi if session.transaction.is_some() => return Err(TransactionError::Nested.into()),
-            TransactionCommand::Multi => session.transaction = Some(Transaction::open(session.client.clone())),
+            TransactionCommand::Multi => {
+                session.transaction = Some(Transaction::open(session.client.clone(), session.permissions.clone()))
+            }
             TransactionCommand::Discard => {
                 session.transaction.take().ok_or(TransactionError::NotOpen("DISCARD"))?;
                 session.watched = None;
             }
             TransactionCommand::Exec => {
-                // § The user may have lost a permission since a command was queued.
-                let queued = session.transaction.as_ref().map(Transaction::commands).unwrap_or_default();
-                if let Err(error) =
-                    queued.iter().try_for_each(|Queued { row, args }| session.permissions.check(row, &args.args()))
+                if let Some(Err(error)) =
+                    session.transaction.as_ref().map(|open| open.check_again(&session.permissions))
                 {
                     session.note_refusal(&error, self.shared);
                     (session.transaction, session.watched) = (None, None);
@@ -152,7 +157,7 @@ impl Turn<'_, '_> {
                 let (watched, commands) = (session.watched.take(), transaction.close()?);
                 let mut keys = commands.iter().filter_map(|Queued { row, args }| first_key_slot(row, &args.args()));
                 let key_slot = keys.next().or(watched.as_ref().and_then(|watched| watched.key_slot));
-                let bytes = commands.iter().map(|command| Queued::bytes_of(&command.args.args())).sum();
+                let bytes = commands.bytes();
                 return Ok(Some(Request { row, work: Work::Transaction { commands, watched }, key_slot, bytes }));
             }
         }
@@ -199,7 +204,7 @@ impl Turn<'_, '_> {
 
     async fn answer_waiting(&mut self, mut waiting: VecDeque<Waiting>) -> io::Result<Flow> {
         if !self.shared.config.cluster_enabled {
-            for Waiting { request, .. } in &waiting {
+            for Waiting { request, .. } in waiting.iter().filter(|waiting| waiting.request.has_script()) {
                 commands::fetch_scripts(self.shared, request.commands()).await;
             }
         }
@@ -228,6 +233,7 @@ impl Turn<'_, '_> {
                 if self.session.tracking.is_none() {
                     self.output.take_pushes(&self.session.client.mailbox);
                 }
+                self.output.account().release_replies();
                 self.output.make_room(self.shared.parameters.tunables().client_output_limit).await?;
             }
         }
@@ -244,7 +250,8 @@ impl Turn<'_, '_> {
             return match answered.await {
                 Ok(Ok(answer)) => Outcome::Answered(vec![answer]),
                 Ok(Err(key_slot)) => {
-                    first.key_slot = Some(key_slot);
+                    first.key_slot = key_slot;
+                    self.output.account().reserve_deferred().await;
                     Outcome::Answered(Vec::new())
                 }
                 Err(_) => Outcome::Unknown,
@@ -276,8 +283,9 @@ impl Turn<'_, '_> {
     async fn deliver(&mut self, Waiting { before, index, request, .. }: Waiting, answer: Answer) -> Flow {
         self.output.reply.append_raw(&before);
         let mark = self.output.reply.len();
-        answer.tally.add_to(&self.shared.stats);
         answer.tally.note_denials(self.shared, &self.session.client);
+        let (tally, shared) = (answer.tally, self.shared.clone());
+        offload_if_long(request.bytes, move || tally.add_to(&shared.stats)).await;
         if !answer.messages.is_empty() {
             commands::await_earlier_messages(self.shared.replication.node(), self.shared, self.session).await;
             self.session.has_published_here = true;
@@ -285,8 +293,9 @@ impl Turn<'_, '_> {
         answer.messages.iter().for_each(|message| message.publish(self.shared));
         for piece in answer.pieces {
             match piece {
-                Piece::Reply(bytes) => self.output.reply.append_raw(&bytes),
+                Piece::Reply(bytes) => self.output.append_long(&bytes).await,
                 Piece::Command(number) => {
+                    tokio::task::consume_budget().await;
                     if self.run_queued(&request.commands()[number]).await == Flow::Close {
                         return Flow::Close;
                     }

@@ -10,7 +10,7 @@ use crate::protocol::{OwnedArgs, Reply, Requests};
 use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
 use crate::server::client::Session;
 use crate::server::forward::{Call, CallWriter, Exchange, Received, Response, Subject, read_commands};
-use crate::server::pipeline::completion::compute;
+use crate::server::pipeline::large_reads::compute_reply;
 use crate::server::state::{Shared, refusal_at};
 use crate::slot::KeySlot;
 
@@ -150,12 +150,13 @@ impl<'g> Waiter<'g> {
 async fn visit_of_outcome(outcome: ChunkOutcome, group: &Group, shared: &Shared, session: &mut Session) -> Visit {
     match outcome {
         ChunkOutcome::Replied { jobs, .. } if !jobs.is_empty() => {
-            let mut reply = Reply::new(session.protocol);
-            let computed = compute(&shared.computing, move || {
-                jobs.into_iter().for_each(|job| job.job.run(&mut reply));
-                reply.take()
-            });
-            computed.await.map_or(Visit::Unknown, Visit::Answered)
+            let write = |reply: &mut Reply| {
+                jobs.into_iter().for_each(|job| job.job.run(reply));
+                reply.fill_in();
+            };
+            compute_reply(write, shared, session)
+                .await
+                .map_or(Visit::Unknown, |mut reply| Visit::Answered(reply.take()))
         }
         ChunkOutcome::Replied { entry, replies, .. } if !replies.is_empty() => {
             session.note_answer(group.id(), entry);
@@ -174,8 +175,11 @@ fn visit_of_response((data, response): Received) -> Visit {
         Response::Replied { .. } => Visit::Answered(data.into()),
         Response::FoundNothing => Visit::FoundNothing(data.into()),
         Response::NotDone => Visit::NotDone,
-        Response::Unknown | Response::Batch { .. } | Response::Evaluated { .. } | Response::Waiting { .. } => {
-            Visit::Unknown
-        }
+        Response::Unknown
+        | Response::Batch { .. }
+        | Response::Evaluated { .. }
+        | Response::Waiting { .. }
+        | Response::Long { .. }
+        | Response::LongBatch { .. } => Visit::Unknown,
     }
 }

@@ -15,15 +15,19 @@ use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
 use crate::raft::{BlockingRequest, CHANNEL_BYTES_MAX, Channel, Route};
 use crate::server::backup::serve_part;
-use crate::server::client::Session;
+use crate::server::client::{Session, offload_if_long};
 use crate::server::commands;
-use crate::server::evaluate::{Request, WatchLost, decode_requests, encode_answers};
-use crate::server::forward::{Call, CallHead, CallWriter, Opening, Response, read_commands, seal, unseal};
+use crate::server::evaluate::{Answer, Request, WatchLost, decode_requests, encode_answers};
+use crate::server::forward::{
+    Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Response, WHOLE_BYTES_MAX, read_commands, seal, unseal,
+};
 use crate::server::per_group::{AtLeader, answer_for_group};
 use crate::server::pipeline::{
     BatchReplies, Outcome, Pass, QUORUM_CHECK_INTERVAL, Stretch, Visit, Waiter, answer_with, propose,
 };
-use crate::server::state::{Shared, route_after_long_work, route_group_after_long_work, target_of};
+use crate::server::state::{
+    Buffer, Client, LARGE_BYTES_MIN, Shared, route_after_long_work, route_group_after_long_work, target_of,
+};
 use crate::slot::KeySlot;
 
 /// A response and its data.
@@ -36,22 +40,37 @@ struct RemoteSession<'a> {
     session: Session,
     stretch: Stretch,
     reply: Reply,
+    /// The rest of a long response.
+    outgoing: Option<Box<Outgoing>>,
 }
 
-/// Counts a session in the metrics for as long as its task lives, however that ends.
-struct Counted<'a>(&'a Shared);
+/// Counts a session in the metrics and among the clients for as long as its task lives, however that ends.
+struct Counted<'a>(&'a Shared, Arc<Client>);
 
 /// A damaged message ends the session.
 pub async fn serve(mut channel: Channel, shared: Arc<Shared>) {
     let Some((_, Opening { id, address })) = channel.receive().await.and_then(unseal) else { return };
     shared.stats.node.remote_sessions.increment(1.0);
-    let _counted = Counted(&shared);
     let (session, reply) = (Session::new(shared.clients.stand_in(id, address), false), Reply::default());
+    shared.clients.add_stand_in(&session.client);
+    let _counted = Counted(&shared, session.client.clone());
     let origin = shared.node_of_client(id);
-    let mut remote = RemoteSession { shared: &shared, channel, origin, session, stretch: Stretch::default(), reply };
+    let mut remote =
+        RemoteSession { shared: &shared, channel, origin, session, stretch: Stretch::default(), reply, outgoing: None };
     let mut commands = Requests::default();
     while let Some((data, head)) = remote.channel.receive().await.and_then(unseal::<CallHead>) {
-        if read_commands(&data, &mut commands).is_none() || remote.answer(head, &commands, &data).await.is_none() {
+        if remote.answer(head, &mut commands, data).await.is_none() {
+            return;
+        }
+        remote.session.client.account.set(Buffer::Requests, 0);
+        if let Some(outgoing) = remote.outgoing.take()
+            && Box::pin(outgoing.serve(&mut remote.channel, &mut remote.session)).await.is_none()
+        {
+            return;
+        }
+        remote.session.client.account.release_replies();
+        // An eviction may have crossed the last pull.
+        if remote.session.client.is_killed() {
             return;
         }
     }
@@ -60,12 +79,13 @@ pub async fn serve(mut channel: Channel, shared: Arc<Shared>) {
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
         self.0.stats.node.remote_sessions.decrement(1.0);
+        self.0.clients.remove_stand_in(&self.1);
     }
 }
 
 impl RemoteSession<'_> {
     /// `None` ends the session: the call is damaged, or was a backup.
-    async fn answer(&mut self, head: CallHead, commands: &Requests, data: &[u8]) -> Option<()> {
+    async fn answer(&mut self, head: CallHead, commands: &mut Requests, data: Bytes) -> Option<()> {
         let protocol = if head.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
         (self.session.protocol, self.session.database, self.session.tracking) =
             (protocol, head.database, head.tracking);
@@ -74,12 +94,20 @@ impl RemoteSession<'_> {
         if let Some(encoded) = head.permissions.filter(|encoded| encoded != self.session.permissions.encoded()) {
             self.session.permissions = Arc::new(Permissions::decode(&encoded));
         }
-        let only = (commands.len() == 1).then(|| commands.get(0, data));
+        if data.len() >= LARGE_BYTES_MIN {
+            self.session.client.account.set(Buffer::Requests, data.len());
+        }
+        // A transaction may have too many commands to be read on a worker.
+        read_commands(if matches!(head.call, Call::Evaluate(_)) { &[] } else { &data }, commands)?;
+        let only = (commands.len() == 1).then(|| commands.get(0, &data));
         // The rare calls are boxed, because their state would make every session's task larger.
         let responded = match head.call {
             _ if usize::from(head.database) >= DATABASE_COUNT => return None,
-            Call::Batch => self.batch(commands, data).await,
-            Call::Evaluate(outlines) => Box::pin(self.evaluate(&outlines, commands, data)).await?,
+            Call::Batch => {
+                self.batch(commands, &data).await;
+                return Some(());
+            }
+            Call::Evaluate(outlines) => Box::pin(self.evaluate(outlines, data)).await?,
             Call::Watch => Box::pin(self.watch(&only?)).await,
             Call::Block => Box::pin(self.block(&only?)).await,
             Call::Group(group) => Box::pin(self.ask_group(group, &only?)).await,
@@ -89,13 +117,29 @@ impl RemoteSession<'_> {
             }
             // The command has ended by itself meanwhile.
             Call::Withdraw => return Some(()),
+            Call::Pull(_) => return None,
             Call::Unwatch => {
                 self.session.watched = None;
                 return Some(());
             }
         };
-        self.respond(responded);
+        self.respond_in_pieces(responded);
         Some(())
+    }
+
+    /// § An origin of release 0.2 cannot pull.
+    fn whole_bytes_max(&self) -> usize {
+        if self.channel.carries(LONG_LEVEL) { WHOLE_BYTES_MAX } else { usize::MAX }
+    }
+
+    /// Announces a long response, and sends any other as it is.
+    fn respond_in_pieces(&mut self, (data, response): Responded) {
+        if data.len() <= self.whole_bytes_max() || data.len() > CHANNEL_BYTES_MAX {
+            return self.respond((data, response));
+        }
+        let bytes = u32::try_from(data.len()).expect("a message is below 4 GiB");
+        self.respond((seal(BytesMut::new(), &response).into(), Response::Long { bytes }));
+        self.outgoing = Some(Box::new(Outgoing::whole(data)));
     }
 
     fn respond(&self, (data, response): Responded) {
@@ -109,17 +153,28 @@ impl RemoteSession<'_> {
         (reply, Response::Replied { written: self.session.written.clone() })
     }
 
-    async fn batch(&mut self, requests: &Requests, bytes: &[u8]) -> Responded {
+    async fn batch(&mut self, requests: &Requests, bytes: &[u8]) {
+        let whole_bytes_max = self.whole_bytes_max();
         let mut pass =
             Pass { shared: self.shared, session: &mut self.session, reply: &mut self.reply, requests, bytes };
-        let BatchReplies { data, ends, remainder } = self.stretch.answer_forwarded(&mut pass).await;
-        (data, Response::Batch { ends, remainder, written: self.session.written.clone() })
+        let BatchReplies { data, ends, remainder, long } =
+            self.stretch.answer_forwarded(&mut pass, whole_bytes_max).await;
+        let written = self.session.written.clone();
+        let Some((tails, outgoing)) = long else {
+            return self.respond((data, Response::Batch { ends, remainder, written }));
+        };
+        self.respond((data, Response::LongBatch { ends, remainder, written, tails }));
+        self.outgoing = Some(Box::new(outgoing));
     }
 
-    async fn evaluate(&mut self, outlines: &Bytes, commands: &Requests, data: &[u8]) -> Option<Responded> {
+    async fn evaluate(&mut self, outlines: Bytes, data: Bytes) -> Option<Responded> {
         let (shared, session) = (self.shared, &mut self.session);
-        let requests = decode_requests(outlines, commands, data, &mut session.watched)?;
-        for request in requests.as_deref().unwrap_or_default() {
+        let mut watched = session.watched.take();
+        let decoding = offload_if_long(data.len(), move || (decode_requests(&outlines, &data, &mut watched), watched));
+        let (requests, watched) = decoding.await?;
+        session.watched = watched;
+        let requests = requests?;
+        for request in requests.iter().flatten().filter(|request| request.has_script()) {
             commands::fetch_scripts(shared, request.commands()).await;
         }
         let outcome = match requests {
@@ -138,7 +193,8 @@ impl RemoteSession<'_> {
             Outcome::Again => return Some(not_done()),
             Outcome::Unknown => return Some((BytesMut::new(), Response::Unknown)),
         };
-        Some((encode_answers(&answers).into(), Response::Evaluated { written: session.written.clone() }))
+        let data = offload_if_long(answers.iter().map(Answer::bytes).sum(), move || encode_answers(&answers)).await?;
+        Some((data.into(), Response::Evaluated { written: session.written.clone() }))
     }
 
     async fn ask_group(&mut self, group: GroupId, args: &Args<'_>) -> Responded {

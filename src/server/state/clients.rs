@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::acl::DEFAULT_USER;
 use crate::clock::Boottime;
 use crate::protocol::Reply;
+use crate::server::state::budget::{Account, Budget, Buffer};
 use crate::server::state::client_ids::ClientIds;
 use crate::server::state::mailbox::{Audience, Mailbox, Posted, Push};
 
@@ -118,6 +119,8 @@ pub struct ClientMemory {
     pub query_bytes: AtomicUsize,
     pub query_free_bytes: AtomicUsize,
     pub output_bytes: AtomicUsize,
+    /// An open transaction and watched keys.
+    pub(crate) transaction_bytes: AtomicUsize,
 }
 
 /// What a client calls itself and the library it uses.
@@ -140,6 +143,7 @@ pub struct Client {
     pub fd: i32,
     pub switches: ClientSwitches,
     pub memory: ClientMemory,
+    pub(crate) account: Account,
     pub mailbox: Mailbox,
     /// How many of each `SubscriptionKind` it has; kept by `subscriptions.rs`.
     pub(super) subscriptions: [AtomicUsize; 3],
@@ -179,8 +183,9 @@ pub struct Clients {
     /// Those who connect now are asked to leave, too.
     leaving: AtomicBool,
     ids: Mutex<ClientIds>,
-    /// See [`Mailbox::new`].
-    mailbox_parts_bytes: Arc<AtomicUsize>,
+    /// The clients of remote sessions, by their address in memory: one client may have several sessions.
+    stand_ins: Mutex<HashMap<usize, Arc<Client>>>,
+    pub(crate) budget: Arc<Budget>,
     pub accepted: AtomicU64,
     pub rejected: AtomicU64,
 }
@@ -347,7 +352,7 @@ impl Client {
         self.wake.notified().await;
     }
 
-    fn is_killed(&self) -> bool {
+    pub(crate) fn is_killed(&self) -> bool {
         self.signal.load(Ordering::Acquire) == Signal::Kill as u8
     }
 
@@ -356,6 +361,15 @@ impl Client {
         while !self.is_killed() {
             self.wake.notified().await;
         }
+    }
+
+    /// The memory that the client holds, without the stored values that its replies refer to.
+    pub(super) fn total_bytes(&self) -> usize {
+        let ClientMemory { query_bytes, query_free_bytes, output_bytes, transaction_bytes } = &self.memory;
+        let own =
+            [query_bytes, query_free_bytes, output_bytes, transaction_bytes].map(|bytes| bytes.load(Ordering::Relaxed));
+        let pending = self.account.bytes_in(Buffer::Replies) + self.account.bytes_in(Buffer::ReadAhead);
+        own.iter().sum::<usize>() + pending + self.mailbox.bytes() + size_of::<Self>()
     }
 
     /// One of the client's two addresses, as CLIENT LIST shows it.
@@ -410,11 +424,11 @@ impl Client {
         let resp = if self.switches.resp3.load(Ordering::Relaxed) { 3 } else { 2 };
         let database = self.switches.database.load(Ordering::Relaxed);
         let redirect = self.switches.shown_redirect();
-        let total = query + query_free + output + std::mem::size_of::<Self>();
+        let (multi, total) = (self.memory.transaction_bytes.load(Ordering::Relaxed), self.total_bytes());
         write!(
             rest,
             " age={age} idle={idle} flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi={queued} qbuf={query} qbuf-free={query_free} \
-             argv-mem=0 multi-mem=0 rbs={output} rbp=0 obl=0 oll=0 omem={output} tot-mem={total} events=r cmd={command} \
+             argv-mem=0 multi-mem={multi} rbs={output} rbp=0 obl=0 oll=0 omem={output} tot-mem={total} events=r cmd={command} \
              user={user} redir={redirect} resp={resp} lib-name=",
  user = String::from_utf8_lossy(&self.user()),
         )
@@ -445,8 +459,8 @@ impl ClientFilter {
 }
 
 impl Clients {
-    pub(super) fn numbered_by(ids: ClientIds) -> Self {
-        Self { ids: Mutex::new(ids), ..Self::default() }
+    pub(super) fn new(ids: ClientIds, budget: Budget) -> Self {
+        Self { ids: Mutex::new(ids), budget: Arc::new(budget), ..Self::default() }
     }
 
     /// `None` when `clients_max` are connected already.
@@ -460,17 +474,39 @@ impl Clients {
         // Under the lock of `leave`, so that nobody is forgotten.
         let signal = if self.leaving.load(Ordering::Relaxed) { Signal::Leave } else { Signal::None };
         let id = self.ids.lock().draw(|id| connected.contains_key(&id));
-        let client = self.new_client(id, (addr, laddr), fd, signal);
+        let client = self.new_client(id, (addr, laddr), fd, signal, Account::local(self.budget.clone()));
         connected.insert(client.id, client.clone());
         Some(client)
     }
 
     /// Stands for another node's client in a remote session. It is not registered, so nothing reaches it here.
     pub fn stand_in(&self, id: u64, addr: SocketAddr) -> Arc<Client> {
-        self.new_client(id, (addr, addr), -1, Signal::None)
+        self.new_client(id, (addr, addr), -1, Signal::None, Account::remote(self.budget.clone()))
     }
 
-    fn new_client(&self, id: u64, (addr, laddr): (SocketAddr, SocketAddr), fd: i32, signal: Signal) -> Arc<Client> {
+    /// Lets `maxmemory-clients` see and close a stand-in, until it is removed.
+    pub(crate) fn add_stand_in(&self, client: &Arc<Client>) {
+        self.stand_ins.lock().insert(Arc::as_ptr(client).addr(), client.clone());
+    }
+
+    pub(crate) fn remove_stand_in(&self, client: &Arc<Client>) {
+        self.stand_ins.lock().remove(&Arc::as_ptr(client).addr());
+    }
+
+    pub(super) fn with_stand_ins(&self) -> Vec<Arc<Client>> {
+        let mut clients: Vec<_> = self.connected.lock().values().cloned().collect();
+        clients.extend(self.stand_ins.lock().values().cloned());
+        clients
+    }
+
+    fn new_client(
+        &self,
+        id: u64,
+        (addr, laddr): (SocketAddr, SocketAddr),
+        fd: i32,
+        signal: Signal,
+        account: Account,
+    ) -> Arc<Client> {
         let now = now_ms();
         Arc::new(Client {
             id,
@@ -481,7 +517,8 @@ impl Clients {
             fd,
             switches: ClientSwitches::default(),
             memory: ClientMemory::default(),
-            mailbox: Mailbox::new(self.mailbox_parts_bytes.clone()),
+            account,
+            mailbox: Mailbox::new(self.budget.mailbox_bytes.clone()),
             subscriptions: Default::default(),
             listens: AtomicU8::new(0),
             created_ms: now,

@@ -164,6 +164,13 @@ impl Mailbox {
 
     /// Appends the oldest pushes to `reply`: whole ones, and no further ones once `bytes_max` is reached.
     pub fn take(&self, reply: &mut Reply, bytes_max: usize) {
+        if let Some(large) = self.take_until_large(reply, bytes_max) {
+            reply.append_raw(&large);
+        }
+    }
+
+    /// Like `take`, but a push of more than `bytes_max` is returned instead of being copied. It follows those in `reply`.
+    pub(crate) fn take_until_large(&self, reply: &mut Reply, bytes_max: usize) -> Option<Bytes> {
         // Pushes that arrive meanwhile are left for the next call, or a fast publisher could keep this one going.
         let mut wanted = self.bytes().min(bytes_max);
         while wanted > 0 {
@@ -172,15 +179,19 @@ impl Mailbox {
                 reply.append_raw(&queue.tail);
                 queue.tail.clear();
                 self.bytes.store(0, Ordering::Relaxed);
-                return;
+                break;
             };
             queue.parts_bytes -= part.len();
             self.node_bytes.fetch_sub(part.len(), Ordering::Relaxed);
             self.bytes.store(queue.parts_bytes + queue.tail.len(), Ordering::Relaxed);
             drop(queue);
+            if part.len() > bytes_max {
+                return Some(part);
+            }
             reply.append_raw(&part);
             wanted = wanted.saturating_sub(part.len());
         }
+        None
     }
 
     /// The connection took its pushes before HELLO or RESET ran. Any that have arrived since are discarded if the

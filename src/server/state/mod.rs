@@ -3,7 +3,7 @@
 //! `shared` holds all of it. `clients` lists who is connected, `pause` implements CLIENT PAUSE, `route` waits for a key
 //! slot's leader within the limits of `parking` and `patience`, and `migrations` and `slot_intents` track the slot moves
 //! that clients have requested or announced. `scan_marks` remembers which groups each SCAN began with.
-//! `large_requests` limits how many large requests are in memory at once.
+//! `large_requests` limits how many large requests are in memory at once, and `budget` the buffers of all clients.
 //! `mailbox` holds the pushes that wait for a client; `subscriptions` and `monitors` post most of them.
 //! `feeds` connects those, and the `tracker`, to the other nodes in plain mode.
 //! `functions` finds a function by its name, and `running_scripts` lists the scripts that KILL can stop.
@@ -11,6 +11,7 @@
 //! `admission` says whether a group can take a command. `saves` knows of the backups under way. `users` holds the ACL users that are in force.
 
 mod admission;
+mod budget;
 mod client_ids;
 mod clients;
 mod feeds;
@@ -36,6 +37,7 @@ mod tracker;
 mod users;
 
 pub use admission::{argument_bytes, refusal_at, target_of};
+pub(crate) use budget::{ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction};
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub use feeds::{
     FeedHeader, FeedItem, FeedMark, FeedProgress, FeedRecord, Interests, Probe, RECORD_BYTES, RecordKind, Relay,

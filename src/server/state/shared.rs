@@ -15,8 +15,9 @@ use crate::command::WireError;
 use crate::config::{Config, ConfigTable};
 use crate::raft::{Group, Replication};
 use crate::script::{Program, Scripts};
+use crate::server::state::budget::Budget;
 use crate::server::state::client_ids::{self, ClientIds};
-use crate::server::state::clients::{Client, ClientFilter, Clients};
+use crate::server::state::clients::Clients;
 use crate::server::state::feeds::{Relay, RemoteListeners};
 use crate::server::state::functions::Functions;
 use crate::server::state::large_requests::LargeRequests;
@@ -131,13 +132,13 @@ impl Shared {
             monitors: Monitors::new(parameters.clone(), remote_listeners.clone()),
             scripting: Arc::new(Semaphore::new(SCRIPTS_WITHOUT_KEYS_MAX)),
             tracker: Tracker::new(parameters.clone(), relay.clone()),
+            clients: Clients::new(ids, Budget::new(parameters.clone())),
             relay,
             remote_listeners,
             config,
             parameters,
             config_file,
             rewriting: Mutex::default(),
-            clients: Clients::numbered_by(ids),
             users: Users::default(),
             acl_log: AclLog::default(),
             stats: Stats::default(),
@@ -240,6 +241,7 @@ impl Shared {
         node.memory_max_bytes.set(memory.max_bytes as f64);
         node.memory_log_bytes.set(replication.log_memory_bytes() as f64);
         node.memory_clients_bytes.set(self.client_bytes() as f64);
+        node.client_buffers_bytes.set(self.clients.budget.bytes() as f64);
         self.pubsub.metrics.clients.set(self.pubsub.figures().clients as f64);
         self.pubsub.metrics.mailbox_bytes.set(self.clients.mailbox_bytes() as f64);
         for group in groups {
@@ -248,14 +250,10 @@ impl Shared {
         }
     }
 
-    /// The memory that all client connections hold.
+    /// The memory that all client connections and remote sessions hold.
     pub fn client_bytes(&self) -> u64 {
-        let held = |client: &Arc<Client>| {
-            let buffers = [&client.memory.query_bytes, &client.memory.query_free_bytes, &client.memory.output_bytes];
-            buffers.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum::<usize>() + size_of::<Client>()
-        };
-        let for_pushes = self.clients.mailbox_bytes() + self.pubsub.figures().bytes;
-        (self.clients.select(&ClientFilter::default()).iter().map(held).sum::<usize>() + for_pushes) as u64
+        let held: usize = self.clients.with_stand_ins().iter().map(|client| client.total_bytes()).sum();
+        (held + self.pubsub.figures().bytes) as u64
     }
 
     /// Whether the default user needs AUTH or is off, through `requirepass` or through its ACL rules.

@@ -1,0 +1,107 @@
+//! The reading side of a connection, which goes on reading while the connection is paused. Hot path.
+//!
+//! § Many clients send a whole pipeline before they read its first reply. If the node stopped reading whenever it waits
+//! for such a client to read, each side would wait for the other.
+
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+
+use crate::server::client::ReadHalf;
+use crate::server::state::{Account, Activity, Buffer, Shared};
+
+/// The most that is read ahead, unless the client's own limits are lower.
+const AHEAD_BYTES_MAX: usize = 64 << 20;
+const READ_BYTES: usize = 64 << 10;
+
+pub(super) struct Input<'a> {
+    socket: ReadHalf<'a>,
+    /// Bytes that were read ahead. They come before the socket's.
+    ahead: VecDeque<u8>,
+    account: &'a Account,
+}
+
+impl<'a> Input<'a> {
+    pub fn new(socket: ReadHalf<'a>, account: &'a Account) -> Self {
+        Self { socket, ahead: VecDeque::new(), account }
+    }
+
+    pub fn is_ahead(&self) -> bool {
+        !self.ahead.is_empty()
+    }
+
+    /// True if bytes have arrived that the connection has not taken yet.
+    pub fn has_unread(&self) -> bool {
+        self.is_ahead() || self.socket.has_unread()
+    }
+
+    /// Cancel-safe.
+    pub async fn readable(&self) -> io::Result<()> {
+        if self.is_ahead() { Ok(()) } else { self.socket.readable().await }
+    }
+
+    /// Reads ahead once the connection is paused, and never ends. Cancel-safe.
+    ///
+    /// Nothing wakes it for the pause, so it must be polled after the future that pauses, in the same task.
+    pub async fn read_ahead(&mut self, shared: &Shared) -> std::convert::Infallible {
+        let account = self.account;
+        std::future::poll_fn(|_| if account.is(Activity::Paused) { Poll::Ready(()) } else { Poll::Pending }).await;
+        // An error or the end of the stream shows again at the next ordinary read or write.
+        let _ = Box::pin(self.fill_ahead(shared)).await;
+        std::future::pending().await
+    }
+
+    async fn fill_ahead(&mut self, shared: &Shared) -> io::Result<()> {
+        let bytes_max = {
+            let tunables = shared.parameters.tunables();
+            AHEAD_BYTES_MAX.min(tunables.client_query_buffer_limit).min(tunables.client_output_limit)
+        };
+        while self.ahead.len() < bytes_max {
+            self.socket.readable().await?;
+            let mut bytes = Vec::with_capacity(READ_BYTES);
+            if self.socket.read_buf(&mut bytes).await? == 0 {
+                break;
+            }
+            self.ahead.extend(&bytes);
+            self.account.set(Buffer::ReadAhead, self.ahead.len());
+            self.account.has_backlog.store(true, Ordering::Relaxed);
+            // This also has the paused future polled again, which looks at `has_backlog`.
+            tokio::task::yield_now().await;
+            if self.ahead.len() > READ_BYTES {
+                self.account.wait_for_room().await;
+            }
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn take_ahead(&mut self, buffer: &mut ReadBuf<'_>) {
+        let (first, _) = self.ahead.as_slices();
+        let count = first.len().min(buffer.remaining()).min(READ_BYTES);
+        buffer.put_slice(&first[..count]);
+        self.ahead.drain(..count);
+        if self.ahead.len() <= self.ahead.capacity() / 4 {
+            self.ahead.shrink_to_fit();
+        }
+        self.account.set(Buffer::ReadAhead, self.ahead.len());
+    }
+}
+
+impl AsyncRead for Input<'_> {
+    #[inline]
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.is_ahead() {
+            self.take_ahead(buffer);
+            return Poll::Ready(Ok(()));
+        }
+        Pin::new(&mut self.socket).poll_read(context, buffer)
+    }
+}

@@ -1,0 +1,90 @@
+//! Reads whose replies are large copies, and so need room under `maxmemory-clients` (`server/state/budget/`).
+
+use crate::command::{self, WireError};
+use crate::protocol::{REPLY_BYTES_MAX, Reply};
+use crate::raft;
+use crate::server::client::{Place, Session};
+use crate::server::pipeline::request_batch::{Job, Pass, Stretch, Task};
+use crate::server::state::{Buffer, Shared};
+
+/// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
+const COMPUTED_BYTES: usize = 1 << 20;
+
+impl Stretch {
+    /// Runs a batch's first pass. Returns how many steps it ran.
+    #[inline]
+    pub(super) fn begin(&mut self, pass: &mut Pass<'_>) -> usize {
+        match self.steps.first().map(|step| &step.task) {
+            Some(Task::AtReplica { .. }) => self.execute_at_replicas(pass),
+            _ => self.execute(0..self.steps.len(), pass),
+        }
+    }
+
+    /// Takes back the last of the `ran` steps if it is a read whose reply has no room. A large reply ends its pass, so no
+    /// earlier step can have one. Returns how many steps remain, which is never none: a lone read waits and runs again.
+    pub(super) async fn admit_last_read(&mut self, ran: usize, pass: &mut Pass<'_>) -> usize {
+        let (step, account) = (&mut self.steps[ran - 1], &pass.session.client.account);
+        let Place::Own { start, end } = step.place else { return ran };
+        if !step.changes_nothing() || account.try_admit(end - start) {
+            return ran;
+        }
+        pass.reply.take_back(start);
+        step.place = Place::Pending;
+        if ran > 1 {
+            return ran - 1;
+        }
+        account.reserve_deferred().await;
+        self.steps.truncate(1);
+        self.begin(pass)
+    }
+
+    /// Long computations run where they block nobody. Steps at the end may be removed, undone.
+    pub(super) async fn finish_jobs(&mut self, pass: &Pass<'_>) {
+        self.jobs.sort_unstable_by_key(|job| job.step);
+        let mut bytes = 0;
+        for Job { step, mut job } in std::mem::take(&mut self.jobs) {
+            // § A forwarded write may be under way although its step is pending.
+            if bytes >= COMPUTED_BYTES && !self.has_forwarded && self.cut_at(step) {
+                return;
+            }
+            if bytes > REPLY_BYTES_MAX {
+                *job = command::Job::new(|reply| WireError::ReplyTooLarge.reply(reply));
+            }
+            // A panic there is a bug that has been reported; to the client the outcome of a read is simply not known.
+            self.steps[step].place = match compute_reply(|reply| job.run(reply), pass.shared, pass.session).await {
+                Some(mut reply) => {
+                    bytes += reply.total_len();
+                    let end = u32::try_from(reply.len()).expect("a reply is below 4 GiB");
+                    self.buffers.push(reply.take_replies());
+                    Place::Foreign { buffer: self.buffers.len() as u32 - 1, start: 0, end }
+                }
+                None => Place::Unknown,
+            };
+        }
+    }
+}
+
+/// Builds a reply on another thread, once the node has room for replies.
+///
+/// § The reply is counted before the permit is given back, so only the permits' worth of replies can pass the limit.
+pub(super) async fn compute_reply(
+    write: impl FnOnce(&mut Reply) + Send + 'static,
+    shared: &Shared,
+    session: &Session,
+) -> Option<Reply> {
+    let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
+    let permit = loop {
+        client.account.wait_for_room().await;
+        let permit = shared.computing.clone().acquire_owned().await.ok()?;
+        if client.account.has_room() {
+            break permit;
+        }
+    };
+    let work = move || {
+        write(&mut reply);
+        client.account.add(Buffer::Replies, reply.total_len());
+        drop(permit);
+        reply
+    };
+    raft::blocking(work).await.ok()
+}

@@ -1,0 +1,281 @@
+//! What each client holds of the node's budget, and the wait for room in it. Hot path.
+//!
+//! § Small requests and replies never wait, so a slow reader cannot delay them. They touch no counter that clients
+//! share, unless the socket is full.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::config::ConfigTable;
+use crate::protocol::Replies;
+
+/// A smaller reply needs no room in the budget before it is built.
+pub const ADMITTED_BYTES_MIN: usize = 256 << 10;
+/// How often a client that waits for room looks again, and how often a crowded node reviews its clients.
+pub(super) const CROWDED_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The address and length of a stored value, or of a piece of one.
+type Extent = (usize, usize);
+
+/// The sum of a node's accounts. The default has no limit.
+#[derive(Debug, Default)]
+pub struct Budget {
+    parameters: Option<Arc<ConfigTable>>,
+    bytes: AtomicUsize,
+    /// Mailboxes keep their own sum; see `Mailbox::new`.
+    pub mailbox_bytes: Arc<AtomicUsize>,
+    /// The number of clients whose unsent replies refer to each value.
+    pins: Mutex<HashMap<Extent, usize>>,
+    /// The bytes for which no client has to wait, as of the last review in `eviction.rs`.
+    pub(super) exempt_bytes: AtomicUsize,
+    /// The bytes of parked remote sessions, as of the same review.
+    pub(super) parked_bytes: AtomicUsize,
+    /// Whether any client has waited for room since that review.
+    pub(super) is_contended: AtomicBool,
+}
+
+/// The kinds of memory in an account.
+#[derive(Debug, Clone, Copy)]
+pub enum Buffer {
+    /// The read buffer, an open transaction and watched keys.
+    Requests,
+    /// Requests that were read while the connection was paused.
+    ReadAhead,
+    /// Room for a reply that is about to be built.
+    Reserved,
+    /// Replies that have not reached the connection's output yet.
+    Replies,
+    /// Replies that the socket has not taken.
+    Output,
+}
+
+/// Whose turn it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Activity {
+    /// The node waits for the client to send, or to read.
+    Idle,
+    /// The client waits for the node.
+    Served,
+    /// The node runs nothing further until the client reads.
+    Paused,
+    /// A remote session's reply waits for room at the origin.
+    Parked,
+}
+
+/// One client's share of the budget.
+#[derive(Debug, Default)]
+pub struct Account {
+    budget: Arc<Budget>,
+    is_remote: bool,
+    buffers: [AtomicUsize; 5],
+    pinned_bytes: AtomicUsize,
+    /// The size of a reply that was discarded for lack of room.
+    deferred_bytes: AtomicUsize,
+    activity: AtomicU8,
+    /// The client has sent further requests, which wait behind the reply that is being sent.
+    pub has_backlog: AtomicBool,
+    /// The bytes of progress since the last review.
+    pub(super) moved_bytes: AtomicU64,
+    /// The client need not wait for room; see `eviction.rs`.
+    pub(super) has_priority: AtomicBool,
+}
+
+/// Restores the previous activity when it is dropped.
+#[derive(Debug)]
+pub struct ActivityGuard<'a>(&'a Account, u8);
+
+/// Stored values that a client's unsent replies refer to, and keep alive even if their keys are deleted.
+#[derive(Debug)]
+pub struct Pinned<'a>(&'a Account, BTreeSet<Extent>);
+
+impl Budget {
+    pub fn new(parameters: Arc<ConfigTable>) -> Self {
+        Self { parameters: Some(parameters), ..Self::default() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Relaxed) + self.mailbox_bytes.load(Relaxed)
+    }
+
+    pub fn bytes_max(&self) -> usize {
+        let configured = self.parameters.as_ref().map(|parameters| parameters.tunables().maxmemory_clients_bytes);
+        configured.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
+    }
+
+    pub fn is_exceeded(&self) -> bool {
+        self.bytes() > self.bytes_max()
+    }
+}
+
+impl Account {
+    pub fn local(budget: Arc<Budget>) -> Self {
+        let mut account = Self::default();
+        account.budget = budget;
+        account
+    }
+
+    /// The account of a remote session.
+    pub fn remote(budget: Arc<Budget>) -> Self {
+        let mut account = Self::local(budget);
+        (account.is_remote, account.activity) = (true, AtomicU8::new(Activity::Served as u8));
+        account
+    }
+
+    pub fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.buffers.iter().map(|bytes| bytes.load(Relaxed)).sum::<usize>() + self.pinned_bytes.load(Relaxed)
+    }
+
+    #[inline]
+    pub fn bytes_in(&self, buffer: Buffer) -> usize {
+        self.buffers[buffer as usize].load(Relaxed)
+    }
+
+    #[inline]
+    pub fn set(&self, buffer: Buffer, bytes: usize) {
+        if self.bytes_in(buffer) != bytes {
+            let before = self.buffers[buffer as usize].swap(bytes, Relaxed);
+            self.budget.bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
+        }
+    }
+
+    pub fn add(&self, buffer: Buffer, bytes: usize) {
+        self.budget.bytes.fetch_add(bytes, Relaxed);
+        self.buffers[buffer as usize].fetch_add(bytes, Relaxed);
+    }
+
+    /// Counts `replies` in place of all that were admitted. A stored value counts once for the node, however many
+    /// clients' replies refer to it.
+    pub fn hold<'r>(&self, replies: impl Iterator<Item = &'r Replies> + Clone) -> Pinned<'_> {
+        let values = replies.clone().flat_map(Replies::shared_values);
+        let extents: BTreeSet<Extent> = values.map(|value| (value.as_ptr().addr(), value.len())).collect();
+        let mut pins = self.budget.pins.lock();
+        for extent @ (_, bytes) in &extents {
+            self.pinned_bytes.fetch_add(*bytes, Relaxed);
+            *pins.entry(*extent).or_insert_with(|| {
+                self.budget.bytes.fetch_add(*bytes, Relaxed);
+                0
+            }) += 1;
+        }
+        self.set(Buffer::Replies, replies.map(|replies| replies.bytes().len()).sum());
+        Pinned(self, extents)
+    }
+
+    /// To be called once the replies so far have been handed to the output, or to the origin.
+    #[inline]
+    pub fn release_replies(&self) {
+        self.set(Buffer::Replies, 0);
+        self.set(Buffer::Reserved, 0);
+        self.deferred_bytes.store(0, Relaxed);
+    }
+
+    /// To be called when the client has gone, since others may still hold a reference to it.
+    pub fn release_all(&self) {
+        let bytes = self.buffers.iter().map(|bytes| bytes.swap(0, Relaxed)).sum();
+        self.budget.bytes.fetch_sub(bytes, Relaxed);
+    }
+
+    /// § A node's own clients do not wait for parked sessions, or two full nodes could wait for each other for ever.
+    pub fn has_room(&self) -> bool {
+        let budget = &self.budget;
+        let parked_bytes = if self.is_remote { 0 } else { budget.parked_bytes.load(Relaxed) };
+        let counted = budget.bytes().saturating_sub(budget.exempt_bytes.load(Relaxed) + parked_bytes);
+        counted <= budget.bytes_max() || self.has_priority.load(Relaxed)
+    }
+
+    /// Cancel-safe.
+    pub async fn wait_for_room(&self) {
+        while !self.has_room() {
+            self.budget.is_contended.store(true, Relaxed);
+            tokio::time::sleep(CROWDED_INTERVAL).await;
+        }
+    }
+
+    /// Waits until a reply of this size may be built, and counts it. Cancel-safe.
+    pub async fn admit(&self, bytes: usize) {
+        if bytes >= ADMITTED_BYTES_MIN {
+            self.wait_for_room().await;
+            self.add(Buffer::Replies, bytes);
+        }
+    }
+
+    /// Counts a reply whose size was unknown until it was built. False if there is no room: the caller then discards
+    /// the reply, and builds it again after [`Self::reserve_deferred`].
+    pub fn try_admit(&self, bytes: usize) -> bool {
+        if bytes < ADMITTED_BYTES_MIN {
+            return true;
+        }
+        if self.bytes_in(Buffer::Reserved) == 0 && !self.has_room() {
+            self.deferred_bytes.store(bytes, Relaxed);
+            return false;
+        }
+        self.add(Buffer::Replies, bytes);
+        self.set(Buffer::Reserved, 0);
+        true
+    }
+
+    /// Waits for room for the reply that `try_admit` has refused, so that the next try succeeds. False if there is none.
+    pub async fn reserve_deferred(&self) -> bool {
+        let bytes = self.deferred_bytes.swap(0, Relaxed);
+        if bytes > 0 {
+            self.wait_for_room().await;
+            self.set(Buffer::Reserved, bytes);
+        }
+        bytes > 0
+    }
+
+    /// The client has read so many bytes of a backlog, or sent so many of a large request.
+    pub fn note_progress(&self, bytes: u64) {
+        self.moved_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    #[inline]
+    pub fn is(&self, activity: Activity) -> bool {
+        self.activity.load(Relaxed) == activity as u8
+    }
+
+    /// Only for the client's own task.
+    #[inline]
+    pub fn enter(&self, activity: Activity) -> ActivityGuard<'_> {
+        let before = self.activity.load(Relaxed);
+        self.activity.store(activity as u8, Relaxed);
+        ActivityGuard(self, before)
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.release_all();
+    }
+}
+
+impl Drop for ActivityGuard<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.activity.store(self.1, Relaxed);
+    }
+}
+
+impl Drop for Pinned<'_> {
+    fn drop(&mut self) {
+        let Self(account, extents) = self;
+        let mut pins = account.budget.pins.lock();
+        for extent @ (_, bytes) in extents.iter() {
+            account.pinned_bytes.fetch_sub(*bytes, Relaxed);
+            let count = pins.get_mut(extent).expect("`hold` has entered it");
+            *count -= 1;
+            if *count == 0 {
+                pins.remove(extent);
+                account.budget.bytes.fetch_sub(*bytes, Relaxed);
+            }
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The periodic review of a node whose clients are near `maxmemory-clients`: who is closed, and who may go on.
+//!
+//! Every client that holds memory has a deadline, which its progress extends. Above the limit, the clients that have
+//! missed their deadlines are closed, the largest first.
+//!
+//! § The largest client that makes progress is exempt from the limit. A request or reply of any size therefore gets
+//! through, and one slow reader keeps no other client waiting.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::server::state::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
+use crate::server::state::clients::{Client, Signal};
+use crate::server::state::shared::Shared;
+
+/// The time between reviews while less than half of the budget is in use.
+const CALM_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a client may take to begin reading.
+const GRACE: Duration = Duration::from_secs(2);
+/// Earlier progress does not count, because the kernel's buffers take megabytes from a client that reads nothing.
+const SETTLING: Duration = Duration::from_millis(500);
+/// How long a client that has made progress may pause.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The least progress that is asked of a client while others wait for room.
+const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+
+#[derive(Debug, Default)]
+pub struct Eviction {
+    /// As of the last review, the largest first.
+    holders: Vec<Holder>,
+}
+
+#[derive(Debug)]
+struct Holder {
+    client: Arc<Client>,
+    bytes: usize,
+    /// Since when the node has been waiting for the client.
+    since: Instant,
+    deadline: Instant,
+}
+
+impl Eviction {
+    /// Returns the time until the next review.
+    pub fn review(&mut self, shared: &Shared) -> Duration {
+        let (budget, now) = (&shared.clients.budget, Instant::now());
+        let (bytes, bytes_max) = (budget.bytes(), budget.bytes_max());
+        let is_crowded = bytes > bytes_max / 2;
+        self.observe(if is_crowded { shared.clients.with_stand_ins() } else { Vec::new() }, now);
+        let is_contended = budget.is_contended.swap(false, Relaxed);
+        let (protected, mut others): (Vec<_>, Vec<_>) =
+            self.holders.iter_mut().partition(|holder| holder.client.switches.no_evict.load(Relaxed));
+        for (rank, holder) in others.iter_mut().enumerate() {
+            holder.extend_deadline((is_contended && rank > 0).then_some(BYTES_PER_SECOND_MIN), now);
+        }
+        let largest = others.iter().position(|holder| holder.deadline > now).map(|rank| others.remove(rank));
+        let exempt_bytes = protected.iter().chain(&largest).map(|holder| holder.bytes).sum();
+        let bytes_of = |counts: &dyn Fn(&Holder) -> bool| -> usize {
+            others.iter().filter(|holder| counts(holder)).map(|holder| holder.bytes).sum()
+        };
+        budget.exempt_bytes.store(exempt_bytes, Relaxed);
+        budget.parked_bytes.store(bytes_of(&Holder::is_parked), Relaxed);
+
+        // § If unfinished requests fill the budget, one of them must go on, or all would wait for each other.
+        let first = largest.iter().chain(&others).find(|holder| !holder.has_unread() && !holder.is_parked());
+        let first = first.filter(|_| bytes_of(&Holder::has_unread) <= bytes_max / 4);
+        protected.iter().chain(first).for_each(|holder| holder.client.account.has_priority.store(true, Relaxed));
+
+        // Closing a few small clients would not help a node that is full of active ones.
+        if bytes_of(&|holder| holder.deadline <= now) > bytes_max / 8 {
+            let mut left = bytes.saturating_sub(exempt_bytes + bytes_of(&|holder| holder.client.is_killed()));
+            for holder in others.iter().filter(|holder| holder.deadline <= now && !holder.client.is_killed()) {
+                if left <= bytes_max {
+                    break;
+                }
+                left = left.saturating_sub(holder.bytes);
+                holder.evict(shared);
+            }
+        }
+        if is_crowded { CROWDED_INTERVAL } else { CALM_INTERVAL }
+    }
+
+    /// Replaces the holders by those among `clients`. A client that held memory before keeps its deadline.
+    fn observe(&mut self, clients: Vec<Arc<Client>>, now: Instant) {
+        let mut known = HashMap::new();
+        for Holder { client, since, deadline, .. } in self.holders.drain(..) {
+            client.account.has_priority.store(false, Relaxed);
+            known.insert(Arc::as_ptr(&client), (since, deadline));
+        }
+        for client in clients {
+            let bytes = client.account.bytes() + client.mailbox.bytes();
+            if bytes > 0 {
+                let (since, deadline) = known.remove(&Arc::as_ptr(&client)).unwrap_or((now, now + GRACE));
+                self.holders.push(Holder { client, bytes, since, deadline });
+            }
+        }
+        self.holders.sort_unstable_by_key(|holder| (std::cmp::Reverse(holder.bytes), holder.client.id));
+    }
+}
+
+impl Holder {
+    /// Without a least rate, any progress is enough.
+    fn extend_deadline(&mut self, bytes_per_second_min: Option<u64>, now: Instant) {
+        let account = &self.client.account;
+        let moved_bytes = account.moved_bytes.swap(0, Relaxed);
+        if self.is_parked() || (account.is(Activity::Served) && !self.client.is_blocked()) {
+            (self.since, self.deadline) = (now, self.deadline.max(now + GRACE));
+        } else if moved_bytes > 0 && now >= self.since + SETTLING {
+            let earned =
+                bytes_per_second_min.map_or(PAUSE_MAX, |rate| Duration::from_millis(moved_bytes * 1000 / rate));
+            self.deadline = (self.deadline.max(now) + earned).min(now + PAUSE_MAX);
+        }
+    }
+
+    fn is_parked(&self) -> bool {
+        self.client.account.is(Activity::Parked)
+    }
+
+    /// Whether the node waits for the client to read.
+    fn has_unread(&self) -> bool {
+        let account = &self.client.account;
+        account.is(Activity::Paused) || (account.is(Activity::Idle) && account.bytes_in(Buffer::Output) > 0)
+    }
+
+    fn evict(&self, shared: &Shared) {
+        tracing::info!(client = %self.client.addr, bytes = self.bytes, "closing a client because of maxmemory-clients");
+        shared.stats.evicted_clients.fetch_add(1, Relaxed);
+        shared.stats.node.evicted_clients.increment(1);
+        self.client.send(Signal::Kill);
+    }
+}
