@@ -7,7 +7,7 @@
 FROM rust:1.95-trixie AS build
 WORKDIR /source
 # Dependencies get a layer of their own, which a change to the source does not rebuild.
-COPY Cargo.toml Cargo.lock ./
+COPY Cargo.toml Cargo.lock build.rs ./
 COPY patches patches
 RUN mkdir src && touch src/lib.rs && cargo build --profile dist --locked --lib
 COPY src src

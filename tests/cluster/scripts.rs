@@ -145,3 +145,24 @@ fn messages_leave_in_the_order_of_their_writes_and_not_from_a_stopped_script() {
     assert!(say(&mut node.connect(), "MULTI ; PUBLISH news last ; INCR n ; EXEC").ends_with(" ; 1 241"));
     assert_eq!(subscriber.receive().unwrap().text(), "message news last");
 }
+
+/// Strings with equal hashes make a script take quadratic time. The order of a table's keys shows the hashes without a
+/// clock: if a byte is not hashed, texts that differ in that byte come in the same order whatever its values are.
+#[test]
+fn lua_hashes_every_byte_of_a_long_string_wherever_it_comes_from() {
+    let cluster = Cluster::start(1, &["--appendfsync", "no"]);
+    let client = &mut cluster.nodes[0].connect();
+    let sources = ["ARGV[n]", "redis.call('echo', ARGV[n])", "cjson.encode({ARGV[n]})", "'<' .. ARGV[n] .. '>'"];
+    for (source, place) in sources.iter().flat_map(|source| (200..216).map(move |place| (source, place))) {
+        let script = format!(
+            "local seen, order = {{}}, {{}} for n = 1, #ARGV do seen[{source}] = n end \
+             for _, n in pairs(seen) do order[#order + 1] = n end return order"
+        );
+        let [lower, upper] = ['a'..='z', 'A'..='Z'].map(|ids| {
+            let mut words = vec!["EVAL".to_owned(), script.clone(), "0".to_owned()];
+            words.extend(ids.map(|id| format!("{}{id}{}", ".".repeat(place), ".".repeat(449 - place))));
+            client.call(&words).unwrap().text()
+        });
+        assert_ne!(lower, upper, "byte {place} of {source}");
+    }
+}
