@@ -9,6 +9,8 @@
 mod imports;
 #[path = "tidy/layers.rs"]
 mod layers;
+#[path = "tidy/levels.rs"]
+mod levels;
 #[path = "tidy/source.rs"]
 mod source;
 

@@ -23,6 +23,7 @@
 //! | value shape | `SHAPES` | the op that makes it; `DbMut` asserts that in debug builds |
 //! | meta op | `MetaOp::level` | `group/meta.rs`, before it is proposed |
 //! | frame, question to a peer | `Kind::level`, `ask_kinds!` | `Link::carries` |
+//! | variant of a stored or sent enum | the enum's `level`, which `tests/tidy/levels.rs` demands | its sender |
 //!
 //! § An op is applied by the level of its entry, never by the node's, so that it replays as it first ran.
 

@@ -68,6 +68,7 @@ impl Exchange {
 
     /// `None` if the call was not sent.
     pub fn send(self, call: Call, commands: CallWriter, session: &Session) -> Option<Self> {
+        self.channel.carries(call.level()).then_some(())?;
         self.sender().send(seal(commands.into_data(), &head(call, session))).then_some(self)
     }
 

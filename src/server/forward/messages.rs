@@ -126,6 +126,28 @@ pub enum Remainder {
     Unknown,
 }
 
+impl Call {
+    /// The feature level that introduced the call. § A leader of an older release is not sent it.
+    pub fn level(&self) -> u16 {
+        match self {
+            Self::Batch | Self::Evaluate(_) | Self::Watch | Self::Block | Self::Group(_) => 2,
+            Self::Withdraw | Self::Unwatch | Self::Backup => 2,
+            Self::Pull(_) => LONG_LEVEL,
+        }
+    }
+}
+
+impl Response {
+    /// The feature level that introduced the response. § An origin of an older release is not sent it.
+    pub fn level(&self) -> u16 {
+        match self {
+            Self::NotDone | Self::Unknown | Self::Replied { .. } | Self::Batch { .. } | Self::Evaluated { .. } => 2,
+            Self::Waiting { .. } | Self::FoundNothing => 2,
+            Self::Long { .. } | Self::LongBatch { .. } => LONG_LEVEL,
+        }
+    }
+}
+
 /// Collects the commands of a message.
 #[derive(Debug, Default)]
 pub struct CallWriter(BytesMut);

@@ -144,7 +144,8 @@ impl RemoteSession<'_> {
 
     fn respond(&self, (data, response): Responded) {
         let mark = self.origin.map(|origin| self.shared.remote_listeners.mark(origin)).unwrap_or_default();
-        let message = Some(seal(data, &(response, mark))).filter(|message| message.len() <= CHANNEL_BYTES_MAX);
+        let message = self.channel.carries(response.level()).then(|| seal(data, &(response, mark)));
+        let message = message.filter(|message| message.len() <= CHANNEL_BYTES_MAX);
         // An origin that is gone needs no response.
         self.channel.sender().send(message.unwrap_or_else(|| seal(BytesMut::new(), &(Response::Unknown, mark))));
     }
