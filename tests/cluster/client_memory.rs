@@ -3,7 +3,7 @@
 use std::io::{BufRead, Read};
 use std::time::Duration;
 
-use super::harness::{Cluster, Connection, Node, Reply, encode, eventually};
+use super::harness::{Cluster, Connection, Node, encode, eventually};
 use super::request_limits::peak_memory_mib;
 use super::transactions::say;
 
@@ -22,7 +22,7 @@ fn start(flags: &[&str]) -> (Cluster, usize, usize) {
 fn store(node: &Node, key: &str, mib: usize) -> String {
     let block: String = (0..1001).map(|number| format!("{key}{number},")).collect();
     let value = block.repeat(mib * MIB / block.len());
-    assert_eq!(node.ask(&["SET", key, &value]).text(), "OK");
+    assert_eq!(receive(&mut send(node, encode(&["SET", key, &value]))), "OK");
     value
 }
 
@@ -30,7 +30,7 @@ fn store(node: &Node, key: &str, mib: usize) -> String {
 fn store_list(node: &Node) {
     let element = "e".repeat(800);
     let words = [&["RPUSH", "list"][..], &[&element[..]; 1000]].concat();
-    (1..=10).for_each(|round| assert_eq!(node.ask(&words), Reply::Integer(round * 1000)));
+    (1..=10).for_each(|round| assert_eq!(receive(&mut send(node, encode(&words))), format!("{round}000")));
 }
 
 fn send(node: &Node, requests: impl AsRef<[u8]>) -> Connection {
@@ -168,7 +168,7 @@ fn long_replies_of_several_leaders_keep_their_order_and_the_clients_watches() {
     let keys = ["a", "b", "c", "d", "e", "f"];
     let values = keys.map(|key| store(&cluster.nodes[0], key, 1));
     for node in &cluster.nodes {
-        let client = &mut node.connect();
+        let client = &mut send(node, "");
         assert_eq!(say(client, "WATCH a"), "OK");
         for (other, reply) in [("EXISTS none", "0"), ("SET other 1", "OK")] {
             let requests = keys.map(|key| format!("GET {key} ; {other}")).join(" ; ");
@@ -200,7 +200,7 @@ fn large_replies_pass_between_nodes_of_peer_protocols_7_and_8() {
     for key in ["a", "b", "c", "d"] {
         let value = store(&cluster.nodes[1], key, 1);
         for node in &cluster.nodes {
-            let replies = say(&mut node.connect(), &format!("GET {key} ; MULTI ; GET {key} ; EXEC"));
+            let replies = say(&mut send(node, ""), &format!("GET {key} ; MULTI ; GET {key} ; EXEC"));
             assert!(replies == format!("{value} ; OK ; QUEUED ; {value}"));
         }
     }

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::raft::Channel;
 use crate::server::forward::messages::{Call, PIECE_BYTES_MAX, PIECE_BYTES_MIN, Pull};
-use crate::server::state::Client;
+use crate::server::state::{Account, Buffer, Client};
 
 /// All methods are cancel-safe. A leader that falls silent loses its link, which ends every wait here.
 #[derive(Debug)]
@@ -32,13 +32,24 @@ impl Incoming {
     }
 
     /// The next bytes, `bytes_max` at most. `None` if the leader has gone, or has evicted the client.
-    pub async fn take(&mut self, bytes_max: usize, channel: &mut Channel) -> Option<Bytes> {
+    ///
+    /// Large pieces save round trips, but a client that stops reading keeps its last piece. So they are pulled only while
+    /// the node holds little for its clients, or once this client has read much.
+    pub async fn take(&mut self, bytes_max: usize, channel: &mut Channel, account: &Account) -> Option<Bytes> {
+        let budget = account.budget();
+        let spare_bytes = (budget.bytes_max() / 16).saturating_sub(budget.bytes());
+        let piece_bytes = (spare_bytes / 8).max(self.taken_bytes / 32).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
+        account.set(Buffer::Reserved, piece_bytes);
+        let piece = self.pull(bytes_max, Pull::Next { bytes: piece_bytes }, channel).await;
+        account.set(Buffer::Reserved, 0);
+        piece
+    }
+
+    async fn pull(&mut self, bytes_max: usize, next: Pull, channel: &mut Channel) -> Option<Bytes> {
         if self.arrived.is_empty() {
             if !std::mem::replace(&mut self.is_pulling, true) {
-                // Pieces grow once the client has shown that it reads, which saves round trips.
-                let bytes = (self.taken_bytes / 16).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
                 // A leader that is stopping takes no pull, and sends the rest by itself.
-                channel.sender().send(Call::Pull(Pull::Next { bytes }).alone());
+                channel.sender().send(Call::Pull(next).alone());
             }
             self.receive(channel).await?;
         }
@@ -53,7 +64,7 @@ impl Incoming {
     pub async fn fill(&mut self, data: &mut BytesMut, length: usize, channel: &mut Channel) -> Option<()> {
         data.reserve(length - data.len());
         while data.len() < length {
-            let piece = self.take(length - data.len(), channel).await?;
+            let piece = self.pull(length - data.len(), Pull::Next { bytes: PIECE_BYTES_MAX }, channel).await?;
             data.extend_from_slice(&piece);
             tokio::task::yield_now().await;
         }

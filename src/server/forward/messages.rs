@@ -27,7 +27,7 @@ pub const LONG_LEVEL: u16 = 3;
 pub const WHOLE_BYTES_MAX: usize = 512 << 10;
 /// Pieces are longer than a frame, so that the link lets small messages pass them.
 pub const PIECE_BYTES_MIN: usize = 192 << 10;
-pub const PIECE_BYTES_MAX: usize = 1 << 20;
+pub const PIECE_BYTES_MAX: usize = 2 << 20;
 /// Room for a usual trailer.
 const TRAILER_BYTES: usize = 64;
 

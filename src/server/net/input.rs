@@ -66,6 +66,10 @@ impl<'a> Input<'a> {
             if self.socket.read_buf(&mut bytes).await? == 0 {
                 break;
             }
+            // A client in the middle of a long pipeline cannot read yet. A trickle of requests is no such excuse.
+            if bytes.len() >= READ_BYTES / 8 {
+                self.account.note_progress(bytes.len() as u64);
+            }
             self.ahead.extend(&bytes);
             self.account.set(Buffer::ReadAhead, self.ahead.len());
             self.account.has_backlog.store(true, Ordering::Relaxed);

@@ -72,7 +72,8 @@ impl LongReplies {
                     paced = output.pace(bytes_max) => paced?,
                     () = incoming.broken(channel) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 }
-                let piece = incoming.take(bytes, channel).await.ok_or(io::ErrorKind::UnexpectedEof)?;
+                let piece =
+                    incoming.take(bytes, channel, output.account()).await.ok_or(io::ErrorKind::UnexpectedEof)?;
                 output.reply.append_raw(&piece);
                 bytes -= piece.len();
             }
