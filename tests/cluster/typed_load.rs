@@ -9,6 +9,9 @@ use super::harness::{Cluster, ClusterClient, Reply};
 use super::stored_data::read;
 use crate::host::VIOLATION;
 
+/// Some checks are writes, which share their syncs if they come together.
+const CHECKER_COUNT: usize = 32;
+
 /// A write, a request that finds its trace, and the answer to that. `@` stands for the writer's hash tag, `#` for the
 /// number of the round, and `$` for the write's reply.
 const WRITES: &[[&str; 3]] = &[
@@ -44,11 +47,14 @@ impl TypedLoad {
     /// To be called once `stop` is set.
     pub fn check(self, cluster: &Cluster) {
         let traces: Vec<_> = self.0.into_iter().flat_map(|writer| writer.join().expect("it ends well")).collect();
-        let mut client = cluster.client();
-        for [request, expected] in &traces {
-            let found = read(cluster, &mut client, &request.split(' ').collect::<Vec<_>>());
-            assert_eq!(found.text(), *expected, "{VIOLATION}{request}");
-        }
+        let check_share = |share: usize| {
+            let mut client = cluster.client();
+            for [request, expected] in traces.iter().skip(share).step_by(CHECKER_COUNT) {
+                let found = read(cluster, &mut client, &request.split(' ').collect::<Vec<_>>());
+                assert_eq!(found.text(), *expected, "{VIOLATION}{request}");
+            }
+        };
+        std::thread::scope(|scope| (0..CHECKER_COUNT).for_each(|share| drop(scope.spawn(move || check_share(share)))));
         assert!(traces.len() > 10 * WRITES.len(), "only {} writes were acknowledged", traces.len());
         println!("{} acknowledged writes of all types, none lost", traces.len());
     }
