@@ -32,6 +32,13 @@ const EDIT_BYTES_MIN: usize = 32;
 
 /// From here on, the elements of one op take about a millisecond.
 const LARGE_BODY_BYTES_MIN: usize = 32 << 10;
+/// A longer body may hold many keys or elements, so its words are counted.
+const SHORT_BODY_BYTES_MAX: usize = 256;
+/// Each word beyond the first few takes about as long as copying this many bytes.
+const WORD_WORK_BYTES: usize = 1024;
+const FREE_WORDS: usize = 8;
+/// More words make an op long in any case.
+const COUNTED_WORDS_MAX: usize = 8192;
 
 /// What the ops of one entry share, and what is known of the entry before it has a place in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +104,10 @@ pub fn extra_bytes_max(batch: &[u8]) -> usize {
         Some(Applier::Planned(_)) if op.header.code == OpCode::SETRANGE => PIECE_BYTES,
         // Other tasks get a turn between small ops, but not within a large one.
         Some(Applier::Logged { .. }) if op.body.len() > LARGE_BODY_BYTES_MIN => op.body.len() * 8 * WORK_PER_BODY_BYTE,
-        Some(Applier::Logged { .. }) if op.concerns_all_keys() => usize::MAX,
+        Some(_) if op.concerns_all_keys() => usize::MAX,
+        Some(_) if op.body.len() > SHORT_BODY_BYTES_MAX => {
+            op.words().take(COUNTED_WORDS_MAX).skip(FREE_WORDS).count() * WORD_WORK_BYTES
+        }
         Some(Applier::Logged { .. } | Applier::Planned(_) | Applier::Group) | None => 0,
     };
     Outline::all(batch).map(of_op).fold(0, usize::saturating_add)

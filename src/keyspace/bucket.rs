@@ -297,9 +297,10 @@ impl Bucket {
     /// Removes the keys of this database. § Nothing is freed here: the tables go to the graveyard.
     pub fn clear_database(&mut self) {
         self.before_losing_tables();
-        self.size = Size::default();
+        let bytes = std::mem::take(&mut self.size).bytes as usize;
         if !self.tables.is_empty() {
-            self.context.graveyard.bury_tables(std::mem::take(&mut self.tables).into_iter().map(|table| table.table));
+            let tables = std::mem::take(&mut self.tables).into_iter().map(|table| table.table);
+            self.context.graveyard.bury_tables(tables, bytes);
         }
     }
 

@@ -1,7 +1,11 @@
 //! What has left the keyspace and is not freed yet.
 //!
-//! § Nothing large is freed under a bucket's lock, and nothing huge in one go: unmapping 512 MB takes milliseconds, and
-//! freeing millions of keys takes seconds.
+//! § Nothing large is freed under a bucket's lock, and a delete frees nothing huge in one go: unmapping 512 MB takes
+//! milliseconds, and freeing millions of keys takes seconds.
+//!
+//! § Freeing keeps pace with writing. While the graveyard holds more than [`GARBAGE_BYTES_MAX`], every op frees at least
+//! as much as it has allocated. So data and garbage together never exceed the data's own peak by more than that bound,
+//! even in a replay, where no background task runs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -14,6 +18,8 @@ use crate::keyspace::tree::Tree;
 
 /// A larger tree is freed subtree by subtree.
 const TREE_BYTES_AT_ONCE: usize = 4 << 20;
+/// Per replica. An old version of a collection counts in full, even where it shares nodes with the new one.
+const GARBAGE_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 pub struct Graveyard {
@@ -23,11 +29,13 @@ pub struct Graveyard {
 
 #[derive(Debug, Default)]
 struct Graves {
-    /// All freed as soon as the op that discarded them has released its lock.
+    /// Taken apart as soon as the op that discarded them has released its lock.
     values: Vec<Discarded>,
-    /// Freed one per step, like the trees.
-    tables: Vec<Arc<SubTable>>,
+    /// Freed one per step, like the trees. Each has an equal share of its bucket's bytes.
+    tables: Vec<(Arc<SubTable>, usize)>,
     trees: Vec<Tree>,
+    /// Of the tables and the trees.
+    bytes: usize,
 }
 
 impl Graveyard {
@@ -35,12 +43,17 @@ impl Graveyard {
     #[inline]
     pub fn bury(&self, discarded: Discarded) {
         if discarded.is_slow_to_free() {
-            self.add(|graves| graves.values.push(discarded));
+            self.edit(|graves| graves.values.push(discarded));
         }
     }
 
-    pub fn bury_tables(&self, tables: impl Iterator<Item = Arc<SubTable>>) {
-        self.add(|graves| graves.tables.extend(tables));
+    /// `bytes` is what the tables' records take together.
+    pub fn bury_tables(&self, tables: impl ExactSizeIterator<Item = Arc<SubTable>>, bytes: usize) {
+        let share = bytes / tables.len().max(1);
+        self.edit(|graves| {
+            graves.bytes += share * tables.len();
+            graves.tables.extend(tables.map(|table| (table, share)));
+        });
     }
 
     #[inline]
@@ -48,30 +61,53 @@ impl Graveyard {
         self.is_occupied.load(Relaxed)
     }
 
-    /// Frees all single values, and one sub-table or a few megabytes of a tree. The caller holds no bucket's lock.
-    pub fn free_step(&self) {
-        let mut graves = self.graves.lock();
-        let (values, tree) = (std::mem::take(&mut graves.values), graves.trees.pop());
-        let table = if tree.is_none() { graves.tables.pop() } else { None };
-        self.is_occupied.store(!graves.tables.is_empty() || !graves.trees.is_empty(), Relaxed);
-        drop(graves);
-        let records = table.and_then(Arc::into_inner).into_iter().flat_map(SubTable::into_records);
-        let mut trees: Vec<Tree> = Vec::new();
-        for collection in values.into_iter().chain(records.map(Record::discard)).filter_map(Discarded::into_collection)
-        {
-            trees.extend(collection.into_parts().filter(|tree| tree.memory_bytes() > TREE_BYTES_AT_ONCE));
-        }
-        trees.extend(
-            tree.filter(|tree| tree.memory_bytes() > TREE_BYTES_AT_ONCE).map_or_else(Vec::new, Tree::into_subtrees),
-        );
-        if !trees.is_empty() {
-            self.add(|graves| graves.trees.extend(trees));
+    /// Whether ops that allocate have to free as well.
+    pub fn is_over_bound(&self) -> bool {
+        self.is_occupied() && self.bytes() > GARBAGE_BYTES_MAX
+    }
+
+    /// To be called after an op that has changed the size of the data by `growth_bytes`, without any bucket's lock.
+    pub fn keep_pace(&self, growth_bytes: i64) {
+        // The values that the op has discarded are not counted yet.
+        let goal = self.bytes().saturating_add_signed(-growth_bytes as isize).max(GARBAGE_BYTES_MAX);
+        self.free_step();
+        while self.bytes() > goal {
+            self.free_step();
         }
     }
 
-    fn add(&self, add: impl FnOnce(&mut Graves)) {
+    /// Frees all single values, and one sub-table or a few megabytes of a tree. The caller holds no bucket's lock.
+    pub fn free_step(&self) {
+        let (values, tree, table) = self.edit(|graves| {
+            let tree = graves.trees.pop();
+            let (table, table_bytes) = if tree.is_none() { graves.tables.pop().unzip() } else { (None, None) };
+            graves.bytes -= tree.as_ref().map_or(0, Tree::memory_bytes) + table_bytes.unwrap_or(0);
+            (std::mem::take(&mut graves.values), tree, table)
+        });
+        let is_large = |tree: &Tree| tree.memory_bytes() > TREE_BYTES_AT_ONCE;
+        let records = table.and_then(Arc::into_inner).into_iter().flat_map(SubTable::into_records);
+        let mut trees = tree.filter(is_large).map_or_else(Vec::new, Tree::into_subtrees);
+        for collection in values.into_iter().chain(records.map(Record::discard)).filter_map(Discarded::into_collection)
+        {
+            trees.extend(collection.into_parts().filter(is_large));
+        }
+        if !trees.is_empty() {
+            self.edit(|graves| {
+                graves.bytes += trees.iter().map(Tree::memory_bytes).sum::<usize>();
+                graves.trees.extend(trees);
+            });
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.graves.lock().bytes
+    }
+
+    fn edit<R>(&self, edit: impl FnOnce(&mut Graves) -> R) -> R {
         let mut graves = self.graves.lock();
-        add(&mut graves);
-        self.is_occupied.store(true, Relaxed);
+        let result = edit(&mut graves);
+        let is_empty = graves.values.is_empty() && graves.tables.is_empty() && graves.trees.is_empty();
+        self.is_occupied.store(!is_empty, Relaxed);
+        result
     }
 }

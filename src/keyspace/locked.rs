@@ -2,6 +2,12 @@
 //!
 //! § Readers see all of an op or none of it: the op holds the write locks of all its buckets, and a reader holds its
 //! read locks together. Both take them in ascending order.
+//!
+//! § A bulk write changes its value in place, and so holds its locks for milliseconds. A client's read does not wait for
+//! them, since its thread also answers heartbeats: it goes through the log, as it does behind a transaction.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
 use smallvec::SmallVec;
@@ -10,6 +16,9 @@ use crate::keyspace::bucket::Bucket;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{Applied, Position, SlotState};
 use crate::slot::KeySlot;
+
+/// How often a read that waits for a lock checks whether the holder has turned out to be a bulk write.
+const LOCK_POLL: Duration = Duration::from_micros(500);
 
 /// An op's buckets under their write locks.
 #[derive(Debug)]
@@ -48,12 +57,14 @@ impl Keyspace {
             return Applied::NotOwned;
         }
         let result = run(&mut locked);
+        let bytes_before = self.bytes.load(Relaxed);
         for bucket in &mut locked.guards {
             bucket.position = position;
             self.settle(&self.cells[bucket.key_slot.index()], bucket);
         }
         drop(locked);
-        self.reclaim(1);
+        self.is_in_bulk_write.store(false, Relaxed);
+        self.free_garbage(bytes_before);
         Applied::Done(result)
     }
 
@@ -65,13 +76,28 @@ impl Keyspace {
         database: u8,
         read: impl FnOnce(&ReadBuckets<'_>) -> R,
     ) -> Option<R> {
-        let guards: Vec<_> = key_slots.iter().map(|key_slot| self.cells[key_slot.index()].bucket.read()).collect();
-        let are_readable = guards.iter().all(|bucket| bucket.is_readable());
-        are_readable.then(|| read(&ReadBuckets { keyspace: self, key_slots, database, guards }))
+        let guards = key_slots.iter().map(|key_slot| self.lock_for_client(*key_slot)).collect::<Option<_>>()?;
+        Some(read(&ReadBuckets { keyspace: self, key_slots, database, guards }))
+    }
+
+    /// For the op under way in [`Self::apply_together`]: until it ends, reads of its buckets go through the log.
+    pub(crate) fn begin_bulk_write(&self) {
+        self.is_in_bulk_write.store(true, Relaxed);
+    }
+
+    /// The bucket under its read lock; `None` if clients may not read it now.
+    #[inline]
+    pub(super) fn lock_for_client(&self, key_slot: KeySlot) -> Option<RwLockReadGuard<'_, Bucket>> {
+        let lock = &self.cells[key_slot.index()].bucket;
+        let mut guard = lock.try_read();
+        while guard.is_none() && !self.is_in_bulk_write.load(Relaxed) {
+            guard = lock.try_read_for(LOCK_POLL);
+        }
+        guard.filter(|bucket| bucket.is_readable())
     }
 }
 
-impl LockedBuckets<'_> {
+impl<'a> LockedBuckets<'a> {
     /// One database of the key's bucket.
     #[inline]
     pub fn of(&mut self, key: &[u8], database: u8) -> &mut Bucket {
@@ -85,6 +111,10 @@ impl LockedBuckets<'_> {
     /// The first of the buckets, for what all of them share.
     pub fn first(&self) -> &Bucket {
         &self.guards[0]
+    }
+
+    pub(crate) fn keyspace(&self) -> &'a Keyspace {
+        self.keyspace
     }
 
     /// Runs `work` with the locks released. § Only before the op's first change: the position is set at the op's end, so

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 
 use parking_lot::RwLock;
 
@@ -30,7 +30,9 @@ pub struct Keyspace {
     /// Of owned buckets, by database.
     totals: [Totals; DATABASE_COUNT],
     /// The bytes of all databases.
-    bytes: AtomicI64,
+    pub(super) bytes: AtomicI64,
+    /// The op under way holds its locks for milliseconds; see `locked.rs`.
+    pub(super) is_in_bulk_write: AtomicBool,
     computed_bytes: AtomicU64,
 }
 
@@ -87,6 +89,7 @@ impl Keyspace {
             owned: Default::default(),
             totals: Default::default(),
             bytes: AtomicI64::new(0),
+            is_in_bulk_write: AtomicBool::new(false),
             computed_bytes: AtomicU64::new(0),
         }
     }
@@ -98,12 +101,12 @@ impl Keyspace {
         })
     }
 
-    /// Like [`Self::read_owned`], for a client's read of keys: also `None` while the bucket is busy with a transaction.
+    /// Like [`Self::read_owned`], for a client's read of keys: also `None` while the bucket is busy with a transaction
+    /// or a bulk write.
     #[inline]
     pub fn read_isolated<R>(&self, key_slot: KeySlot, database: u8, read: impl FnOnce(&Bucket) -> R) -> Option<R> {
-        self.read(key_slot, |bucket| {
-            bucket.is_readable().then(|| read(bucket.database(database).unwrap_or(&self.empty)))
-        })
+        let bucket = self.lock_for_client(key_slot)?;
+        Some(read(bucket.database(database).unwrap_or(&self.empty)))
     }
 
     pub fn read<R>(&self, key_slot: KeySlot, read: impl FnOnce(&Bucket) -> R) -> R {
@@ -297,12 +300,24 @@ impl Keyspace {
         let cell = &self.cells[key_slot.index()];
         let mut bucket = cell.bucket.write();
         let result = change(&mut bucket);
+        let bytes_before = self.bytes.load(Relaxed);
         self.settle(cell, &mut bucket);
         drop(bucket);
-        if self.context.graveyard.is_occupied() {
-            self.context.graveyard.free_step();
-        }
+        self.free_garbage(bytes_before);
         result
+    }
+
+    /// Frees what a change owes; see `graveyard.rs`.
+    #[inline]
+    pub(super) fn free_garbage(&self, bytes_before: i64) {
+        if self.context.graveyard.is_occupied() {
+            self.context.graveyard.keep_pace(self.bytes.load(Relaxed) - bytes_before);
+        }
+    }
+
+    /// Whether so much waits to be freed that any write may take long.
+    pub(crate) fn has_much_garbage(&self) -> bool {
+        self.context.graveyard.is_over_bound()
     }
 
     /// Brings the counters and the cell up to date with a bucket that was changed under its write lock.

@@ -117,3 +117,47 @@ fn clients_that_stall_in_large_requests_do_not_block_others() {
     assert_eq!(stalled.receive().expect("a reply").text(), "OK");
     assert_eq!(other.call(&["GET", "key:19"]).expect("a reply").text(), value(19, 1 << 20));
 }
+
+/// Runs the requests while a follower is down, and then restarts all nodes. No node may pass `bytes_max` meanwhile.
+fn check_peak_through_restart(requests: impl Iterator<Item = Vec<String>>, bytes_max: u64) {
+    let mut cluster = Cluster::start(3, &["--threads", "2", "--groups", "1"]);
+    let leader = cluster.leader_of("key");
+    let empty = status_bytes(&cluster.nodes[leader], "VmHWM:");
+    let check = |node: &Node, when: &str| {
+        let grown = status_bytes(node, "VmHWM:").saturating_sub(empty);
+        assert!(grown < bytes_max, "{} MB {when}", grown / MB);
+    };
+    let digest_of = |node: &Node| node.ask(&["DEBUG", "DIGEST"]).text();
+    cluster.nodes[(leader + 1) % 3].kill();
+    let mut connection = cluster.nodes[leader].connect();
+    connection.set_timeout(WAIT);
+    pipeline(&mut connection, requests);
+    check(&cluster.nodes[leader], "while running");
+    let digest = digest_of(&cluster.nodes[leader]);
+    [leader, (leader + 2) % 3].into_iter().for_each(|index| cluster.nodes[index].kill());
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    for node in &cluster.nodes {
+        eventually(WAIT, || "the same data".to_owned(), || digest_of(node) == digest);
+        check(node, "after the restart");
+    }
+}
+
+fn words(line: &str) -> Vec<String> {
+    line.split_whitespace().map(str::to_owned).collect()
+}
+
+#[test]
+fn bulk_writes_to_one_key_leave_no_old_versions_behind() {
+    let zadd = |first: usize| {
+        let members = (first..first + 1000).map(|number| format!(" {} member:{number:016}", number * 7919 % 100_003));
+        words(&format!("ZADD key{}", members.collect::<String>()))
+    };
+    check_peak_through_restart((0..250_000).step_by(1000).map(zadd), 100 * MB);
+}
+
+#[test]
+fn replaced_collections_are_freed_as_fast_as_they_are_made() {
+    let fill = (0..2000).map(|number| words(&format!("RPUSH key {}", value(number, 4000))));
+    check_peak_through_restart(fill.chain((0..60).map(|_| words("SORT key BY nosort STORE copy"))), 120 * MB);
+}

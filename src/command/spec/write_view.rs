@@ -17,6 +17,10 @@ use crate::command::spec::wait::Wait;
 use crate::keyspace::{AnyValue, Collection, CollectionType, Dice, Entry, Event, LockedBuckets, Patch, Value};
 use crate::protocol::Reply;
 
+/// The most work that changes a collection in place: about 12,000 members of a ZADD. A clone would copy a leaf for each
+/// of them, but beyond this the lock would be held for too long.
+const IN_PLACE_BYTES_MAX: usize = 16 << 20;
+
 /// An op's buckets under their write locks, at the entry's stamp. § A key that is due at the stamp counts as absent.
 #[derive(Debug)]
 pub struct DbMut<'a, 'lock> {
@@ -184,8 +188,8 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     }
 
     /// Like [`Self::update`], for work that grows with the collection and that `bytes` estimates (see
-    /// `Tree::work_bytes`). If that or the op itself is large, and nothing has changed yet, `change` edits a clone with
-    /// the lock released, which then replaces the collection.
+    /// `Tree::work_bytes`). If that or the op itself is very large, and nothing has changed yet, `change` edits a clone
+    /// with the lock released, which then replaces the collection.
     pub fn update_long<T: CollectionType, R>(
         &mut self,
         key: &[u8],
@@ -193,14 +197,19 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         change: impl FnOnce(&mut T) -> Result<R, WireError>,
     ) -> Result<R, WireError> {
         let (mut change, mut result, mut long, mut is_missing) = (Some(change), None, None, false);
+        let keyspace = self.buckets.keyspace();
         let bucket = self.buckets.of(key, self.database);
         let updated = bucket.update_collection(key, self.stamp, T::TYPE, &mut |collection| {
             let was_empty = collection.is_empty();
             let mut value = T::from(collection);
             let work_bytes = bytes(&value).saturating_add(self.op_bytes);
-            if work_bytes > LOCKED_BYTES_MAX && !self.has_changed {
+            if work_bytes > IN_PLACE_BYTES_MAX && !self.has_changed {
                 long = Some((work_bytes, value.clone()));
             } else {
+                if work_bytes > LOCKED_BYTES_MAX {
+                    keyspace.begin_bulk_write();
+                    self.computed_bytes = self.computed_bytes.saturating_add(work_bytes as u64);
+                }
                 result = change.take().map(|change| change(&mut value));
             }
             let collection: Collection = value.into();

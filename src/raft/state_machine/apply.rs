@@ -30,8 +30,9 @@ const USUAL_OPS_MAX: u32 = 8192;
 const REPLIES_BYTES_MAX: usize = u32::MAX as usize;
 
 /// The most work that the entry may take beyond what its size suggests, in ops.
-pub fn extra_ops_max(entry: &Entry) -> usize {
+pub fn extra_ops_max(state: &GroupState, entry: &Entry) -> usize {
     match &entry.payload {
+        EntryPayload::Normal(_) if state.keyspace.has_much_garbage() => usize::MAX,
         EntryPayload::Normal(batch) => {
             let extra_bytes = batch.0.get(batch::HEADER_BYTES..).map_or(0, op::extra_bytes_max);
             extra_bytes / BYTES_PER_OP + batch::count_of(batch).saturating_sub(USUAL_OPS_MAX) as usize

@@ -118,7 +118,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
                 Ok(turn) => turn,
                 Err(_) => self.state.apply_turn.acquire().await.map_err(io::Error::other)?,
             };
-            let extra_ops = extra_ops_max(&entry);
+            let extra_ops = extra_ops_max(&self.state, &entry);
             applied += if extra_ops > APPLIED_AT_ONCE {
                 // § This thread answers heartbeats: seconds of work here would cause an election.
                 let state = self.state.clone();
