@@ -7,7 +7,7 @@ use crate::keyspace::collection::Collection;
 use crate::keyspace::export::FLAG_PART;
 use crate::keyspace::reader::{Cursor, ImportError};
 use crate::keyspace::record::{FLAG_EXPIRES, Record, Traits};
-use crate::keyspace::rope::Patch;
+use crate::keyspace::rope::{Patch, SharedValue};
 use crate::keyspace::shape::Shape;
 use crate::keyspace::splice::Splice;
 use crate::keyspace::terms::Value;
@@ -41,7 +41,11 @@ impl<'a> Restored<'a> {
             return Err(ImportError::Flags(flags));
         }
         Ok(match (traits.shape, flags & FLAG_PART) {
-            (Shape::STRING, 0) => Self::Whole(Record::new(context.hash(key), mark, key, Value::Slice(value), traits)),
+            (Shape::STRING, 0) => {
+                // § The gaps of a sparse bitmap took no memory before the restart either.
+                let value = SharedValue::sparse(value).map_or(Value::Slice(value), Value::Shared);
+                Self::Whole(Record::new(context.hash(key), mark, key, value, traits))
+            }
             (Shape::STRING, _) => Self::StringPart { key, mark, traits, patch: Patch::new(offset, value) },
             (shape, 0) => {
                 let mut collection = Collection::of_shape(shape, context.member_hasher);

@@ -9,7 +9,7 @@
 //! the [`Patch`] before the lock is taken, and what they replace is dropped after it.
 //!
 //! Pieces never keep what an edit brought, only copies, or a few left of many edits could each hold on to 512 MB. The run that
-//! a value came in stays until its last slice goes: at most once the value's length.
+//! a value came in stays until its last slice goes: at most once the value's length. It counts as the value's memory.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,7 +30,15 @@ pub struct SharedValue(Form);
 #[derive(Debug, Clone)]
 enum Form {
     Whole(Bytes),
-    Pieces(Arc<Vec<Piece>>),
+    Pieces(Arc<Vec<Piece>>, Run),
+}
+
+/// The run that a value was cut from, if any.
+#[derive(Debug, Clone, Copy, Default)]
+struct Run {
+    /// Still in use as slices.
+    used_bytes: usize,
+    replaced_bytes: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -67,7 +75,7 @@ impl SharedValue {
     pub fn len(&self) -> usize {
         match &self.0 {
             Form::Whole(bytes) => bytes.len(),
-            Form::Pieces(pieces) => length(pieces),
+            Form::Pieces(pieces, _) => length(pieces),
         }
     }
 
@@ -79,7 +87,7 @@ impl SharedValue {
     pub fn as_slice(&self) -> Option<&[u8]> {
         match &self.0 {
             Form::Whole(bytes) => Some(bytes),
-            Form::Pieces(pieces) => match &pieces[..] {
+            Form::Pieces(pieces, _) => match &pieces[..] {
                 [] => Some(&[]),
                 [piece] => Some(piece.as_slice()),
                 [_, _, ..] => None,
@@ -91,12 +99,12 @@ impl SharedValue {
     pub fn pieces(&self, range: Range<usize>) -> impl Iterator<Item = Bytes> {
         let piece_bytes = match &self.0 {
             Form::Whole(bytes) => bytes.len().max(1),
-            Form::Pieces(_) => PIECE_BYTES,
+            Form::Pieces(..) => PIECE_BYTES,
         };
         (range.start / piece_bytes..range.end.div_ceil(piece_bytes)).map(move |index| {
             let piece = match &self.0 {
                 Form::Whole(bytes) => bytes.clone(),
-                Form::Pieces(pieces) => pieces[index].share(),
+                Form::Pieces(pieces, _) => pieces[index].share(),
             };
             let start = index * piece_bytes;
             piece.slice(range.start.saturating_sub(start)..piece.len().min(range.end - start))
@@ -109,7 +117,7 @@ impl SharedValue {
             let start = index * PIECE_BYTES;
             let piece = match &self.0 {
                 Form::Whole(bytes) => &bytes[start..],
-                Form::Pieces(pieces) => pieces[index].as_slice(),
+                Form::Pieces(pieces, _) => pieces[index].as_slice(),
             };
             &piece[range.start.saturating_sub(start)..PIECE_BYTES.min(range.end - start)]
         })
@@ -119,19 +127,22 @@ impl SharedValue {
     pub fn to_bytes(&self) -> Bytes {
         match (&self.0, self.as_slice()) {
             (Form::Whole(bytes), _) => bytes.clone(),
-            (Form::Pieces(pieces), Some(_)) => pieces.first().map_or_else(Bytes::new, Piece::share),
-            (Form::Pieces(pieces), None) => {
+            (Form::Pieces(pieces, _), Some(_)) => pieces.first().map_or_else(Bytes::new, Piece::share),
+            (Form::Pieces(pieces, _), None) => {
                 let slices: Vec<&[u8]> = pieces.iter().map(Piece::as_slice).collect();
                 slices.concat().into()
             }
         }
     }
 
-    /// Bytes of the value with its room to grow.
+    /// Bytes of the value with its room to grow, and with the replaced parts of a run that is still held.
     pub fn memory_bytes(&self) -> usize {
         match &self.0 {
             Form::Whole(bytes) => bytes.len(),
-            Form::Pieces(pieces) => length(pieces) + pieces.last().map_or(0, Piece::spare_bytes),
+            Form::Pieces(pieces, run) => {
+                let pinned_bytes = if run.used_bytes > 0 { run.replaced_bytes } else { 0 };
+                length(pieces) + pieces.last().map_or(0, Piece::spare_bytes) + pinned_bytes
+            }
         }
     }
 
@@ -139,7 +150,7 @@ impl SharedValue {
     pub(super) fn relocate(&mut self, relocation: &mut Relocation) {
         let pieces = match &mut self.0 {
             Form::Whole(bytes) => return relocation.relocate_string(bytes),
-            Form::Pieces(pieces) => relocation.relocate_arc(pieces),
+            Form::Pieces(pieces, _) => relocation.relocate_arc(pieces),
         };
         let Some(pieces) = pieces.filter(|pieces| pieces.len() <= 2) else { return };
         relocation.relocate_vec(pieces);
@@ -155,11 +166,39 @@ impl SharedValue {
     /// Writes the patch, over a gap of zeros if it begins past the end. What it replaced, for the caller to drop outside the lock.
     pub(super) fn write(&mut self, patch: Patch<'_>) -> Vec<Piece> {
         if let Form::Whole(bytes) = &self.0 {
-            self.0 = Form::Pieces(Arc::new(cut(bytes)));
+            self.0 = Form::Pieces(Arc::new(cut(bytes)), Run { used_bytes: bytes.len(), replaced_bytes: 0 });
         }
-        match &mut self.0 {
-            Form::Pieces(pieces) => patch.write_to(Arc::make_mut(pieces)),
-            Form::Whole(_) => unreachable!("it was cut just now"),
+        let Form::Pieces(pieces, run) = &mut self.0 else { unreachable!("it was cut just now") };
+        let replaced = patch.write_to(Arc::make_mut(pieces));
+        let bytes: usize = replaced.iter().map(Piece::run_bytes).sum();
+        *run = Run { used_bytes: run.used_bytes.saturating_sub(bytes), replaced_bytes: run.replaced_bytes + bytes };
+        replaced
+    }
+
+    /// A copy of `bytes` in which whole pieces of zeros take no memory; `None` if there is no such piece.
+    pub(super) fn sparse(bytes: &[u8]) -> Option<Self> {
+        let piece_of = |piece: &[u8]| {
+            if piece == ZEROS { Piece::Slice(Bytes::from_static(&ZEROS)) } else { Piece::Own(Arc::new(piece.to_vec())) }
+        };
+        let pieces = || bytes.chunks(PIECE_BYTES);
+        let copy = || Self(Form::Pieces(Arc::new(pieces().map(piece_of).collect()), Run::default()));
+        pieces().any(|piece| piece == ZEROS).then(copy)
+    }
+
+    /// Whether an edit at `offset` has to allocate a piece. `self` must be the caller's only clone of a stored value.
+    pub(crate) fn edit_allocates(&self, offset: usize) -> bool {
+        let Form::Pieces(pieces, _) = &self.0 else { return true };
+        let is_own =
+            matches!(pieces.get(offset / PIECE_BYTES), Some(Piece::Own(bytes)) if Arc::strong_count(bytes) == 1);
+        !is_own || Arc::strong_count(pieces) > 2
+    }
+
+    /// The piece that begins at `start`, which is zeros beyond the value's end; `None` if the value ends within it.
+    pub(crate) fn whole_piece(&self, start: usize) -> Option<Bytes> {
+        match self.len().saturating_sub(start) {
+            0 => Some(Bytes::from_static(&ZEROS)),
+            1..PIECE_BYTES => None,
+            PIECE_BYTES.. => self.pieces(start..start + PIECE_BYTES).next(),
         }
     }
 }
@@ -203,7 +242,7 @@ impl<'a> Patch<'a> {
         }
         let mut pieces = Vec::new();
         self.write_to(&mut pieces);
-        Value::Shared(SharedValue(Form::Pieces(Arc::new(pieces))))
+        Value::Shared(SharedValue(Form::Pieces(Arc::new(pieces), Run::default())))
     }
 
     fn write_to(self, pieces: &mut Vec<Piece>) -> Vec<Piece> {
@@ -266,6 +305,14 @@ impl Piece {
         match self {
             Self::Slice(bytes) => bytes.clone(),
             Self::Own(bytes) => Bytes::from_owner(Held(bytes.clone())),
+        }
+    }
+
+    /// How much of the value's original run this is.
+    fn run_bytes(&self) -> usize {
+        match self {
+            Self::Slice(bytes) if bytes.as_ptr() != ZEROS.as_ptr() => bytes.len(),
+            Self::Slice(_) | Self::Own(_) => 0,
         }
     }
 

@@ -161,3 +161,22 @@ fn replaced_collections_are_freed_as_fast_as_they_are_made() {
     let fill = (0..2000).map(|number| words(&format!("RPUSH key {}", value(number, 4000))));
     check_peak_through_restart(fill.chain((0..60).map(|_| words("SORT key BY nosort STORE copy"))), 120 * MB);
 }
+
+#[test]
+fn sparse_bitmaps_stay_sparse_in_a_snapshot() {
+    let mut cluster = Cluster::start(1, &["--threads", "2", "--log-bytes-max", "1mb"]);
+    let mut connection = cluster.nodes[0].connect();
+    pipeline(&mut connection, (0..50).map(|number| words(&format!("SETBIT bits:{number} 16000000 1"))));
+    fill(&mut connection, 0..500, 4000);
+    let has_snapshot = || {
+        let groups = std::fs::read_dir(cluster.nodes[0].directory.join("groups")).expect("a directory").flatten();
+        let mut files = groups.filter_map(|group| std::fs::read_dir(group.path()).ok()).flatten().flatten();
+        files.any(|file| file.path().extension().is_some_and(|extension| extension == "kvs"))
+    };
+    eventually(WAIT, || "a snapshot".to_owned(), has_snapshot);
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    assert_eq!(cluster.nodes[0].ask(&["BITPOS", "bits:7", "1"]), Reply::Integer(16_000_000));
+    wait_until_below(&cluster.nodes[0], 50 * MB);
+}

@@ -8,13 +8,17 @@
 //! § A function that changes a key says so with [`DbMut::notify`], or uses a method that takes the event. WATCH and
 //! client-side caches rely on that. The view adds `new`, `expired`, and the `del` of an emptied collection.
 
+use std::collections::BTreeSet;
+
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::spec::codec::STRING_BYTES_MAX;
 use crate::command::spec::job::{LOCKED_BYTES_MAX, WORK_PER_BODY_BYTE};
 use crate::command::spec::read_view::string_of;
 use crate::command::spec::wait::Wait;
-use crate::keyspace::{AnyValue, Collection, CollectionType, Dice, Entry, Event, LockedBuckets, Patch, Value};
+use crate::keyspace::{
+    AnyValue, Collection, CollectionType, Dice, Entry, Event, LockedBuckets, PIECE_BYTES, Patch, Value,
+};
 use crate::protocol::Reply;
 
 /// The most work that changes a collection in place: about 12,000 members of a ZADD. A clone would copy a leaf for each
@@ -161,6 +165,35 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             self.buckets.of(key, self.database).insert(key, Value::Slice(b""), None);
         }
         self.buckets.of(key, self.database).write(key, self.stamp, Patch::new(offset, bytes));
+        Ok(())
+    }
+
+    /// Pads the key's string to `length` like [`Self::edit_string`], ahead of edits at `offsets`. Each of them may have to
+    /// copy a piece of the string, so if there are many, those copies are made here with the lock released.
+    pub(crate) fn prepare_edits(
+        &mut self,
+        key: &[u8],
+        length: usize,
+        offsets: impl Iterator<Item = usize>,
+    ) -> Result<(), WireError> {
+        if self.op_bytes > LOCKED_BYTES_MAX {
+            self.buckets.keyspace().begin_bulk_write();
+        }
+        if length <= LOCKED_BYTES_MAX {
+            return self.edit_string(key, length, b"");
+        }
+        let string = self.string(key)?.unwrap_or(Value::Slice(b"")).into_shared();
+        let starts = offsets.map(|offset| offset - offset % PIECE_BYTES);
+        let starts: BTreeSet<usize> =
+            starts.filter(|start| start + PIECE_BYTES <= length && string.edit_allocates(*start)).collect();
+        let pieces: Vec<_> = starts.into_iter().filter_map(|start| Some((start, string.whole_piece(start)?))).collect();
+        drop(string);
+        let copy = || pieces.iter().map(|(start, piece)| Patch::new(*start, piece)).collect::<Vec<_>>();
+        let copies = self.compute(pieces.len() * PIECE_BYTES, copy);
+        self.edit_string(key, length, b"")?;
+        for copy in copies {
+            self.buckets.of(key, self.database).write(key, self.stamp, copy);
+        }
         Ok(())
     }
 

@@ -36,7 +36,7 @@ fn bitfield(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
     let mut event = grows.then_some(Event::Silent);
     // As in Redis the string grows to hold every written field, even one whose write then fails. This is also the last
     // step that can be refused.
-    db.edit_string(key, end, b"")?;
+    db.prepare_edits(key, end, written_offsets(&steps))?;
     reply.array(steps.len());
     for Step { field, change, overflow } in steps {
         let old = field.get(db.string(key)?.as_ref());
@@ -112,6 +112,12 @@ fn parse_steps(mut args: Argv<'_>) -> Result<Vec<Step>, WireError> {
 /// The length of string that the writes need; `None` if every step is a GET.
 fn written_end(steps: &[Step]) -> Option<usize> {
     steps.iter().filter(|step| step.change.is_some()).map(|step| step.field.end_byte()).max()
+}
+
+/// The first and the last byte of each field that is written.
+fn written_offsets(steps: &[Step]) -> impl Iterator<Item = usize> {
+    let fields = steps.iter().filter(|step| step.change.is_some()).map(|step| step.field);
+    fields.flat_map(|field| [field.first_byte(), field.end_byte() - 1])
 }
 
 fn reply_fields(steps: &[Step], string: Option<Value<'_>>, reply: &mut Reply) {

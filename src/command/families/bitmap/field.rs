@@ -85,7 +85,7 @@ impl Field {
         if self.is_signed { (top >> unused) as i64 } else { (top as u128 >> unused) as i64 }
     }
 
-    fn first_byte(self) -> usize {
+    pub fn first_byte(self) -> usize {
         (self.offset / 8) as usize
     }
 
