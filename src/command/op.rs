@@ -21,7 +21,7 @@ use crate::command::spec::{
     Applier, DbMut, Duration, Occasion, OpHeader, WORK_PER_BODY_BYTE, Wait, argument_ranges, reply_or_error,
 };
 use crate::command::table;
-use crate::keyspace::{Applied, Keyspace, PIECE_BYTES, Position, WARMED_AT_ONCE};
+use crate::keyspace::{Applied, FIELD_REMOVAL_BYTES, Keyspace, PIECE_BYTES, Position, WARMED_AT_ONCE};
 use crate::protocol::{Args, Reply};
 use crate::slot::KeySlot;
 
@@ -113,6 +113,17 @@ pub fn extra_bytes_max(batch: &[u8]) -> usize {
     Outline::all(batch).map(of_op).fold(0, usize::saturating_add)
 }
 
+/// Like [`extra_bytes_max`], for removing the hash fields that the ops find due at `stamp`.
+pub(crate) fn expiry_bytes(batch: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> usize {
+    if !keyspace.has_expiring_fields() {
+        return 0;
+    }
+    let of_op = |op: Outline<'_>| -> usize {
+        op.possible_keys().map(|key| keyspace.due_field_count(key, op.header.database, stamp)).sum()
+    };
+    Outline::all(batch).map(of_op).sum::<usize>().saturating_mul(FIELD_REMOVAL_BYTES)
+}
+
 /// The key slots whose buckets the ops of `batch` may change, ascending and distinct.
 pub fn key_slots_of(batch: &[u8]) -> Vec<KeySlot> {
     let mut key_slots = Vec::new();
@@ -158,6 +169,9 @@ fn try_apply(
     reply: &mut Reply,
     wait: &mut Option<Box<Wait>>,
 ) -> Result<Applied<()>, DamagedBody> {
+    if keyspace.has_expiring_fields() && op.code != OpCode::EXPIRE_STEP {
+        Outline::of(op).possible_keys().for_each(|key| keyspace.thin_due_fields(key, op.database, stamp, position));
+    }
     match table::applier(op.code) {
         Some(Applier::Planned(function)) => {
             // § A large value is copied before the lock is taken, and dropped after it if the op is skipped.

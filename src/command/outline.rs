@@ -4,6 +4,9 @@ use crate::command::spec::{HEADER_BYTES, Op, OpCode, OpHeader};
 use crate::command::table;
 use crate::slot::KeySlot;
 
+/// A longer word is hardly a key, and hashing it would take long.
+const LOOKED_UP_BYTES_MAX: usize = 4096;
+
 /// An op whose body is borrowed.
 #[derive(Debug, Clone, Copy)]
 pub struct Outline<'a> {
@@ -61,6 +64,14 @@ impl<'a> Outline<'a> {
             rest = next;
             Some(word)
         })
+    }
+
+    /// The words that may be keys: the first alone, if the command has no other. Very long words are left out.
+    pub(super) fn possible_keys(self) -> impl Iterator<Item = &'a [u8]> {
+        let has_one_key =
+            table::row_of(self.header.code).is_some_and(|row| row.keys.last == 1 && row.check_keys.is_none());
+        let words = self.words().take(if has_one_key { 1 } else { usize::MAX });
+        words.filter(|word| word.len() <= LOOKED_UP_BYTES_MAX)
     }
 
     /// The key slots of a joint op, and the rest of the body.

@@ -18,6 +18,7 @@ struct Table {
     by_name: Vec<Option<&'static Row>>,
     name_bytes_max: usize,
     by_code: [Option<Applier>; OpCode::COUNT],
+    row_by_code: [Option<&'static Row>; OpCode::COUNT],
     may_feed: [bool; OpCode::COUNT],
 }
 
@@ -84,6 +85,11 @@ pub(super) fn applier(code: OpCode) -> Option<Applier> {
     *TABLE.by_code.get(usize::from(code.0))?
 }
 
+/// The command whose ops have this code; `None` for the ops in `OPS_WITHOUT_A_ROW`.
+pub(super) fn row_of(code: OpCode) -> Option<&'static Row> {
+    *TABLE.row_by_code.get(usize::from(code.0))?
+}
+
 /// See `Outline::may_feed`.
 pub(super) fn may_feed(code: OpCode) -> bool {
     TABLE.may_feed.get(usize::from(code.0)) == Some(&true)
@@ -113,15 +119,16 @@ impl Table {
             assert!(by_code[usize::from(code.0)].replace(applier).is_none(), "two ops have code {}", code.0);
         }
         let name_bytes_max = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
-        let mut may_feed = [false; OpCode::COUNT];
+        let mut row_by_code = [None; OpCode::COUNT];
         // Other commands that need no memory only take away.
         let moves =
             |row: &Row| matches!(row.name, "rename" | "renamenx" | "move" | "swapdb") || row.name.starts_with("xgroup");
-        for row in with_subcommands(rows).filter(|row| row.has(Flag::DenyOom) || moves(row)) {
+        for row in with_subcommands(rows) {
             let codes = row.run.plan().map(|(code, _)| code).into_iter().chain(row.joint.map(|(code, _)| code));
-            codes.for_each(|code| may_feed[usize::from(code.0)] = true);
+            codes.for_each(|code| row_by_code[usize::from(code.0)] = Some(row));
         }
-        Self { rows, by_name, name_bytes_max, by_code, may_feed }
+        let may_feed = row_by_code.map(|row| row.is_some_and(|row| row.has(Flag::DenyOom) || moves(row)));
+        Self { rows, by_name, name_bytes_max, by_code, row_by_code, may_feed }
     }
 }
 
@@ -184,7 +191,11 @@ mod tests {
             match applier(code) {
                 None => assert!(code.0 == 0 || code.level() >= LATEST_LEVEL, "{code:?} is free in a released level"),
                 Some(Applier::Group) => assert!(code.is_group_wide(), "{code:?}"),
-                Some(Applier::Planned(_)) if matches!(code, OpCode::EVICT | OpCode::EVICT_VOLATILE) => (),
+                Some(Applier::Planned(_))
+                    if matches!(code, OpCode::EVICT | OpCode::EVICT_VOLATILE | OpCode::EXPIRE_STEP) =>
+                {
+                    ()
+                }
                 Some(Applier::Planned(_)) => assert!(code.level() == 1 && !code.is_group_wide(), "{code:?}"),
                 Some(Applier::Logged { .. }) => assert!(code.level() > 1, "{code:?}"),
             }

@@ -362,17 +362,15 @@ impl Bucket {
             self.remove_at(index);
             self.context.expired.fetch_add(1, Relaxed);
             self.notify(Event::Expired, key);
+        } else if self.record(index).gone_at().is_some_and(|at| at <= stamp) {
+            self.remove_at(index);
+            [Event::Hexpired, Event::Del].into_iter().for_each(|event| self.notify(event, key));
         } else {
-            let mut is_emptied = false;
             self.update_collection_at(index, &mut |mut collection| {
                 collection.remove_due(stamp);
-                is_emptied = collection.is_empty();
                 collection
             });
             self.notify(Event::Hexpired, key);
-            if is_emptied {
-                self.notify(Event::Del, key);
-            }
         }
     }
 
@@ -459,7 +457,7 @@ impl Bucket {
     fn note_expiries_of(&mut self, index: RecordIndex) {
         let record = self.record(index);
         let next_expiry = record.next_expiry();
-        if next_expiry.is_some() && record.expire_at().is_none() {
+        if next_expiry.is_some() && next_expiry != record.expire_at() {
             self.context.has_expiring_elements.store(true, Relaxed);
         }
         self.note_expiry(index.table, next_expiry);

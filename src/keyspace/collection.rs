@@ -110,6 +110,11 @@ impl Collection {
         if self.value_type() == ValueType::Hash { hash::last_expiry(self) } else { None }
     }
 
+    /// How many elements are due at `stamp`.
+    pub(crate) fn due_count(&self, stamp: Timestamp) -> usize {
+        if self.next_expiry().is_some_and(|at| at <= stamp) { hash::due_count(self, stamp) } else { 0 }
+    }
+
     /// Removes the elements that are due at `stamp`.
     pub fn remove_due(&mut self, stamp: Timestamp) {
         if self.value_type() == ValueType::Hash {

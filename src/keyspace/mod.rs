@@ -16,6 +16,7 @@
 //! | `splice`, `restore`, `reader` | what snapshots and moves share |
 //! | `access`, `eviction/` | access marks; picking and removing victims |
 //! | `defragment`, `relocation` | moving allocations together, so that memory can be returned |
+//! | `graveyard`, `field_expiry` | freeing large values, and removing many due fields, in steps |
 //! | `scan`, `expiry`, `digest` | walks over all keys |
 
 mod access;
@@ -37,6 +38,7 @@ mod event;
 mod eviction;
 mod expiry;
 mod export;
+mod field_expiry;
 mod graveyard;
 mod image;
 mod import;
@@ -79,6 +81,7 @@ pub use event::{Event, EventClass};
 pub use eviction::{AccessHint, Eviction, Picker, Policy, Ranking, Victim};
 pub use expiry::DueKey;
 pub use export::BucketExport;
+pub(crate) use field_expiry::{FIELD_REMOVAL_BYTES, FIELDS_PER_STEP};
 pub use image::{Image, ImageKey};
 pub use isolation::Isolation;
 pub use journal::{Change, JOURNAL_BYTES_MAX, Listening};

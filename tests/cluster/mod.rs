@@ -27,6 +27,7 @@ mod growing;
 pub mod harness;
 mod http_client;
 mod http_keys;
+mod long_work;
 mod low_disk;
 #[cfg(target_os = "linux")]
 mod memory;

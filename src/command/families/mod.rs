@@ -44,6 +44,7 @@ pub const FAMILIES: &[Family] = &[
 /// Ops that are no command's own.
 pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[
     (OpCode::EXPIRE_DUE, Applier::Planned(generic::apply_expire_due)),
+    (OpCode::EXPIRE_STEP, Applier::Planned(generic::apply_expire_step)),
     (OpCode::EVICT, Applier::Planned(generic::apply_evict::<false>)),
     (OpCode::EVICT_VOLATILE, Applier::Planned(generic::apply_evict::<true>)),
     (OpCode::FLUSH, Applier::Group),

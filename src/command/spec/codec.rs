@@ -91,6 +91,8 @@ impl OpCode {
     pub const EVICT: Self = Self(37);
     /// Evicts a key if it has an expiry.
     pub const EVICT_VOLATILE: Self = Self(38);
+    /// Like `EXPIRE_DUE` for one key, but removes only one step of a hash's due fields.
+    pub(crate) const EXPIRE_STEP: Self = Self(300);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 

@@ -12,7 +12,9 @@ use crate::command::parse::Argv;
 use crate::command::spec::job::{Job, LOCKED_BYTES_MAX};
 use crate::command::spec::replies::reply_or_error;
 use crate::command::spec::wait::Wait;
-use crate::keyspace::{Bucket, Collection, CollectionType, Dice, Entry, Lookup, ReadBuckets, Time, Value};
+use crate::keyspace::{
+    Bucket, Collection, CollectionType, Dice, Entry, FIELD_REMOVAL_BYTES, Lookup, ReadBuckets, Time, Value,
+};
 use crate::protocol::Reply;
 
 pub type ViewFn = fn(Argv<'_>, &mut Db<'_>, &mut Reply) -> Result<(), WireError>;
@@ -93,24 +95,42 @@ impl<'a> Db<'a> {
 
     /// A clone of the key's collection, marked as used. That takes O(1), or copies a few kilobytes.
     pub fn get<T: CollectionType>(&mut self, key: &[u8]) -> Result<Option<T>, WireError> {
-        match self.collection(key)? {
+        let Some(found) = self.get_with_due::<T>(key)? else { return Ok(None) };
+        self.without_due(found.into()).map(|collection| Some(collection.into()))
+    }
+
+    /// Like [`Self::get`], for a collection of any type.
+    pub fn collection(&mut self, key: &[u8]) -> Result<Option<Collection>, WireError> {
+        self.collection_with_due(key)?.map(|collection| self.without_due(collection)).transpose()
+    }
+
+    /// Like [`Self::get`], for a caller that skips the elements which are due at the stamp. There may be millions, so a
+    /// read of single elements should not pay for removing them.
+    pub(crate) fn get_with_due<T: CollectionType>(&mut self, key: &[u8]) -> Result<Option<T>, WireError> {
+        match self.collection_with_due(key)? {
             Some(collection) if collection.value_type() != T::TYPE => Err(WireError::WrongType),
             found => Ok(found.map(T::from)),
         }
     }
 
-    /// Like [`Self::get`], for a collection of any type.
-    pub fn collection(&mut self, key: &[u8]) -> Result<Option<Collection>, WireError> {
+    fn collection_with_due(&mut self, key: &[u8]) -> Result<Option<Collection>, WireError> {
         let Some(entry) = self.entry(key) else { return Ok(None) };
         entry.note_read(self.time);
-        let mut collection = entry.collection().ok_or(WireError::WrongType)?;
+        let collection = entry.collection().ok_or(WireError::WrongType)?;
         self.found.push(entry);
-        if collection.next_expiry().is_some_and(|at| at <= self.time.clock) {
-            // § An element's expiry follows a key's rules: only the log's stamp makes it absent.
-            collection.remove_due(self.time.stamp);
-            self.met_due_key |= collection.next_expiry().is_some_and(|at| at <= self.time.clock);
-        }
+        // § An element's expiry follows a key's rules: only the log's stamp makes it absent.
+        let due_count = collection.due_count(self.time.clock);
+        self.met_due_key |= due_count > 0 && due_count > collection.due_count(self.time.stamp);
         Ok(Some(collection).filter(|collection| !collection.is_empty()))
+    }
+
+    /// Some element stays, or the key would not have been found.
+    fn without_due(&mut self, mut collection: Collection) -> Result<Collection, WireError> {
+        if let due_count @ 1.. = collection.due_count(self.time.stamp) {
+            self.work(due_count.saturating_mul(FIELD_REMOVAL_BYTES))?;
+            collection.remove_due(self.time.stamp);
+        }
+        Ok(collection)
     }
 
     /// The key's entry, of any type. It counts as a hit or a miss, and is not marked as used.

@@ -215,6 +215,10 @@ impl<'a> Field<'a> {
         Self { name, value, expire_at: None }
     }
 
+    pub(crate) fn is_due(&self, stamp: Timestamp) -> bool {
+        self.expire_at.is_some_and(|at| at <= stamp)
+    }
+
     fn of_element(element: &'a [u8], is_large: bool) -> Self {
         if is_large { Self::of_large(members::split(element)) } else { Self::of_small(element) }
     }
@@ -245,30 +249,40 @@ pub(in crate::keyspace) fn last_expiry(hash: &Collection) -> Option<Timestamp> {
     split_time(expiries.last()?).0
 }
 
+/// How many fields of this hash are due at `stamp`.
+pub(in crate::keyspace) fn due_count(hash: &Collection, stamp: Timestamp) -> usize {
+    hash.part(EXPIRIES).partition_point(|element| split_time(element).0.is_some_and(|at| at <= stamp))
+}
+
 /// Removes the fields of this hash that are due at `stamp`.
 pub(in crate::keyspace) fn remove_due(hash: &mut Collection, stamp: Timestamp) {
-    let is_due = |expire_at: Option<Timestamp>| expire_at.is_some_and(|at| at <= stamp);
-    let due_count = hash.part(EXPIRIES).partition_point(|element| is_due(split_time(element).0));
-    if due_count == 0 {
+    let (count, len) = (due_count(hash, stamp), hash.part(FIELDS).len());
+    let is_large = hash.encoding() == Encoding::Hashtable;
+    if count == 0 {
         return;
     }
-    let is_large = hash.encoding() == Encoding::Hashtable;
+    if is_large && count <= SMALL_LEN_MAX.max(len / COPIES_PER_REMOVAL) {
+        return remove_earliest(hash, count);
+    }
+    let stays = |element: &&[u8]| !Field::of_element(element, is_large).is_due(stamp);
+    *hash.part_mut(FIELDS) = hash.part(FIELDS).iter().filter(stays).collect();
+    hash.part_mut(EXPIRIES).remove(0..count);
+}
+
+/// Removes the `count` fields of this large hash that expire first. It must have so many that expire.
+pub(in crate::keyspace) fn remove_earliest(hash: &mut Collection, count: usize) {
+    assert_eq!(hash.encoding(), Encoding::Hashtable);
     let mut fields = std::mem::take(hash.part_mut(FIELDS));
-    if due_count == fields.len() {
-        fields.remove(0..due_count);
-    } else if !is_large || due_count > SMALL_LEN_MAX.max(fields.len() / COPIES_PER_REMOVAL) {
-        fields = fields.iter().filter(|element| !is_due(Field::of_element(element, is_large).expire_at)).collect();
-    } else {
-        for (_, name_hash) in hash.part(EXPIRIES).range(0..due_count).map(split_time) {
-            let start = fields.lower_bound(name_hash);
-            let mut alike = fields.range(start..fields.len()).take_while(|element| element.starts_with(name_hash));
-            if let Some(offset) = alike.position(|element| is_due(Field::of_element(element, is_large).expire_at)) {
-                fields.remove(start + offset..start + offset + 1);
-            }
+    for (expire_at, name_hash) in hash.part(EXPIRIES).range(0..count).map(split_time) {
+        let start = fields.lower_bound(name_hash);
+        let mut alike = fields.range(start..fields.len()).take_while(|element| element.starts_with(name_hash));
+        if let Some(offset) = alike.position(|element| Field::of_large(members::split(element)).expire_at == expire_at)
+        {
+            fields.remove(start + offset..start + offset + 1);
         }
     }
     *hash.part_mut(FIELDS) = fields;
-    hash.part_mut(EXPIRIES).remove(0..due_count);
+    hash.part_mut(EXPIRIES).remove(0..count);
 }
 
 fn time_bytes(at: Timestamp) -> [u8; TIME_BYTES] {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use crate::cluster::GroupId;
 use crate::command::{OpCode, plan_expire_due};
 use crate::config::Storage;
-use crate::keyspace::{DueKey, Keyspace};
+use crate::keyspace::{DueKey, FIELDS_PER_STEP, Keyspace};
 use crate::protocol::Protocol;
 use crate::raft::group::handle::Group;
 use crate::raft::log::{GroupLog, Space};
@@ -24,6 +24,8 @@ const REPLAY_POLL: Duration = Duration::from_millis(20);
 const STAMP_INTERVAL_MS: i64 = 10_000;
 /// Due keys proposed per tick and group; while a tick finds this many, the next comes at once.
 const DUE_KEYS_MAX: usize = 1024;
+/// The same for the fields of hashes.
+const DUE_FIELDS_MAX: usize = 8 * FIELDS_PER_STEP;
 /// Sub-tables, of at most 1,000 keys each, freed before others on this thread get a turn.
 const TABLES_FREED_AT_ONCE: usize = 4;
 /// Entries purged at a time: openraft's core frees them, and must not be held up for long.
@@ -119,11 +121,21 @@ impl Upkeep {
         if due.is_empty() {
             return false;
         }
-        let more = due.len() >= DUE_KEYS_MAX;
+        let (mut more, mut field_count) = (due.len() >= DUE_KEYS_MAX, 0);
         let mut chunk = self.group.new_chunk(Protocol::Resp2);
+        let code = if chunk.level >= OpCode::EXPIRE_STEP.level() { OpCode::EXPIRE_STEP } else { OpCode::EXPIRE_DUE };
         for DueKey { key_slot, database, key } in due {
             chunk.database = database;
-            chunk.push_silent(OpCode::EXPIRE_DUE, key_slot, |op| plan_expire_due([&key[..]], op));
+            let fields = self.group.keyspace().due_field_count(&key, database, clock).min(DUE_FIELDS_MAX);
+            for _ in 0..fields.div_ceil(FIELDS_PER_STEP).max(1) {
+                chunk.push_silent(code, key_slot, |op| plan_expire_due([&key[..]], op));
+            }
+            field_count += fields;
+            if field_count >= DUE_FIELDS_MAX {
+                // Going on behind this key slot gives the other keys their turn between two steps of a large hash.
+                (more, *resume) = (true, KeySlot::new(key_slot.get() + 1).unwrap_or(*resume));
+                break;
+            }
         }
         // Without a quorum the same keys would be found again at once.
         matches!(self.group.submit(chunk).await, ChunkOutcome::Replied { .. }) && more

@@ -21,6 +21,9 @@ use crate::raft::state_machine::group_state::GroupState;
 use crate::raft::state_machine::observer::Report;
 use crate::raft::types::{Batch, Entry, LogId, StoredMembership};
 
+/// So many ops are applied before the thread's other tasks get a turn. A replica that catches up has millions at hand,
+/// while the leaders beside it have heartbeats to send and clients to serve.
+pub const APPLIED_AT_ONCE: usize = 1000;
 /// So many bytes count for an op.
 const BYTES_PER_OP: usize = 4096;
 /// Only a transaction or a script makes an entry of more ops.
@@ -34,8 +37,12 @@ pub fn extra_ops_max(state: &GroupState, entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(_) if state.keyspace.has_much_garbage() => usize::MAX,
         EntryPayload::Normal(batch) => {
-            let extra_bytes = batch.0.get(batch::HEADER_BYTES..).map_or(0, op::extra_bytes_max);
-            extra_bytes / BYTES_PER_OP + batch::count_of(batch).saturating_sub(USUAL_OPS_MAX) as usize
+            let Ok((header, ops)) = batch::decode(batch) else { return 0 };
+            match op::extra_bytes_max(&ops) / BYTES_PER_OP + header.count.saturating_sub(USUAL_OPS_MAX) as usize {
+                // Looking up the keys of such an entry would itself take long.
+                many if many > APPLIED_AT_ONCE => many,
+                few => few + op::expiry_bytes(&ops, &state.keyspace, header.stamp.max(state.stamp())) / BYTES_PER_OP,
+            }
         }
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }

@@ -12,16 +12,13 @@ use crate::raft::blocking::blocking;
 use crate::raft::failpoints;
 use crate::raft::log::GroupLog;
 use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, InMemory, SnapshotFile};
-use crate::raft::state_machine::apply::{apply_entry, extra_ops_max};
+use crate::raft::state_machine::apply::{APPLIED_AT_ONCE, apply_entry, extra_ops_max};
 use crate::raft::state_machine::catch_up::GrowthGate;
 use crate::raft::state_machine::group_state::{Applied, GroupState};
 use crate::raft::state_machine::live_snapshot;
 use crate::raft::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
 use crate::raft::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
-/// Ops applied before others on this thread get a turn: a replica that catches up has millions of them at hand, and leaders beside it have heartbeats to send
-/// and clients to serve.
-const APPLIED_AT_ONCE: usize = 1000;
 pub type GroupRaft = openraft::Raft<TypeConfig, GroupMachine>;
 
 #[derive(Debug)]

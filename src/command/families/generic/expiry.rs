@@ -131,6 +131,12 @@ pub fn apply_expire_due(op: &mut OpReader<'_>, apply: &mut Apply<'_>, _reply: &m
     Ok(())
 }
 
+/// Body: `key bytes`.
+pub fn apply_expire_step(op: &mut OpReader<'_>, apply: &mut Apply<'_>, _reply: &mut Reply) -> Result<(), DamagedBody> {
+    apply.bucket.expire_step(op.bytes()?, apply.stamp);
+    Ok(())
+}
+
 fn ttl(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     reply_time(args, db, reply, |at, now| to_seconds(remaining_ms(at, now)))
 }

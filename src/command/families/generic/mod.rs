@@ -9,7 +9,7 @@ mod transfer;
 use crate::command::spec::Family;
 
 pub use evict::{apply_evict, eviction_code, plan_eviction};
-pub use expiry::{apply_expire_due, plan_expire_due};
+pub use expiry::{apply_expire_due, apply_expire_step, plan_expire_due};
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),

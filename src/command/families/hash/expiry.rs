@@ -167,7 +167,7 @@ fn reply_times(
     reply: &mut Reply,
     convert: impl Fn(Timestamp) -> i64,
 ) -> Result<(), WireError> {
-    let hash = db.get::<Hash>(args.word()?)?;
+    let hash = db.get_with_due::<Hash>(args.word()?)?;
     reply.array(take_field_count(&mut args, HashError::FieldCountNotPositive)?);
     for name in args {
         let field = find(hash.as_ref(), name, db)?;

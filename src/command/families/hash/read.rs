@@ -3,6 +3,7 @@
 use crate::command::errors::WireError;
 use crate::command::parse::Argv;
 use crate::command::spec::{Db, Sample, Scan, commands, reply_element};
+use crate::keyspace::Collection;
 use crate::keyspace::types::hash::{Field, Hash};
 use crate::protocol::Reply;
 
@@ -19,15 +20,15 @@ commands! { [Hash]
     "hscan"      -3 [Readonly]      key(1, Read) tips(Varies) read(hscan);
 }
 
-/// Looks a field up, after announcing the work.
+/// Looks a field up, after announcing the work. A field that is due counts as missing.
 pub fn find<'a>(hash: Option<&'a Hash>, name: &'a [u8], db: &mut Db<'_>) -> Result<Option<Field<'a>>, WireError> {
     let Some(hash) = hash else { return Ok(None) };
     db.work(hash.lookup_bytes() + name.len())?;
-    Ok(hash.get(name))
+    Ok(hash.get(name).filter(|field| !field.is_due(db.time().stamp)))
 }
 
 fn hget(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let hash = db.get::<Hash>(args.word()?)?;
+    let hash = db.get_with_due::<Hash>(args.word()?)?;
     for name in args {
         match find(hash.as_ref(), name, db)? {
             Some(field) => reply_element(field.value, db, reply)?,
@@ -43,19 +44,20 @@ fn hmget(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireE
 }
 
 fn hexists(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let hash = db.get::<Hash>(args.word()?)?;
+    let hash = db.get_with_due::<Hash>(args.word()?)?;
     reply.integer(find(hash.as_ref(), args.word()?, db)?.is_some().into());
     Ok(())
 }
 
 fn hstrlen(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let hash = db.get::<Hash>(args.word()?)?;
+    let hash = db.get_with_due::<Hash>(args.word()?)?;
     reply.integer(find(hash.as_ref(), args.word()?, db)?.map_or(0, |field| field.value.len() as i64));
     Ok(())
 }
 
 fn hlen(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    reply.integer(db.get::<Hash>(args.word()?)?.map_or(0, |hash| hash.len() as i64));
+    let hash = db.get_with_due::<Hash>(args.word()?)?;
+    reply.integer(hash.map_or(0, |hash| hash.len() - Collection::from(hash).due_count(db.time().stamp)) as i64);
     Ok(())
 }
 

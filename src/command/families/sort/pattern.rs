@@ -86,7 +86,8 @@ impl<V: View> Lookup<'_, V> {
         })?;
         if let Some(name) = field {
             let hash = self.view.hash(&self.key);
-            return self.push(hash.as_ref().and_then(|hash| hash.get(name)).map(|field| field.value));
+            let field = hash.as_ref().and_then(|hash| hash.get(name)).filter(|field| !field.is_due(self.view.stamp()));
+            return self.push(field.map(|field| field.value));
         }
         let string = self.view.string(&self.key).map(Value::into_shared);
         let Some(string) = string else { return self.push(None) };

@@ -1,5 +1,6 @@
 //! What sorting needs of the data, so that one function serves the write SORT and the read SORT_RO.
 
+use crate::clock::Timestamp;
 use crate::command::errors::{SortError, WireError};
 use crate::command::spec::{Db, DbMut};
 use crate::keyspace::Value;
@@ -13,8 +14,10 @@ pub trait View {
     /// `None` also for a key of another type.
     fn string(&mut self, key: &[u8]) -> Option<Value<'_>>;
 
-    /// `None` also for a key of another type.
+    /// `None` also for a key of another type. The hash may hold fields that are due at [`Self::stamp`].
     fn hash(&mut self, key: &[u8]) -> Option<Hash>;
+
+    fn stamp(&self) -> Timestamp;
 
     /// Runs `work`, which takes about as long as copying `bytes` bytes.
     fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError>;
@@ -35,6 +38,10 @@ impl View for DbMut<'_, '_> {
         self.get(key).ok()?
     }
 
+    fn stamp(&self) -> Timestamp {
+        self.now()
+    }
+
     fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError> {
         Ok(DbMut::compute(self, bytes, work))
     }
@@ -46,7 +53,11 @@ impl View for BoundedRead<'_, '_> {
     }
 
     fn hash(&mut self, key: &[u8]) -> Option<Hash> {
-        self.db.get(key).ok()?
+        self.db.get_with_due(key).ok()?
+    }
+
+    fn stamp(&self) -> Timestamp {
+        self.db.time().stamp
     }
 
     fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError> {
