@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use crate::clock::Timestamp;
-use crate::command::families::{SET_IF_EQUAL, bitfield_bytes};
+use crate::command::families::{SET_IF_EQUAL, bitfield_offsets, restored_bytes_min};
 use crate::command::outline::Outline;
 use crate::command::parse::parse_integer;
 use crate::command::spec::{Flag, OpCode, Row};
@@ -26,11 +26,15 @@ static GROWS: LazyLock<[bool; OpCode::COUNT]> = LazyLock::new(|| {
     grows
 });
 
+/// Whether the op's command is refused when memory is full.
+pub(crate) fn grows(code: OpCode) -> bool {
+    GROWS.get(usize::from(code.0)) == Some(&true)
+}
+
 /// An estimate of what the ops of `batch` add if all their keys are new. It is 0 only if none of their commands is
-/// refused when memory is full. An op that copies or pads a value adds more.
+/// refused when memory is full. An op that copies or pads a value adds more: see `forecast.rs`.
 pub fn growth_bytes(batch: &[u8]) -> u64 {
-    let grows = &*GROWS;
-    let growing = Outline::all(batch).filter(|op| grows.get(usize::from(op.header.code.0)) == Some(&true));
+    let growing = Outline::all(batch).filter(|op| grows(op.header.code));
     growing.map(|op| op.argument_bytes() as u64 + KEY_OVERHEAD_BYTES).sum()
 }
 
@@ -64,7 +68,8 @@ pub fn needed_bytes(row: &Row, args: &Args<'_>) -> Option<u64> {
     let padding = match row.name {
         "setrange" if args.get(3).is_some_and(|value| !value.is_empty()) => offset(),
         "setbit" => offset() / 8,
-        "bitfield" => bitfield_bytes(args) as u64,
+        "bitfield" => bitfield_offsets(args).into_iter().max().unwrap_or(0) as u64,
+        "restore" => restored_bytes_min(&args[3]).saturating_sub(args[3].len() as u64),
         _ => 0,
     };
     Some(args.span() as u64 + padding)

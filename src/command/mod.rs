@@ -20,11 +20,13 @@
 //! | `feed.rs` | what an op is expected to give to blocked clients |
 //! | `request.rs` | planning or reading a routed request |
 //! | `op.rs` | decoding and applying an op |
-//! | `growth.rs` | how much memory a request or an op may add |
+//! | `growth.rs` | how much memory a request or an op may add, by its own size |
+//! | `forecast.rs` | the same by the stored values, for ops that copy or pad them |
 
 mod errors;
 mod families;
 mod feed;
+mod forecast;
 mod growth;
 mod introspection;
 pub mod op;
@@ -46,6 +48,8 @@ pub use families::sort_lookup_option;
 pub use families::{dump_libraries, open_libraries, rdb_file};
 pub use families::{eviction_code, plan_eviction};
 pub(crate) use feed::Feed;
+pub(crate) use forecast::{Forecast, amplifies};
+pub(crate) use growth::grows;
 pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
 pub use introspection::{command_reply, help_reply};
 pub use outline::Outline;

@@ -26,7 +26,6 @@ pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 pub const HEADER_BYTES: usize = 40;
 
 const FLAGS_AT: usize = 3;
-const COUNT_AT: usize = 4;
 const DURABLE: u8 = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,11 +124,6 @@ pub fn decode(batch: &Batch) -> Result<(BatchHeader, Bytes), BatchError> {
 /// The entry's feature level, read without checking the rest of the header.
 pub fn level_of(batch: &Batch) -> Option<u16> {
     batch.0.first_chunk().copied().map(u16::from_le_bytes)
-}
-
-/// The number of ops, read without checking the rest of the header.
-pub fn count_of(batch: &Batch) -> u32 {
-    batch.0.get(COUNT_AT..).and_then(<[u8]>::first_chunk).copied().map_or(0, u32::from_le_bytes)
 }
 
 /// Without a look at the rest; false for what is none.

@@ -8,6 +8,7 @@ const WAIT: Duration = Duration::from_secs(60);
 const FIELD_COUNT: usize = 20_000;
 
 fn call(connection: &mut Connection, line: &str) -> Reply {
+    connection.set_timeout(WAIT);
     connection.call(&line.split_whitespace().collect::<Vec<_>>()).expect("a reply")
 }
 

@@ -4,6 +4,7 @@ pub mod absences;
 mod acl;
 mod acl_cluster;
 mod addresses;
+mod amplification;
 mod announcing;
 mod bitmaps;
 mod blocking;

@@ -73,6 +73,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "request",
             "op",
             "growth",
+            "forecast",
         ],
     ),
     (

@@ -51,7 +51,9 @@ impl Proposer {
         };
         let evaluated = self.evaluate(leadership, evictions.chunk.take(), requests).await;
         if self.evictor.memory.limit_bytes() > 0 || evictions.bytes > 0 {
-            self.evictor.proposed(evictions, evaluated.as_ref().map_or(0, |evaluated| evaluated.growth_bytes));
+            let growth_bytes = evaluated.as_ref().map_or(0, |evaluated| evaluated.growth_bytes);
+            self.evictor.proposed(evictions, growth_bytes);
+            self.room.note_unannounced(growth_bytes);
         }
         let Some(Evaluated { entry, ops, done, left, .. }) = evaluated else { return false };
         left.into_iter().for_each(|submission| self.put_back(submission));
@@ -65,7 +67,7 @@ impl Proposer {
     }
 
     /// False if the leadership has ended or is being handed over.
-    async fn await_applied(&mut self, leadership: &Leadership) -> bool {
+    pub(super) async fn await_applied(&mut self, leadership: &Leadership) -> bool {
         let applied = async {
             while leadership.window.in_flight().0 > 0 {
                 leadership.window.freed().await;
@@ -92,12 +94,12 @@ impl Proposer {
         }
         let (entry, state, scratch) = (self.next_entry(), self.state.clone(), self.scratch.take());
         let chunk = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
-        let abandon = Abandon::default();
+        let (abandon, allowance) = (Abandon::default(), self.allowance());
         let is_abandoned = abandon.0.clone();
         let mut work = std::pin::pin!(blocking(move || {
             let mut scratch = scratch.unwrap_or_else(|| Box::new(Scratch::new(&state.keyspace)));
             let GroupState { keyspace: source, watches, .. } = &*state;
-            let lent = Lent { source, watches, scratch: &mut scratch, is_abandoned: &is_abandoned };
+            let lent = Lent { source, watches, scratch: &mut scratch, is_abandoned: &is_abandoned, allowance };
             let evaluated = evaluate_all(Evaluation::new(lent, entry, chunk), entry, requests);
             (scratch, evaluated)
         }));

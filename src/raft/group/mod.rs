@@ -9,6 +9,7 @@
 //! group that holds the topology. `replica_reads` and `read_rounds` let a follower answer reads. `trimming` purges a
 //! log that is kept in memory. `liveness` decides whether the deadlines of requests run.
 
+mod amplification;
 mod election;
 mod evaluating;
 mod handle;

@@ -168,10 +168,12 @@ impl Proposer {
                 reroute(submissions);
                 continue;
             }
-            self.add_attempts(&mut submissions);
             if self.evictor.memory.limit_bytes() > 0 {
                 self.propose_within_limit(&leadership, submissions, in_vain).await;
-            } else if !submissions.is_empty() {
+                continue;
+            }
+            self.add_attempts(&mut submissions);
+            if !submissions.is_empty() {
                 self.propose(&leadership, submissions, in_vain).await;
             }
         }

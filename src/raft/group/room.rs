@@ -5,14 +5,14 @@
 //! eviction. While the nodes are far above the limit, as after it was lowered, an entry only has to pay for its own
 //! writes, and the rest is evicted in steps.
 //!
-//! An op that adds more than its size suggests takes the nodes above the limit once. The next entry that adds data
-//! waits for that to be made up for.
+//! An op that adds more than its size suggests takes the nodes above the limit once (`amplification.rs`). § The next
+//! entry that adds data waits until that is made up for, however long it takes, as long as evictions make progress.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::command::{growth_bytes, replaced_bytes};
+use crate::command::{Outline, grows, growth_bytes, replaced_bytes};
 use crate::raft::batch::CHUNK_BYTES_MAX;
 use crate::raft::group::proposer::{Leadership, Proposer};
 use crate::raft::memory::Evictions;
@@ -27,6 +27,8 @@ const ALONE: Duration = Duration::from_secs(5);
 /// The longest that an entry waits for an excess that is not its own, such as that of a replica which has just arrived.
 const CATCH_UP_MAX: Duration = Duration::from_millis(250);
 const HELP_POLL: Duration = Duration::from_millis(2);
+/// Less growth than this beyond the size of an entry is made up for in passing.
+const OVERDRAFT_BYTES_MIN: u64 = 256 << 10;
 
 /// What the proposer remembers from one entry to the next.
 #[derive(Debug, Default)]
@@ -34,6 +36,8 @@ pub struct RoomState {
     /// The limit, and the least excess over it that an entry has met since the limit was set.
     tolerated: Option<(u64, i64)>,
     alone_until: Option<Instant>,
+    /// An entry may have added much more than it had room for.
+    is_overdrawn: bool,
 }
 
 /// The wait of one entry.
@@ -59,6 +63,10 @@ impl Proposer {
         mut submissions: Vec<Submission>,
         in_vain: bool,
     ) {
+        let Some(unannounced_bytes) = self.limit_amplification(leadership, &mut submissions).await else {
+            return reroute(submissions);
+        };
+        self.add_attempts(&mut submissions);
         let growth_of = |submission: &Submission| growth_bytes(submission.chunk.op_bytes());
         let (keyspace, stamp) = (&self.state.keyspace, self.state.stamp());
         let replaced_by = |submission: &Submission| replaced_bytes(submission.chunk.op_bytes(), keyspace, stamp);
@@ -70,8 +78,14 @@ impl Proposer {
         let mut evictions = match room {
             Room::Made(evictions) => evictions,
             Room::Exhausted => {
-                // § Nothing of these chunks is logged. Routed again, their writes get OOM and their other commands run.
+                // § No op that adds data is logged. Routed again, it gets OOM, unless the deletes ahead of it have made room.
                 self.evictor.memory.refresh();
+                for Submission { chunk, .. } in &mut submissions {
+                    let first_growing = Outline::all(chunk.op_bytes()).position(|op| grows(op.header.code));
+                    if let Some(count @ 1..) = first_growing {
+                        chunk.defer_behind(count);
+                    }
+                }
                 reroute(submissions.extract_if(.., |submission| growth_of(submission) > 0));
                 growth = 0;
                 Evictions::default()
@@ -88,6 +102,7 @@ impl Proposer {
         }
         if !submissions.is_empty() {
             self.evictor.proposed(evictions, growth);
+            self.room.note_unannounced(unannounced_bytes);
             self.propose(leadership, submissions, in_vain).await;
         }
     }
@@ -124,7 +139,11 @@ impl Proposer {
 
     async fn make_room(&mut self, leadership: &Leadership, growth: u64) -> Room {
         let mut wait: Option<Wait> = None;
-        let mut goals = None;
+        let is_overdrawn = std::mem::take(&mut self.room.is_overdrawn);
+        if is_overdrawn && !self.await_applied(leadership).await {
+            return Room::LeadershipEnded;
+        }
+        let mut goals = is_overdrawn.then_some((0, 0));
         loop {
             let (entries, now) = (leadership.window.in_flight().0, Instant::now());
             let demand = self.evictor.demand(entries, growth);
@@ -152,7 +171,8 @@ impl Proposer {
             let can_evict = demand.evictable_bytes > 0 && (demand.share_bytes > 0 || least > 0);
             let is_helped = demand.has_help && !is_alone;
             let is_stuck = !can_evict && !is_helped;
-            if (is_stuck && (entries == 0 || excess_before <= 0)) || now > wait.began + WAIT_MAX {
+            let since = if is_overdrawn { wait.best.1 } else { wait.began };
+            if (is_stuck && (entries == 0 || excess_before <= 0)) || now > since + WAIT_MAX {
                 return self.give_up(evictions, excess_before);
             }
             if is_helped && now > wait.best.1 + HELP_WAIT_MAX {
@@ -214,6 +234,11 @@ impl Proposer {
 }
 
 impl RoomState {
+    /// Notes that an entry may add so much more than room was made for.
+    pub fn note_unannounced(&mut self, bytes: u64) {
+        self.is_overdrawn |= bytes >= OVERDRAFT_BYTES_MIN;
+    }
+
     /// The excess that the next entry may leave behind. It never rises while the limit stays the same.
     fn tolerate(&mut self, limit: u64, excess: i64) -> i64 {
         let before = self.tolerated.filter(|(known, _)| *known == limit).map_or(i64::MAX, |(_, tolerated)| tolerated);

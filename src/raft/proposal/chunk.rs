@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use crate::clock::Timestamp;
 use crate::cluster::FIRST_LEVEL;
 use crate::command::op::{self, OpWriter};
-use crate::command::{Job, OpCode, Row, Target, WireError};
+use crate::command::{Job, OpCode, Outline, Row, Target, WireError};
 use crate::keyspace::Marking;
 use crate::protocol::{Args, OwnedArgs, Protocol, Replies};
 use crate::raft::batch;
@@ -36,6 +36,8 @@ pub enum Item {
     Read { target: Target, args: OwnedArgs, marking: Marking },
     /// Not logged and not answered.
     Cue(Cue),
+    /// A command for which the entry had no room. Its reply is empty, so its connection sends it again.
+    Deferred,
 }
 
 #[derive(Debug)]
@@ -220,6 +222,20 @@ impl Chunk {
     pub fn push_cue(&mut self, cue: Cue) {
         self.read_bytes += cue.bytes();
         self.items.push(Item::Cue(cue));
+    }
+
+    /// Keeps the first `count` ops, at least one. If there are more, everything behind the last of them is deferred.
+    pub(in crate::raft) fn defer_behind(&mut self, count: usize) {
+        if count >= self.op_count as usize {
+            return;
+        }
+        let bytes: usize = Outline::all(self.op_bytes()).take(count).map(|op| op::HEADER_BYTES + op.body.len()).sum();
+        self.ops.truncate(self.room + bytes);
+        self.op_count = count as u32;
+        let mut logged = (0..self.items.len()).filter(|index| matches!(self.items[*index], Item::Op | Item::Silent));
+        let last = logged.nth(count - 1).expect("each op has an item");
+        let answered = self.items.drain(last + 1..).filter(|item| !matches!(item, Item::Silent | Item::Cue(_))).count();
+        self.items.extend((0..answered).map(|_| Item::Deferred));
     }
 
     /// Number of items, silent ones included.

@@ -35,6 +35,7 @@ pub struct Evaluation<'a> {
     scratch: &'a mut Scratch,
     entry: EntryFacts,
     is_abandoned: &'a AtomicBool,
+    allowance: Allowance,
     /// The writes so far.
     chunk: Chunk,
     /// The number and the bytes of the ops that belong to finished requests.
@@ -56,6 +57,16 @@ pub struct Lent<'a> {
     pub scratch: &'a mut Scratch,
     /// Set when the result is no longer wanted.
     pub is_abandoned: &'a AtomicBool,
+    pub allowance: Allowance,
+}
+
+/// How much an entry's writes may add to the data; see `raft/group/amplification.rs`.
+#[derive(Debug, Clone, Copy)]
+pub struct Allowance {
+    /// Beyond this the entry takes no further request.
+    pub entry_bytes: u64,
+    /// Beyond this the request under way may run no further command that needs memory.
+    pub request_bytes: u64,
 }
 
 impl<'a> Evaluation<'a> {
@@ -63,7 +74,7 @@ impl<'a> Evaluation<'a> {
     pub(in crate::raft) fn new(lent: Lent<'a>, entry: EntryFacts, mut chunk: Chunk) -> Self {
         // A chunk of evictions comes with the level of its own ops only.
         chunk.level = entry.level;
-        let Lent { source, watches, scratch, is_abandoned } = lent;
+        let Lent { source, watches, scratch, is_abandoned, allowance } = lent;
         let mut evictions = Bytes::copy_from_slice(chunk.op_bytes());
         let mut evaluation = Self {
             _listening: watches.is_in_use().then(|| scratch.keyspace().listen()),
@@ -72,6 +83,7 @@ impl<'a> Evaluation<'a> {
             scratch,
             entry,
             is_abandoned,
+            allowance,
             kept: (chunk.op_count, chunk.ops.len()),
             chunk,
             is_spoiled: false,
@@ -101,6 +113,7 @@ impl<'a> Evaluation<'a> {
             || self.is_abandoned()
             || self.kept.0 >= OPS_MAX
             || self.kept.1 >= BYTES_MAX
+            || self.growth_bytes() > self.allowance.entry_bytes
             || Boottime::now().saturating_since(self.began) >= TIME_MAX
     }
 
@@ -117,6 +130,11 @@ impl<'a> Evaluation<'a> {
     /// How much the entry's writes add to the data.
     pub fn growth_bytes(&self) -> u64 {
         self.scratch.growth_bytes()
+    }
+
+    /// Whether the writes so far have used up the memory that the limit leaves them.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        self.growth_bytes() > self.allowance.request_bytes
     }
 
     /// Whether the key exists now.

@@ -21,7 +21,7 @@ mod watches;
 pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item, WaiterId};
 pub use cue::Cue;
 pub use cycle::Cycle;
-pub use evaluation::{Evaluation, Lent};
+pub use evaluation::{Allowance, Evaluation, Lent};
 pub use group_commit::Cohorts;
 pub use inflights::Window;
 pub use pending::{Pending, PendingEntry};

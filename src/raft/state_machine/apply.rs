@@ -183,6 +183,7 @@ impl<'a> EntryRun<'a> {
         for item in items {
             match item {
                 Item::Op => self.apply_next(&mut reply)?,
+                Item::Deferred => (),
                 Item::Silent => {
                     self.apply_next(&mut Reply::discard())?;
                     continue;

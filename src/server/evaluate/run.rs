@@ -3,7 +3,9 @@
 //! § A request is evaluated whole or not at all. Whatever interrupts it discards its writes and its messages.
 
 use crate::clock::Boottime;
-use crate::command::{ChannelKind, NodeCommand, Row, Run, Target, TransactionError, WireError, database_argument};
+use crate::command::{
+    ChannelKind, Flag, NodeCommand, Row, Run, Target, TransactionError, WireError, database_argument,
+};
 use crate::keyspace::NotOwned;
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::raft::{Evaluation, Group};
@@ -238,6 +240,10 @@ impl Running<'_, '_> {
         // § The writes are logged as one entry, so they must fit the disk together.
         if bytes > 0 && !self.caller.shared.replication.space().fits((evaluation.logged_bytes() + bytes) as u64) {
             return Err(Interruption::Refused(WireError::DiskFull));
+        }
+        // § Nothing of the request is logged, so no replica has to hold what it would have made.
+        if bytes > 0 && evaluation.is_out_of_memory() && target.row.has(Flag::DenyOom) {
+            return Err(Interruption::Refused(WireError::OutOfMemory));
         }
         let first_op = evaluation.op_count();
         evaluation.run(target, args, (self.database, self.caller.marking), reply)?;

@@ -35,15 +35,15 @@ impl Stretch {
             }
             let began = patience.has_begun().then(Instant::now);
             let forwarded = if self.has_forwarded { self.forward(pass) } else { Vec::new() };
-            self.submit(pass.session).await;
+            let has_answers = self.submit(pass.session).await;
             self.finish_jobs(pass).await;
-            if !forwarded.is_empty() && self.await_forwarded(forwarded, pass).await {
-                // A leader may answer a part of a call, which is progress and no reason to wait.
+            if (!forwarded.is_empty() && self.await_forwarded(forwarded, pass).await) || has_answers {
+                // A leader may answer a part of a call or chunk, which is progress and no reason to wait.
                 (*patience, backoff) = (Patience::default(), Duration::ZERO);
             }
             let mut again: Vec<usize> = Vec::new();
             again.extend((0..self.steps.len()).filter(|step| self.steps[*step].place == Place::Pending));
-            if again.first().is_none_or(|first| self.has_forwarded && self.cut_at(*first)) {
+            if again.first().is_none_or(|first| (has_answers || self.has_forwarded) && self.cut_at(*first)) {
                 began.into_iter().for_each(|began| patience.exclude(began));
                 return;
             }
@@ -109,8 +109,8 @@ impl Stretch {
         all
     }
 
-    /// Submits all chunks at once and takes in what became of them.
-    async fn submit(&mut self, session: &mut Session) {
+    /// Submits all chunks at once and takes in what became of them. Returns whether any step was answered.
+    async fn submit(&mut self, session: &mut Session) -> bool {
         let mut waiting = Vec::new();
         for load in &mut self.loads {
             if load.chunk.is_empty() {
@@ -124,20 +124,21 @@ impl Stretch {
         if waiting.len() == 1 {
             let (group, chunk, items) = waiting.swap_remove(0);
             let outcome = group.submit(chunk).await;
-            self.take_in(group.id(), outcome, &items, session);
-            return;
+            return self.take_in(group.id(), outcome, &items, session);
         }
         let outcomes = join_all(
             waiting
                 .into_iter()
                 .map(|(group, chunk, items)| async move { (group.id(), group.submit(chunk).await, items) }),
         );
+        let mut has_answers = false;
         for (group, outcome, items) in outcomes.await {
-            self.take_in(group, outcome, &items, session);
+            has_answers |= self.take_in(group, outcome, &items, session);
         }
+        has_answers
     }
 
-    fn take_in(&mut self, group: GroupId, outcome: ChunkOutcome, items: &[usize], session: &mut Session) {
+    fn take_in(&mut self, group: GroupId, outcome: ChunkOutcome, items: &[usize], session: &mut Session) -> bool {
         match outcome {
             ChunkOutcome::Replied { entry, replies, ends, jobs } => {
                 session.note_answer(group, entry);
@@ -149,13 +150,14 @@ impl Stretch {
             ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => (),
             ChunkOutcome::Unknown => items.iter().for_each(|step| self.steps[*step].place = Place::Unknown),
         }
+        items.iter().any(|step| matches!(self.steps[*step].place, Place::Foreign { .. }))
     }
 
     pub(super) fn place_replies(&mut self, replies: Replies, ends: &[u32], items: &[usize]) {
         let buffer = self.buffers.len() as u32;
         let mut start = 0;
         for (step, end) in items.iter().zip(ends.iter().copied()) {
-            // An empty reply: the slot had left the group, so this one did not happen and stays pending.
+            // An empty reply: the slot had left the group, or the entry had no room. The step stays pending.
             if end > start {
                 self.steps[*step].place = Place::Foreign { buffer, start, end };
             }

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::clock::Boottime;
-use crate::command::{NodeCommand, Row, Target, WireError};
+use crate::command::{NodeCommand, Row, Target, WireError, amplifies};
 use crate::protocol::{Args, Reply, Requests};
 use crate::server::backup;
 use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Session, assemble, bytes_of};
@@ -162,7 +162,9 @@ impl Turn<'_, '_> {
                     Stop::Bound
                 }
                 // A command that has run would keep the batch from being cut; see `Stretch::cut_at`.
-                Dispatch::InPlace { .. } if self.stretch.has_forwarded => Stop::Bound,
+                Dispatch::InPlace { .. } if self.stretch.has_forwarded || (has_write && self.may_be_deferred()) => {
+                    Stop::Bound
+                }
                 Dispatch::InPlace { row, command } => {
                     self.stretch.push(request, Task::InPlace { row, command });
                     if matches!(command, NodeCommand::Publish(_))
@@ -197,6 +199,12 @@ impl Turn<'_, '_> {
             return (stop, request - from);
         }
         (Stop::Bound, end - from)
+    }
+
+    /// Whether a leader may take only a part of the writes that were collected last; see `raft/group/amplification.rs`.
+    fn may_be_deferred(&self) -> bool {
+        let last = self.stretch.steps.iter().rev().map_while(|step| step.task.target());
+        self.shared.parameters.tunables().maxmemory_bytes > 0 && last.filter_map(|target| target.code()).any(amplifies)
     }
 
     /// Runs the stretch and puts its replies in order. Returns how many requests it answered.

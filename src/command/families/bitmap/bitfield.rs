@@ -75,9 +75,9 @@ fn bitfield_ro(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result
     Ok(())
 }
 
-/// The length of string that a BITFIELD request needs; 0 if it only reads, or is malformed.
-pub fn bitfield_bytes(args: &Args<'_>) -> usize {
-    parse_steps(Argv::of_request(args.behind(1))).ok().and_then(|steps| written_end(&steps)).unwrap_or(0)
+/// The offsets of the bytes that a BITFIELD request writes; none if it is malformed.
+pub fn bitfield_offsets(args: &Args<'_>) -> Vec<usize> {
+    written_offsets(&parse_steps(Argv::of_request(args.behind(1))).unwrap_or_default()).collect()
 }
 
 fn bitfield_access(args: &Args<'_>) -> Access {

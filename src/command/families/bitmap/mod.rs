@@ -9,7 +9,7 @@ mod single;
 
 use crate::command::spec::Family;
 
-pub use bitfield::bitfield_bytes;
+pub use bitfield::bitfield_offsets;
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),

@@ -25,6 +25,10 @@ const EXPANDED_BYTES_MAX: u64 = 2 << 30;
 /// Serializing a byte of memory, or restoring a byte of a payload, takes about as long as copying this many.
 const DUMP_WORK_PER_BYTE: usize = 8;
 const RESTORE_WORK_PER_BYTE: usize = 64;
+/// So much of a payload is looked at before it is logged.
+const MEASURED_BYTES_MAX: usize = 256 << 10;
+/// Three compressed bytes stand for at most 264, so a payload that announces more is malformed.
+const LZF_RATIO_MAX: u64 = 88;
 
 #[derive(Debug, Default)]
 struct Options {
@@ -79,6 +83,14 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     }
     reply.ok();
     Ok(())
+}
+
+/// What the start of a payload takes once its strings are decompressed. Nothing is decoded or checked.
+pub fn restored_bytes_min(payload: &[u8]) -> u64 {
+    let mut cursor = rdb::file::Cursor::new(&payload[..payload.len().min(MEASURED_BYTES_MAX)]);
+    // This version allows every type. The count stands wherever the walk ends.
+    let _ = cursor.byte().and_then(|kind| cursor.pass_value(kind, Version::VALKEY_9));
+    cursor.expanded_bytes.min(payload.len() as u64 * LZF_RATIO_MAX)
 }
 
 impl Options {

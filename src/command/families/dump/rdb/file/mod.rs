@@ -14,6 +14,7 @@ mod reader;
 mod writer;
 
 pub use super::kinds::Version;
+pub(crate) use cursor::Cursor;
 pub use format::{FileError, KEY_COUNT_FIELD};
 pub use fuzzing::check_any_bytes;
 pub use reader::{FileReader, Record, StoredKey};

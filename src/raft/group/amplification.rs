@@ -1,0 +1,62 @@
+//! How the proposer admits ops whose results are larger than their requests, while there is a memory limit.
+//!
+//! § Growth is admitted before it is logged, because apply must not decide by a node's memory. As in Redis, a command
+//! runs if there is room before it, whatever it then adds. So an entry ends with the op that may take its unannounced
+//! growth beyond a small part of the limit, and the next writes are judged by what that entry has really added.
+
+use crate::command::{Forecast, Outline, amplifies};
+use crate::raft::group::proposer::{Leadership, Proposer};
+use crate::raft::proposal::{Allowance, Submission};
+
+/// Ahead of its last op, an entry may add this part of the limit beyond the size of its requests.
+const UNANNOUNCED_PART: u64 = 64;
+/// Redis lets a transaction or script that has begun write on beyond the limit. Here it may pass the limit by so much.
+const OVERSHOOT_BYTES_MAX: u64 = 16 << 20;
+
+impl Proposer {
+    /// Leaves in `submissions` what may share an entry, and returns what that may add beyond its own size. `None` if the
+    /// leadership has ended or is being handed over.
+    pub(super) async fn limit_amplification(
+        &mut self,
+        leadership: &Leadership,
+        submissions: &mut Vec<Submission>,
+    ) -> Option<u64> {
+        let has_amplifier = |ops| Outline::all(ops).any(|op| amplifies(op.header.code));
+        if !submissions.iter().map(|submission| submission.chunk.op_bytes()).any(has_amplifier) {
+            return Some(0);
+        }
+        // The entries in flight may change the sources.
+        if !self.await_applied(leadership).await {
+            return None;
+        }
+        let (mut bytes, bytes_max) = (0_u64, self.evictor.memory.limit_bytes() / UNANNOUNCED_PART);
+        let mut forecast = Forecast::new(&self.state.keyspace, self.state.stamp());
+        let last = submissions.iter().enumerate().find_map(|(index, submission)| {
+            let op = Outline::all(submission.chunk.op_bytes()).position(|op| {
+                bytes = bytes.saturating_add(forecast.add(op));
+                bytes > bytes_max
+            })?;
+            Some((index, op))
+        });
+        if let Some((index, op)) = last {
+            submissions[index].chunk.defer_behind(op + 1);
+            submissions.drain(index + 1..).for_each(|submission| self.put_back(submission));
+        }
+        Some(bytes)
+    }
+
+    /// What transactions and scripts may add now, with no entry in flight.
+    pub(super) fn allowance(&self) -> Allowance {
+        let (memory, limit_bytes) = (&self.evictor.memory, self.evictor.memory.limit_bytes());
+        if limit_bytes == 0 {
+            return Allowance { entry_bytes: u64::MAX, request_bytes: u64::MAX };
+        }
+        let demand = memory.demand(self.state.id, 0);
+        let evictable_bytes = if demand.has_help { limit_bytes } else { demand.evictable_bytes };
+        let room_bytes = demand.excess_bytes.min(0).unsigned_abs().saturating_add(evictable_bytes).min(limit_bytes);
+        Allowance {
+            entry_bytes: limit_bytes / UNANNOUNCED_PART,
+            request_bytes: room_bytes.saturating_add(OVERSHOOT_BYTES_MAX),
+        }
+    }
+}
