@@ -22,7 +22,7 @@ def make_parser() -> argparse.ArgumentParser:
     )
     add = parser.add_argument
     add("suite", nargs="?", choices=SUITES, default="cluster", help="sets the other flags' defaults [cluster]")
-    add("--kvorum", metavar="BINARY", help="[built with cargo build --profile dist]")
+    add("--kvorum", metavar="BINARY", help="[built with cargo build --release]")
     add("--kvorum-flags", default="", metavar="FLAGS", help="for every Kvorum node; write --kvorum-flags='--groups 4'")
     add("--also", action="append", default=[], metavar="'NAME=[BINARY] [FLAGS]'", help="one more Kvorum system")
     for name in WANTED:

@@ -47,5 +47,5 @@ def find(name: str, given: str | None) -> Program:
 
 
 def build_kvorum() -> str:
-    subprocess.run(["cargo", "build", "--profile", "dist", "--locked"], cwd=ROOT, check=True)
-    return os.path.join(ROOT, os.environ.get("CARGO_TARGET_DIR", "target"), "dist", "kvorum")
+    subprocess.run(["cargo", "build", "--release", "--locked"], cwd=ROOT, check=True)
+    return os.path.join(ROOT, os.environ.get("CARGO_TARGET_DIR", "target"), "release", "kvorum")
