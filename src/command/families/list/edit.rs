@@ -84,14 +84,18 @@ fn linsert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         _ => return Err(WireError::Syntax),
     };
     let (pivot, element) = (args.word()?, args.word()?);
-    let is_inserted = db.update_long(key, search_bytes, |list| {
-        let found = list.find(pivot, 0..list.len()).next();
-        if let Some(rank) = found {
-            list.insert(rank + offset, element);
-        }
-        reply.integer(if found.is_some() || list.is_empty() { list.len() as i64 } else { -1 });
-        Ok(found.is_some())
-    })?;
+    let is_inserted = db.update_long(
+        key,
+        |list| search_bytes(list, pivot, End::Left, 1),
+        |list| {
+            let found = list.find(pivot, 0..list.len()).next();
+            if let Some(rank) = found {
+                list.insert(rank + offset, element);
+            }
+            reply.integer(if found.is_some() || list.is_empty() { list.len() as i64 } else { -1 });
+            Ok(found.is_some())
+        },
+    )?;
     db.notify_if(is_inserted, Event::Linsert, key);
     Ok(())
 }
@@ -99,7 +103,8 @@ fn linsert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 fn lrem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, (end, count), element) = (args.word()?, parse_signed_count(&mut args)?, args.word()?);
     let limit = if count == 0 { usize::MAX } else { count };
-    let removed = db.update_long(key, search_bytes, |list| Ok(list.remove_equal(element, end, limit)))?;
+    let bytes = |list: &List| search_bytes(list, element, end, limit);
+    let removed = db.update_long(key, bytes, |list| Ok(list.remove_equal(element, end, limit)))?;
     db.notify_if(removed > 0, Event::Lrem, key);
     reply.integer(removed as i64);
     Ok(())
@@ -122,6 +127,12 @@ fn ltrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
     Ok(())
 }
 
-fn search_bytes(list: &List) -> usize {
-    list.work_bytes(list.len())
+/// The work of finding `count` copies of `element` from `end`. Queues remove what they have just pushed, and counting the
+/// whole list for that would make a snapshot due every few commands.
+fn search_bytes(list: &List, element: &[u8], end: End, count: usize) -> usize {
+    const NEAR: usize = 256;
+    let len = list.len();
+    let near = || if end == End::Left { 0..NEAR } else { len - NEAR..len };
+    let is_near = len > NEAR && count <= NEAR && list.find(element, near()).nth(count - 1).is_some();
+    list.work_bytes(if is_near { NEAR } else { len })
 }
