@@ -1,0 +1,170 @@
+"""The loads of sweep.py. Every write of the command table needs at least one.
+
+A load is a template of requests, which `;` separates. In it, `{i}` is the number of the repetition and `{n}` the size,
+a count of elements. A part in square brackets stands for 1,000 copies, with `{j}` counting on through all repetitions.
+`{r}` is that number scattered over 1 to n, and `{d}` a bit offset scattered over a string of 64 n bytes. `{end}` is
+its length, and `{bits}` the same in bits. The words VALUE, BLOCK and PAYLOAD stand for 32 bytes, 64 KB and the
+DUMP of `k`; LIBRARY and LIBRARIES for a function library and its dump. `~` stands for a space within a word.
+"""
+
+from dataclasses import dataclass
+from typing import Literal
+
+Kind = Literal["small", "bulk", "amplifying"]
+
+
+@dataclass(frozen=True)
+class Family:
+    # Repeated like a bulk load, before each of the loads. It makes a key `k` of n elements, or n keys.
+    setup: str
+    # One load per line. They are repeated n / 200 times, n / 1,000 times, and 12 times.
+    small: str = ""
+    bulk: str = ""
+    amplifying: str = ""
+
+    def loads(self) -> list[tuple[Kind, str]]:
+        texts: dict[Kind, str] = {"small": self.small, "bulk": self.bulk, "amplifying": self.amplifying}
+        return [(kind, line.strip()) for kind, text in texts.items() for line in text.strip().splitlines()]
+
+
+# It is always refused.
+NOT_SWEPT = {"migrate"}
+
+FAMILIES = {
+    "keys": Family(
+        "MSET [k{j} {j}]",
+        small="""
+            SET k{r} VALUE; SETNX a{i} VALUE; SETEX b{i} 9999 VALUE; PSETEX c{i} 9999999 VALUE; GETSET k{i} VALUE
+            INCR k{r}; DECR k{r}; INCRBY k{r} 7; DECRBY k{r} 7; INCRBYFLOAT f{r} 0.5
+            GETEX k{r} EX 9999; EXPIRE k{r} 9999; PEXPIRE k{r} 9999999; PERSIST k{r}
+            EXPIREAT k{r} 9999999999; PEXPIREAT k{r} 9999999999999; GETDEL k{r}; DELIFEQ k{i} {i}
+            RENAME k{i} a{i}; RENAMENX a{i} b{i}; COPY b{i} c{i}; MOVE b{i} 1; DEL c{i}; UNLINK c{i}
+            MULTI; INCR k{r}; SET a{i} VALUE; EXEC; EVAL return~redis.call('INCR',KEYS[1]) 1 k{r}""",
+        bulk="""
+            MSET [k{r} VALUE]; MSETNX [a{j} 1]
+            MSETEX 1000 [k{r} VALUE] PX 1
+            DEL [k{r}]; UNLINK [k{j}]
+            SET a{i} BLOCK; GETSET a{i} BLOCK; SETEX b{i} 9999 BLOCK; GETDEL a{i}""",
+        amplifying="""
+            SWAPDB 0 1
+            FLUSHDB; FLUSHALL
+            FUNCTION LOAD LIBRARY; FUNCTION DELETE sweep; FUNCTION RESTORE LIBRARIES; FUNCTION FLUSH""",
+    ),
+    "string": Family(
+        "APPEND k BLOCK",
+        small="""
+            APPEND k VALUE; SETRANGE k {r} VALUE
+            SETBIT k {d} 1; BITFIELD k INCRBY u8 {d} 1
+            SETBIT a{i} 99 1; BITOP OR b{i} a{i} a1""",
+        bulk="""
+            APPEND k BLOCK; SETRANGE k {r} BLOCK
+            BITFIELD k [INCRBY u8 {d} 1]""",
+        amplifying="""
+            BITOP NOT c{i} k
+            BITOP XOR c k c
+            BITOP NOT c{i} k; BITFIELD c{i} [SET u8 {d} 1]
+            COPY k c{i}; BITFIELD c{i} [SET u8 {d} 1]
+            BITFIELD c{i} [SET u8 {d} 1]
+            SETRANGE c{i} {end} x; SETBIT d{i} {bits} 1
+            RESTORE c{i} 0 PAYLOAD
+            MULTI; BITOP NOT c{i} k; BITOP NOT d{i} k; EXEC
+            EVAL for~i=1,9~do~redis.call('BITOP','NOT','c'..i,'k')~end 1 k
+            BITOP NOT c k; GETDEL c""",
+    ),
+    "hash": Family(
+        "HSET k [f{j} {j}]",
+        small="""
+            HSET k a{i} VALUE; HMSET k f{r} 1; HSETNX k b{i} 1; HINCRBY k f{r} 1; HINCRBYFLOAT k f{r} 0.5; HDEL k f{r}
+            HEXPIRE k 9999 FIELDS 1 f{r}; HPEXPIRE k 9999999 FIELDS 1 f{i}; HPERSIST k FIELDS 1 f{r}
+            HEXPIREAT k 9999999999 FIELDS 1 f{r}; HPEXPIREAT k 9999999999999 FIELDS 1 f{i}
+            HSETEX k PX 5 FIELDS 1 a{i} 1; HGETEX k EX 9999 FIELDS 1 f{r}; HGETDEL k FIELDS 1 f{i}""",
+        bulk="""
+            HSET k [a{j} VALUE]; HMSET k [f{r} VALUE]
+            HDEL k [f{r}]; HGETDEL k FIELDS 1000 [f{j}]
+            HEXPIRE k 9999 FIELDS 1000 [f{r}]; HPERSIST k FIELDS 1000 [f{j}]
+            HSETEX k PX 100 FIELDS 1000 [a{j} VALUE]; HGETEX k PX 100 FIELDS 1000 [f{r}]
+            MULTI; HSET k [a{j} VALUE]; EXEC""",
+        amplifying="""
+            COPY k c{i}; HSET c{i} [f{r} VALUE]
+            RESTORE c{i} 0 PAYLOAD""",
+    ),
+    "list": Family(
+        "RPUSH k [{r}.0000000000000000000000001]",
+        small="""
+            LPUSH k VALUE; RPUSH k VALUE; LPUSHX k VALUE; RPUSHX k VALUE; LSET k {r} VALUE; LTRIM k 0 {n}
+            LPOP k; RPOP k; LMPOP 1 k LEFT; BLPOP k 1; BRPOP k 1; BLMPOP 1 1 k RIGHT
+            LMOVE k a LEFT RIGHT; RPOPLPUSH k k; BLMOVE k a LEFT RIGHT 1; BRPOPLPUSH k a 1
+            LPUSH k a; LINSERT k AFTER a b; LREM k 1 a""",
+        bulk="""
+            LPUSH k [VALUE]; RPUSH k [VALUE]; LPUSHX k BLOCK; RPUSHX k BLOCK; LTRIM k 1001 -1002
+            LPOP k 250; RPOP k 250; LMPOP 1 k LEFT COUNT 250; BLMPOP 1 1 k RIGHT COUNT 250""",
+        amplifying="""
+            SORT k STORE c{i}
+            SORT k BY nosort GET # GET # STORE c
+            SORT k BY nosort
+            LINSERT k BEFORE none x; LREM k 0 none
+            COPY k c REPLACE; LTRIM c 0 9
+            COPY k c; LPOP c {n}
+            RESTORE c 0 PAYLOAD REPLACE""",
+    ),
+    "set": Family(
+        "SADD k [member:of:the:large:set:{j}]; SADD few member:of:the:large:set:{r}",
+        small="""
+            SADD k a{i}; SMOVE k a a{i}; SREM k member:of:the:large:set:{r}; SPOP k
+            SADD a{i} 1; SINTERSTORE c k a{i}; SDIFFSTORE d a{i} k; SUNIONSTORE e a{i} a1""",
+        bulk="""
+            SADD k [a{j}]; SREM k [member:of:the:large:set:{r}]
+            SPOP k 1000""",
+        amplifying="""
+            SUNIONSTORE c{i} k few
+            SINTERSTORE c{i} k k
+            SDIFFSTORE c k few
+            COPY k c; SPOP c {n}""",
+    ),
+    "zset": Family(
+        "ZADD k [{r} member:{j}]; ZADD few 1 member:{r}",
+        small="""
+            ZADD k {r} a{i}; ZINCRBY k {r} member:{i}; ZREM k member:{r}
+            ZPOPMIN k; ZPOPMAX k; ZMPOP 1 k MIN; BZPOPMIN k 1; BZPOPMAX k 1; BZMPOP 1 1 k MAX
+            ZREMRANGEBYRANK k 0 0; ZREMRANGEBYSCORE k {r} {r}; ZRANGESTORE c k 0 9; ZINTERSTORE d 2 c k""",
+        bulk="""
+            ZADD k [{r} a{j}]
+            ZREM k [member:{r}]
+            ZPOPMIN k 300; ZMPOP 1 k MAX COUNT 300; ZREMRANGEBYRANK k 0 299
+            ZADD a [0 a{j}]; ZREMRANGEBYLEX a - (a5""",
+        amplifying="""
+            ZUNIONSTORE c{i} 2 k few
+            ZINTERSTORE c{i} 2 k k
+            ZDIFFSTORE c{i} 2 k few
+            ZRANGESTORE c{i} k 0 -1
+            COPY k c REPLACE; ZREMRANGEBYSCORE c 9 +inf""",
+    ),
+    "stream": Family(
+        "EVAL for~i=1,1000~do~redis.call('XADD','k','0-*','field',ARGV[1])~end 1 k VALUE; XGROUP CREATE k g{i} 0",
+        small="""
+            XADD k MAXLEN {n} * field VALUE; XDEL k 0-{r}; XTRIM k MINID 0-{i}
+            XREADGROUP GROUP g1 c{i} COUNT 2 STREAMS k >; XCLAIM k g1 a 0 0-{i}; XACK k g1 0-{i}
+            XREADGROUP GROUP g1 c COUNT 1 STREAMS k >; XAUTOCLAIM k g1 a 0 0-{i} COUNT 1; XSETID k {i}-0
+            XGROUP CREATE k a{i} 0; XGROUP SETID k a{i} $; XGROUP CREATECONSUMER k g1 c{i}""",
+        bulk="""
+            XADD k * [f{j} VALUE]; XDEL k [0-{r}]
+            XREADGROUP GROUP g1 c COUNT 1000 STREAMS k >; XCLAIM k g1 a 0 [0-{j}]; XACK k g1 [0-{r}]
+            XREADGROUP GROUP g1 c COUNT 1000 STREAMS k >; XAUTOCLAIM k g1 a 0 0 COUNT 999; XGROUP DELCONSUMER k g1 a""",
+        amplifying="""
+            XGROUP CREATE k a 0; XREADGROUP GROUP a c STREAMS k >; XGROUP DESTROY k a
+            COPY k c REPLACE; XTRIM c MAXLEN 9""",
+    ),
+    "geo": Family(
+        "GEOADD k [1.{r} 1.{j} place:{j}]",
+        small="GEOADD k 9.{r} 9.{i} a{i}; GEOSEARCHSTORE c k FROMMEMBER a{i} BYRADIUS 1 m",
+        bulk="GEOADD k [2.{r} 2.{j} a{j}]",
+        amplifying="""
+            GEOSEARCHSTORE c{i} k FROMLONLAT 1 1 BYRADIUS 999 km
+            GEORADIUS k 1 1 999 km STORE c{i}; GEORADIUSBYMEMBER k place:1 999 km STOREDIST d{i}""",
+    ),
+    "hyperloglog": Family(
+        "PFADD k [{j}]",
+        small="PFADD k a{i}; PFADD a{i} 1; PFMERGE c{i} k; PFDEBUG TODENSE a{i}",
+        bulk="PFADD a{i} [{j}]; PFMERGE c [a{j}]",
+    ),
+}
