@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use openraft::EntryPayload;
 
+use crate::platform;
 use crate::raft::log::disk::Disk;
 use crate::raft::log::durable_lsn;
 use crate::raft::log::error::LogError;
@@ -27,6 +28,9 @@ use crate::raft::log::segments::{Highest, LogEnd, OldSegment, drop_from, first_l
 use crate::raft::log::tail::{Allowance, Tail};
 use crate::raft::log::writer::MOVED_BYTES_MIN;
 use crate::raft::types::{Batch, Entry, LogId};
+
+/// The memory of a segment of this size goes back to the system as soon as the segment has been read.
+const RELEASED_BYTES_MIN: usize = 8 << 20;
 
 /// What does not read well behind the last sound batch, with nothing behind it that says that it was on the disk: most likely a write that a
 /// crash cut short, though damage of the disk to a batch behind the noted durable LSN looks the same. Such a batch that reads as zeros cannot be
@@ -84,6 +88,11 @@ pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Re
             None if !begun && number == 0 && *first_lsn > 1 => return Err(replay.corrupt(path, &sound)),
             None if replay.was_durable(&bytes, &sound) => return Err(replay.corrupt(path, &sound)),
             None => replay.cut(disk, directory, path, sound, &bytes)?,
+        }
+        // § The allocator would keep these pages while the next segment, and then the data, take others.
+        if bytes.len() >= RELEASED_BYTES_MIN {
+            drop(bytes);
+            platform::release_free_memory();
         }
     }
     replay.finish(disk, directory)
