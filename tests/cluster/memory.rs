@@ -180,3 +180,9 @@ fn sparse_bitmaps_stay_sparse_in_a_snapshot() {
     assert_eq!(cluster.nodes[0].ask(&["BITPOS", "bits:7", "1"]), Reply::Integer(16_000_000));
     wait_until_below(&cluster.nodes[0], 50 * MB);
 }
+
+#[test]
+fn writes_that_list_a_large_value_are_answered_a_few_at_a_time() {
+    let fill = (0..1000).map(|number| words(&format!("RPUSH key {}", value(number, 4000))));
+    check_peak_through_restart(fill.chain((0..60).map(|_| words("SORT key BY nosort"))), 150 * MB);
+}

@@ -29,6 +29,9 @@ pub const LOCAL_BYTES_MAX: usize = 256 << 10;
 /// ... or this many words of reads whose replies come later, of a size that is not known yet. Large values among them are copied as the
 /// client takes them.
 const LATER_WORDS_MAX: usize = 256;
+/// A chunk's replies are all built at apply, where they cannot wait for the client. So this part of the collections that
+/// its writes list counts towards the chunk's size.
+const LISTED_PART: usize = 8;
 
 /// What one request of the stretch needs.
 #[derive(Debug)]
@@ -249,6 +252,7 @@ impl Stretch {
                     let lease = &mut leases[load_index];
                     let outcome = run_keyed(&keyed, load, &handles[load_index], lease, pass.reply);
                     chunk_bytes += load.chunk.bytes() - before;
+                    chunk_bytes += target.listed_bytes(&args, load.group.keyspace(), load.database) / LISTED_PART;
                     match outcome {
                         KeyedOutcome::Answered => (),
                         KeyedOutcome::InChunk | KeyedOutcome::Pending => {
