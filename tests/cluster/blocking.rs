@@ -161,7 +161,7 @@ fn logged_ops(node: &Node) -> usize {
     let shown = || {
         let page = node.ask_http("/metrics");
         let counts = page.lines().filter(|line| line.starts_with("kvorum_ops_total{"));
-        counts.map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap()).sum::<usize>()
+        counts.map(|line| line.rsplit(' ').next().expect("a value").parse::<usize>().expect("a number")).sum::<usize>()
     };
     let stale = shown();
     assert_eq!(say(node, "DEL nothing"), "0");

@@ -179,12 +179,12 @@ fn check_rolling_upgrade(old: Build) {
 
     restart_as(&mut cluster, 1, Build::OtherHash);
     wait_for_latest_level(&cluster);
-    let events = operate(&cluster.nodes[0], &["events"]).unwrap();
+    let events = operate(&cluster.nodes[0], &["events"]).expect("the node answers");
     assert!(events.contains(&format!("entries are written at feature level {LEVEL}")), "{events}");
     exercise(&mut cluster, 1, "all-upgraded");
 
     stop.store(true, Ordering::Relaxed);
-    let written: Vec<Written> = clients.into_iter().map(|client| client.join().unwrap()).collect();
+    let written: Vec<Written> = clients.into_iter().map(|client| client.join().expect("no client fails")).collect();
     check_nothing_lost(&cluster, &written);
     if let Some(load) = typed_load {
         load.check(&cluster);
