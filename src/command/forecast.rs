@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use crate::clock::Timestamp;
-use crate::command::families::{bitfield_offsets, restored_bytes_min};
+use crate::command::families::{bitfield_offsets, range_bytes, restored_bytes_min};
 use crate::command::outline::Outline;
-use crate::command::parse::{database_argument, parse_integer};
+use crate::command::parse::{Argv, database_argument, parse_integer};
 use crate::command::spec::{Flag, KeyFlag, KeySpec, OpCode, Row};
 use crate::command::table;
-use crate::keyspace::{Entry, Keyspace, Lookup, PIECE_BYTES, Time, Value};
+use crate::keyspace::{Entry, Keyspace, Lookup, PIECE_BYTES, Time, Value, ValueType};
 use crate::protocol::{Args, OwnedArgs};
 use crate::slot::KeySlot;
 
@@ -39,8 +39,8 @@ pub(crate) struct Forecast<'a> {
     time: Time,
     /// By database and key: what the ops so far may have added.
     added: BTreeMap<(u8, Box<[u8]>), u64>,
-    /// The keys that a value may have moved from or to. Their strings may be shorter than their sizes suggest.
-    moved: BTreeSet<(u8, Box<[u8]>)>,
+    /// The keys whose stored value may have been replaced or moved away. Only an upper bound of their size is known.
+    replaced: BTreeSet<(u8, Box<[u8]>)>,
     /// An op was not followed, so no size is known any more.
     is_lost: bool,
 }
@@ -51,7 +51,13 @@ pub(crate) fn amplifies(code: OpCode) -> bool {
 
 impl<'a> Forecast<'a> {
     pub fn new(keyspace: &'a Keyspace, stamp: Timestamp) -> Self {
-        Self { keyspace, time: Time::new(stamp, stamp), added: BTreeMap::new(), moved: BTreeSet::new(), is_lost: false }
+        Self {
+            keyspace,
+            time: Time::new(stamp, stamp),
+            added: BTreeMap::new(),
+            replaced: BTreeSet::new(),
+            is_lost: false,
+        }
     }
 
     /// What the entry's next op may add beyond its own size; `u64::MAX` if that cannot be told.
@@ -99,12 +105,12 @@ impl<'a> Forecast<'a> {
             return keys.for_each(|key| self.note(database, key, STORED_PER_BYTE * op.body.len() as u64));
         };
         self.note(to_database, to, self.size(database, word(0)));
-        self.moved.extend([(database, word(0).into()), (to_database, to.into())]);
+        self.replaced.extend([(database, word(0).into()), (to_database, to.into())]);
     }
 
     /// An edit pads the string up to its offsets, and copies the pieces there unless the string has them to itself.
     fn edit(&mut self, database: u8, key: &[u8], offsets: &[usize]) -> u64 {
-        let size = if self.moved.contains(&(database, key.into())) { 0 } else { self.size(database, key) };
+        let size = if self.replaced.contains(&(database, key.into())) { 0 } else { self.size(database, key) };
         let copied = self.stored(database, key, |entry| match entry.value() {
             Value::Shared(string) => {
                 let count = offsets.iter().filter(|offset| string.edit_allocates(**offset)).count();
@@ -117,22 +123,38 @@ impl<'a> Forecast<'a> {
         padding + copied.unwrap_or(0)
     }
 
-    /// A result is taken to be as large as its sources together.
+    /// Unless the command says more, a result is taken to be as large as its sources together.
     fn copy(&mut self, database: u8, row: &Row, args: &Args<'_>) -> u64 {
         let keys_of = |spec: &KeySpec| spec.positions(args).into_iter().flatten().filter_map(|index| args.get(index));
         let has_option = |option: &[u8]| args.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option));
         let sources = row.key_specs.iter().filter(|spec| is_source(spec)).flat_map(keys_of);
+        let mut sizes = sources.map(|key| self.size(database, key));
         let bytes = match row.name {
             "sort" if has_option(b"get") => UNBOUNDED,
-            _ => sources.map(|key| self.size(database, key)).fold(0, u64::saturating_add),
+            "sinterstore" | "zinterstore" => sizes.min().unwrap_or(0),
+            "sdiffstore" | "zdiffstore" => sizes.next().unwrap_or(0),
+            "zrangestore" => sizes.chain(self.range(database, args)).min().unwrap_or(0),
+            _ => sizes.fold(0, u64::saturating_add),
         };
         self.is_lost |= row.name == "copy" && has_option(b"db");
         let destinations = row.key_specs.iter().filter(|spec| !is_source(spec)).flat_map(keys_of);
         destinations.map(|key| self.replace(database, key, bytes)).max().unwrap_or(0)
     }
 
+    /// What a ZRANGESTORE selects; `None` if its source is not the stored one any more.
+    fn range(&self, database: u8, args: &Args<'_>) -> Option<u64> {
+        let source = (database, args[2].into());
+        let stored = self.stored(database, &args[2], |entry| entry.collection())??;
+        if stored.value_type() != ValueType::SortedSet || self.replaced.contains(&source) {
+            return None;
+        }
+        let bytes = range_bytes(Argv::of_words(args.behind(3)), &stored.into())? as u64;
+        Some(bytes.saturating_add(self.added.get(&source).copied().unwrap_or(0)))
+    }
+
     fn replace(&mut self, database: u8, key: &[u8], bytes: u64) -> u64 {
         self.note(database, key, bytes.saturating_sub(self.size(database, key)));
+        self.replaced.insert((database, key.into()));
         bytes
     }
 

@@ -24,6 +24,7 @@ pub use dump::{dump_libraries, open_libraries, rdb_file, restored_bytes_min};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
 pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF_EQUAL, large_patch};
+pub use zset::range_bytes;
 
 pub const FAMILIES: &[Family] = &[
     string::FAMILY,

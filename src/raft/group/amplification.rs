@@ -10,6 +10,8 @@ use crate::raft::proposal::{Allowance, Submission};
 
 /// Ahead of its last op, an entry may add this part of the limit beyond the size of its requests.
 const UNANNOUNCED_PART: u64 = 64;
+/// Or this part of the free memory, if that is more. The rest allows for a sorted set that is made of a smaller set.
+const FREE_PART: u64 = 3;
 /// Redis lets a transaction or script that has begun write on beyond the limit. Here it may pass the limit by so much.
 const OVERSHOOT_BYTES_MAX: u64 = 16 << 20;
 
@@ -29,7 +31,7 @@ impl Proposer {
         if !self.await_applied(leadership).await {
             return None;
         }
-        let (mut bytes, bytes_max) = (0_u64, self.evictor.memory.limit_bytes() / UNANNOUNCED_PART);
+        let (mut bytes, bytes_max) = (0_u64, self.unannounced_bytes_max());
         let mut forecast = Forecast::new(&self.state.keyspace, self.state.stamp());
         let last = submissions.iter().enumerate().find_map(|(index, submission)| {
             let op = Outline::all(submission.chunk.op_bytes()).position(|op| {
@@ -43,6 +45,13 @@ impl Proposer {
             submissions.drain(index + 1..).for_each(|submission| self.put_back(submission));
         }
         Some(bytes)
+    }
+
+    /// The groups of a node decide at the same time, so each counts on its share of the free memory only.
+    fn unannounced_bytes_max(&self) -> u64 {
+        let memory = &self.evictor.memory;
+        let free_bytes = memory.demand(self.state.id, 0).excess_bytes.min(0).unsigned_abs().min(memory.limit_bytes());
+        (free_bytes / FREE_PART / memory.replica_count().max(1) as u64).max(memory.limit_bytes() / UNANNOUNCED_PART)
     }
 
     /// What transactions and scripts may add now, with no entry in flight.

@@ -134,6 +134,10 @@ impl MemoryAccounts {
         account
     }
 
+    pub(crate) fn replica_count(&self) -> usize {
+        self.books.lock().accounts.len()
+    }
+
     pub fn close_account(&self, group: GroupId) {
         self.books.lock().accounts.remove(&group);
     }

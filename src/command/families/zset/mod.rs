@@ -11,6 +11,7 @@ mod selection;
 
 pub use add::{AddOptions, add_members};
 pub use lookup::reply_per_member;
+pub use range::range_bytes;
 pub use results::store_members;
 
 use crate::command::spec::Family;

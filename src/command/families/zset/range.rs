@@ -77,6 +77,11 @@ fn count(mut args: Argv<'_>, by: By, db: &mut Db<'_>, reply: &mut Reply) -> Resu
     Ok(())
 }
 
+/// A generous estimate of what a ZRANGESTORE takes from `source`. `args` are the words behind the keys.
+pub fn range_bytes(args: Argv<'_>, source: &SortedSet) -> Option<usize> {
+    Some(source.range_work_bytes(Selection::parse(args, Form::Store).ok()?.ranks(source)))
+}
+
 fn zrangestore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (destination, source, selection) = (args.word()?, args.word()?, Selection::parse(args, Form::Store)?);
     let zset = db.get::<SortedSet>(source)?.unwrap_or_else(|| db.empty());
