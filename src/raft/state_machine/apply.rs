@@ -38,7 +38,11 @@ pub fn extra_ops_max(state: &GroupState, entry: &Entry) -> usize {
         EntryPayload::Normal(_) if state.keyspace.has_much_garbage() => usize::MAX,
         EntryPayload::Normal(batch) => {
             let Ok((header, ops)) = batch::decode(batch) else { return 0 };
-            match op::extra_bytes_max(&ops) / BYTES_PER_OP + header.count.saturating_sub(USUAL_OPS_MAX) as usize {
+            // Even a look at each op of a huge transaction would hold up heartbeats.
+            if header.count > USUAL_OPS_MAX {
+                return usize::MAX;
+            }
+            match op::extra_bytes_max(&ops) / BYTES_PER_OP {
                 // Looking up the keys of such an entry would itself take long.
                 many if many > APPLIED_AT_ONCE => many,
                 few => few + op::expiry_bytes(&ops, &state.keyspace, header.stamp.max(state.stamp())) / BYTES_PER_OP,
