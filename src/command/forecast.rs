@@ -1,6 +1,6 @@
 //! Estimates what amplifying ops add to the data: those whose result can be far larger than their request.
 //!
-//! Such an op copies stored values (COPY, BITOP, the STORE commands), edits or pads a string, or unpacks a payload. Its
+//! Such an op copies stored values (COPY, BITOP, the STORE commands), pads a string, or unpacks a payload. Its
 //! size follows from the keys as they are, and from the ops ahead of it in the same entry. The leader uses the estimate
 //! only to decide where an entry ends, so a high one costs a commit, and never a key or a refusal.
 
@@ -13,7 +13,7 @@ use crate::command::outline::Outline;
 use crate::command::parse::{Argv, database_argument, parse_integer};
 use crate::command::spec::{Flag, KeyFlag, KeySpec, OpCode, Row};
 use crate::command::table;
-use crate::keyspace::{Entry, Keyspace, Lookup, PIECE_BYTES, Time, Value, ValueType};
+use crate::keyspace::{Entry, Keyspace, Lookup, Time, ValueType};
 use crate::protocol::{Args, OwnedArgs};
 use crate::slot::KeySlot;
 
@@ -26,7 +26,7 @@ const UNBOUNDED: u64 = u64::MAX;
 /// By op code. A command that needs memory and has a key which it only reads copies that key.
 static AMPLIFIES: LazyLock<[bool; OpCode::COUNT]> = LazyLock::new(|| {
     let amplifies = |row: &Row| {
-        matches!(row.name, "append" | "setrange" | "setbit" | "bitfield" | "restore")
+        matches!(row.name, "setrange" | "setbit" | "bitfield" | "restore")
             || (row.has(Flag::DenyOom) && row.key_specs.iter().any(is_source))
     };
     std::array::from_fn(|code| table::row_of(OpCode(code as u16)).is_some_and(amplifies))
@@ -76,18 +76,14 @@ impl<'a> Forecast<'a> {
         let args = request.args();
         let (key, word) = (&args[1], |index| args.get(index).unwrap_or_default());
         match row.name {
-            "append" => {
-                let length = self.stored(database, key, |entry| entry.value_len()).unwrap_or(0);
-                self.edit(database, key, &[length, length + word(2).len()])
-            }
             "setrange" => {
                 // The offset follows the key, as a number instead of a word.
                 let offset =
                     op.body[4 + key.len()..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes) as usize);
-                self.edit(database, key, &[offset, offset + op.body.len()])
+                self.pad(database, key, offset + op.body.len())
             }
-            "setbit" => self.edit(database, key, &[parse_integer(word(2)).unwrap_or(0).max(0) as usize / 8]),
-            "bitfield" => self.edit(database, key, &bitfield_offsets(&args)),
+            "setbit" => self.pad(database, key, parse_integer(word(2)).unwrap_or(0).max(0) as usize / 8),
+            "bitfield" => self.pad(database, key, bitfield_offsets(&args).into_iter().max().unwrap_or(0)),
             "restore" => self.replace(database, key, restored_bytes_min(word(3)).saturating_mul(STORED_PER_BYTE)),
             _ => self.copy(database, row, &args),
         }
@@ -108,19 +104,12 @@ impl<'a> Forecast<'a> {
         self.replaced.extend([(database, word(0).into()), (to_database, to.into())]);
     }
 
-    /// An edit pads the string up to its offsets, and copies the pieces there unless the string has them to itself.
-    fn edit(&mut self, database: u8, key: &[u8], offsets: &[usize]) -> u64 {
+    /// An edit pads the string up to `end`.
+    fn pad(&mut self, database: u8, key: &[u8], end: usize) -> u64 {
         let size = if self.replaced.contains(&(database, key.into())) { 0 } else { self.size(database, key) };
-        let copied = self.stored(database, key, |entry| match entry.value() {
-            Value::Shared(string) => {
-                let count = offsets.iter().filter(|offset| string.edit_allocates(**offset)).count();
-                (count * PIECE_BYTES).min(string.len()) as u64
-            }
-            Value::Slice(_) => 0,
-        });
-        let padding = offsets.iter().max().map_or(0, |end| (*end as u64).saturating_sub(size));
+        let padding = (end as u64).saturating_sub(size);
         self.note(database, key, padding);
-        padding + copied.unwrap_or(0)
+        padding
     }
 
     /// Unless the command says more, a result is taken to be as large as its sources together.

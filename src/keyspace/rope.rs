@@ -9,7 +9,8 @@
 //! the [`Patch`] before the lock is taken, and what they replace is dropped after it.
 //!
 //! Pieces never keep what an edit brought, only copies, or a few left of many edits could each hold on to 512 MB. The run that
-//! a value came in stays until its last slice goes: at most once the value's length. It counts as the value's memory.
+//! a value came in stays until its last slice goes: at most once the value's length. It does not count as the value's
+//! memory, or flipping bits could evict a bitmap that fits the limit.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,15 +31,7 @@ pub struct SharedValue(Form);
 #[derive(Debug, Clone)]
 enum Form {
     Whole(Bytes),
-    Pieces(Arc<Vec<Piece>>, Run),
-}
-
-/// The run that a value was cut from, if any.
-#[derive(Debug, Clone, Copy, Default)]
-struct Run {
-    /// Still in use as slices.
-    used_bytes: usize,
-    replaced_bytes: usize,
+    Pieces(Arc<Vec<Piece>>),
 }
 
 #[derive(Debug, Clone)]
@@ -75,7 +68,7 @@ impl SharedValue {
     pub fn len(&self) -> usize {
         match &self.0 {
             Form::Whole(bytes) => bytes.len(),
-            Form::Pieces(pieces, _) => length(pieces),
+            Form::Pieces(pieces) => length(pieces),
         }
     }
 
@@ -87,7 +80,7 @@ impl SharedValue {
     pub fn as_slice(&self) -> Option<&[u8]> {
         match &self.0 {
             Form::Whole(bytes) => Some(bytes),
-            Form::Pieces(pieces, _) => match &pieces[..] {
+            Form::Pieces(pieces) => match &pieces[..] {
                 [] => Some(&[]),
                 [piece] => Some(piece.as_slice()),
                 [_, _, ..] => None,
@@ -99,12 +92,12 @@ impl SharedValue {
     pub fn pieces(&self, range: Range<usize>) -> impl Iterator<Item = Bytes> {
         let piece_bytes = match &self.0 {
             Form::Whole(bytes) => bytes.len().max(1),
-            Form::Pieces(..) => PIECE_BYTES,
+            Form::Pieces(_) => PIECE_BYTES,
         };
         (range.start / piece_bytes..range.end.div_ceil(piece_bytes)).map(move |index| {
             let piece = match &self.0 {
                 Form::Whole(bytes) => bytes.clone(),
-                Form::Pieces(pieces, _) => pieces[index].share(),
+                Form::Pieces(pieces) => pieces[index].share(),
             };
             let start = index * piece_bytes;
             piece.slice(range.start.saturating_sub(start)..piece.len().min(range.end - start))
@@ -117,7 +110,7 @@ impl SharedValue {
             let start = index * PIECE_BYTES;
             let piece = match &self.0 {
                 Form::Whole(bytes) => &bytes[start..],
-                Form::Pieces(pieces, _) => pieces[index].as_slice(),
+                Form::Pieces(pieces) => pieces[index].as_slice(),
             };
             &piece[range.start.saturating_sub(start)..PIECE_BYTES.min(range.end - start)]
         })
@@ -127,22 +120,19 @@ impl SharedValue {
     pub fn to_bytes(&self) -> Bytes {
         match (&self.0, self.as_slice()) {
             (Form::Whole(bytes), _) => bytes.clone(),
-            (Form::Pieces(pieces, _), Some(_)) => pieces.first().map_or_else(Bytes::new, Piece::share),
-            (Form::Pieces(pieces, _), None) => {
+            (Form::Pieces(pieces), Some(_)) => pieces.first().map_or_else(Bytes::new, Piece::share),
+            (Form::Pieces(pieces), None) => {
                 let slices: Vec<&[u8]> = pieces.iter().map(Piece::as_slice).collect();
                 slices.concat().into()
             }
         }
     }
 
-    /// Bytes of the value with its room to grow, and with the replaced parts of a run that is still held.
+    /// Bytes of the value with its room to grow.
     pub fn memory_bytes(&self) -> usize {
         match &self.0 {
             Form::Whole(bytes) => bytes.len(),
-            Form::Pieces(pieces, run) => {
-                let pinned_bytes = if run.used_bytes > 0 { run.replaced_bytes } else { 0 };
-                length(pieces) + pieces.last().map_or(0, Piece::spare_bytes) + pinned_bytes
-            }
+            Form::Pieces(pieces) => length(pieces) + pieces.last().map_or(0, Piece::spare_bytes),
         }
     }
 
@@ -150,7 +140,7 @@ impl SharedValue {
     pub(super) fn relocate(&mut self, relocation: &mut Relocation) {
         let pieces = match &mut self.0 {
             Form::Whole(bytes) => return relocation.relocate_string(bytes),
-            Form::Pieces(pieces, _) => relocation.relocate_arc(pieces),
+            Form::Pieces(pieces) => relocation.relocate_arc(pieces),
         };
         let Some(pieces) = pieces.filter(|pieces| pieces.len() <= 2) else { return };
         relocation.relocate_vec(pieces);
@@ -166,13 +156,10 @@ impl SharedValue {
     /// Writes the patch, over a gap of zeros if it begins past the end. What it replaced, for the caller to drop outside the lock.
     pub(super) fn write(&mut self, patch: Patch<'_>) -> Vec<Piece> {
         if let Form::Whole(bytes) = &self.0 {
-            self.0 = Form::Pieces(Arc::new(cut(bytes)), Run { used_bytes: bytes.len(), replaced_bytes: 0 });
+            self.0 = Form::Pieces(Arc::new(cut(bytes)));
         }
-        let Form::Pieces(pieces, run) = &mut self.0 else { unreachable!("it was cut just now") };
-        let replaced = patch.write_to(Arc::make_mut(pieces));
-        let bytes: usize = replaced.iter().map(Piece::run_bytes).sum();
-        *run = Run { used_bytes: run.used_bytes.saturating_sub(bytes), replaced_bytes: run.replaced_bytes + bytes };
-        replaced
+        let Form::Pieces(pieces) = &mut self.0 else { unreachable!("it was cut just now") };
+        patch.write_to(Arc::make_mut(pieces))
     }
 
     /// A copy of `bytes` in which whole pieces of zeros take no memory; `None` if there is no such piece.
@@ -181,13 +168,13 @@ impl SharedValue {
             if piece == ZEROS { Piece::Slice(Bytes::from_static(&ZEROS)) } else { Piece::Own(Arc::new(piece.to_vec())) }
         };
         let pieces = || bytes.chunks(PIECE_BYTES);
-        let copy = || Self(Form::Pieces(Arc::new(pieces().map(piece_of).collect()), Run::default()));
+        let copy = || Self(Form::Pieces(Arc::new(pieces().map(piece_of).collect())));
         pieces().any(|piece| piece == ZEROS).then(copy)
     }
 
     /// Whether an edit at `offset` has to allocate a piece. `self` must be the caller's only clone of a stored value.
     pub(crate) fn edit_allocates(&self, offset: usize) -> bool {
-        let Form::Pieces(pieces, _) = &self.0 else { return true };
+        let Form::Pieces(pieces) = &self.0 else { return true };
         let is_own =
             matches!(pieces.get(offset / PIECE_BYTES), Some(Piece::Own(bytes)) if Arc::strong_count(bytes) == 1);
         !is_own || Arc::strong_count(pieces) > 2
@@ -242,7 +229,7 @@ impl<'a> Patch<'a> {
         }
         let mut pieces = Vec::new();
         self.write_to(&mut pieces);
-        Value::Shared(SharedValue(Form::Pieces(Arc::new(pieces), Run::default())))
+        Value::Shared(SharedValue(Form::Pieces(Arc::new(pieces))))
     }
 
     fn write_to(self, pieces: &mut Vec<Piece>) -> Vec<Piece> {
@@ -305,14 +292,6 @@ impl Piece {
         match self {
             Self::Slice(bytes) => bytes.clone(),
             Self::Own(bytes) => Bytes::from_owner(Held(bytes.clone())),
-        }
-    }
-
-    /// How much of the value's original run this is.
-    fn run_bytes(&self) -> usize {
-        match self {
-            Self::Slice(bytes) if bytes.as_ptr() != ZEROS.as_ptr() => bytes.len(),
-            Self::Slice(_) | Self::Own(_) => 0,
         }
     }
 

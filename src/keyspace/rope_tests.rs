@@ -167,13 +167,3 @@ proptest! {
         }
     }
 }
-
-#[test]
-fn a_run_counts_until_its_last_slice_is_replaced() {
-    let mut value = SharedValue::from(Bytes::from(text(3 * P, 0)));
-    let sizes = [0, P, 2 * P].map(|offset| {
-        value.write(Patch::new(offset, b"x"));
-        value.memory_bytes()
-    });
-    assert_eq!(sizes, [4 * P, 5 * P, 3 * P]);
-}

@@ -104,3 +104,12 @@ fn a_transaction_or_script_that_outgrows_the_limit_is_refused_whole() {
     run(&mut connection, &repeated("MULTI; COPY v c#; EXEC", 100));
     assert_near_limit(&mut connection, "many small transactions");
 }
+
+#[test]
+fn edits_within_a_string_need_no_room() {
+    let cluster = start(1, "noeviction");
+    let mut connection = cluster.nodes[0].connect();
+    run(&mut connection, &format!("SET v {}", "x".repeat(7 * MB)));
+    let edits: Vec<_> = (0..50).map(|piece| format!("SETBIT v {} 1", piece * MB)).collect();
+    assert_eq!(run(&mut connection, &edits.join(";")), vec![Reply::Integer(0); 50]);
+}
