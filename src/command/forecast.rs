@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use crate::clock::Timestamp;
-use crate::command::families::{bitfield_offsets, range_bytes, restored_bytes_min};
+use crate::command::families::{bitfield_offsets, found_bytes, range_bytes, restored_bytes_min};
 use crate::command::outline::Outline;
 use crate::command::parse::{Argv, database_argument, parse_integer};
 use crate::command::spec::{Flag, KeyFlag, KeySpec, OpCode, Row};
@@ -122,22 +122,29 @@ impl<'a> Forecast<'a> {
             "sort" if has_option(b"get") => UNBOUNDED,
             "sinterstore" | "zinterstore" => sizes.min().unwrap_or(0),
             "sdiffstore" | "zdiffstore" => sizes.next().unwrap_or(0),
-            "zrangestore" => sizes.chain(self.range(database, args)).min().unwrap_or(0),
+            "zrangestore" | "geosearchstore" | "georadius" | "georadiusbymember" => {
+                sizes.chain(self.selected(database, row, args)).min().unwrap_or(0)
+            }
             _ => sizes.fold(0, u64::saturating_add),
         };
-        self.is_lost |= row.name == "copy" && has_option(b"db");
+        let option = (3..args.len()).rfind(|index| row.name == "copy" && args[*index].eq_ignore_ascii_case(b"db"));
+        let database = option.and_then(|index| database_argument(args.get(index + 1)?).ok()).unwrap_or(database);
         let destinations = row.key_specs.iter().filter(|spec| !is_source(spec)).flat_map(keys_of);
         destinations.map(|key| self.replace(database, key, bytes)).max().unwrap_or(0)
     }
 
-    /// What a ZRANGESTORE selects; `None` if its source is not the stored one any more.
-    fn range(&self, database: u8, args: &Args<'_>) -> Option<u64> {
-        let source = (database, args[2].into());
-        let stored = self.stored(database, &args[2], |entry| entry.collection())??;
+    /// What a range or a search takes from a sorted set; `None` if that is not the stored one any more.
+    fn selected(&self, database: u8, row: &Row, args: &Args<'_>) -> Option<u64> {
+        let key = args.get(1 + row.key_specs.iter().position(is_source)?)?;
+        let source = (database, key.into());
+        let stored = self.stored(database, key, |entry| entry.collection())??;
         if stored.value_type() != ValueType::SortedSet || self.replaced.contains(&source) {
             return None;
         }
-        let bytes = range_bytes(Argv::of_words(args.behind(3)), &stored.into())? as u64;
+        let bytes = match row.name {
+            "zrangestore" => range_bytes(Argv::of_words(args.behind(3)), &stored.into()),
+            name => found_bytes(name, args, &stored.into()),
+        }? as u64;
         Some(bytes.saturating_add(self.added.get(&source).copied().unwrap_or(0)))
     }
 

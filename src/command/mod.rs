@@ -22,6 +22,7 @@
 //! | `op.rs` | decoding and applying an op |
 //! | `growth.rs` | how much memory a request or an op may add, by its own size |
 //! | `forecast.rs` | the same by the stored values, for ops that copy or pad them |
+//! | `listing.rs` | how large a write's reply may be |
 
 mod errors;
 mod families;
@@ -29,6 +30,7 @@ mod feed;
 mod forecast;
 mod growth;
 mod introspection;
+mod listing;
 pub mod op;
 mod outline;
 mod parse;
@@ -52,6 +54,7 @@ pub(crate) use forecast::{Forecast, amplifies};
 pub(crate) use growth::grows;
 pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
 pub use introspection::{command_reply, help_reply};
+pub(crate) use listing::listed_bytes;
 pub use outline::Outline;
 pub use parse::glob_matches_ignoring_case;
 pub use parse::{GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, integer_argument, parse_integer};

@@ -3,10 +3,8 @@
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::Argv;
-use crate::command::spec::{
-    Db, Duration, KeyFlag, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, keys_of, plan_arguments,
-};
-use crate::keyspace::{Keyspace, Lookup, Time};
+use crate::command::spec::{Db, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, plan_arguments};
+use crate::keyspace::{Keyspace, Time};
 use crate::protocol::{Args, Reply};
 use crate::slot::KeySlot;
 
@@ -38,27 +36,6 @@ impl Target {
             op.recode(code);
         }
         plan_arguments(args, now, op)
-    }
-
-    /// For a write that answers with a whole collection and leaves it in place, as SORT does: the size of that collection.
-    /// 0 for any other command, and for a request that limits its reply.
-    #[inline]
-    pub(crate) fn listed_bytes(&self, args: &Args<'_>, keyspace: &Keyspace, database: u8) -> usize {
-        let is_limit = |word: &[u8]| word.eq_ignore_ascii_case(b"count") || word.eq_ignore_ascii_case(b"limit");
-        let lists = matches!(self.row.run, Run::Logged { duration: Duration::Long, .. })
-            && self.row.key_specs.first().is_some_and(|spec| spec.flags.contains(&KeyFlag::ReadOnly));
-        if !lists || args.iter().any(is_limit) {
-            return 0;
-        }
-        let size_of = |key| {
-            keyspace.read_isolated(KeySlot::of_key(key), database, |bucket| {
-                match bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))) {
-                    Lookup::Hit(entry) => entry.memory_bytes(),
-                    Lookup::Miss | Lookup::Due => 0,
-                }
-            })
-        };
-        keys_of(self.row, args).filter_map(size_of).sum()
     }
 
     /// Answers a read from one database; `None` if a bucket is not owned.

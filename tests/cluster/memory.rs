@@ -186,3 +186,17 @@ fn writes_that_list_a_large_value_are_answered_a_few_at_a_time() {
     let fill = (0..1000).map(|number| words(&format!("RPUSH key {}", value(number, 4000))));
     check_peak_through_restart(fill.chain((0..60).map(|_| words("SORT key BY nosort"))), 150 * MB);
 }
+
+#[test]
+fn writes_that_repeat_a_large_element_are_answered_a_few_at_a_time() {
+    let cluster = Cluster::start(1, &["--threads", "2", "--client-output-limit", "8mb"]);
+    let (node, element) = (&cluster.nodes[0], value(0, 2 << 20));
+    let (before, mut connection) = (status_bytes(node, "VmHWM:"), node.connect());
+    let fill = ["RPUSH l #", "HSET h f #", "XADD s 1 f #", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"];
+    pipeline(&mut connection, fill.iter().map(|line| words(&line.replace('#', &element))));
+    for line in ["SORT l BY nosort LIMIT 0 9", "RPOPLPUSH l l", "HGETEX h FIELDS 1 f", "XAUTOCLAIM s g c 0 0 COUNT 9"] {
+        pipeline(&mut connection, (0..120).map(|_| words(line)));
+        let grown = status_bytes(node, "VmHWM:") - before;
+        assert!(grown < 200 * MB, "{line}: {} MB", grown / MB);
+    }
+}

@@ -74,6 +74,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "op",
             "growth",
             "forecast",
+            "listing",
         ],
     ),
     (

@@ -22,6 +22,7 @@ pub use bitmap::bitfield_offsets;
 pub use dump::check_rdb_round_trip;
 pub use dump::{dump_libraries, open_libraries, rdb_file, restored_bytes_min};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
+pub use geo::found_bytes;
 pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF_EQUAL, large_patch};
 pub use zset::range_bytes;

@@ -31,6 +31,10 @@ const USUAL_OPS_MAX: u32 = 8192;
 /// The most that one chunk's replies may copy. Reads stop long before, but pops cannot be refused for their replies, so
 /// a connection that pops more at once is closed.
 const REPLIES_BYTES_MAX: usize = u32::MAX as usize;
+/// § Pops cannot answer with more than a few times the data. A chunk that goes on beyond that and this margin repeats large
+/// elements, which `command/listing.rs` has failed to foresee. Its connection is closed too, so that the node lives.
+const REPEATED_BYTES_MAX: usize = 256 << 20;
+const REPLY_BYTES_PER_STORED_BYTE: usize = 4;
 
 /// The most work that the entry may take beyond what its size suggests, in ops.
 pub fn extra_ops_max(state: &GroupState, entry: &Entry) -> usize {
@@ -184,7 +188,12 @@ impl<'a> EntryRun<'a> {
         let mut reply = Reply::new(protocol);
         let mut ends = Vec::with_capacity(items.len());
         let mut jobs = Vec::new();
+        let bytes_max = REPEATED_BYTES_MAX
+            + REPLY_BYTES_PER_STORED_BYTE * (self.state.keyspace.bytes() as usize + self.entry_bytes);
         for item in items {
+            if reply.len() > bytes_max {
+                reply = Reply::discard();
+            }
             match item {
                 Item::Op => self.apply_next(&mut reply)?,
                 Item::Deferred => (),

@@ -252,7 +252,8 @@ impl Stretch {
                     let lease = &mut leases[load_index];
                     let outcome = run_keyed(&keyed, load, &handles[load_index], lease, pass.reply);
                     chunk_bytes += load.chunk.bytes() - before;
-                    chunk_bytes += target.listed_bytes(&args, load.group.keyspace(), load.database) / LISTED_PART;
+                    chunk_bytes +=
+                        command::listed_bytes(target.row, &args, load.group.keyspace(), load.database) / LISTED_PART;
                     match outcome {
                         KeyedOutcome::Answered => (),
                         KeyedOutcome::InChunk | KeyedOutcome::Pending => {

@@ -9,6 +9,8 @@ mod point;
 mod query;
 mod search;
 
+pub use search::found_bytes;
+
 use crate::command::spec::Family;
 
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[places::commands, search::commands] };

@@ -120,6 +120,20 @@ fn write(mut args: Argv<'_>, form: Form, db: &mut DbMut<'_, '_>, reply: &mut Rep
     Ok(())
 }
 
+/// A generous estimate of what the write `name` finds in `source`; `None` for another command or a malformed request.
+pub fn found_bytes(name: &str, args: &Args<'_>, source: &SortedSet) -> Option<usize> {
+    let (form, key_count) = match name {
+        "geosearchstore" => (Form::SearchStore, 2),
+        "georadius" => (Form::Radius(Center::Point), 1),
+        "georadiusbymember" => (Form::Radius(Center::Member), 1),
+        _ => return None,
+    };
+    let query = Query::parse(Argv::of_words(args.behind(1 + key_count)), form, Some(source)).ok()?;
+    let count: usize = Search::new(&query, source).candidates.iter().map(Range::len).sum();
+    // A sorted set stores each member twice.
+    Some(source.work_bytes(2 * count.min(query.count.unwrap_or(count))))
+}
+
 fn reply_places(places: &[Place<'_>], query: &Query<'_>, reply: &mut Reply) {
     reply.array(places.len());
     for place in places {
