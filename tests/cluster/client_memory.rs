@@ -218,3 +218,18 @@ fn a_forwarded_transaction_of_a_million_writes_is_answered() {
     assert!(replies == expected.as_bytes());
     assert_eq!(say(client, "GET k999"), "999999");
 }
+
+#[test]
+fn clients_whose_whole_pipelines_exceed_the_limit_take_turns() {
+    let cluster = Cluster::start(1, &["--maxmemory-clients", "4mb"]);
+    let value = "x".repeat(10_000);
+    let pipeline = encode(&["ECHO", &value]).repeat(8000);
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| {
+                let client = &mut send(&cluster.nodes[0], &pipeline);
+                (0..8000).for_each(|_| assert!(receive(client) == value));
+            });
+        }
+    });
+}

@@ -15,7 +15,7 @@ use crate::server::client::ReadHalf;
 use crate::server::state::{Account, Activity, Buffer, Shared};
 
 /// The most that is read ahead, unless the client's own limits are lower.
-const AHEAD_BYTES_MAX: usize = 64 << 20;
+const AHEAD_BYTES_MAX: usize = 512 << 20;
 const READ_BYTES: usize = 64 << 10;
 
 pub(super) struct Input<'a> {
@@ -62,6 +62,9 @@ impl<'a> Input<'a> {
         };
         while self.ahead.len() < bytes_max {
             self.socket.readable().await?;
+            if self.ahead.len() > READ_BYTES && self.socket.has_unread() {
+                self.account.wait_to_read_ahead().await;
+            }
             let mut bytes = Vec::with_capacity(READ_BYTES);
             if self.socket.read_buf(&mut bytes).await? == 0 {
                 break;
@@ -75,9 +78,6 @@ impl<'a> Input<'a> {
             self.account.has_backlog.store(true, Ordering::Relaxed);
             // This also has the paused future polled again, which looks at `has_backlog`.
             tokio::task::yield_now().await;
-            if self.ahead.len() > READ_BYTES {
-                self.account.wait_for_room().await;
-            }
         }
         Ok(())
     }

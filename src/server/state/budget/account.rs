@@ -83,6 +83,10 @@ pub struct Account {
     pub(super) moved_bytes: AtomicU64,
     /// The client need not wait for room; see `eviction.rs`.
     pub(super) has_priority: AtomicBool,
+    /// It is the largest client that makes progress.
+    pub(super) is_exempt: AtomicBool,
+    /// Since the last review, the node has refused to read what the client is sending.
+    pub(super) was_held_back: AtomicBool,
 }
 
 /// Restores the previous activity when it is dropped.
@@ -195,6 +199,16 @@ impl Account {
     pub async fn wait_for_room(&self) {
         while !self.has_room() {
             self.budget.is_contended.store(true, Relaxed);
+            tokio::time::sleep(CROWDED_INTERVAL).await;
+        }
+    }
+
+    /// Waits until more of a paused client's pipeline may be read. § Such a client cannot read before it has sent all,
+    /// so the wait does not count against it, and the exempt client goes on. Cancel-safe.
+    pub async fn wait_to_read_ahead(&self) {
+        while !self.has_room() && !self.is_exempt.load(Relaxed) {
+            self.budget.is_contended.store(true, Relaxed);
+            self.was_held_back.store(true, Relaxed);
             tokio::time::sleep(CROWDED_INTERVAL).await;
         }
     }

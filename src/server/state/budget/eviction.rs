@@ -57,6 +57,7 @@ impl Eviction {
             holder.extend_deadline((is_contended && rank > 0).then_some(BYTES_PER_SECOND_MIN), now);
         }
         let largest = others.iter().position(|holder| holder.deadline > now).map(|rank| others.remove(rank));
+        largest.iter().for_each(|holder| holder.client.account.is_exempt.store(true, Relaxed));
         let exempt_bytes = protected.iter().chain(&largest).map(|holder| holder.bytes).sum();
         let bytes_of = |counts: &dyn Fn(&Holder) -> bool| -> usize {
             others.iter().filter(|holder| counts(holder)).map(|holder| holder.bytes).sum()
@@ -88,6 +89,7 @@ impl Eviction {
         let mut known = HashMap::new();
         for Holder { client, since, deadline, .. } in self.holders.drain(..) {
             client.account.has_priority.store(false, Relaxed);
+            client.account.is_exempt.store(false, Relaxed);
             known.insert(Arc::as_ptr(&client), (since, deadline));
         }
         for client in clients {
@@ -106,6 +108,9 @@ impl Holder {
     fn extend_deadline(&mut self, bytes_per_second_min: Option<u64>, now: Instant) {
         let account = &self.client.account;
         let moved_bytes = account.moved_bytes.swap(0, Relaxed);
+        if account.was_held_back.swap(false, Relaxed) {
+            self.deadline = self.deadline.max(now + GRACE);
+        }
         if self.is_parked() || (account.is(Activity::Served) && !self.client.is_blocked()) {
             (self.since, self.deadline) = (now, self.deadline.max(now + GRACE));
         } else if moved_bytes > 0 && now >= self.since + SETTLING {
