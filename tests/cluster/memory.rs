@@ -200,3 +200,16 @@ fn writes_that_repeat_a_large_element_are_answered_a_few_at_a_time() {
         assert!(grown < 200 * MB, "{line}: {} MB", grown / MB);
     }
 }
+
+#[test]
+fn large_entries_behind_many_small_ones_do_not_pile_up_during_a_restart() {
+    let mut cluster = Cluster::start(1, &["--threads", "2", "--appendfsync", "no", "--log-segment-bytes", "16mb"]);
+    let (empty, mut connection) = (status_bytes(&cluster.nodes[0], "VmHWM:"), cluster.nodes[0].connect());
+    (0..1000).for_each(|_| fill(&mut connection, 0..1, 8));
+    (0..200).for_each(|_| fill(&mut connection, 0..1, 1 << 20));
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let grown = status_bytes(&cluster.nodes[0], "VmHWM:").saturating_sub(empty);
+    assert!(grown < 150 * MB, "{} MB", grown / MB);
+}

@@ -230,7 +230,7 @@ impl Replay {
         let tail = self.replayed.tails.entry(key).or_default();
         tail.replay(entry).map_err(|_| Contradiction)?;
         tail.written(log_id, place);
-        tail.move_to_disk(Allowance::of(share_bytes), 2);
+        tail.move_to_disk(Allowance::of(share_bytes), usize::MAX);
         Ok(())
     }
 

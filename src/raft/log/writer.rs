@@ -37,8 +37,6 @@ pub const MOVED_BYTES_MIN: usize = 32;
 /// follower needs them only just after it is elected.
 const APPLIED_PART_LEADER: u64 = 2;
 const APPLIED_PART_FOLLOWER: u64 = 16;
-/// Entries that leave memory beside as many as were written, until what a rush brought is gone.
-const MOVED_BESIDE: usize = 8;
 /// How often others get the processor before a batch is written; how long that may take, and for how long it is left when it took longer.
 const YIELDS: usize = 4;
 const GATHERED_MAX: Duration = Duration::from_millis(2);
@@ -292,7 +290,8 @@ impl Writer {
             let bytes = node_bytes.saturating_sub(others_bytes).max(node_bytes / replicas);
             let leads = tail.vote.is_some_and(|vote| vote.leader_id.node_id == run[0].key.1.0);
             let applied_bytes = bytes / if leads { APPLIED_PART_LEADER } else { APPLIED_PART_FOLLOWER };
-            tail.move_to_disk(Allowance { applied_bytes, bytes }, run.len() + MOVED_BESIDE);
+            // § One large entry may have to displace thousands of small ones.
+            tail.move_to_disk(Allowance { applied_bytes, bytes }, usize::MAX);
             used_bytes = others_bytes + tail.memory_bytes();
         }
         self.placed.clear();
