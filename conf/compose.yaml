@@ -1,4 +1,4 @@
-# Three Kvorum nodes with Prometheus and Grafana, on one machine. See docs/deployment.md.
+# Three Kvorum nodes with Prometheus and Grafana, on one machine. See docs/operate/deployment.md.
 #
 #   export KVORUM_REQUIREPASS=secret
 #   docker compose -f conf/compose.yaml up --detach --wait

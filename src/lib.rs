@@ -30,8 +30,8 @@
 //! | 8 | [`node`] | wiring the layers together; starting and stopping them in order |
 //! | 9 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
 //!
-//! `docs/architecture.md` has the glossary, the life of a SET, the long-lived tasks and the file formats.
-//! `docs/contributing.md` shows how to add a command.
+//! `docs/internals/architecture.md` has the glossary, the life of a SET, the long-lived tasks and the file formats.
+//! `docs/internals/contributing.md` shows how to add a command.
 
 // The futures of a connection nest deeper than the default allows for computing their layout.
 #![recursion_limit = "256"]

@@ -1,4 +1,4 @@
-//! docs/commands.md is generated from the command table. After a change to the table, run
+//! docs/reference/commands.md is generated from the command table. After a change to the table, run
 //! `KVORUM_UPDATE_DOCS=1 cargo test --test main command_docs`.
 
 use std::path::Path;
@@ -37,10 +37,13 @@ fn page() -> String {
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/commands.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/commands.md");
     if std::env::var_os("KVORUM_UPDATE_DOCS").is_some() {
         std::fs::write(&path, page()).unwrap();
     }
     let is_current = std::fs::read_to_string(&path).unwrap() == page();
-    assert!(is_current, "docs/commands.md is stale: KVORUM_UPDATE_DOCS=1 cargo test --test main command_docs");
+    assert!(
+        is_current,
+        "docs/reference/commands.md is stale: KVORUM_UPDATE_DOCS=1 cargo test --test main command_docs"
+    );
 }

@@ -1,4 +1,4 @@
-# Three Kvorum nodes. Name your image below, and see docs/deployment.md.
+# Three Kvorum nodes. Name your image below, and see docs/operate/deployment.md.
 #
 #   printf %s "$(openssl rand -hex 24)" > conf/kubernetes/password
 #   kubectl apply -k conf/kubernetes

@@ -4,7 +4,7 @@
 //! * [`Connector`] makes blocking connections for the command line.
 //!
 //! Both default to TLS being off, and then pass TCP streams through unchanged. `trust.rs` decides which certificates
-//! are accepted, and `docs/tls.md` is the operator's guide.
+//! are accepted, and `docs/operate/tls.md` is the operator's guide.
 
 mod blocking;
 mod credentials;

@@ -1,4 +1,4 @@
-"""The Celery application of the failover check, with the settings that docs/applications.md advises."""
+"""The Celery application of the failover check, with the settings that docs/use/applications.md advises."""
 
 import time
 

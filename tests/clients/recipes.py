@@ -1,4 +1,4 @@
-"""Runs the Python blocks of docs/recipes.md, and checks what that page says each recipe survives.
+"""Runs the Python blocks of docs/use/recipes.md, and checks what that page says each recipe survives.
 
 Usage: recipes.py PORT...   failover.py describes its input and output.
 """
@@ -15,7 +15,7 @@ from failover import TAG
 from redis.crc import key_slot
 from stages import Worker, eventually, serve, wait_until
 
-PAGE = Path(__file__).parents[2] / "docs" / "recipes.md"
+PAGE = Path(__file__).parents[2] / "docs" / "use" / "recipes.md"
 PAGE_PORT = "port=7001"
 HOUR_MS = 3_600_000
 

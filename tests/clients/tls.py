@@ -1,7 +1,7 @@
 """redis-cli and redis-py use three TLS nodes while every certificate and the authority are replaced.
 
 Usage: PYTHON_WITH_REDIS_PY tests/clients/tls.py KVORUM [FIRST_PORT]
-The certificates are made by the commands in docs/tls.md, so this needs openssl.
+The certificates are made by the commands in docs/operate/tls.md, so this needs openssl.
 """
 import os
 import re
@@ -15,7 +15,7 @@ from pathlib import Path
 
 import redis
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs" / "tls.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs" / "operate" / "tls.md"
 KVORUM = os.path.abspath(sys.argv[1])
 FIRST_PORT = int(sys.argv[2]) if len(sys.argv) > 2 else 7271
 PORTS = range(FIRST_PORT, FIRST_PORT + 3)

@@ -265,7 +265,7 @@ fn with_appendfsync_always_a_power_loss_of_the_only_node_takes_nothing_acknowled
     assert!(found >= acknowledged.len(), "{VIOLATION}{found} of {} are left", acknowledged.len());
 }
 
-/// What docs/guarantees.md promises. A count has no holes: what is left is all up to some moment.
+/// What docs/use/guarantees.md promises. A count has no holes: what is left is all up to some moment.
 #[test]
 fn with_appendfsync_everysec_a_power_loss_takes_about_the_last_second() {
     // Several syncs are over by then, and one is due.

@@ -16,7 +16,8 @@ use super::schedule::Fault;
 use crate::cluster::harness::{Connection, Reply};
 use crate::host::VIOLATION;
 
-/// With the longest outage allowed: the figure in docs/performance.md, plus room for a busy machine and a debug build.
+/// With the longest outage allowed: the figure in docs/reference/performance.md, plus room for a busy machine and a
+/// debug build.
 const CAUSES: [(&str, Fault, Duration); 4] = [
     ("kill -9", Fault::KillLeader, Duration::from_millis(2_500)),
     ("SIGTERM", Fault::RestartLeader, Duration::from_millis(1_000)),

@@ -1,4 +1,5 @@
-//! What `COMMAND DOCS`, `HELP` and docs/commands.md say about a command, and the `docs.txt` files that it comes from.
+//! What `COMMAND DOCS`, `HELP` and docs/reference/commands.md say about a command, and the `docs.txt` files that it
+//! comes from.
 //!
 //! Each family has one such file, with one line per command:
 //!
@@ -68,7 +69,7 @@ pub struct DocsLine {
 }
 
 impl Group {
-    /// All groups, in the order of docs/commands.md.
+    /// All groups, in the order of docs/reference/commands.md.
     pub const ALL: &[Self] = &[
         Self::String,
         Self::Bitmap,
