@@ -1,9 +1,9 @@
 //! The one integration-test binary: a single link, and tests that start real nodes can share their harness.
 
 mod cluster;
-mod command_docs;
 mod command_line;
 mod differential;
+mod docs;
 mod faults;
 mod host;
 mod public_paths;
