@@ -1,4 +1,4 @@
-//! `/readyz/node`: safe to wait for in a rolling restart, and unmoved by groups that have no leader.
+//! `/readyz/node`: safe to wait for in a rolling restart, and unmoved by one group that has no leader.
 
 use super::harness::{Cluster, Node, eventually};
 use super::http_client::get;
@@ -13,15 +13,25 @@ fn wait_ready(node: &Node) {
 }
 
 #[test]
-fn a_survivor_stays_ready_but_a_restarted_node_must_first_hear_from_the_others() {
+fn a_node_is_not_ready_while_both_its_peers_are_paused() {
+    let cluster = Cluster::start(3, &["--groups", "1"]);
+    for distance_from_leader in [0, 1] {
+        cluster.nodes.iter().for_each(wait_ready);
+        let first = cluster.leader_of("k") + distance_from_leader;
+        let [node, peers @ ..] = [0, 1, 2].map(|offset| &cluster.nodes[(first + offset) % 3]);
+        peers.iter().for_each(|peer| peer.signal("STOP"));
+        wait_for(node, "/readyz/node", "cut off");
+        assert_eq!(get(node, "/readyz/node").status, 503);
+        peers.iter().for_each(|peer| peer.signal("CONT"));
+        wait_for(node, "/readyz", " 200 ");
+    }
+}
+
+#[test]
+fn a_restarted_node_must_first_hear_from_the_others() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.nodes.iter().for_each(wait_ready);
-    cluster.nodes[1..].iter_mut().for_each(Node::kill);
-    wait_for(&cluster.nodes[0], "/api/v1/cluster", "1024 of the 1024");
-    wait_for(&cluster.nodes[0], "/readyz", "no leader");
-    assert_eq!(get(&cluster.nodes[0], "/readyz/node").status, 200);
-
-    cluster.nodes[0].kill();
+    cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes[0].start();
     wait_for(&cluster.nodes[0], "/readyz/node", "looking for its leader");
     cluster.nodes[1].start();

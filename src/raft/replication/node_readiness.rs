@@ -14,7 +14,7 @@ const META_LAG_ENTRIES_MAX: u64 = 64;
 
 impl Replication {
     /// Ok once every replica on this node has caught up with its leader, or has had no leader for `leader_wait`.
-    /// The error names the replica that is awaited.
+    /// Not while the node is cut off or can serve no key at all. The error gives the reason.
     pub fn node_readiness(&self, leader_wait: Duration) -> Result<(), String> {
         let topology = self.topology();
         // § Also if the group has no leader: it may get one again, unless the next restart takes its last quorum.
@@ -38,7 +38,20 @@ impl Replication {
                 Err(format!("the replica of group {group} is catching up with its leader"))
             }
             Some(group) => Err(format!("the replica of group {group} is looking for its leader")),
-            None => Ok(()),
+            None => self.check_reaches_leaders(leader_wait),
+        }
+    }
+
+    /// An election does not fail this check. Nor does one group without a quorum, which no other node could serve either.
+    fn check_reaches_leaders(&self, wait: Duration) -> Result<(), String> {
+        let topology = self.topology();
+        let is_down = |group| self.is_leaderless_for(group, wait);
+        if topology.groups_in_use().any(is_down) && !self.reaches_half_for(Duration::ZERO) {
+            Err("this node is cut off from most of its cluster".to_owned())
+        } else if topology.groups_in_use().all(is_down) {
+            Err("this node reaches no group's leader".to_owned())
+        } else {
+            Ok(())
         }
     }
 
@@ -53,8 +66,15 @@ impl Replication {
     /// restart would stop the next node and take the quorum away. So it must have been connected to half of the cluster
     /// for `wait` without hearing of a leader.
     fn is_known_leaderless(&self, group: GroupId, wait: Duration) -> bool {
-        let peer_count = self.peers().iter().filter(|peer| peer.connected_for >= Some(wait)).count();
+        self.reaches_half_for(wait) && self.is_leaderless_for(group, wait)
+    }
+
+    fn reaches_half_for(&self, time: Duration) -> bool {
+        let peer_count = self.peers().iter().filter(|peer| peer.connected_for >= Some(time)).count();
         2 * (peer_count + 1) >= self.topology().nodes().len()
-            && self.leaderless.load().get(&group).is_some_and(|since| since.elapsed() >= wait)
+    }
+
+    fn is_leaderless_for(&self, group: GroupId, time: Duration) -> bool {
+        self.leaderless.load().get(&group).is_some_and(|since| since.elapsed() >= time)
     }
 }
