@@ -232,6 +232,11 @@ pub struct Config {
     #[arg(long, default_value_t = 0, value_name = "MS", value_parser = value_parser!(u64).range(0..=3_600_000),
           help_heading = "Cluster")]
     pub replica_read_staleness_max: u64,
+    /// With yes, CLUSTER SLOTS lists followers to every client, and they answer reads without READONLY. For cluster
+    /// clients that read from replicas but do not say so, such as ioredis, node-redis and GLIDE.
+    #[arg(long, default_value = "no", value_name = "YES|NO", action = clap::ArgAction::Set,
+          value_parser = parse_yes_no, help_heading = "Cluster")]
+    pub cluster_list_replicas: bool,
     /// Interval between a leader's heartbeats.
     #[arg(long, default_value_t = 60, value_name = "MS", value_parser = value_parser!(u64).range(5..=60_000),
           help_heading = "Cluster")]

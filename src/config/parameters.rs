@@ -275,6 +275,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("read-mode", |config| config.read_mode.to_string()),
     started_with("cluster-enabled", |config| yes_or_no(config.cluster_enabled)),
     started_with("replica-read-staleness-max", |config| config.replica_read_staleness_max.to_string()),
+    started_with("cluster-list-replicas", |config| yes_or_no(config.cluster_list_replicas)),
     started_with("heartbeat-ms", |config| config.heartbeat_ms.to_string()),
     started_with("election-timeout-min-ms", |config| config.election_timeout_min_ms.to_string()),
     started_with("election-timeout-max-ms", |config| config.election_timeout_max_ms.to_string()),

@@ -333,3 +333,29 @@ fn keys_that_are_read_at_a_follower_only_are_not_evicted_as_unused() {
     };
     eventually(LIMIT, || "the leader counts the follower's reads".to_owned(), has_heard);
 }
+
+#[test]
+fn listed_replicas_answer_every_read_without_readonly_unless_it_follows_a_redirected_write() {
+    let trio = Trio::start(&["--cluster-list-replicas", "yes"]);
+    let (follower, mut writer) = (trio.follower(1), trio.leader().connect());
+    let mut client = follower.connect();
+    assert_eq!(client.call(&["CLUSTER", "SLOTS"]).unwrap().items()[0].items().len(), 2 + 3);
+    // ioredis sends this to a node that it takes for a primary.
+    check(&mut client, "READWRITE", &["OK"]);
+    check(&mut client, "GET k", &["first"]);
+    assert_eq!(stat(follower, "replica_reads"), 1);
+
+    // Only the leader can answer these.
+    assert_eq!(client.call(&["EVAL_RO", "return redis.call('GET', KEYS[1])", "1", "k"]).unwrap().text(), "first");
+    send(&mut client, "XREAD BLOCK 0 STREAMS s 0");
+    check(&mut writer, "XADD s 1-1 f v", &["1-1"]);
+    assert_eq!(next(&mut client), "s 1-1 f v");
+
+    for write in ["SET k second", "EVAL return 1 k"] {
+        let mut client = follower.connect();
+        client.send_raw(format!("{write}\r\nGET k\r\n").as_bytes()).unwrap();
+        let replies = [next(&mut client), next(&mut client)];
+        assert!(replies.iter().all(|reply| reply.starts_with("MOVED ")), "{replies:?}");
+        eventually(LIMIT, || "the follower answers again".to_owned(), || ask(&mut client, "GET k") == "first");
+    }
+}

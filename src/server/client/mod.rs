@@ -7,6 +7,7 @@
 mod notifications;
 mod output;
 mod queued;
+mod redirects;
 mod reply_locations;
 mod session;
 mod stream;

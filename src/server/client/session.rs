@@ -1,7 +1,7 @@
 //! What a connection's task knows about its client and nobody else changes.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use tokio::sync::broadcast;
@@ -56,6 +56,8 @@ pub struct Session {
     pub channels: Vec<(NodeId, Channel)>,
     /// A time after the last forwarded request was answered; `None` until a replica read needs it.
     pub last_forwarded: Option<Boottime>,
+    /// A request of the current pipeline was answered with MOVED.
+    pub(super) was_redirected: AtomicBool,
     /// Groups whose leaders, on other nodes, have published messages for this connection that may still be under way.
     pub publishers: Vec<GroupId>,
     /// Whether this node has published messages for this connection that may still be under way.
@@ -89,6 +91,7 @@ impl Session {
             written: Vec::new(),
             channels: Vec::new(),
             last_forwarded: Some(Boottime::default()),
+            was_redirected: AtomicBool::new(false),
             publishers: Vec::new(),
             has_published_here: false,
             transaction: None,

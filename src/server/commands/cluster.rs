@@ -67,7 +67,8 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
     };
     let absent = replication.absent();
     let view = || ClusterView::new(reached.as_ref().unwrap_or(&topology), &hints, &absent);
-    let is_readonly = context.session.client.switches.readonly.load(Ordering::Relaxed);
+    let lists_replicas =
+        context.shared.config.cluster_list_replicas || context.session.client.switches.readonly.load(Ordering::Relaxed);
     let reply = &mut *context.reply;
     let outcome = match command {
         ClusterCommand::Info => {
@@ -81,7 +82,7 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
             reply.verbatim("txt", view().nodes_text(replication.node()).as_bytes());
             Ok(())
         }
-        ClusterCommand::Slots if is_readonly && topology.level() > FIRST_LEVEL => {
+        ClusterCommand::Slots if lists_replicas && topology.level() > FIRST_LEVEL => {
             slots_with_followers(&view(), &absent, reply);
             Ok(())
         }

@@ -1,7 +1,7 @@
 //! CLUSTER SLOTS for a READONLY connection: each range names its group's followers behind its leader. Pure.
 //!
 //! Other connections are shown leaders only, because most clients keep one role per node, and a node that leads one
-//! group follows in others. Clients that read from replicas send READONLY before they ask for the slots.
+//! group follows in others. `--cluster-list-replicas` shows followers to all, for clients that ask without READONLY.
 
 use std::collections::{BTreeMap, BTreeSet};
 

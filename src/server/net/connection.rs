@@ -187,6 +187,7 @@ impl Connection<'_> {
                     if self.answer().await? == Flow::Close {
                         return self.farewell().await;
                     }
+                    self.session.forget_redirect(|| self.buffer.is_empty() && !self.input.has_unread());
                 }
                 Event::Read(Err(error)) => return Err(error),
                 Event::Writable(writable) => {

@@ -15,7 +15,7 @@ use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::raft::BlockingRequest;
 use crate::server::client::{Output, Session};
 use crate::server::pipeline::waiter::{Ending, Visit, Waiter};
-use crate::server::state::{Patience, Routed, Shared, Signal, Unblocked, wait_for_route};
+use crate::server::state::{Patience, Routed, Shared, Signal, Unblocked, wait_for_route_with};
 
 /// How often a waiter checks that its group still has a quorum.
 pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,7 +52,8 @@ impl BlockingCommand<'_, '_> {
         let mut patience = Patience::default();
         let error = loop {
             let mut changes = shared.replication.changes();
-            let routed = wait_for_route(target.key_slot, args.span(), shared, &mut patience).await;
+            let detour = self.session.detour(target.row, target.key_slot, shared);
+            let routed = wait_for_route_with(detour, target.key_slot, args.span(), shared, &mut patience).await;
             if let Err(error) = self.check_permission(target.row, args) {
                 self.session.note_refusal(&error, shared);
                 self.is_denied = true;
@@ -60,7 +61,10 @@ impl BlockingCommand<'_, '_> {
             }
             let began = Instant::now();
             let begun = match &routed {
-                Routed::Elsewhere(error) => break error.clone(),
+                Routed::Elsewhere(error) => {
+                    self.session.note_redirect();
+                    break error.clone();
+                }
                 Routed::Local(group) if !patience.is_over(shared) => {
                     Waiter::begin_here(group, &mut request, shared, self.session).await
                 }

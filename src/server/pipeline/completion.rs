@@ -14,7 +14,7 @@ use crate::protocol::Replies;
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
 use crate::server::client::{Place, Session};
 use crate::server::pipeline::request_batch::{Job, Pass, Stretch, Task, Trust, is_of_load};
-use crate::server::state::{Detour, Patience, Routed, refusal_at, wait_for_route_with};
+use crate::server::state::{Patience, Routed, refusal_at, wait_for_route_with};
 
 /// First wait before a request is routed again while the route has not changed; doubles up to the last.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
@@ -193,7 +193,7 @@ impl Stretch {
     async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, patience: &mut Patience) {
         for step in again.iter().filter(|step| self.is_pending(**step)).copied().collect::<Vec<_>>() {
             let Some(target) = self.steps[step].task.target() else { continue };
-            let detour = Detour::of_client(&pass.session.client, pass.shared);
+            let detour = pass.session.detour(target.row, target.key_slot, pass.shared);
             let routed = wait_for_route_with(detour, target.key_slot, pass.bytes.len(), pass.shared, patience).await;
             let args = pass.requests.get(self.steps[step].request, pass.bytes);
             let refusal =
@@ -213,7 +213,10 @@ impl Stretch {
                     continue;
                 }
                 Routed::Local(_) | Routed::Forward(_) | Routed::Down => WireError::ClusterDown,
-                Routed::Elsewhere(error) => error,
+                Routed::Elsewhere(error) => {
+                    pass.session.note_redirect();
+                    error
+                }
             };
             let start = pass.reply.len();
             error.reply(pass.reply);

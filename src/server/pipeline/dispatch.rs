@@ -3,7 +3,6 @@
 //! Nothing runs here. The outcome is a closed enum; `request_pipeline.rs` acts on it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::cluster::NodeId;
 use crate::command::{self, Category, Flag, NodeCommand, Row, Run, Target, TransactionCommand, WireError};
@@ -193,7 +192,8 @@ pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared, sessi
             Some(error) => return refused(error),
             None => Dispatch::Keyed(Keyed { target, group }),
         },
-        Route::Moved(address) if Detour::of_client(&session.client, shared) == Detour::Redirect => {
+        Route::Moved(address) if session.detour(row, target.key_slot, shared) == Detour::Redirect => {
+            session.note_redirect();
             return refused(moved(target.key_slot, &address));
         }
         Route::Moved(_) if let Some(node) = shared.replication.leader_of(target.key_slot) => {
@@ -214,8 +214,7 @@ pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared, sessi
 /// § Only a leader tracks keys, reports misses and wakes blocked clients, so reads that need any of that go there.
 #[inline]
 fn at_replica(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Option<Keyed> {
-    let is_readonly = session.client.switches.readonly.load(Ordering::Relaxed);
-    if !is_readonly || session.cueing(shared).is_some() || may_block(row, args) {
+    if !session.reads_at_followers(shared) || session.cueing(shared).is_some() || may_block(row, args) {
         return None;
     }
     let target =

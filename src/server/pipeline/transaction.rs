@@ -23,7 +23,7 @@ use crate::server::pipeline::dispatch::{Dispatch, dispatch};
 use crate::server::pipeline::proposal::{Outcome, answer_with, caller, forward, propose};
 use crate::server::pipeline::request_batch::STEP_COUNT_MAX;
 use crate::server::pipeline::request_pipeline::Turn;
-use crate::server::state::{Patience, Routed, moved, refusal_at, target_of, wait_for_route};
+use crate::server::state::{Detour, Patience, Routed, moved, refusal_at, target_of, wait_for_route_with};
 use crate::slot::KeySlot;
 
 /// The pause before a request is routed again, unless the routes change earlier.
@@ -177,6 +177,7 @@ impl Turn<'_, '_> {
             Ok(target) => match self.shared.replication.route(target.key_slot) {
                 Route::Local(group) => refusal_at(&group, target, args, self.shared).map_or(Ok(()), Err)?,
                 Route::Moved(address) if self.shared.config.cluster_enabled => {
+                    self.session.note_redirect();
                     return Err(moved(target.key_slot, &address));
                 }
                 Route::Down => return Err(WireError::ClusterDown),
@@ -257,19 +258,27 @@ impl Turn<'_, '_> {
                 Err(_) => Outcome::Unknown,
             };
         };
-        let routed = wait_for_route(key_slot, request.bytes, self.shared, patience).await;
+        let detour = self.session.detour(request.row, key_slot, self.shared);
+        let routed = wait_for_route_with(detour, key_slot, request.bytes, self.shared, patience).await;
         let (in_time, began) = (!patience.is_over(self.shared), Instant::now());
         let requests = waiting.iter().map_while(|waiting| Some((waiting.request.clone(), waiting.key_slot?)));
         let requests = requests.collect::<Vec<_>>().into_iter();
         let outcome = match routed {
             Routed::Local(group) if in_time => propose(&group, requests, self.shared, self.session).await,
-            Routed::Forward(node) if in_time => forward(node, requests, self.shared, self.session).await,
+            Routed::Forward(node) if in_time => {
+                // A follower forwards a read-only script, but none of the writes behind it.
+                let count = if Detour::of_client(&self.session.client, self.shared) == detour { usize::MAX } else { 1 };
+                forward(node, requests.take(count), self.shared, self.session).await
+            }
             Routed::Local(_) | Routed::Forward(_) | Routed::Down => return Outcome::Failed(WireError::ClusterDown),
             // The watched keys may have changed at their new leader. The client tries again, and is redirected then.
             Routed::Elsewhere(_) if request.watched().is_some() => {
                 return Outcome::Answered(vec![answer_with(self.session, Reply::null_array)]);
             }
-            Routed::Elsewhere(error) => return Outcome::Failed(error),
+            Routed::Elsewhere(error) => {
+                self.session.note_redirect();
+                return Outcome::Failed(error);
+            }
         };
         if matches!(outcome, Outcome::Answered(_)) {
             *patience = Patience::default();
