@@ -36,8 +36,8 @@ use crate::metrics::Rendered;
 use crate::platform;
 use crate::raft::power_loss::{self, LOG_DIRECTORY, Resolution};
 use crate::raft::{
-    self, FormationConfig, JOIN_ANEW, LogOptions, Membership, NodeFile, NodeLog, RealDisk, Recovered, Replication,
-    Transport,
+    self, FormationConfig, JOIN_ANEW, LogOptions, Membership, NodeFile, NodeLog, OpenPort, RealDisk, Recovered,
+    Replication, Transport,
 };
 use crate::rebalance;
 use crate::server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
@@ -129,7 +129,7 @@ async fn serve(
     let is_restart = opened.1.record.is_member();
     let formation = FormationConfig { tls: tls.clone(), ..formation_config(&config, opened.1.record.info()) };
     let found = find_unless_stopped(&config, opened, &formation, &health, &mut signal).await?;
-    let Some((log, file, topology)) = found else { return Ok(End::Stop) };
+    let Some((log, file, topology, open_port)) = found else { return Ok(End::Stop) };
     check_settings(&config, &formation, &topology)?;
     parameters.show_storage(topology.storage());
     let flags = ClusterFlags::read(&loaded, &parameters, &file, &topology)?;
@@ -150,7 +150,7 @@ async fn serve(
         replication.catch_up_config().await;
     }
     users::StartingUsers { file: user_file, is_restart }.start(&shared, &mut background).await;
-    let serving = Serving::start(&shared, workers.handles(), DRAIN_MAX)?;
+    let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
     start_reporting(&mut background, &shared, health, rendered, logs);
@@ -254,7 +254,7 @@ fn check_ports(config: &Config) -> Result<(), NodeError> {
     }
     for (port, flag) in [(config.port, "port"), (config.peer_port(), "peer-port")] {
         for address in config.listen_addresses(port) {
-            platform::listen(address, 1).map_err(|error| format!("cannot listen on {address} ({flag}): {error}"))?;
+            platform::check_listen(address).map_err(|error| format!("cannot listen on {address} ({flag}): {error}"))?;
         }
     }
     Ok(())
@@ -379,7 +379,7 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
     }
     if let Some(path) = &config.unixsocket {
         // Like the ports, before anything is founded or joined. The socket may lie in the directory, which exists now.
-        platform::listen_unix(path, config.unixsocketperm, 1)?;
+        platform::check_listen_unix(path, config.unixsocketperm)?;
     }
     let file = NodeFile::open(directory)?;
     tracing::info!(node = %file.record.node, directory = %directory.display(), "starting");
@@ -393,7 +393,7 @@ async fn find_unless_stopped(
     formation: &FormationConfig,
     health: &watch::Sender<Health>,
     signal: impl Future<Output = &'static str>,
-) -> Result<Option<(NodeLog, NodeFile, Topology)>, NodeError> {
+) -> Result<Option<(NodeLog, NodeFile, Topology, OpenPort)>, NodeError> {
     tokio::select! {
         formed = find_cluster(config, opened, formation) => formed.map(Some),
         reason = signal => {
@@ -410,12 +410,12 @@ async fn find_cluster(
     config: &Config,
     opened: (NodeLog, NodeFile, Recovered),
     formation: &FormationConfig,
-) -> Result<(NodeLog, NodeFile, Topology), NodeError> {
+) -> Result<(NodeLog, NodeFile, Topology, OpenPort), NodeError> {
     raft::check_no_copy_over(&formation.tls, &opened.1.record).await?;
     let listen = config.listen_addresses(config.port);
     let (log, mut file) = settle_power_loss(config, opened, formation, &listen).await?;
-    let formed = raft::form(&mut file, formation, &listen).await?;
-    Ok((log, file, formed.topology))
+    let (formed, open_port) = raft::form_keeping_port(&mut file, formation, &listen).await?;
+    Ok((log, file, formed.topology, open_port))
 }
 
 /// § See `raft/bootstrap/power_loss.rs`. Returns what the node goes on with.

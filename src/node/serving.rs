@@ -7,6 +7,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::raft::OpenPort;
 use crate::server::{Listener, Shared, serve_peers};
 
 pub struct Serving {
@@ -17,8 +18,13 @@ pub struct Serving {
 
 impl Serving {
     /// At the stop, clients get `drain_max` to read their last replies.
-    pub fn start(shared: &Arc<Shared>, runtimes: &[Handle], drain_max: Duration) -> std::io::Result<Self> {
-        let listener = Listener::bind(shared.clone(), runtimes.to_vec())?;
+    pub fn start(
+        shared: &Arc<Shared>,
+        port: OpenPort,
+        runtimes: &[Handle],
+        drain_max: Duration,
+    ) -> std::io::Result<Self> {
+        let listener = Listener::take_over(port, shared.clone(), runtimes.to_vec())?;
         let (stop, mut stopped) = watch::channel(false);
         let clients = tokio::spawn(listener.run(stopped.clone(), drain_max));
         let stopped = async move { drop(stopped.wait_for(|stop| *stop).await) };

@@ -57,7 +57,7 @@ fn warn_of_redis_data(config: &Config) {
 /// Drops the optional addresses (`-::1`) that this machine does not have.
 fn skip_missing_addresses(config: &mut Config) -> Result<(), NodeError> {
     let is_missing = |host: &IpAddr| {
-        platform::listen(SocketAddr::new(*host, config.port), 1).is_err_and(|error| {
+        platform::check_listen(SocketAddr::new(*host, config.port)).is_err_and(|error| {
             let lacks_protocol =
                 matches!(Errno::from_io_error(&error), Some(Errno::AFNOSUPPORT | Errno::PROTONOSUPPORT));
             lacks_protocol || error.kind() == ErrorKind::AddrNotAvailable

@@ -9,7 +9,7 @@ mod socket_file;
 
 pub use huge_pages::{HugePages, disable_automatic_huge_pages};
 pub use linux::{boot_id, direct_write_flags, limit_unsent_bytes, proc_text, reserve_space};
-pub use listen::listen;
+pub use listen::{check_listen, listen};
 pub use memory::memory_bytes_max;
 pub use resident::{anonymous_resident_bytes, collect_empty_pages, release_free_memory};
-pub use socket_file::{SocketFile, listen_unix};
+pub use socket_file::{SocketFile, check_listen_unix, listen_unix};

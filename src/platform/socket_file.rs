@@ -20,7 +20,18 @@ pub struct SocketFile {
 
 /// A non-blocking listener. With a `mode` of 0, the umask decides on the file's permissions.
 pub fn listen_unix(path: &Path, mode: u32, backlog: i32) -> io::Result<(SocketFile, UnixListener)> {
-    let listen = || {
+    let (file, socket) = bind(path, mode)?;
+    socket.listen(backlog)?;
+    Ok((file, socket.into()))
+}
+
+/// Whether [`listen_unix`] would succeed. No client can connect meanwhile.
+pub fn check_listen_unix(path: &Path, mode: u32) -> io::Result<()> {
+    bind(path, mode).map(drop)
+}
+
+fn bind(path: &Path, mode: u32) -> io::Result<(SocketFile, Socket)> {
+    let bind = || {
         let address = SockAddr::unix(path)?;
         remove_stale(path, &address)?;
         let socket = new_socket()?;
@@ -30,10 +41,9 @@ pub fn listen_unix(path: &Path, mode: u32, backlog: i32) -> io::Result<(SocketFi
         if mode != 0 {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }
-        socket.listen(backlog)?;
-        Ok((file, socket.into()))
+        Ok((file, socket))
     };
-    listen().map_err(|error: io::Error| {
+    bind().map_err(|error: io::Error| {
         io::Error::new(error.kind(), format!("cannot listen on {} (unixsocket): {error}", path.display()))
     })
 }

@@ -15,6 +15,7 @@ mod commands;
 mod crashes;
 mod databases;
 pub mod disks;
+mod early_clients;
 mod eviction;
 mod failing_start;
 mod failing_sync;

@@ -11,6 +11,7 @@ use super::growing::{AT_EASE, LIMIT};
 use super::harness::{Cluster, Connection, Node, Reply, encode, eventually, free_ports};
 use super::settings::wait_ready;
 use super::upgrades::{Build, start_as};
+use crate::differential::oracle::Oracle;
 
 const PASSWORD: &str = "correct-horse-battery";
 const PEER_PORT_OFFSET: u16 = 10_000;
@@ -232,4 +233,28 @@ fn an_upgraded_cluster_gets_a_key_and_demands_it() {
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.nodes.iter().for_each(wait_ready);
     assert!(cluster.nodes.iter().all(|node| key_of(node) == key_of(&cluster.nodes[0])));
+}
+
+#[test]
+fn a_redis_at_a_peers_address_is_named_and_sent_no_password() {
+    for (program, password) in [("redis-server-7.4", ""), ("redis-server-8.8", "theirs"), ("valkey-server", "theirs")] {
+        let Some(redis) = Oracle::start_known(program, &["--requirepass", password]) else { continue };
+        let (port, recordings) = (free_ports(1)[0], Recordings::default());
+        relay(port, redis.port(), &recordings);
+        let (address, named) = (format!("127.0.0.1:{port}"), "that is a Redis or Valkey server");
+        let mut cluster = Cluster::prepare(1, &["--requirepass", PASSWORD]);
+        cluster.add(&["--requirepass", PASSWORD, "--join", &address]);
+        cluster.add(&["--requirepass", PASSWORD, "--initial-cluster"]);
+        let [lone, joiner, founder] = &mut cluster.nodes[..] else { unreachable!() };
+        founder.flags.push(format!("{address},{}", founder.address()));
+        [&mut *lone, joiner, founder].into_iter().for_each(Node::start);
+
+        assert_eq!(joiner.wait(LIMIT), Some(1));
+        assert!(joiner.log().contains(&format!("{address}: {named}")), "{}", joiner.log());
+        eventually(LIMIT, || founder.log(), || founder.log().contains(named));
+        wait_ready(lone);
+        let answer = log_in(lone, PASSWORD).call(&["CLUSTER", "MEET", "127.0.0.1", &port.to_string()]).unwrap().text();
+        assert!(answer.contains(named), "{answer}");
+        assert!(!recordings.lock().iter().any(|(_, bytes)| contains(bytes, PASSWORD.as_bytes())));
+    }
 }

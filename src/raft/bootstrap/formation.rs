@@ -19,9 +19,10 @@ use crate::cluster::{
     MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings,
 };
 use crate::raft::bootstrap::early_answers::EarlyAnswers;
+use crate::raft::bootstrap::early_port::{EarlyPort, OpenPort};
 use crate::raft::bootstrap::join_requirements::{ASK_TERMS, check_terms};
 use crate::raft::bootstrap::settings::FormationConfig;
-use crate::raft::calls::{Answer, Caller};
+use crate::raft::calls::{Answer, Caller, NOT_KVORUM};
 use crate::raft::disk::{Membership, NodeFile, NodeRecord};
 use crate::raft::level::known_level;
 use crate::random;
@@ -64,6 +65,8 @@ pub enum FormationError {
     Refused(String),
     #[error(transparent)]
     Io(#[from] io::Error),
+    #[error("cannot join {0}: {NOT_KVORUM}")]
+    NotKvorum(Address),
 }
 
 /// Forms or joins; returns once this node's membership is durable. Meanwhile it answers probes on `listen`, the client port,
@@ -73,20 +76,33 @@ pub async fn form(
     config: &FormationConfig,
     listen: &[SocketAddr],
 ) -> Result<Formed, FormationError> {
+    form_keeping_port(file, config, listen).await.map(|(formed, _)| formed)
+}
+
+/// Like [`form`], but returns the port and its connections, for the server to take over.
+pub(crate) async fn form_keeping_port(
+    file: &mut NodeFile,
+    config: &FormationConfig,
+    listen: &[SocketAddr],
+) -> Result<(Formed, OpenPort), FormationError> {
     let plan = match &file.record.membership {
         Membership::Empty => None,
         Membership::Planned(plan) => Some(plan.clone()),
-        Membership::Member { topology, .. } => return Ok(Formed { topology: (**topology).clone() }),
+        Membership::Member { topology, .. } => {
+            return Ok((Formed { topology: (**topology).clone() }, OpenPort::default()));
+        }
     };
     let FormationConfig { info, intent, purpose, waits, .. } = config.clone();
     let node = FormingNode { node: file.record.node, info, intent, purpose, plan };
     let probe = Mutex::new((node.answer(), file.record.key));
     let others = Box::new(move || format!("LOADING Kvorum is forming or joining its cluster: {}", *waits.borrow()));
     let answers = Arc::new(EarlyAnswers { config: config.clone(), probe, others });
-    let mut answering = answers.listen(listen)?;
+    // Nobody probes a lone node, so its port opens only when it serves. Scripts that wait for the port rely on that.
+    let is_alone = node.intent.addresses.iter().all(|address| *address == node.info.address());
+    let port = EarlyPort::open(&answers, if is_alone { &[] } else { listen })?;
     let formed = drive(file, config, node, &answers).await;
-    answering.shutdown().await;
-    formed
+    let port = port.stop().await;
+    Ok((formed?, port))
 }
 
 async fn drive(
@@ -244,6 +260,11 @@ async fn probe_all(node: &FormingNode, caller: &Caller, refusals: &mut Reporter)
     let peers: Vec<Address> = node.intent.addresses.iter().filter(|address| **address != own).cloned().collect();
     let calls = peers.iter().map(|address| tokio::time::timeout(PROBE_WAIT_MAX, caller.call(address, &[b"PROBE"])));
     let answers = join_all(calls).await;
+    // A founder waits instead: its peers' machines may still run the Redis that they are about to replace.
+    let is_foreign = |answer: &Result<io::Result<Answer>, _>| matches!(answer, Ok(Ok(Answer { body: Err(text), .. })) if text == NOT_KVORUM);
+    if let Some(first) = peers.first().filter(|_| node.purpose == Purpose::Join && answers.iter().all(is_foreign)) {
+        return Err(FormationError::NotKvorum(first.clone()));
+    }
     let mut round = Round { probes: BTreeMap::new(), level: known_level(), keys: BTreeMap::new() };
     let mut refused = Vec::new();
     for (address, answer) in peers.into_iter().zip(answers) {

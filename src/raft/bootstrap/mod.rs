@@ -1,14 +1,17 @@
 //! How a node becomes a member of a cluster before any of its replicas runs.
 //!
 //! `formation` finds or founds a cluster, `join_requirements` checks that this node can join it, and `power_loss`
-//! handles a start after which acknowledged entries may be missing. Meanwhile `early_answers` serves the client port.
+//! handles a start after which acknowledged entries may be missing. Meanwhile `early_port` serves the client port with
+//! `early_answers`.
 
 mod early_answers;
+mod early_port;
 pub mod formation;
 mod join_requirements;
 pub mod power_loss;
 mod settings;
 
+pub(crate) use early_port::{EarlyClient, OpenPort};
 pub use formation::{FormationError, Formed, Newcomer, form};
 pub(super) use formation::{JoinFailure, Reporter};
 pub use join_requirements::{ASK_TERMS, Terms, check_terms};

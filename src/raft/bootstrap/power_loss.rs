@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::{Address, GroupId, KeyState, MetaOp, NodeId, Probe, Topology, WantedSettings};
 use crate::raft::bootstrap::early_answers::EarlyAnswers;
+use crate::raft::bootstrap::early_port::EarlyPort;
 use crate::raft::bootstrap::formation::{FormationError, JoinFailure, Newcomer, Reporter, join};
 use crate::raft::bootstrap::settings::FormationConfig;
 use crate::raft::disk::{Membership, NodeFile, NodeRecord, named, node_file, replace_file, sync_directory};
@@ -82,9 +83,10 @@ pub async fn resolve(
     tracing::warn!("{report}");
     let probe = Mutex::new((Probe::Member { cluster: topology.cluster_id() }, file.record.key));
     let answers = EarlyAnswers { config: config.clone(), probe, others: Box::new(|| WAITING_TEXT.to_owned()) };
-    let mut answering = Arc::new(answers).listen(listen)?;
+    let port = EarlyPort::open(&Arc::new(answers), listen)?;
     let resolution = wait(directory, &held(recovered), topology, file.record.key_state(), config).await;
-    answering.shutdown().await;
+    // Loading the replicas may take long, and clients try another node if this port is closed meanwhile.
+    drop(port.stop().await);
     resolution
 }
 

@@ -49,6 +49,11 @@ impl Origin {
 }
 
 impl Callee {
+    /// True once the connection has begun a call.
+    pub(crate) fn is_greeted(&self) -> bool {
+        self.is_greeted
+    }
+
     /// Takes a `CLUSTER PEER` request. Either writes its reply, or returns a call to be answered. A call without proof
     /// is returned only if there is no `password`.
     pub fn receive(

@@ -20,6 +20,11 @@ const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// How release 0.1 answers `CLUSTER PEER` if it may have a password, and if it certainly has none.
 const REPLIES_OF_0_1: [&str; 2] = ["ERR unknown subcommand", "NOAUTH"];
 const REPLIES_WITHOUT_PASSWORD: [&str; 3] = ["LOADING", "CLUSTERDOWN", "DENIED"];
+/// How Redis and Valkey begin the only reply that they give in protected mode.
+const FOREIGN_DENIALS: [&str; 3] = ["DENIED Redis", "DENIED Valkey", "DENIED Running"];
+/// The refusal that a call returns for a server of another kind.
+pub const NOT_KVORUM: &str = "that is a Redis or Valkey server, not a Kvorum node, and it was sent no password. To copy \
+                              its keys, start Kvorum without it and run `kvorum import redis://HOST:PORT`";
 
 /// What a node can prove when it calls another.
 #[derive(Debug, Clone, Default)]
@@ -61,6 +66,8 @@ impl Caller {
         let mine = KeyPair::draw();
         let theirs = match connection.request(&[b"CLUSTER", b"PEER", b"HELLO", &mine.public]).await? {
             Ok(theirs) => theirs.try_into().map_err(|_| io::Error::other("not a Kvorum node"))?,
+            // § Redis refuses the call as release 0.1 does, and must not be sent the password.
+            Err(text) if connection.is_foreign(&text).await? => return Ok(Err(NOT_KVORUM.to_owned()).into()),
             Err(text) if self.may_call_0_1 => return self.call_0_1(text, address, words).await,
             Err(text) => return Ok(Err(text).into()),
         };
@@ -100,6 +107,24 @@ impl Caller {
 }
 
 impl Connection {
+    /// Whether the server that has answered `CLUSTER PEER` with `refusal` is not Kvorum. Needs no password.
+    async fn is_foreign(&mut self, refusal: &str) -> io::Result<bool> {
+        if refusal.starts_with("DENIED") {
+            return Ok(FOREIGN_DENIALS.iter().any(|start| refusal.starts_with(start)));
+        }
+        let asked = async {
+            // A serving node of any release checks the number of arguments before the password, and names the command.
+            if self.request(&[b"CLUSTER", b"KVORUM"]).await?.is_err_and(|text| text.contains("'cluster|kvorum'")) {
+                return Ok(false);
+            }
+            // A starting node refuses QUIT, which Redis always accepts.
+            Ok(self.request(&[b"QUIT"]).await?.is_ok())
+        };
+        // A server that has closed the connection stays unidentified, so it gets no password.
+        let would_get_password = REPLIES_OF_0_1.iter().any(|start| refusal.starts_with(start));
+        asked.await.or_else(|error| if would_get_password { Err(error) } else { Ok(false) })
+    }
+
     /// The reply's string, or the text of its error.
     async fn request(&mut self, words: &[&[u8]]) -> io::Result<Result<Vec<u8>, String>> {
         let mut request = Reply::new(Protocol::Resp2);

@@ -8,5 +8,5 @@ mod caller;
 mod seal;
 
 pub use callee::{Call, Callee, Origin};
-pub use caller::Caller;
+pub use caller::{Caller, NOT_KVORUM};
 pub use seal::{Answer, Proof};

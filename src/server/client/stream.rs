@@ -10,13 +10,15 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, Interest, ReadBuf, Ready};
 use tokio::net::{TcpStream, UnixStream, tcp, unix};
 
-use crate::tls::TlsSocket;
+use crate::tls::{self, TlsSocket};
 
-/// A non-blocking socket that is not yet registered with a runtime, so it can move to any thread.
+/// A non-blocking socket that can move to any thread.
 #[derive(Debug)]
 pub enum Accepted {
     Tcp(std::net::TcpStream),
     Unix(std::os::unix::net::UnixStream),
+    /// Its TLS handshake took place while the node formed its cluster. It stays registered with the main runtime.
+    Encrypted(tls::Stream),
 }
 
 #[derive(Debug)]
@@ -45,19 +47,12 @@ impl AsFd for Accepted {
         match self {
             Self::Tcp(socket) => socket.as_fd(),
             Self::Unix(socket) => socket.as_fd(),
+            Self::Encrypted(stream) => stream.socket().as_fd(),
         }
     }
 }
 
 impl Stream {
-    /// Registers the socket with the current runtime.
-    pub fn new(accepted: Accepted) -> io::Result<Self> {
-        match accepted {
-            Accepted::Tcp(socket) => TcpStream::from_std(socket).map(Self::Tcp),
-            Accepted::Unix(socket) => UnixStream::from_std(socket).map(Self::Unix),
-        }
-    }
-
     pub fn split(&mut self) -> (ReadHalf<'_>, WriteHalf<'_>) {
         match self {
             Self::Tcp(stream) => {

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::metrics::NodeMetrics;
@@ -20,13 +20,16 @@ const REFUSAL_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// `None` if the handshake fails, or the client is killed first.
 pub async fn open(accepted: Accepted, client: &Client, tls: &Tls) -> Option<Stream> {
-    let socket = match Stream::new(accepted).ok()? {
-        Stream::Tcp(socket) if tls.is_on() => socket,
-        plain => return Some(plain),
-    };
-    let stream = tokio::select! {
-        outcome = tls.accept(socket) => outcome.inspect_err(|error| report(error, client)).ok()?,
-        () = client.killed() => return None,
+    let stream = match accepted {
+        Accepted::Unix(socket) => return UnixStream::from_std(socket).ok().map(Stream::Unix),
+        Accepted::Tcp(socket) if !tls.is_on() => return TcpStream::from_std(socket).ok().map(Stream::Tcp),
+        Accepted::Tcp(socket) => tokio::select! {
+            outcome = tls.accept(TcpStream::from_std(socket).ok()?) => {
+                outcome.inspect_err(|error| report(error, client)).ok()?
+            }
+            () = client.killed() => return None,
+        },
+        Accepted::Encrypted(stream) => stream,
     };
     client.has_verified_certificate.store(stream.has_verified_certificate(), Ordering::Relaxed);
     Some(Stream::Tls(Box::new(TlsSocket::new(stream)?)))

@@ -17,10 +17,12 @@ use crate::command::WireError;
 use crate::config::TCP_BACKLOG;
 use crate::metrics::NodeMetrics;
 use crate::platform::{self, SocketFile};
+use crate::raft::{EarlyClient, OpenPort};
 use crate::server::client::Accepted;
 use crate::server::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
 use crate::server::net::{connection, handshake};
 use crate::server::state::{Eviction, Shared, Signal};
+use crate::tls;
 
 /// Pause after accept failed, usually for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -31,6 +33,7 @@ const UNIX_CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST),
 #[derive(Debug)]
 pub struct Listener {
     sockets: Vec<std::net::TcpListener>,
+    early_clients: Vec<EarlyClient>,
     unix_socket: Option<(SocketFile, std::os::unix::net::UnixListener)>,
     shared: Arc<Shared>,
     runtimes: Vec<Handle>,
@@ -44,13 +47,20 @@ enum ListeningSocket {
 impl Listener {
     /// Binds all addresses of the configuration; clients can connect from here on and are served once `run` is.
     pub fn bind(shared: Arc<Shared>, runtimes: Vec<Handle>) -> io::Result<Self> {
+        Self::take_over(OpenPort::default(), shared, runtimes)
+    }
+
+    /// Like [`Self::bind`], but goes on with the port and the clients that the node had while it formed its cluster.
+    pub(crate) fn take_over(port: OpenPort, shared: Arc<Shared>, runtimes: Vec<Handle>) -> io::Result<Self> {
         assert!(!runtimes.is_empty(), "connections need a runtime");
         let config = &shared.config;
-        let sockets = config.listen_addresses(config.port).into_iter().map(bind_one);
-        let sockets = sockets.collect::<io::Result<Vec<_>>>()?;
+        let sockets = match port.listeners.is_empty() {
+            true => config.listen_addresses(config.port).into_iter().map(bind_one).collect::<io::Result<_>>()?,
+            false => port.listeners.into_iter().map(TcpListener::into_std).collect::<io::Result<_>>()?,
+        };
         let listen_unix = |path| platform::listen_unix(path, config.unixsocketperm, TCP_BACKLOG);
         let unix_socket = config.unixsocket.as_deref().map(listen_unix).transpose()?;
-        Ok(Self { sockets, unix_socket, shared, runtimes })
+        Ok(Self { sockets, early_clients: port.clients, unix_socket, shared, runtimes })
     }
 
     /// The TCP addresses bound; of use when port 0 was asked for.
@@ -67,7 +77,10 @@ impl Listener {
             questioners: Arc::new(Semaphore::new(QUESTIONERS_MAX)),
             refusals: Arc::new(Semaphore::new(handshake::REFUSAL_COUNT_MAX)),
         });
-        let mut loops = JoinSet::new();
+        let (mut loops, mut tasks) = (JoinSet::new(), JoinSet::new());
+        for arrival in self.early_clients.into_iter().filter_map(|client| Arrival::of_early(client, &self.shared)) {
+            connections.welcome(arrival, &self.shared, &stop, &mut tasks);
+        }
         for socket in self.sockets {
             let listener = ListeningSocket::Tcp(TcpListener::from_std(socket)?);
             loops.spawn(accept(listener, self.shared.clone(), connections.clone(), stop.clone()));
@@ -91,7 +104,6 @@ impl Listener {
             }
         }
         // The loops hand back their connections' tasks once they have stopped accepting.
-        let mut tasks = JoinSet::new();
         while let Some(accepted) = loops.join_next().await {
             if let Ok(mut accepted) = accepted {
                 tasks.spawn(async move { while accepted.join_next().await.is_some() {} });
@@ -144,6 +156,28 @@ impl ListeningSocket {
     }
 }
 
+/// A connection that is about to be admitted.
+struct Arrival {
+    stream: Accepted,
+    addr: SocketAddr,
+    has_logged_in: bool,
+}
+
+impl Arrival {
+    fn of_early(EarlyClient { stream, has_logged_in }: EarlyClient, shared: &Shared) -> Option<Self> {
+        // § The login was checked against `requirepass` alone, and the cluster may have closed the default user.
+        if has_logged_in && !shared.users.is_default_open() {
+            return None;
+        }
+        let addr = stream.socket().peer_addr().ok()?;
+        let stream = match stream {
+            tls::Stream::Plain(socket) => Accepted::Tcp(socket.into_std().ok()?),
+            encrypted @ tls::Stream::Tls(_) => Accepted::Encrypted(encrypted),
+        };
+        Some(Self { stream, addr, has_logged_in })
+    }
+}
+
 /// Which runtime the next connection goes to.
 struct AcceptedBy {
     next_runtime: AtomicUsize,
@@ -167,7 +201,7 @@ async fn accept(
             () = stopped(&mut stop) => break,
             Some(_) = tasks.join_next() => (),
             accepted = listener.accept() => match accepted {
-                Ok((stream, addr)) => accepted_by.welcome(stream, addr, &shared, &stop, &mut tasks),
+                Ok((stream, addr)) => accepted_by.welcome(Arrival { stream, addr, has_logged_in: false }, &shared, &stop, &mut tasks),
                 Err(error) => {
                     tracing::warn!(%error, "accepting a connection failed");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -178,7 +212,7 @@ async fn accept(
     // Clients in the backlog are connected and may have sent requests.
     for _ in 0..TCP_BACKLOG {
         let Some((stream, addr)) = listener.accept_waiting() else { break };
-        accepted_by.welcome(stream, addr, &shared, &stop, &mut tasks);
+        accepted_by.welcome(Arrival { stream, addr, has_logged_in: false }, &shared, &stop, &mut tasks);
     }
     tasks
 }
@@ -187,8 +221,7 @@ impl AcceptedBy {
     /// Starts a connection's task, or says why not.
     fn welcome(
         &self,
-        stream: Accepted,
-        addr: SocketAddr,
+        Arrival { stream, addr, has_logged_in }: Arrival,
         shared: &Arc<Shared>,
         stop: &watch::Receiver<bool>,
         tasks: &mut JoinSet<()>,
@@ -197,13 +230,14 @@ impl AcceptedBy {
         let runtime = &self.runtimes[next % self.runtimes.len()];
         match (self.admit(&stream, addr, shared), stream) {
             (Admission::Client(client), stream) => {
-                tasks.spawn_on(connection::serve(stream, client, shared.clone(), shared.has_password()), runtime);
+                let password_needed = shared.has_password() && !has_logged_in;
+                tasks.spawn_on(connection::serve(stream, client, shared.clone(), password_needed), runtime);
             }
             (Admission::PerhapsNode(place), Accepted::Tcp(stream)) => {
                 tasks.spawn_on(node_questions::serve(stream, shared.clone(), stop.clone(), place), runtime);
             }
-            // Only if a password was set while the client was admitted. The client has to connect again.
-            (Admission::PerhapsNode(_), Accepted::Unix(_)) => (),
+            // The password has just changed, or the node has just started. The client has to connect again.
+            (Admission::PerhapsNode(_), Accepted::Unix(_)) | (_, Accepted::Encrypted(_)) => (),
             (Admission::Refused(text), stream) => {
                 NodeMetrics::limit_reached("maxclients").increment(u64::from(text != PROTECTED_MODE_TEXT));
                 let reply = format!("-{text}\r\n");
@@ -256,9 +290,10 @@ enum Admission {
 fn admit_client(stream: &Accepted, addr: SocketAddr, shared: &Shared) -> Admission {
     let (config, tunables) = (&shared.config, shared.parameters.tunables());
     let (laddr, socket_path) = match stream {
-        Accepted::Tcp(stream) => {
-            tune(stream, tunables.tcp_keepalive_s);
-            (stream.local_addr().unwrap_or(addr), None)
+        Accepted::Tcp(_) | Accepted::Encrypted(_) => {
+            let socket = SockRef::from(stream);
+            tune(&socket, tunables.tcp_keepalive_s);
+            (socket.local_addr().ok().and_then(|local| local.as_socket()).unwrap_or(addr), None)
         }
         Accepted::Unix(_) => (SocketAddr::new(config.local_host(), config.port), config.unixsocket.as_deref()),
     };
@@ -279,12 +314,12 @@ fn admit_client(stream: &Accepted, addr: SocketAddr, shared: &Shared) -> Admissi
 }
 
 /// Errors are ignored: a socket that is gone already is noticed by its first read.
-fn tune(stream: &std::net::TcpStream, keepalive_s: u32) {
-    let _ = stream.set_nodelay(true);
+fn tune(socket: &SockRef<'_>, keepalive_s: u32) {
+    let _ = socket.set_tcp_nodelay(true);
     if keepalive_s > 0 {
         let time = Duration::from_secs(u64::from(keepalive_s));
         let interval = (time / 3).max(Duration::from_secs(1));
         let keepalive = TcpKeepalive::new().with_time(time).with_interval(interval).with_retries(3);
-        let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
+        let _ = socket.set_tcp_keepalive(&keepalive);
     }
 }

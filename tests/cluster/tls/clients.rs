@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 
 use super::setup::{Authority, LIMIT, Site, large_value};
-use crate::cluster::harness::encode;
+use crate::cluster::harness::{Cluster, encode};
 
 #[test]
 fn a_caller_whose_certificate_is_refused_learns_and_changes_nothing() {
@@ -95,4 +95,17 @@ fn an_unfinished_handshake_counts_as_a_client_until_its_time_is_up() {
     stalled.set_timeout(LIMIT);
     assert_eq!(stalled.reader().read(&mut [0]).unwrap(), 0);
     site.wait_for(node, &["PING"], "PONG");
+}
+
+#[test]
+fn a_client_that_connected_while_the_cluster_formed_is_served_on_the_same_connection() {
+    let site = Site::generate();
+    let mut cluster = Cluster::prepare(2, &[]);
+    site.launch(&mut cluster.nodes[0]);
+    site.wait_for(&cluster.nodes[0], &["PING"], "LOADING");
+    let mut client = site.connect(&cluster.nodes[0]);
+    assert!(client.call(&["PING"]).starts_with("LOADING"));
+    site.launch(&mut cluster.nodes[1]);
+    site.wait_ready(&cluster.nodes[0]);
+    assert_eq!(client.call(&["PING"]), "PONG");
 }
