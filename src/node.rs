@@ -28,7 +28,6 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 use self::serving::Serving;
-use crate::acl::UserFile;
 use crate::admin::{self, Health, NodeError};
 use crate::cluster::{GroupCount, NodeId, Topology, WantedSettings};
 use crate::config::{Config, ConfigTable, LoadedConfig, Storage};
@@ -118,7 +117,7 @@ async fn serve(
     let tls = certificates::start(&config, &mut from_start)?;
 
     check_ports(&config)?;
-    let user_file = UserFile::of_config(&config)?;
+    let user_file = users::read_given(&config)?;
     let node = Arc::new(OnceLock::new());
     let responder = pages::responder(node.clone(), rendered.clone(), health_seen, workers);
     serve_pages(&config, &tls, &responder, &stopped, &mut from_start)?;
@@ -149,7 +148,7 @@ async fn serve(
     if is_restart {
         replication.catch_up_config().await;
     }
-    users::StartingUsers { file: user_file, is_restart }.start(&shared, &mut background).await;
+    users::StartingUsers { file: user_file, is_restart }.start(&shared, &mut background).await?;
     let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
@@ -481,7 +480,13 @@ fn check_settings(config: &Config, formation: &FormationConfig, topology: &Topol
     let wanted = WantedSettings { groups: config.groups, replicas: config.replicas, ..formation.intent.settings };
     topology.check_wanted(wanted.with_hash_check_of(topology.settings()))?;
     topology.settings().check_storage(config.storage)?;
-    if topology.storage() == Storage::Memory {
+    config.check_cluster(topology.nodes().len(), topology.settings().replicas)?;
+    if topology.nodes().len() / 2 < config.min_replicas_to_write as usize {
+        tracing::warn!("writes get NOREPLICAS until more nodes join, because of min-replicas-to-write");
+    }
+    if topology.storage() == Storage::Memory && config.founding_storage() == Storage::Disk {
+        tracing::warn!("keys are not kept on disk, because this cluster was founded with storage memory");
+    } else if topology.storage() == Storage::Memory {
         tracing::info!("storage is memory: keys survive for as long as a majority of their replicas runs");
     } else if config.turns_persistence_off {
         tracing::warn!("appendonly no and save \"\" have no effect, because this cluster's storage is disk");

@@ -107,7 +107,8 @@ fn includes(command: &[u8], name: &[u8]) -> bool {
     matches!(name.strip_prefix(command), Some([] | [b'|', ..]))
 }
 
-fn is_command(name: &[u8]) -> bool {
+/// Whether Kvorum or Redis has a command of this name, which must be in lower case.
+pub(crate) fn is_command(name: &[u8]) -> bool {
     table::lookup_full(name).is_some() || REDIS_COMMANDS.split(' ').any(|known| known.as_bytes() == name)
 }
 

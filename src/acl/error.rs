@@ -66,4 +66,16 @@ pub enum FileError {
     TwoSources,
     #[error("user '{0}' has a selector with a rule that ends in ')', which an ACL file cannot express")]
     Ambiguous(String),
+    #[error("user '{0}' has changed, but a flag or an included file gives it; change it there and restart the node")]
+    Unwritable(String),
+    #[error(
+        "the ACL file is empty or no longer given, but the cluster still has its users; list the users that are to stay, \
+         or restore the file and delete them with ACL DELUSER"
+    )]
+    Lost,
+    #[error(
+        "the line of the default user is missing, and its old password would stay valid; set requirepass, or give the \
+         line, such as `user default on nopass ~* &* +@all` for no password"
+    )]
+    DefaultUserLost,
 }

@@ -16,17 +16,17 @@ use super::error::{FileError, Mistake, RuleError};
 use super::user::{User, check_name, split_words};
 use crate::cluster::{FileRecord, NodeId, StoredUsers, USERS_BYTES_MAX, UserEdits, UserRules};
 use crate::command::WireError;
-use crate::config::{Config, PubsubDefault};
+use crate::config::{Config, PubsubDefault, Secret};
 
 /// Leaves room for comments.
 const FILE_BYTES_MAX: u64 = 4 * USERS_BYTES_MAX as u64;
 
 #[derive(Debug, Clone, Default)]
 pub struct UserFile {
-    users: BTreeMap<Vec<u8>, UserRules>,
+    pub(super) users: BTreeMap<Vec<u8>, UserRules>,
     bytes: usize,
     /// An ACL file lists all users. Directives leave alone the users that they have never named.
-    is_complete: bool,
+    pub(super) is_complete: bool,
 }
 
 /// A user as a line of ACL LIST or of an ACL file.
@@ -41,15 +41,32 @@ impl UserFile {
             (None, []) => Ok(None),
             (Some(path), []) => Self::read(path, config.acl_pubsub_default).map(Some),
             (Some(_), _) => Err(FileError::TwoSources),
-            (None, directives) => {
-                let mut file = Self::default();
-                for (index, words) in directives.iter().enumerate() {
-                    let words: Vec<&[u8]> = words.iter().map(|word| word.0.as_bytes()).collect();
-                    file.add(&words, format!("user directive {}", index + 1), config.acl_pubsub_default)?;
-                }
-                Ok(Some(file))
+            (None, directives) => Self::of_directives(directives, config.acl_pubsub_default).map(Some),
+        }
+    }
+
+    fn of_directives(directives: &[Vec<Secret>], channels: PubsubDefault) -> Result<Self, FileError> {
+        let mut file = Self::default();
+        for (index, words) in directives.iter().enumerate() {
+            let words: Vec<&[u8]> = words.iter().map(|word| word.0.as_bytes()).collect();
+            file.add(&words, format!("user directive {}", index + 1), channels)?;
+        }
+        Ok(file)
+    }
+
+    /// For CONFIG REWRITE: the `user` lines for the node's own file, and the record of what its next start will read.
+    pub(crate) fn into_directives(mut self, config: &Config) -> Result<(Vec<u8>, FileRecord), FileError> {
+        let elsewhere = Self::of_directives(&config.unwritable_users, config.acl_pubsub_default)?;
+        for (name, rules) in &elsewhere.users {
+            if self.users.remove(name).as_ref() != Some(rules) {
+                return Err(FileError::Unwritable(WireError::echo(name)));
             }
         }
+        // A start would ignore this line.
+        self.users.retain(|name, rules| name != super::DEFAULT_USER || *rules != User::unrestricted().rules());
+        let text = self.text();
+        self.users.extend(elsewhere.users);
+        Ok((text, Self { is_complete: false, ..self }.record()))
     }
 
     /// Reads an ACL file. Blocks.
@@ -109,8 +126,7 @@ impl UserFile {
         edits
     }
 
-    /// [`Self::edits`] for a start, where a missing line may be an accident. § An empty file deletes nobody, and the
-    /// default user is never deleted, because that would leave it unrestricted and open the whole cluster.
+    /// [`Self::edits`] without the deletions that may be an accident: those of an empty file, and of the default user.
     pub fn edits_at_start(&self, stored: &StoredUsers, node: NodeId) -> UserEdits {
         let mut edits = self.edits(stored, node);
         edits.retain(|name, rules| rules.is_some() || (name != super::DEFAULT_USER && !self.users.is_empty()));

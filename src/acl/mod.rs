@@ -8,6 +8,7 @@
 //! | `user.rs` | a user's passwords and selectors |
 //! | `permissions.rs` | the check of a request |
 //! | `file.rs` | ACL files and the `user` lines of a redis.conf |
+//! | `start.rs` | what a start with a changed file or `requirepass` does to the users |
 //!
 //! The meta group stores the users (`cluster/users.rs`), and `server/state/users.rs` puts them into force on a node.
 
@@ -16,11 +17,14 @@ mod error;
 mod file;
 mod permissions;
 mod selector;
+mod start;
 mod user;
 
 pub use commands::category_named;
+pub(crate) use commands::is_command;
 pub use error::{FileError, RuleError};
 pub use file::{UserFile, user_line};
 pub use permissions::Permissions;
 pub use selector::Selector;
+pub(crate) use start::GivenUsers;
 pub use user::{DEFAULT_USER, User, check_name, hex};

@@ -83,6 +83,15 @@ impl User {
         self.add_hash(PasswordHash::of(password));
     }
 
+    /// The user with this password alone, or with `nopass` if it is empty. Redis's `requirepass` does the same.
+    pub(crate) fn with_only_password(mut self, password: &[u8]) -> Self {
+        (self.is_nopass, self.passwords) = (true, Vec::new());
+        if !password.is_empty() {
+            self.add_password(password);
+        }
+        self
+    }
+
     /// Whether the user may log in with this password. The time taken does not depend on which hash matches.
     pub fn accepts(&self, password: &[u8]) -> bool {
         let given = PasswordHash::of(password);

@@ -326,6 +326,10 @@ fn health_target(HealthFlags { node, access }: HealthFlags) -> Result<(HostPort,
         return Ok((node, access.resolve()?));
     }
     let config = settings_without_flags()?.config;
+    if config.is_socket_only() {
+        let advice = "this tool needs a TCP port; with port 0, use `redis-cli -s SOCKET ping` or set http-port";
+        return Err(crate::config::ConfigError::Combination(advice.to_owned()).into());
+    }
     let node = HostPort { host: config.local_host().to_string(), port: config.port };
     Ok((node, access.resolve_with(&config)?))
 }

@@ -85,6 +85,13 @@ impl NodeClient {
             }
             OwnedFrame::Integer(number) => Ok(number.to_string()),
             OwnedFrame::Null => Ok(String::new()),
+            // The reply would repeat the arguments, which may hold a password.
+            OwnedFrame::Error(message) if message.starts_with("ERR unknown command") => {
+                let name = words.first().unwrap_or(&"");
+                let message =
+                    format!("ERR unknown command '{name}'; this tool needs it, so no rename-command may hide it");
+                Err(ClientError::Refused { address, message })
+            }
             OwnedFrame::Error(message) => Err(ClientError::Refused { address, message }),
             OwnedFrame::Array(_) => Err(ClientError::Malformed { address }),
         }

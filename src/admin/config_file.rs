@@ -5,17 +5,21 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use crate::cluster::ConfigValues;
-use crate::config::ConfigTable;
+use crate::config::{ConfigTable, with_users};
 
 /// Writes changed settings into the file that the node was started with. Blocks on the disk: call it off the async
 /// workers. After a crash the file is the old one or the new one, whole.
 pub fn rewrite_config_file(table: &ConfigTable, path: &Path) -> io::Result<()> {
-    rewrite_settings(table, path).map(drop)
+    rewrite_settings(table, path, None).map(drop)
 }
 
-/// Like [`rewrite_config_file`], and returns the cluster-wide settings that it wrote.
-pub(crate) fn rewrite_settings(table: &ConfigTable, path: &Path) -> io::Result<ConfigValues> {
-    let (text, cluster_wide) = table.rewrite(&fs::read_to_string(path)?).map_err(io::Error::other)?;
+/// Like [`rewrite_config_file`], and returns the cluster-wide settings that it wrote. `users` replace the `user` lines.
+pub(crate) fn rewrite_settings(table: &ConfigTable, path: &Path, users: Option<&[u8]>) -> io::Result<ConfigValues> {
+    let (mut text, cluster_wide) = table.rewrite(&fs::read_to_string(path)?).map_err(io::Error::other)?;
+    if let Some(users) = users {
+        let users = str::from_utf8(users).map_err(|_| io::Error::other("an ACL user is not UTF-8; use an aclfile"))?;
+        text = with_users(&text, users).map_err(io::Error::other)?;
+    }
     replace_contents(path, text.as_bytes())?;
     Ok(cluster_wide)
 }

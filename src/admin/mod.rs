@@ -14,6 +14,7 @@ mod local_directory;
 mod logging;
 mod moving;
 mod operate;
+mod password_history;
 mod password_record;
 mod progress;
 mod service;
@@ -32,6 +33,7 @@ pub(crate) use http::{
 pub use http_pages::{Health, HttpPages, serve_http};
 pub(crate) use logging::init_node_logging;
 pub use logging::{LogControl, init_logging};
+pub(crate) use password_history::PasswordHistory;
 pub(crate) use password_record::{forget_password, had_password, record_password};
 pub(crate) use service::Service;
 pub use signals::shutdown_signal;

@@ -55,11 +55,14 @@ impl Settings {
     /// Refuses a node that was started with another `--storage`.
     pub fn check_storage(&self, wanted: Option<Storage>) -> Result<(), String> {
         match wanted.filter(|wanted| *wanted != self.storage()) {
-            Some(wanted) => Err(format!(
-                "storage is {wanted} here and {} in the cluster, where it was fixed at founding; to change it, import the \
-                 keys into a new cluster",
-                self.storage()
-            )),
+            Some(Storage::Disk) => Err("storage is disk here and memory in the cluster, where it was fixed at founding. \
+                 appendonly yes, appendfsync, save points and a redis.conf without save \"\" all ask for disk. For persistence, \
+                 start with a new data directory on every node, and copy any keys with `kvorum import`. To stay in memory, \
+                 give appendonly no and save \"\""
+                .to_owned()),
+            Some(Storage::Memory) => Err("storage is memory here and disk in the cluster, where it was fixed at founding; \
+                 to change it, import the keys into a new cluster"
+                .to_owned()),
             None => Ok(()),
         }
     }

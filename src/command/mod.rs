@@ -15,6 +15,7 @@
 //! | `spec/` | rows and their declaration, key specifications, the op codec, the views of the data |
 //! | `families/` | the commands |
 //! | `table.rs` | look-up by name and by op code |
+//! | `names.rs` | the names after `rename-command` |
 //! | `introspection/` | COMMAND and HELP |
 //! | `outline.rs` | what an op names, without applying it |
 //! | `feed.rs` | what an op is expected to give to blocked clients |
@@ -31,6 +32,7 @@ mod forecast;
 mod growth;
 mod introspection;
 mod listing;
+mod names;
 pub mod op;
 mod outline;
 mod parse;
@@ -53,8 +55,10 @@ pub(crate) use feed::Feed;
 pub(crate) use forecast::{Forecast, amplifies};
 pub(crate) use growth::grows;
 pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
+pub(crate) use introspection::command_reply_with;
 pub use introspection::{command_reply, help_reply};
 pub(crate) use listing::listed_bytes;
+pub(crate) use names::CommandNames;
 pub use outline::Outline;
 pub use parse::glob_matches_ignoring_case;
 pub use parse::{GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, integer_argument, parse_integer};

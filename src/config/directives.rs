@@ -18,6 +18,8 @@ pub(super) enum Rule {
     UnlessZero(&'static str),
     Include,
     User,
+    RenameCommand,
+    MinReplicas,
     Appendonly,
     Databases,
     Dbfilename,
@@ -76,7 +78,9 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("user", Rule::User),
     ("include", Rule::Include),
     ("appendonly", Rule::Appendonly),
-("dbfilename", Rule::Dbfilename),
+    ("rename-command", Rule::RenameCommand),
+    ("min-replicas-to-write min-slaves-to-write", Rule::MinReplicas),
+    ("dbfilename", Rule::Dbfilename),
     ("databases cluster-databases", Rule::Databases),
     ("client-output-buffer-limit", Rule::OutputLimits),
     // Refused.
@@ -88,19 +92,10 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
         ),
     ),
     ("sentinel", refused("Kvorum needs no Sentinel; run three nodes with initial-cluster and cluster-enabled no")),
-    (
-        "min-replicas-to-write min-slaves-to-write",
-        refused_unless("0", "every write waits for a majority of its copies; remove this, and set replicas if needed"),
-    ),
     ("loadmodule search-* bf-* cf-* ts-*", refused(NO_MODULES)),
     ("tls-key-file-pass tls-client-key-file-pass", refused_unless("", "decrypt the key with `openssl pkey`")),
-    ("tls-ca-cert-dir", refused_unless("", "put the certificates into one file, and name it in tls-ca-cert-file")),
     ("tls-ciphers tls-ciphersuites", refused_unless("", CIPHERS)),
     ("tls-auth-clients-user", refused_unless("off", "a certificate does not select a user; have clients send AUTH")),
-    (
-        "rename-command",
-        refused("Kvorum cannot rename commands; remove this, and deny the command with an ACL rule such as -flushall"),
-    ),
     (
         "unixsocketgroup",
         refused_unless("", "put the socket in a directory that has this group and the set-group-ID bit instead"),
@@ -113,6 +108,8 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("cluster-announce-client-port cluster-announce-client-tls-port", refused_unless("0", ONE_ADDRESS)),
     ("client-default-resp", refused_unless("2", "connections start in RESP2; have clients send HELLO 3")),
     ("import-mode", refused_unless("no", "Kvorum cannot suspend expiry and eviction; remove this")),
+    // Without effect while TLS is off; `Config::check_tls` refuses it otherwise.
+    ("tls-ca-cert-dir", Rule::NoEffect),
     // Without effect: TLS covers all ports or none, sessions are not resumed, and changed files are always reloaded.
     (
         "tls-cluster tls-replication tls-session-caching tls-session-cache-size tls-session-cache-timeout

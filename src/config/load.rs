@@ -15,6 +15,7 @@ use toml_edit::{DocumentMut, TomlError, Value};
 
 use super::environment::{Environment, is_of_others, setting_in, setting_of, variable_of};
 use super::options::{Config, parse_bind};
+use super::persistence::Persistence;
 use super::syntax::Syntax;
 use super::tls::TlsAuthClients;
 use super::translate::{Files, NO_STANDARD_INPUT, Translation, Translator, usage_error};
@@ -26,6 +27,8 @@ const FLAG_ONLY: [&str; 5] = ["config", "dir", "exit-with-parent", "help", "vers
 /// Settings whose value is free text, so that `0x10` and `16` are different values.
 const FREE_TEXT: [&str; 7] =
     ["requirepass", "data-dir", "announce-host", "unixsocket", "unixsocketperm", "logfile", "pidfile"];
+/// Directives of Redis that are read from the environment too, because ignoring them could lose data.
+const DIRECTIVE_VARIABLES: [&str; 2] = ["appendonly", "save"];
 /// A key further than this from what was written is no likely typing error.
 const EDITS_MAX: usize = 3;
 
@@ -116,10 +119,12 @@ pub(crate) fn load_unchecked(
         [first, rest @ ..] if !first.starts_with('-') => (Some(PathBuf::from(first)), rest),
         all => (None, all),
     };
-    let mut typed = Translator::new(files).command_line(arguments)?;
-    let flags = &std::mem::take(&mut typed.flags);
+    let directive = |name: &&str| Some(format!("--{name}={}", setting_in(environment, name)?));
+    let arguments: Vec<String> = DIRECTIVE_VARIABLES.iter().filter_map(directive).chain(arguments.to_vec()).collect();
+    let mut typed = Translator::new(files).command_line(&arguments)?;
+    let named_file = ServerFlags::try_parse_from(words(&[], &typed.flags))?.config.config;
     // A file without settings is a redis.conf only if it is given as Redis takes one.
-    let (file, syntax_if_empty) = match (first_file, ServerFlags::try_parse_from(words(&[], flags))?.config.config) {
+    let (file, syntax_if_empty) = match (first_file, named_file) {
         (Some(_), Some(_)) => return Err(usage_error("give one config file: as the first argument, or with --config")),
         (Some(path), None) => (Some(path), Syntax::Redis),
         (None, flag) => (flag.or_else(|| setting_in(environment, "config").map(PathBuf::from)), Syntax::Toml),
@@ -128,9 +133,10 @@ pub(crate) fn load_unchecked(
         Some(path) => read_file(path, syntax_if_empty, files)?,
         None => Default::default(),
     };
-    let turns_persistence_off = settle_persistence(&mut from_file, syntax, &mut typed);
+    let persistence = Persistence::take(&mut from_file, &mut typed);
+    let has_redis_file = from_file.has_redis_file || typed.has_redis_file;
 
-    let mut layered = from_file.flags;
+    let (mut layered, flags) = (std::mem::take(&mut from_file.flags), &typed.flags);
     let from_environment = environment_flags(environment)?;
     let overriding = given_in(&matches_of(&from_environment, flags)?);
     layered.extend(from_environment);
@@ -141,14 +147,23 @@ pub(crate) fn load_unchecked(
     let matches = matches_of(&layered, flags)?;
     let given = given_in(&matches);
     let names_bind = given.contains("bind");
-    let parameters = [from_file.parameters, typed.parameters].concat();
-    let users = [from_file.users, typed.users].concat();
-    let mut config = Config { syntax, parameters, users, turns_persistence_off, ..config_of(&matches)? };
+    let mut config = with_directives(Config { syntax, ..config_of(&matches)? }, &from_file, &typed);
     let mut warnings = Vec::new();
+    config.overrides_password = overriding.contains("requirepass") || config.requirepass_file.is_some();
+    persistence.settle(&mut config, &given).map_err(ConfigError::Combination)?;
     settle_security(&mut config, &given, files, &mut warnings)?;
+    // § Redis demands client certificates by default, and they may be all that protects the server of this file.
+    if config.tls && has_redis_file && !given.contains("tls-auth-clients") {
+        config.tls_auth_clients = TlsAuthClients::Yes;
+    }
+    // Redis's default: the clients of such a node expect one server.
+    if (has_redis_file || config.is_socket_only()) && !given.contains("cluster-enabled") {
+        config.cluster_enabled = false;
+    }
     // An empty flag beside a password from elsewhere is more likely an unset variable in a script than a decision.
     let is_password = |flag: &String| flag.strip_prefix("--requirepass=").is_some_and(|password| !password.is_empty());
     let removes_password = given_in(&matches_of(&[], flags)?).contains("requirepass")
+        && !typed.set_in_files.contains("requirepass")
         && config.requirepass.0.is_empty()
         && !layered.iter().any(is_password);
 
@@ -157,10 +172,23 @@ pub(crate) fn load_unchecked(
         let names = without_effect.join(", ");
         warnings.push(format!("these directives of Redis are accepted but have no effect: {names}"));
     }
-    if syntax == Syntax::Redis && !names_bind {
+    if has_redis_file && !names_bind && !config.is_socket_only() {
         warnings.push("the config file has no bind; unlike Redis, Kvorum does not listen on every address then".into());
     }
     Ok(LoadedConfig { config, file, given, overriding, names_bind, removes_password, warnings })
+}
+
+/// Adds the directives that no flag holds.
+fn with_directives(config: Config, from_file: &Translation, typed: &Translation) -> Config {
+    Config {
+        parameters: [&from_file.parameters[..], &typed.parameters].concat(),
+        users: [&from_file.users[..], &typed.users].concat(),
+        unwritable_users: [&from_file.unwritable_users[..], &typed.unwritable_users].concat(),
+        has_stock_user: from_file.has_stock_user || typed.has_stock_user,
+        renamed_commands: [&from_file.renamed_commands[..], &typed.renamed_commands].concat(),
+        min_replicas_to_write: typed.min_replicas_to_write.or(from_file.min_replicas_to_write).unwrap_or(0),
+        ..config
+    }
 }
 
 /// Reads `requirepass-file`, and resolves Redis's way of asking for TLS.
@@ -178,10 +206,6 @@ fn settle_security(
         config.requirepass = password;
     }
     config.settle_tls_port(given.contains("port"));
-    // § Redis demands client certificates by default, and they may be all that protects the server of this file.
-    if config.tls && config.syntax == Syntax::Redis && !given.contains("tls-auth-clients") {
-        config.tls_auth_clients = TlsAuthClients::Yes;
-    }
     if !config.tls && config.tls_files().next().is_some() {
         warnings.push("certificate files are set, but TLS is off; turn it on with --tls yes".to_owned());
     }
@@ -208,37 +232,9 @@ fn read_file(path: &Path, syntax_if_empty: Syntax, files: Files<'_>) -> Result<(
             let flags = text_flags(&text).map_err(|message| ConfigError::File { path: path.to_owned(), message })?;
             Translation { flags, ..Translation::default() }
         }
-        Syntax::Redis => {
-            let mut translation = Translator::new(files).file(path, &text)?;
-            // Redis's default: the file's clients expect one server.
-            translation.flags.insert(0, "--cluster-enabled=no".to_owned());
-            translation
-        }
+        Syntax::Redis => Translator::new(files).file(path, &text)?,
     };
     Ok((syntax, translation))
-}
-
-/// Returns whether both of Redis's kinds of persistence are turned off.
-///
-/// § `appendonly no` alone changes nothing, and as in Redis, the `appendfsync` of a redis.conf counts only with
-/// `appendonly yes`. The stock file says `no` and `everysec`, and its user has not chosen to lose writes.
-fn settle_persistence(from_file: &mut Translation, syntax: Syntax, typed: &mut Translation) -> bool {
-    let appendonly = typed.appendonly.or(from_file.appendonly);
-    let save = from_file.parameters.iter().chain(&typed.parameters).rfind(|(name, _)| name == "save");
-    let is_off = appendonly == Some(false) && save.is_some_and(|(_, points)| points.0.trim().is_empty());
-    if is_off {
-        from_file.without_effect.remove("save");
-        typed.without_effect.remove("save");
-    } else if appendonly == Some(false) {
-        from_file.without_effect.insert("appendonly".to_owned());
-    }
-    if syntax == Syntax::Redis
-        && appendonly != Some(true)
-        && from_file.unset("appendfsync").is_some_and(|mode| !mode.eq_ignore_ascii_case("always"))
-    {
-        from_file.without_effect.insert("appendfsync".to_owned());
-    }
-    is_off
 }
 
 /// Checks the text of a redis.conf, without the files that it includes.
@@ -298,7 +294,12 @@ pub(super) fn setting_names() -> Vec<String> {
 
 /// True if [`load`] reads this environment variable.
 pub(crate) fn is_setting_variable(variable: &str) -> bool {
-    setting_names().iter().map(String::as_str).chain(["config"]).any(|name| variable_of(name) == variable)
+    setting_names()
+        .iter()
+        .map(String::as_str)
+        .chain(["config"])
+        .chain(DIRECTIVE_VARIABLES)
+        .any(|name| variable_of(name) == variable)
 }
 
 /// What to say of variables whose names look like settings and are none, of all that are set.
@@ -306,7 +307,7 @@ pub fn unknown_variables(set: impl Iterator<Item = String>) -> Vec<String> {
     let known = setting_names();
     let unknown = set.filter_map(|variable| {
         let key = setting_of(&variable)?;
-        let is_known = known.contains(&key) || key == "config";
+        let is_known = known.contains(&key) || key == "config" || DIRECTIVE_VARIABLES.contains(&&*key);
         let nearest = nearest(&key, &known);
         (!is_known && (nearest.is_some() || !is_of_others(&key))).then(|| match nearest {
             Some(name) => format!("unknown environment variable {variable}; did you mean {}?", variable_of(name)),

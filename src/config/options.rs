@@ -21,6 +21,7 @@ const RTT_MS_ALLOWED: u64 = 50;
 /// openraft checks its timers every 13/64 of the heartbeat interval.
 const TICK_OF_HEARTBEAT: (u64, u64) = (13, 64);
 const REPLICAS_DEFAULT: u32 = 3;
+const REPLICAS_MAX: u32 = 7;
 /// In one list of them.
 const ADDRESS_COUNT_MAX: usize = 256;
 const PEER_PORT_OFFSET: u16 = 10_000;
@@ -45,6 +46,21 @@ pub struct Config {
     /// The words of each `user` directive: a name and its ACL rules.
     #[arg(skip)]
     pub users: Vec<Vec<Secret>>,
+    /// Those of `users` that CONFIG REWRITE cannot change, because flags or included files give them.
+    #[arg(skip)]
+    pub unwritable_users: Vec<Vec<Secret>>,
+    /// Whether a `user` directive gives the unrestricted default user. That directive is not among `users`.
+    #[arg(skip)]
+    pub has_stock_user: bool,
+    /// Whether a flag, a variable or a password file gives `requirepass`, so that the config file's value does not count.
+    #[arg(skip)]
+    pub overrides_password: bool,
+    /// The old and the new name of each `rename-command`, in order.
+    #[arg(skip)]
+    pub renamed_commands: Vec<(Secret, Secret)>,
+    /// Writes are refused unless committing them takes at least this many followers.
+    #[arg(skip)]
+    pub min_replicas_to_write: u32,
 
     /// IP addresses to listen on; * means every IPv4 address, and a leading - makes an address optional. If omitted on
     /// a restart, the node listens on the addresses it used before.
@@ -64,7 +80,7 @@ pub struct Config {
         help_heading = "Network"
     )]
     pub protected_mode: YesNo,
-    /// Port for clients.
+    /// Port for clients. With 0 and --unixsocket, a single node listens on that socket alone.
     #[arg(long, default_value_t = 6379, value_parser = parse_port, help_heading = "Network")]
     pub port: u16,
     /// Also accept clients on a Unix socket at this path.
@@ -219,7 +235,8 @@ pub struct Config {
     pub move_rate_max: ByteSize,
     /// Number of copies of each key, at most one per node. Fixed when the cluster is founded [default: 3, or the
     /// cluster's value with --join].
-    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=7), help_heading = "Cluster")]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=i64::from(REPLICAS_MAX)),
+          help_heading = "Cluster")]
     pub replicas: Option<u32>,
     /// Number of Raft groups that share the slots. Used when the cluster is founded; `kvorum cluster set-groups`
     /// changes it later [default: one per node, adjusted as nodes join and leave; 1 with --cluster-enabled no].
@@ -421,7 +438,37 @@ impl Default for Config {
 
 impl Config {
     pub fn peer_port(&self) -> u16 {
-        self.peer_port.unwrap_or_else(|| self.port.saturating_add(PEER_PORT_OFFSET))
+        self.peer_port.unwrap_or_else(|| self.port_above(PEER_PORT_OFFSET))
+    }
+
+    /// The default of another port, which is off if the client port is.
+    fn port_above(&self, offset: u16) -> u16 {
+        if self.is_socket_only() { 0 } else { self.port.saturating_add(offset) }
+    }
+
+    /// `port 0`: clients come through the Unix socket, and the node can have no peers.
+    pub(crate) fn is_socket_only(&self) -> bool {
+        self.port == 0 && self.unixsocket.is_some()
+    }
+
+    /// The last value of one of `parameters`.
+    pub(super) fn parameter(&self, name: &str) -> Option<&str> {
+        self.parameters.iter().rfind(|(given, _)| given == name).map(|(_, value)| value.0.trim())
+    }
+
+    /// Refuses settings that a cluster of so many nodes, with so many copies of each key, can never satisfy.
+    pub(crate) fn check_cluster(&self, node_count: usize, replicas: u32) -> Result<(), String> {
+        let (wanted, awaited) = (self.min_replicas_to_write, replicas / 2);
+        if self.is_socket_only() && node_count > 1 {
+            Err("port: a node with peers needs a TCP port, by which they find it".to_owned())
+        } else if wanted > awaited {
+            Err(format!(
+                "min-replicas-to-write: with replicas {replicas}, a write waits for {awaited} beside the leader; give at \
+                 most {awaited}, or found the cluster with more replicas"
+            ))
+        } else {
+            Ok(())
+        }
     }
 
     /// The port that other nodes are told to connect to.
@@ -432,6 +479,9 @@ impl Config {
     /// The sockets to open for one port: the --bind addresses, without repeats and without those that a wildcard covers.
     pub fn listen_addresses(&self, port: u16) -> Vec<SocketAddr> {
         let mut addresses = Vec::new();
+        if port == 0 && self.is_socket_only() {
+            return addresses;
+        }
         for host in &self.bind {
             let wildcard = self.bind.iter().find(|other| other.is_unspecified() && other.is_ipv4() == host.is_ipv4());
             let address = SocketAddr::new(*wildcard.unwrap_or(host), port);
@@ -444,7 +494,7 @@ impl Config {
 
     /// `None` when the HTTP server is off.
     pub fn http_port(&self) -> Option<u16> {
-        let port = self.http_port.unwrap_or_else(|| self.port.saturating_add(HTTP_PORT_OFFSET));
+        let port = self.http_port.unwrap_or_else(|| self.port_above(HTTP_PORT_OFFSET));
         (port != 0).then_some(port)
     }
 
@@ -565,6 +615,7 @@ impl Config {
         self.check_tls()?;
         self.check_ports()?;
         self.check_sizes()?;
+        self.check_cluster(1 + usize::from(self.names_peers()), self.replicas.unwrap_or(REPLICAS_MAX))?;
         if self.bind.is_empty() || self.bind.len() > 16 {
             return Err("bind: give 1 to 16 addresses".to_string());
         }
@@ -611,12 +662,13 @@ impl Config {
     }
 
     fn check_ports(&self) -> Result<(), String> {
-        if self.port == 0 {
-            return Err(
-                "port: a node always needs a TCP port, by which nodes and tools find it; give tls-port, or to \
-                        keep the node private, bind it to 127.0.0.1 and set requirepass"
-                    .to_owned(),
-            );
+        match (self.port, &self.unixsocket) {
+            (0, None) => return Err("port: with 0, give unixsocket or tls-port, or no client can connect".to_owned()),
+            (0, Some(_)) if self.cluster_enabled => {
+                return Err("port: cluster clients need a TCP port; give one, or cluster-enabled no".to_owned());
+            }
+            (0, Some(_)) => return Ok(()),
+            (_, _) => (),
         }
         let http = self.http_port.unwrap_or(0);
         let defaults =

@@ -271,6 +271,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("park-ms-max", |config| config.park_ms_max.to_string()),
     started_with("park-bytes-max", |config| config.park_bytes_max.0.to_string()),
     started_with("replicas", |config| config.replica_count().to_string()),
+    started_with("min-replicas-to-write", |config| config.min_replicas_to_write.to_string()).or("min-slaves-to-write"),
     started_with("groups", |config| config.group_count().to_string()),
     started_with("read-mode", |config| config.read_mode.to_string()),
     started_with("cluster-enabled", |config| yes_or_no(config.cluster_enabled)),
@@ -318,8 +319,6 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     row("replica-read-only", Kind::Only("yes"), Initial::Text("yes"), Change::Allowed).or("slave-read-only"),
     row("cluster-require-full-coverage", Kind::Only("no"), Initial::Text("no"), Change::Allowed),
     row("cluster-allow-reads-when-down", Kind::Only("no"), Initial::Text("no"), Change::Allowed),
-    // Each write is on a quorum, whatever this says; a number would promise more.
-    row("min-replicas-to-write", Kind::Only("0"), Initial::Text("0"), Change::Allowed).or("min-slaves-to-write"),
     // Latencies are always counted: the metrics need them.
     row("latency-tracking", Kind::Only("yes"), Initial::Text("yes"), Change::Allowed),
     // Clients are told addresses, which `announce-host` names.

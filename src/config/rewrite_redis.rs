@@ -2,6 +2,7 @@
 //! changed.
 
 use super::directives::{Rule, is_stock_user, rule_of};
+use super::load::check_redis_text;
 use super::parameters::{OUTPUT_LIMIT, OUTPUT_LIMITS, Parameter};
 use super::syntax::{self, Line};
 
@@ -11,6 +12,18 @@ pub(super) fn rewritten<'a>(text: &str, changes: impl Iterator<Item = (&'a Param
     // The class `normal` of the output limits holds the same value.
     let changes = changes.filter(|(parameter, _)| parameter.name != OUTPUT_LIMIT);
     mark.to_owned() + &changes.fold(text.to_owned(), |text, (parameter, value)| with_value(&text, parameter, value))
+}
+
+/// The text with the lines of `users`, in the format of an ACL file, at its end in place of its own `user` lines.
+pub(crate) fn with_users(text: &str, users: &str) -> Result<String, String> {
+    let end = syntax::lines(text).next().map(|line| line.end).filter(|end| !end.is_empty()).unwrap_or("\n");
+    let mut result = String::new();
+    for line in syntax::lines(text).filter(|line| name_in(*line).as_deref() != Some("user")) {
+        result.extend([line.text, if line.end.is_empty() { end } else { line.end }]);
+    }
+    let written = |word: &str| if word.contains(['"', '\'']) { syntax::quoted(word) } else { word.to_owned() };
+    result.extend(users.lines().map(|line| line.split(' ').map(written).collect::<Vec<_>>().join(" ") + end));
+    check_redis_text(&result).map(|()| result)
 }
 
 /// § The new value must be the last one that a start reads. It replaces the parameter's last line, unless an `include`

@@ -103,8 +103,6 @@ fn the_output_limit_of_normal_clients_is_set_by_either_name_and_each_reads_back_
 #[test]
 fn what_would_promise_what_kvorum_does_not_do_is_refused() {
     for (name, value) in [
-        ("min-replicas-to-write", "1"),
-        ("min-slaves-to-write", "1"),
         ("cluster-allow-reads-when-down", "yes"),
         ("cluster-require-full-coverage", "yes"),
         ("cluster-announce-hostname", "a.example"),

@@ -43,6 +43,15 @@ pub(super) struct Translation {
     pub parameters: Vec<(String, Secret)>,
     /// The values of each `user` directive.
     pub users: Vec<Vec<Secret>>,
+    /// Those of `users` that come from flags or included files.
+    pub unwritable_users: Vec<Vec<Secret>>,
+    pub has_stock_user: bool,
+    pub renamed_commands: Vec<(Secret, Secret)>,
+    pub min_replicas_to_write: Option<u32>,
+    /// The settings whose last value comes from a file in Redis's syntax.
+    pub set_in_files: BTreeSet<String>,
+    /// Whether a file in Redis's syntax was read.
+    pub has_redis_file: bool,
     pub without_effect: BTreeSet<String>,
     pub appendonly: Option<bool>,
 }
@@ -54,6 +63,7 @@ pub(super) struct Translator<'a> {
     /// How many files are being read, one inside the other; 0 on the command line.
     file_depth: usize,
     include_count: usize,
+    is_command_line: bool,
 }
 
 /// Why a directive is not accepted.
@@ -72,7 +82,14 @@ impl From<String> for Refusal {
 
 impl<'a> Translator<'a> {
     pub fn new(files: Files<'a>) -> Self {
-        Self { files, settings: setting_names(), translation: Translation::default(), file_depth: 0, include_count: 0 }
+        Self {
+            files,
+            settings: setting_names(),
+            translation: Translation::default(),
+            file_depth: 0,
+            include_count: 0,
+            is_command_line: false,
+        }
     }
 
     pub fn file(mut self, path: &Path, text: &str) -> Result<Translation, ConfigError> {
@@ -82,6 +99,7 @@ impl<'a> Translator<'a> {
 
     /// The words after the config file's name. A flag takes all words up to the next flag as its values.
     pub fn command_line(mut self, words: &[String]) -> Result<Translation, ConfigError> {
+        self.is_command_line = true;
         let is_flag = |word: &str| word.starts_with("--") || matches!(word, "-h" | "-V");
         for group in words.chunk_by(|_, next| !is_flag(next)) {
             let (name, values) = split_flag(group).map_err(|message| usage_error(&message))?;
@@ -90,9 +108,6 @@ impl<'a> Translator<'a> {
             // clap has the best messages for a missing value, and for a word that resembles nothing.
             if CLAP_FLAGS.contains(&&*name) || (is_setting && values.is_empty()) || name.is_empty() {
                 self.translation.flags.extend_from_slice(group);
-            } else if name == "include" {
-                // § The rules that keep a redis.conf from lowering durability do not apply to flags.
-                return Err(usage_error("--include: give the file as the first argument instead"));
             } else if is_known {
                 check_last_word(&name, &values).map_err(usage_error)?;
                 self.add(&name, &values).map_err(|refusal| match refusal {
@@ -110,6 +125,7 @@ impl<'a> Translator<'a> {
 
     fn add_file(&mut self, path: &Path, text: &str) -> Result<(), ConfigError> {
         self.file_depth += 1;
+        self.translation.has_redis_file = true;
         for (index, line) in syntax::lines(text).enumerate() {
             self.add_line(line).map_err(|refusal| match refusal {
                 Refusal::Here(message) => {
@@ -165,8 +181,22 @@ impl<'a> Translator<'a> {
                 }
             }
             Rule::Include => self.include(single(values)?)?,
-            Rule::User if is_stock_user(values) => (),
-            Rule::User => self.translation.users.push(values.iter().cloned().map(Secret).collect()),
+            Rule::User if is_stock_user(values) => self.translation.has_stock_user = true,
+            Rule::User => {
+                let words: Vec<Secret> = values.iter().cloned().map(Secret).collect();
+                if self.is_command_line || self.file_depth > 1 {
+                    self.translation.unwritable_users.push(words.clone());
+                }
+                self.translation.users.push(words);
+            }
+            Rule::RenameCommand => match values {
+                [old, new] => self.translation.renamed_commands.push((Secret(old.clone()), Secret(new.clone()))),
+                _ => return Err("give a command and its new name, or \"\" to disable it".to_owned().into()),
+            },
+            Rule::MinReplicas => {
+                let count = single(values)?.parse().map_err(|_| "give a number of replicas".to_owned())?;
+                self.translation.min_replicas_to_write = Some(count);
+            }
             Rule::Appendonly => self.translation.appendonly = Some(parse_yes_no(single(values)?)?),
             Rule::Databases => match single(values)?.parse() {
                 Ok(DATABASES) => (),
@@ -204,6 +234,9 @@ impl<'a> Translator<'a> {
         // Several --bind flags add up, but in a file the last line counts, as for any other setting.
         if self.file_depth > 0 {
             self.translation.unset(setting);
+            self.translation.set_in_files.insert(setting.to_owned());
+        } else {
+            self.translation.set_in_files.remove(setting);
         }
         self.translation.flags.push(flag);
         Ok(())

@@ -155,8 +155,8 @@ fn a_refusal_names_the_file_the_line_and_what_to_do() {
         ("loadmodule a.so", "loadmodule: Kvorum cannot load modules"),
         ("tls-ciphers HIGH", "tls-ciphers: Kvorum offers only"),
         ("tls-key-file-pass sesame", "tls-key-file-pass: decrypt the key"),
-        ("rename-command FLUSHALL ''", "rename-command: Kvorum cannot rename"),
-        ("min-replicas-to-write 1", "min-replicas-to-write: every write waits for a majority"),
+        ("rename-command FLUSHALL", "rename-command: give a command and its new name"),
+        ("min-replicas-to-write one", "min-replicas-to-write: give a number"),
         ("databases 17", "databases: Kvorum has 16 databases"),
         ("port 65536", "a port is a number"),
         ("appendonly maybe", "appendonly: give yes or no"),
@@ -211,7 +211,7 @@ fn included_files_are_read_in_place_and_in_order() {
     ];
     let config = start(&files, "main").unwrap().config;
     assert_eq!((config.port, config.timeout, config.maxclients), (3, 4, 1));
-    assert!(start(&files, "--include|/other").unwrap_err().to_string().contains("as the first argument"));
+    assert_eq!(start(&files, "--timeout|1|--include|/other").unwrap().config.timeout, 4);
 
     let message = |files: &[(&str, &str)]| start(files, "a").unwrap_err().to_string();
     assert!(message(&[("a", "include b"), ("b", "\nwrong")]).starts_with("b: line 2: "));

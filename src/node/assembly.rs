@@ -193,7 +193,9 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let mut tasks = JoinSet::new();
     tasks.spawn(raft::answer_questions(replication.clone(), questions_received));
     tasks.spawn(replication.clone().replace_lost_replicas());
-    tasks.spawn(raft::announce_address(replication.clone()));
+    if !config.is_socket_only() {
+        tasks.spawn(raft::announce_address(replication.clone()));
+    }
     tasks.spawn(raft::report_memory(replication.clone()));
     tasks.spawn(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
     Ok((coordinator, replication, transport, tasks))

@@ -11,9 +11,12 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::acl::UserFile;
-use crate::cluster::{StoredUsers, UserEdits};
-use crate::raft::UserFailure;
+use crate::acl::{DEFAULT_USER, FileError, GivenUsers, UserFile, is_command};
+use crate::admin::{NodeError, PasswordHistory};
+use crate::cluster::{FileRecord, StoredUsers, UserEdits};
+use crate::command::CommandNames;
+use crate::config::Config;
+use crate::raft::{self, UserFailure};
 use crate::server::Shared;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -23,53 +26,106 @@ pub struct StartingUsers {
     pub is_restart: bool,
 }
 
+/// What a start has to log.
+struct Change {
+    shared: Arc<Shared>,
+    given: StartingUsers,
+    /// The record of the file, if the cluster has another one for this node.
+    record: Option<FileRecord>,
+    history: Option<PasswordHistory>,
+}
+
+/// Reads the users that the node is given, and checks its `rename-command` directives. Blocks.
+pub fn read_given(config: &Config) -> Result<Option<UserFile>, NodeError> {
+    CommandNames::new(&config.renamed_commands, is_command)?;
+    Ok(UserFile::of_config(config)?)
+}
+
 impl StartingUsers {
     /// § Call this before clients are accepted. Logging the file needs a quorum, so until then the file is in force on
     /// this node alone; otherwise the node would be open in the meantime.
-    pub async fn start(self, shared: &Arc<Shared>, background: &mut JoinSet<()>) {
-        let (stored, node) = (shared.replication.users().await, shared.replication.node());
-        let is_new = self.file.as_ref().is_some_and(|file| stored.file_of(node) != Some(&file.record()));
-        let edits = self.edits(&stored, shared);
-        let is_latest = self.file.as_ref().map(UserFile::record).as_ref() == stored.latest_file();
-        if is_new && !is_latest && stored.version() > 0 {
+    pub async fn start(self, shared: &Arc<Shared>, background: &mut JoinSet<()>) -> Result<(), NodeError> {
+        let (stored, password) = (shared.replication.users().await, &shared.config.requirepass);
+        let earlier = stored.file_of(shared.replication.node());
+        let record = self.file.as_ref().map(UserFile::record).or_else(|| earlier.map(|_| UserFile::default().record()));
+        let record = record.filter(|record| earlier != Some(record));
+        let history = PasswordHistory::read(&shared.config.data_dir)?;
+        let change = Change { shared: shared.clone(), given: self, record, history };
+        let edits = change.edits(&stored)?;
+        if stored.version() > 0 && stored.edited(&edits).version() != stored.version() {
             let deleted = edits.values().filter(|rules| rules.is_none()).count();
-            match edits.len() - deleted {
-                0 => tracing::warn!(
-                    "the cluster keeps its users, which may differ from this node's; see ACL LIST and ACL LOAD"
-                ),
-                set => tracing::warn!(set, deleted, "this node's changed file changes the users of the whole cluster"),
-            }
+            let set = edits.len() - deleted;
+            tracing::warn!(set, deleted, "this node's changed settings change the users of the whole cluster");
+        } else if stored.version() > 0 && change.record.as_ref().is_some_and(|new| Some(new) != stored.latest_file()) {
+            tracing::warn!("the cluster keeps its users, which may differ from this node's; see ACL LIST and ACL LOAD");
         }
-        shared.overlay_users(is_new.then_some(edits));
+        let has_news = change.record.is_some() || !edits.is_empty();
+        shared.overlay_users(has_news.then_some(edits));
         background.spawn(follow(shared.clone()));
-        if is_new {
-            background.spawn(self.commit(shared.clone()));
+        let default = shared.users.get(DEFAULT_USER).filter(|account| account.user.is_on && !password.0.is_empty());
+        if default.is_some_and(|account| !account.user.accepts(password.0.as_bytes())) {
+            tracing::warn!("requirepass admits no client, because the default user has other passwords; see ACL LIST");
         }
+        if has_news {
+            background.spawn(change.commit());
+        } else {
+            change.record_password().await;
+        }
+        Ok(())
+    }
+}
+
+impl Change {
+    fn edits(&self, stored: &StoredUsers) -> Result<UserEdits, FileError> {
+        // Release 0.2 kept the users of a node that no longer had any file, and an upgrade must not delete them.
+        let is_upgrade = self.given.file.is_none() && self.history.is_none();
+        if is_upgrade || (!self.given.is_restart && stored.version() > 0) {
+            return Ok(UserEdits::new());
+        }
+        let (config, no_users) = (&self.shared.config, UserFile::default());
+        let file = self.given.file.as_ref().unwrap_or(&no_users);
+        let given = GivenUsers { file, config, node: self.shared.replication.node() };
+        let mut edits = given.edits(stored)?;
+        if let Some(history) = &self.history
+            && !history.is_configured(&config.requirepass)
+            && !edits.contains_key(DEFAULT_USER)
+        {
+            // As in Redis, a line for the default user overrides the `requirepass` beside it.
+            let is_old =
+                |hash: &[u8]| history.was_set(hash) || (history.was_configured(hash) && !given.names_default());
+            edits.extend(given.password_edits(stored, is_old));
+        }
+        Ok(edits)
     }
 
-    fn edits(&self, stored: &StoredUsers, shared: &Shared) -> UserEdits {
-        let node = shared.replication.node();
-        // § Loading a copy of the latest file again would undo the commands that have changed users since.
-        let known = [stored.file_of(node), stored.latest_file()];
-        let file = self.file.as_ref().filter(|file| !known.contains(&Some(&file.record())));
-        file.filter(|_| self.is_restart || stored.version() == 0)
-            .map(|file| file.edits_at_start(stored, node))
-            .unwrap_or_default()
-    }
-
-    /// Logs the file, for as long as that takes.
-    async fn commit(self, shared: Arc<Shared>) {
-        let record = self.file.as_ref().map(UserFile::record);
+    /// Logs the change, for as long as that takes.
+    async fn commit(self) {
         loop {
-            match shared.replication.change_users(record.clone(), |stored| Ok(self.edits(stored, &shared))).await {
-                Ok(_) => return shared.overlay_users(None),
-                Err(error @ UserFailure::TooLarge) => {
-                    tracing::error!(%error, "this node's user directives hold on this node only; remove users and restart it");
-                    return;
-                }
-                Err(error) => tracing::debug!(%error, "this node's users are not the cluster's yet"),
+            let plan = |stored: &StoredUsers| self.edits(stored).map_err(NodeError::from);
+            let Err(error) = self.shared.replication.change_users(self.record.clone(), plan).await else { break };
+            if matches!(error.downcast_ref(), Some(UserFailure::TooLarge) | None) {
+                return tracing::error!(%error, "this node's users hold on this node only; correct them and restart it");
             }
+            tracing::debug!(%error, "this node's users are not the cluster's yet");
             tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        // § The record is written last, so that a node that crashes before its change is logged tries again.
+        self.record_password().await;
+        self.shared.overlay_users(None);
+    }
+
+    async fn record_password(&self) {
+        let shared = self.shared.clone();
+        if self.history.as_ref().is_some_and(|history| history.is_configured(&shared.config.requirepass)) {
+            return;
+        }
+        let written = raft::blocking(move || {
+            let (_one_at_a_time, password) = (shared.rewriting.lock(), &shared.config.requirepass);
+            PasswordHistory::update(&shared.config.data_dir, password, |history| history.note_restart(password))
+        });
+        // A node with a full disk must still start, to serve reads and to free space.
+        if let Err(error) = written.await.flatten() {
+            tracing::warn!(%error, "cannot record this start's requirepass; the next start compares with an older one");
         }
     }
 }

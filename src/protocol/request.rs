@@ -58,6 +58,38 @@ impl Requests {
         self.ends[index].1 as usize
     }
 
+    /// Replaces the first word of each request for which `replacement` returns one. Such a request is copied, and is then
+    /// held like an inline one. After an error no request is left.
+    pub(crate) fn replace_names(
+        &mut self,
+        bytes: &[u8],
+        replacement: impl Fn(&Args<'_>) -> Option<Vec<u8>>,
+    ) -> Result<(), ProtocolError> {
+        for index in 0..self.len() {
+            let args = self.get(index, bytes);
+            let Some(name) = replacement(&args) else { continue };
+            if self.unquoted.len() + name.len() + args.span() > REQUEST_BYTES_MAX {
+                self.clear();
+                return Err(ProtocolError::RequestTooBig);
+            }
+            let end = self.ends[index].0 as usize;
+            let (first, place) = (end - args.len(), self.inline.binary_search(&(index as u32)));
+            for (position, range) in self.ranges[first..end].iter_mut().enumerate() {
+                let (start, word) = (self.unquoted.len() as u32, range.start as usize..range.end as usize);
+                match (position, place) {
+                    (0, _) => self.unquoted.extend_from_slice(&name),
+                    (_, Ok(_)) => self.unquoted.extend_from_within(word),
+                    (_, Err(_)) => self.unquoted.extend_from_slice(&bytes[word]),
+                }
+                *range = ArgRange { start, end: self.unquoted.len() as u32 };
+            }
+            if let Err(place) = place {
+                self.inline.insert(place, index as u32);
+            }
+        }
+        Ok(())
+    }
+
     /// Adds a word to the request that is being built, for requests that arrive in another form than RESP.
     pub fn push_word(&mut self, range: ArgRange) {
         self.ranges.push(range);

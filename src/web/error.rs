@@ -45,6 +45,9 @@ impl ApiError {
             Some("NOPERM") => Self::Forbidden(reply),
             Some("WRONGTYPE") => Self::WrongType,
             Some("OOM" | "MISCONF") => Self::Full(reply),
+            Some("ERR") if reply.starts_with("ERR unknown command") => {
+                Self::Forbidden("rename-command has taken away a command that this request needs".to_owned())
+            }
             Some("ERR") => Self::BadRequest(reply),
             _ => Self::Unavailable(reply),
         }

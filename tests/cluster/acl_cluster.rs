@@ -13,7 +13,7 @@ fn wait_closed(connection: &Connection) {
     eventually(WAIT, || "a closed connection".to_owned(), || connection.is_closed());
 }
 
-fn restart(node: &mut Node) {
+pub fn restart(node: &mut Node) {
     node.kill();
     node.start();
     wait_ready(node);
@@ -147,7 +147,7 @@ fn a_restart_neither_opens_the_default_user_nor_loads_what_another_node_has_save
     let changes = "ACL SETUSER old ; ACL SAVE ; ACL DELUSER old ; ACL SETUSER new";
     check(&mut log_in(&cluster.nodes[0], "ops"), &[(changes, "OK ; OK ; 1 ; OK")]);
     let (saved, node) = (fs::read_to_string(&path).unwrap(), &mut cluster.nodes[1]);
-    for (text, users) in [(&saved[..], "default new ops"), ("", "default new ops"), (ops, "default ops")] {
+    for (text, users) in [(&saved[..], "default new ops"), (ops, "default ops")] {
         fs::write(&path, text).unwrap();
         restart(node);
         check(&mut node.connect(), &[("PING", "NOAUTH"), ("AUTH ops sesame", "OK"), ("ACL USERS", users)]);

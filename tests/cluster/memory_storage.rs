@@ -216,7 +216,7 @@ fn redis_words_choose_memory_and_a_node_that_joins_takes_it() {
         wait_ready(node);
         assert_eq!(node.ask(&["CONFIG", "GET", "storage"]).text(), "storage memory");
         assert_eq!(node.ask(&["CONFIG", "GET", "appendonly"]).text(), "appendonly no");
-        assert!(node.ask(&["CONFIG", "SET", "appendonly", "yes"]).text().contains("supports only 'no'"));
+        assert!(node.ask(&["CONFIG", "SET", "appendonly", "yes"]).text().contains("storage is memory"));
         assert!(node.ask(&["INFO", "persistence"]).text().contains("aof_enabled:0"));
         assert!(node.ask(&["WAITAOF", "1", "0", "0"]).text().contains("appendonly is disabled"));
         assert_eq!(node.ask(&["WAITAOF", "0", "1", "0"]).text(), "0 0");

@@ -9,7 +9,7 @@ use super::harness::{Connection, Node, eventually, free_ports};
 use super::settings::{WAIT, kvorum, outcome, wait_ready};
 
 /// A node that is started as `kvorum WORDS`. In the words, `PORT` and `DIR` stand for its port and the directory.
-fn node(directory: &Path, words: &[&str]) -> Node {
+pub fn node(directory: &Path, words: &[&str]) -> Node {
     let port = free_ports(1)[0];
     let fill = |word: &&str| word.replace("PORT", &port.to_string()).replace("DIR", &directory.display().to_string());
     let mut node = Node::new(port, directory.join("node"), words.iter().map(fill).collect());
@@ -18,15 +18,29 @@ fn node(directory: &Path, words: &[&str]) -> Node {
 }
 
 /// A node that is started as `kvorum redis.conf`, with its port and `dir` in front of `text`.
-fn node_with_file(directory: &Path, text: &str) -> (Node, PathBuf) {
+pub fn node_with_file(directory: &Path, text: &str) -> (Node, PathBuf) {
     let (node, file) = (node(directory, &["DIR/redis.conf"]), directory.join("redis.conf"));
     fs::write(&file, format!("port {}\ndir \"{}\"\n{text}", node.port, directory.display()))
         .expect("the file is written");
     (node, file)
 }
 
-fn get(node: &Node, name: &str) -> String {
+pub fn get(node: &Node, name: &str) -> String {
     node.ask(&["CONFIG", "GET", name]).items()[1].text()
+}
+
+/// Replaces text that the file must have.
+pub fn edit(file: &Path, old: &str, new: &str) {
+    let text = fs::read_to_string(file).expect("the file exists");
+    assert!(text.contains(old), "{text}");
+    fs::write(file, text.replace(old, new)).expect("the file is written");
+}
+
+/// Starts a stopped node, which must exit with this in its last words.
+pub fn check_refused(node: &mut Node, expected: &str) {
+    let before = node.log().len();
+    node.start();
+    assert!(matches!(node.wait(WAIT), Some(1 | 2)) && node.log()[before..].contains(expected), "{}", node.log());
 }
 
 #[test]
@@ -98,7 +112,7 @@ fn a_start_that_cannot_do_what_was_asked_fails_and_stores_nothing() {
     fs::create_dir(directory.path().join("used")).unwrap();
     fs::write(directory.path().join("used/node.kvn"), "").unwrap();
     let table: [(&[u8], i32, &str); 8] = [
-        (b"hz 10\nrename-command CONFIG ''", 2, "redis.conf: line 2: rename-command: "),
+        (b"hz 10\nrename-command CONFIG", 2, "redis.conf: line 2: rename-command: "),
         (b"requirepass n123=gr\xfcn", 2, "line 1: requirepass: the value is not valid UTF-8"),
         (b"\xff\xfeh\0z\0 \x001\0", 2, "UTF-16"),
         (b"include redis.conf", 2, "does one include itself?"),

@@ -120,8 +120,8 @@ fn a_path_that_is_taken_or_unusable_stops_the_start_and_stays_as_it_is() {
     assert!(UnixStream::connect(at("live")).is_ok());
     assert_eq!(fs::read_to_string(at("link")).unwrap(), "mine");
 
-    let (code, errors) = outcome(kvorum(directory.path()).args(["--port", "0", "--unixsocket", "a.sock"]));
-    assert!(code == Some(2) && errors.contains("always needs a TCP port"), "{errors}");
+    let (code, errors) = outcome(kvorum(directory.path()).args(["--port", "0"]));
+    assert!(code == Some(2) && errors.contains("give unixsocket or tls-port"), "{errors}");
 }
 
 #[test]

@@ -67,6 +67,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "spec",
             "families",
             "table",
+            "names",
             "introspection",
             "outline",
             "feed",

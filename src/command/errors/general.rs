@@ -316,6 +316,10 @@ pub enum WireError {
     /// As Redis when its log cannot be written, for the same reason. Clients show it to their caller and do not try again.
     #[error("MISCONF Errors writing to the AOF file: No space left on device")]
     DiskFull,
+    #[error("NOREPLICAS Not enough good replicas to write.")]
+    TooFewReplicas,
+    #[error("ERR with storage memory, a restart loads no keys; run SAVE and SHUTDOWN, and later `kvorum import`")]
+    SaveWithoutDisk,
     #[error("OOM command not allowed when used memory > 'maxmemory'.")]
     OutOfMemory,
 

@@ -2,6 +2,7 @@
 
 use crate::command::errors::WireError;
 use crate::command::introspection::docs::{self, reply_words};
+use crate::command::names::CommandNames;
 use crate::command::parse::{GLOB_STEPS_MAX, Keyword, glob_matches_ignoring_case};
 use crate::command::spec::{CommandCommand, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec, NodeCommand, Row, Run};
 use crate::command::table;
@@ -12,14 +13,19 @@ const INFO_BYTES_MAX: usize = 1 << 20;
 
 /// Answers `COMMAND` or one of its subcommands (`HELP` aside).
 pub fn reply(which: CommandCommand, args: &Args<'_>, reply: &mut Reply) {
+    reply_with(&CommandNames::default(), which, args, reply);
+}
+
+/// Like [`reply`], on a node that may have renamed commands.
+pub(crate) fn reply_with(commands: &CommandNames, which: CommandCommand, args: &Args<'_>, reply: &mut Reply) {
     match which {
-        CommandCommand::All => reply_all(reply),
-        CommandCommand::Count => reply.integer(table::rows().count() as i64),
-        CommandCommand::Info => reply_info(args, reply),
-        CommandCommand::Docs => docs::reply(args, reply),
-        CommandCommand::List => reply_list(args, reply),
-        CommandCommand::Getkeys => reply_keys(args, reply, |key, _, reply| reply.bulk(key)),
-        CommandCommand::Getkeysandflags => reply_keys(args, reply, |key, flags, reply| {
+        CommandCommand::All => reply_all(commands, reply),
+        CommandCommand::Count => reply.integer(commands.rows().count() as i64),
+        CommandCommand::Info => reply_info(commands, args, reply),
+        CommandCommand::Docs => docs::reply(commands, args, reply),
+        CommandCommand::List => reply_list(commands, args, reply),
+        CommandCommand::Getkeys => reply_keys(commands, args, reply, |key, _, reply| reply.bulk(key)),
+        CommandCommand::Getkeysandflags => reply_keys(commands, args, reply, |key, flags, reply| {
             reply.array(2);
             reply.bulk(key);
             reply_words(flags.iter().map(|flag| flag.text()), reply);
@@ -27,21 +33,21 @@ pub fn reply(which: CommandCommand, args: &Args<'_>, reply: &mut Reply) {
     }
 }
 
-fn reply_all(reply: &mut Reply) {
-    reply.array(table::rows().count());
-    for row in table::rows() {
+fn reply_all(commands: &CommandNames, reply: &mut Reply) {
+    reply.array(commands.rows().count());
+    for row in commands.rows() {
         reply_row(row, reply);
     }
 }
 
-fn reply_info(args: &Args<'_>, reply: &mut Reply) {
+fn reply_info(commands: &CommandNames, args: &Args<'_>, reply: &mut Reply) {
     if args.len() == 2 {
-        return reply_all(reply);
+        return reply_all(commands, reply);
     }
     reply.array(args.len() - 2);
     let begin = reply.len();
     for name in args.iter().skip(2) {
-        match table::lookup_full(name) {
+        match commands.lookup_full(name) {
             Some(row) if reply.len() - begin < INFO_BYTES_MAX => reply_row(row, reply),
             Some(_) | None => reply.null(),
         }
@@ -113,8 +119,8 @@ fn reply_search(kind: &str, keyword: Option<&str>, numbers: &[(&str, i16)], repl
     }
 }
 
-fn reply_list(args: &Args<'_>, reply: &mut Reply) {
-    let names = match listed_names(args) {
+fn reply_list(commands: &CommandNames, args: &Args<'_>, reply: &mut Reply) {
+    let names = match listed_names(commands, args) {
         Ok(names) => names,
         Err(error) => return error.reply(reply),
     };
@@ -124,11 +130,11 @@ fn reply_list(args: &Args<'_>, reply: &mut Reply) {
     }
 }
 
-fn listed_names(args: &Args<'_>) -> Result<Vec<&'static str>, WireError> {
+fn listed_names(commands: &CommandNames, args: &Args<'_>) -> Result<Vec<&'static str>, WireError> {
     let filter = list_filter(args)?;
     let mut steps = GLOB_STEPS_MAX;
     let mut names = Vec::new();
-    for row in table::rows_and_subcommands() {
+    for row in commands.rows().flat_map(|row| std::iter::once(row).chain(row.subcommands)) {
         if filter.lets_through(row, &mut steps)? {
             names.push(row.name);
         }
@@ -174,9 +180,14 @@ impl ListFilter<'_> {
 }
 
 /// Answers with the keys of the request that begins at the third word, each as `reply_key` writes it.
-fn reply_keys(args: &Args<'_>, reply: &mut Reply, reply_key: fn(&[u8], &[KeyFlag], &mut Reply)) {
+fn reply_keys(
+    commands: &CommandNames,
+    args: &Args<'_>,
+    reply: &mut Reply,
+    reply_key: fn(&[u8], &[KeyFlag], &mut Reply),
+) {
     let request = args.behind(2);
-    match key_uses(&request) {
+    match key_uses(commands, &request) {
         Err(error) => error.reply(reply),
         Ok(uses) => {
             reply.array(uses.len());
@@ -186,8 +197,8 @@ fn reply_keys(args: &Args<'_>, reply: &mut Reply, reply_key: fn(&[u8], &[KeyFlag
 }
 
 /// The position of each key, and what the request does to it.
-fn key_uses(request: &Args<'_>) -> Result<Vec<(usize, &'static [KeyFlag])>, WireError> {
-    let row = request.get(0).and_then(table::lookup).ok_or(WireError::GetkeysUnknown)?;
+fn key_uses(commands: &CommandNames, request: &Args<'_>) -> Result<Vec<(usize, &'static [KeyFlag])>, WireError> {
+    let row = request.get(0).and_then(|name| commands.lookup(name)).ok_or(WireError::GetkeysUnknown)?;
     let row = match request.get(1) {
         Some(word) if row.is_container() => table::subcommand(row, word).ok_or(WireError::GetkeysUnknown)?,
         Some(_) | None => row,

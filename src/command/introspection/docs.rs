@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use crate::command::names::CommandNames;
 use crate::command::spec::{Argument, ArgumentType, Row};
-use crate::command::table;
 use crate::protocol::{Args, Reply};
 
 /// Documents the named commands, each once and unknown ones left out, or all.
-pub(super) fn reply(args: &Args<'_>, reply: &mut Reply) {
+pub(super) fn reply(commands: &CommandNames, args: &Args<'_>, reply: &mut Reply) {
     let rows: Vec<&Row> = if args.len() == 2 {
-        table::rows().collect()
+        commands.rows().collect()
     } else {
         let mut named = BTreeSet::new();
-        args.iter().skip(2).filter_map(table::lookup_full).filter(|row| named.insert(row.name)).collect()
+        args.iter().skip(2).filter_map(|name| commands.lookup_full(name)).filter(|row| named.insert(row.name)).collect()
     };
     reply.map(rows.len());
     for row in rows {

@@ -142,6 +142,14 @@ impl Group {
         self.state.slot_version()
     }
 
+    /// The fewest followers that have an entry when it is committed.
+    pub(crate) fn quorum_follower_count(&self) -> usize {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let voter_sets = metrics.membership_config.membership().get_joint_config();
+        voter_sets.iter().map(|voters| voters.len() / 2).max().unwrap_or(0)
+    }
+
     /// Too many of the group's nodes are short of disk space; see `raft/log/space.rs`. Meant for a leader.
     pub fn refuses_writes(&self) -> bool {
         self.state.is_short_of_space()

@@ -9,7 +9,7 @@ use tokio::sync::SemaphorePermit;
 
 use crate::acl::{DEFAULT_USER, FileError, RuleError, User, UserFile, check_name};
 use crate::admin;
-use crate::cluster::{CONFIG_LEVEL, StoredUsers, UserEdits};
+use crate::cluster::{CONFIG_LEVEL, FileRecord, StoredUsers, UserEdits};
 use crate::command::{AclCommand, AclError, WireError};
 use crate::protocol::{Args, Reply};
 use crate::raft::{self, UserFailure};
@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// An error reply.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+pub(super) enum Failure {
     #[error(transparent)]
     Wire(#[from] WireError),
     #[error(transparent)]
@@ -88,9 +88,33 @@ async fn set_user(args: &Args<'_>, shared: &Shared) -> Result<(), Failure> {
             None if name == DEFAULT_USER => User::unrestricted(),
             None => User::new(channels),
         };
-        Ok([(name.to_vec(), Some(user.with(&rules, channels)?.rules()))].into())
+        // `<password` may name `requirepass`, which ACL LIST shows as the default user's password.
+        let shown = acl_reports::shown(name, &user, shared);
+        let changed = user.with(&rules, channels).or_else(|_| shown.with(&rules, channels))?;
+        Ok([(name.to_vec(), Some(changed.rules()))].into())
     };
     change(shared, None, plan).await.map(drop)
+}
+
+/// § What CONFIG SET requirepass has to do so that the old password stops working. This node's setting is not enough if
+/// the default user has ACL passwords, or if other nodes present themselves as the same server.
+pub(super) async fn replace_default_password(shared: &Shared, password: &str) -> Result<(), Failure> {
+    shared.replication.users().await;
+    shared.update_users();
+    let topology = shared.replication.newest_topology();
+    let has_acl_passwords = shared.users.get(DEFAULT_USER).is_some_and(|account| !account.user.is_nopass);
+    let is_one_of_many =
+        !shared.config.cluster_enabled && topology.nodes().len() > 1 && topology.level() >= CONFIG_LEVEL;
+    let is_needed = match password {
+        // A tool that writes back the empty value which it has read must not open the cluster.
+        "" => has_acl_passwords && shared.parameters.tunables().requirepass.is_some(),
+        _ => has_acl_passwords || is_one_of_many,
+    };
+    let plan = |stored: &StoredUsers| {
+        let user = stored.get(DEFAULT_USER).map_or(Ok(User::unrestricted()), |user| User::from_rules(&user.rules))?;
+        Ok([(DEFAULT_USER.to_vec(), Some(user.with_only_password(password.as_bytes()).rules()))].into())
+    };
+    if is_needed { change(shared, None, plan).await.map(drop) } else { Ok(()) }
 }
 
 /// Returns how many of the users existed.
@@ -113,7 +137,20 @@ async fn load(shared: &Shared) -> Result<(), Failure> {
 }
 
 async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
-    let path = shared.config.aclfile.clone().ok_or(AclError::NoFile)?;
+    let (path, writer) = (shared.config.aclfile.clone().ok_or(AclError::NoFile)?, shared.clone());
+    let write = move |file: UserFile| {
+        let _one_at_a_time = writer.rewriting.lock();
+        admin::replace_contents(&path, &file.text())?;
+        Ok(file.record())
+    };
+    save_with(shared, write).await
+}
+
+/// Has `write` store the current users, off the async workers, and logs the record that it returns.
+pub(super) async fn save_with(
+    shared: &Shared,
+    write: impl FnOnce(UserFile) -> Result<FileRecord, Failure> + Send + 'static,
+) -> Result<(), Failure> {
     let _turn = take_turn(shared).await?;
     let record = |file| shared.replication.change_users(file, |_| Ok::<_, UserFailure>(UserEdits::new()));
     // § A file that is written but not recorded is loaded at the next start, and would undo later changes. An empty
@@ -121,13 +158,8 @@ async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
     record(None).await?;
     shared.update_users();
     let file = UserFile::of_users(shared.users.all().iter().map(|(name, account)| (&name[..], &account.user)))?;
-    let (text, writer) = (file.text(), shared.clone());
-    let written = raft::blocking(move || {
-        let _one_at_a_time = writer.rewriting.lock();
-        admin::replace_contents(&path, &text)
-    });
-    written.await??;
-    record(Some(file.record())).await?;
+    let written = raft::blocking(move || write(file)).await??;
+    record(Some(written)).await?;
     Ok(())
 }
 

@@ -1,15 +1,18 @@
 //! CONFIG: Redis's names for what a node was started with, and for parameters that tools set and Kvorum merely remembers.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::admin;
-use crate::cluster::Topology;
+use crate::acl::UserFile;
+use crate::admin::{self, PasswordHistory};
+use crate::cluster::{CONFIG_LEVEL, Topology};
 use crate::command::{ConfigCommand, WireError};
-use crate::config::ConfigTable;
+use crate::config::{ConfigTable, Storage, Syntax};
 use crate::protocol::{Args, Reply};
 use crate::raft;
+use crate::server::commands::acl::{self, Failure};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::info_figures::lookups;
 use crate::server::state::Shared;
@@ -38,7 +41,8 @@ pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandC
         }
         ConfigCommand::Rewrite => match rewrite(shared.clone()).await {
             Ok(()) => context.reply.ok(),
-            Err(error) => error.reply(context.reply),
+            Err(Failure::Wire(error)) => error.reply(context.reply),
+            Err(failure) => context.reply.error(&failure.to_string()),
         },
     }
 }
@@ -68,6 +72,12 @@ fn get(args: &Args<'_>, parameters: &ConfigTable, topology: &Topology, reply: &m
 /// § All or nothing: every value is checked first, and the node's own parameters change only after the cluster-wide
 /// ones have. The error is the whole reply.
 async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), String> {
+    for (name, value) in changes {
+        let name = name.to_ascii_lowercase();
+        if let Some(reason) = persistence_refusal(&name, &value.to_ascii_lowercase(), shared) {
+            return Err(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"));
+        }
+    }
     let (cluster_wide, own) = shared.parameters.split(changes)?;
     let own: Vec<(String, String)> = own.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
     let shared = shared.clone();
@@ -77,22 +87,41 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
             let failed = |error| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {error}");
             shared.replication.configure(cluster_wide).await.map_err(failed)?;
         }
+        let password = own.iter().find(|(name, _)| name.eq_ignore_ascii_case("requirepass"));
+        if let Some((_, password)) = password {
+            acl::replace_default_password(&shared, password).await.map_err(|failure| failure.to_string())?;
+        }
         shared.parameters.set(&own.iter().map(|(name, value)| (&**name, &**value)).collect::<Vec<_>>())?;
         shared.tracker.trim();
-        if own.iter().any(|(name, _)| name.eq_ignore_ascii_case("requirepass")) {
-            if !shared.config.cluster_enabled && shared.replication.topology().nodes().len() > 1 {
-                tracing::warn!(
-                    "requirepass has changed on this node only; every node serves all keys, so set it on the others too"
-                );
-            }
-            if !shared.users.is_default_open() {
-                tracing::warn!("requirepass admits no client while the default user is off or has ACL passwords");
+        if password.is_some() {
+            if shared.replication.topology().nodes().len() > 1 {
+                tracing::warn!("set requirepass on the other nodes too; each admits new nodes by its own value");
             }
             update_password_record(shared).await;
         }
         Ok(())
     });
     setting.await.unwrap_or_else(|_| Err("ERR CONFIG SET was interrupted because this node is stopping".to_owned()))
+}
+
+/// Why a request for more or other persistence cannot be met, with the way round. Both words are in lower case.
+fn persistence_refusal(name: &str, value: &str, shared: &Shared) -> Option<&'static str> {
+    let asks_for_disk = match (name, value) {
+        ("appendonly", "yes") | ("storage", "disk") | ("shutdown-on-sigterm" | "shutdown-on-sigint", "save") => true,
+        (_, _) => name == "save" && !value.is_empty(),
+    };
+    match (shared.replication.topology().storage(), name) {
+        (Storage::Memory, _) if asks_for_disk => Some(
+            "this cluster's storage is memory, fixed at founding; found one on disk and copy the keys with `kvorum import`",
+        ),
+        (Storage::Disk, "save") if asks_for_disk => {
+            Some("Kvorum supports only '', because every write is logged to disk already; for an RDB file, run BGSAVE")
+        }
+        (Storage::Disk, "appendfsync") if value != shared.config.appendfsync.to_string() => {
+            Some("can't set immutable config; restart the nodes one by one with the new --appendfsync")
+        }
+        (Storage::Disk | Storage::Memory, _) => None,
+    }
 }
 
 /// Names and values. A value that is not text is refused: what is left of a password after repair would be another one.
@@ -131,28 +160,51 @@ fn reset_statistics(shared: &Shared) {
 async fn update_password_record(shared: Arc<Shared>) {
     let updated = raft::blocking(move || {
         let _one_at_a_time = shared.rewriting.lock();
-        match shared.parameters.tunables().requirepass {
-            Some(_) => admin::record_password(&shared.config.data_dir),
-            None => admin::forget_password(&shared.config.data_dir),
-        }
+        let (config, password) = (&shared.config, shared.parameters.tunables().requirepass.clone());
+        let Some(password) = password else { return admin::forget_password(&config.data_dir) };
+        admin::record_password(&config.data_dir)?;
+        PasswordHistory::update(&config.data_dir, &config.requirepass, |history| history.note_set(&password))
     });
     if let Err(error) = updated.await.flatten() {
         tracing::error!(%error, "cannot record whether this node has a password; repeat CONFIG SET requirepass");
     }
 }
 
-/// The disk is waited for off the async workers; one rewrite at a time, since all use one temporary file.
-async fn rewrite(shared: Arc<Shared>) -> Result<(), WireError> {
+/// § A redis.conf gets the current users, as in Redis. An old line would bring a withdrawn password back when the file is
+/// next loaded.
+async fn rewrite(shared: Arc<Shared>) -> Result<(), Failure> {
     let path = shared.config_file.clone().ok_or(WireError::NoConfigFile)?;
     // The record of this start's flags is written first.
-    shared.replication.wait_for_flags().await.map_err(|error| WireError::ConfigRewrite(error.to_string()))?;
-    let written = tokio::task::spawn_blocking(move || {
-        let _one_at_a_time = shared.rewriting.lock();
-        admin::rewrite_settings(&shared.parameters, &path)
-            .and_then(|written| admin::FlagRecord::note_rewrite(&shared.config.data_dir, written))
-            .map_err(|error| WireError::ConfigRewrite(error.to_string()))
-    });
-    written.await.unwrap_or_else(|error| Err(WireError::ConfigRewrite(error.to_string())))
+    shared.replication.wait_for_flags().await.map_err(rewrite_error)?;
+    let (config, topology, writer) = (&shared.config, shared.replication.newest_topology(), shared.clone());
+    let has_users = topology.level() >= CONFIG_LEVEL && topology.users().version() > 0;
+    if config.syntax == Syntax::Redis && config.aclfile.is_none() && has_users {
+        let write = move |users: UserFile| {
+            let (lines, record) = users.into_directives(&writer.config)?;
+            write_file(&writer, &path, Some(&lines)).map_err(rewrite_error)?;
+            Ok(record)
+        };
+        acl::save_with(&shared, write).await
+    } else {
+        raft::blocking(move || write_file(&writer, &path, None)).await.flatten().map_err(rewrite_error)
+    }
+}
+
+/// One rewrite at a time, since all use one temporary file. Blocks.
+fn write_file(shared: &Shared, path: &Path, users: Option<&[u8]>) -> std::io::Result<()> {
+    let (_one_at_a_time, config) = (shared.rewriting.lock(), &shared.config);
+    let password = shared.parameters.tunables().requirepass.clone().unwrap_or_default();
+    let written = admin::rewrite_settings(&shared.parameters, path, users)?;
+    admin::FlagRecord::note_rewrite(&config.data_dir, written)?;
+    // § Otherwise the next start would take its unchanged password for a new one, and bring it back.
+    if config.overrides_password {
+        return Ok(());
+    }
+    PasswordHistory::update(&config.data_dir, &password, |history| history.note_configured(&password))
+}
+
+fn rewrite_error(error: impl std::fmt::Display) -> Failure {
+    WireError::ConfigRewrite(error.to_string()).into()
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_all, settled_groups};
 use crate::server::commands::scan::append_keys;
 use crate::server::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
-use crate::server::state::{Patience, Shared};
+use crate::server::state::{Patience, Shared, refusal_of_flush};
 
 /// The reply is no snapshot: a key that is written or deleted meanwhile may or may not be in it.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
@@ -221,8 +221,8 @@ async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) ->
             return Flush::Unknown;
         }
         // § Like any write, a flush is refused while the disks are full.
-        if groups.iter().any(|group| group.refuses_writes()) {
-            return refused(WireError::DiskFull);
+        if let Some(error) = groups.iter().find_map(|group| refusal_of_flush(group, shared)) {
+            return refused(error);
         }
         if emptied.is_empty() {
             departed = groups.iter().map(|group| (group.id(), group.departures())).collect();

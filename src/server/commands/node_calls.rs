@@ -126,6 +126,7 @@ async fn join(op: &[u8], held: &[&[u8]], replication: &Replication) -> Result<Ve
 /// Checks everything first, because the inviting node is answered before this one joins.
 async fn follow_invitation(address: &str, shared: &Shared) -> Result<(), String> {
     let address = Address::parse(address).ok_or_else(|| format!("'{address}' is not HOST:PORT"))?;
+    shared.config.check_cluster(2, shared.config.replica_count())?;
     shared.replication.check_meeting(&address).await?;
     let config = &shared.config;
     shared.replication.check_terms_and_storage_at(&address, config.groups, config.replicas, config.storage).await?;

@@ -254,6 +254,12 @@ fn parse_shutdown(args: &Args<'_>) -> Result<Shutdown, WireError> {
 pub fn shutdown(args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     let stopping = *context.shared.stop_requested.borrow();
     match parse_shutdown(args) {
+        Ok(Shutdown::Stop)
+            if context.shared.replication.topology().storage() == crate::config::Storage::Memory
+                && args.iter().any(|word| word.eq_ignore_ascii_case(b"save")) =>
+        {
+            WireError::SaveWithoutDisk.reply(context.reply);
+        }
         Ok(Shutdown::Stop) => {
             context.shared.stop_requested.send_replace(true);
             return Flow::Close;

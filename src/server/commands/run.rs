@@ -152,7 +152,9 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         }
         NodeCommand::Acl(which) => return acl::run(which, args, context).await,
         NodeCommand::Client(which) => return client::run(which, args, context).await,
-        NodeCommand::Command(which) => command::command_reply(which, args, context.reply),
+        NodeCommand::Command(which) => {
+            command::command_reply_with(&context.shared.command_names, which, args, context.reply)
+        }
         NodeCommand::Keys => keyspace::keys(args, context).await,
         NodeCommand::Scan => scan::scan(args, context).await,
         NodeCommand::Randomkey => keyspace::random_key(context).await,

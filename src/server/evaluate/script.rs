@@ -8,7 +8,7 @@ use crate::clock::Boottime;
 use crate::command::{
     self, AclError, ChannelKind, EvalError, Flag, NodeCommand, Row, Run, ScriptSource, Target, WireError, table,
 };
-use crate::protocol::{Args, Reply};
+use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::raft::Group;
 use crate::script::{Flags, Host, Limits, Origin, Permission, Program, Stop};
 use crate::server::client::Session;
@@ -132,6 +132,8 @@ impl Running<'_, '_> {
 
 impl Host for ScriptHost<'_, '_, '_> {
     fn call(&mut self, args: &Args<'_>, reply: &mut Reply) -> Result<(), Stop> {
+        let translated = self.running.caller.shared.command_names.translated(args);
+        let args = &translated.as_ref().map_or(*args, OwnedArgs::args);
         let (mark, row) = (reply.len(), table::resolve(args));
         self.running.caller.shared.monitors.feed(Source::Lua, self.running.database, args);
         let result = match &row {
@@ -143,7 +145,7 @@ impl Host for ScriptHost<'_, '_, '_> {
             Ok(()) if reply.is_error_since(mark) => Verdict::Failed,
             Ok(()) => Verdict::Done,
             // § The disk can fill up between any two writes, and that must not leave half of a script behind.
-            Err(NotRun::Refused(error @ WireError::DiskFull))
+            Err(NotRun::Refused(error @ (WireError::DiskFull | WireError::TooFewReplicas)))
                 if self.running.place.as_ref().is_some_and(|place| place.evaluation.logged_bytes() > 0) =>
             {
                 return Err(self.interrupt(Interruption::Refused(error)));
@@ -165,6 +167,8 @@ impl Host for ScriptHost<'_, '_, '_> {
     }
 
     fn permission(&mut self, args: &Args<'_>) -> Permission {
+        let translated = self.running.caller.shared.command_names.translated(args);
+        let args = &translated.as_ref().map_or(*args, OwnedArgs::args);
         let permissions = &self.running.caller.permissions;
         let is_allowed = match table::resolve(args) {
             Ok(row) => permissions.check(row, args).is_ok(),

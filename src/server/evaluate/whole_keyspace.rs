@@ -6,6 +6,7 @@ use crate::protocol::{Args, Reply};
 use crate::random;
 use crate::server::commands::{is_flush_mode, keys_at, scan_at};
 use crate::server::evaluate::run::{Interruption, Place, Running};
+use crate::server::state::refusal_of_flush;
 use crate::slot::KeySlot;
 
 pub fn is_whole_keyspace(command: NodeCommand) -> bool {
@@ -19,8 +20,8 @@ impl Running<'_, '_> {
         if !self.caller.shared.has_single_group() {
             return Err(self.caller.shared.advise(TransactionError::NeedsSingleGroup(row.name).into()));
         }
-        let is_full = row.has(Flag::Write) && self.place.as_ref().is_some_and(|place| place.group.refuses_writes());
-        if is_full { Err(WireError::DiskFull) } else { Ok(()) }
+        let written = self.place.as_ref().filter(|_| row.has(Flag::Write));
+        written.and_then(|place| refusal_of_flush(place.group, &self.caller.shared)).map_or(Ok(()), Err)
     }
 
     pub fn whole(&mut self, command: NodeCommand, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {

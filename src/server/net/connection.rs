@@ -367,7 +367,11 @@ impl Connection<'_> {
         self.reader.set_limits(ReadLimits { word_bytes_max, request_bytes_max, requests_max });
         self.reader.set_authenticated(!self.session.must_authenticate(self.shared));
         self.requests.clear();
-        match self.reader.decode(&self.buffer, &mut self.requests) {
+        let (mut decoded, names) = (self.reader.decode(&self.buffer, &mut self.requests), &self.shared.command_names);
+        if names.has_changes() {
+            decoded = self.requests.replace_names(&self.buffer, |args| names.replacement(args)).and(decoded);
+        }
+        match decoded {
             Ok(consumed) => (consumed, None),
             Err(error) => (0, Some(error)),
         }

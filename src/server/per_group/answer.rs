@@ -17,7 +17,7 @@ use crate::server::per_group::question::{
 };
 use crate::server::per_group::reads::{draw_key, read_leading, read_led};
 use crate::server::per_group::slices::read_slots;
-use crate::server::state::Shared;
+use crate::server::state::{Shared, refusal_of_flush};
 use crate::slot::SlotSet;
 
 /// `args` are the words of a [`Question`]. `session` has the client's database, protocol and tracking.
@@ -100,8 +100,8 @@ async fn flush(
     if slots.is_empty() {
         return Err(Failure::NotDone);
     }
-    if group.refuses_writes() {
-        return Err(WireError::DiskFull.into());
+    if let Some(error) = refusal_of_flush(group, shared) {
+        return Err(error.into());
     }
     let mut chunk = group.new_chunk(session.protocol);
     if chunk.push_flush_slots(&slots, database).is_err() {

@@ -42,11 +42,29 @@ pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Share
         Some(shared.advise(WireError::CrossSlot))
     } else if finds_no_space(target.row, args, group, shared) {
         Some(WireError::DiskFull)
+    } else if is_write(target.row) && lacks_replicas(group, shared) {
+        Some(WireError::TooFewReplicas)
     } else if is_write(target.row) && group.lacks_memory(|| command::needed_bytes(target.row, args)) {
         Some(WireError::OutOfMemory)
     } else {
         None
     }
+}
+
+/// [`refusal_at`] for FLUSHALL and FLUSHDB.
+pub fn refusal_of_flush(group: &Group, shared: &Shared) -> Option<WireError> {
+    if group.refuses_writes() {
+        Some(WireError::DiskFull)
+    } else {
+        lacks_replicas(group, shared).then_some(WireError::TooFewReplicas)
+    }
+}
+
+/// Whether a write could be committed on fewer followers than `min-replicas-to-write`.
+#[inline]
+fn lacks_replicas(group: &Group, shared: &Shared) -> bool {
+    let wanted = shared.config.min_replicas_to_write as usize;
+    wanted > 0 && group.quorum_follower_count() < wanted
 }
 
 /// A write that could not be logged.

@@ -36,7 +36,7 @@ mod tracked_keys;
 mod tracker;
 mod users;
 
-pub use admission::{argument_bytes, refusal_at, target_of};
+pub use admission::{argument_bytes, refusal_at, refusal_of_flush, target_of};
 pub(crate) use budget::{ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction};
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub use feeds::{

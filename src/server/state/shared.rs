@@ -9,9 +9,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast, watch};
 
+use crate::acl::is_command;
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::{Address, NodeId};
-use crate::command::WireError;
+use crate::command::{CommandNames, WireError};
 use crate::config::{Config, ConfigTable};
 use crate::raft::{Group, Replication};
 use crate::script::{Program, Scripts};
@@ -55,6 +56,7 @@ pub struct Shared {
     pub rewriting: Mutex<()>,
     pub clients: Clients,
     pub users: Users,
+    pub(crate) command_names: CommandNames,
     pub acl_log: AclLog,
     pub tracker: Tracker,
     pub pubsub: Subscriptions,
@@ -135,6 +137,7 @@ impl Shared {
             clients: Clients::new(ids, Budget::new(parameters.clone())),
             relay,
             remote_listeners,
+            command_names: CommandNames::new(&config.renamed_commands, is_command).expect("the start has checked them"),
             config,
             parameters,
             config_file,
