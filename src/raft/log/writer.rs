@@ -146,11 +146,13 @@ impl Writer {
             self.end(Ok(()));
             return false;
         }
-        if let Err(error) = self.write_batch().and_then(|()| self.end_turn()) {
-            self.end(Err(error));
-            return false;
-        }
-        true
+        // No space can appear during a step, so a batch that finds none is kept for the next step.
+        let filled = if self.records == 0 { self.fill_batch() } else { Ok(()) };
+        let turn = filled.and_then(|()| match self.write_batch() {
+            Err(LogError::Full { .. }) => Ok(()),
+            written => written.and_then(|()| self.end_turn()),
+        });
+        turn.map_err(|error| self.end(Err(error))).is_ok()
     }
 
     fn report(&self, error: LogError) -> Arc<LogError> {
@@ -163,7 +165,8 @@ impl Writer {
     fn serve(&mut self) -> Result<(), LogError> {
         while let Next::Write = self.queue.take(&mut self.held, self.segments.patience()) {
             self.gather();
-            self.write_batch()?;
+            self.fill_batch()?;
+            self.write_when_there_is_space()?;
             self.end_turn()?;
         }
         // § The mark of a clean stop says that what is before it is on the disk.
@@ -179,6 +182,7 @@ impl Writer {
     }
 
     fn end_turn(&mut self) -> Result<(), LogError> {
+        self.acknowledge_batch()?;
         self.segments.sync_in_turn()?;
         self.segments.note_durable()
     }
@@ -206,7 +210,7 @@ impl Writer {
     /// Only a node that is told to stop gives up.
     fn write_when_there_is_space(&mut self) -> Result<(), LogError> {
         loop {
-            match self.segments.write(&mut self.batch, self.records) {
+            match self.write_batch() {
                 Err(LogError::Full { .. }) if !self.queue.is_closing() => rest(ROOM_INTERVAL),
                 written => return written,
             }
@@ -223,7 +227,7 @@ impl Writer {
         (self.records, self.entry_bytes, self.must_sync) = (0, 0, false);
     }
 
-    fn write_batch(&mut self) -> Result<(), LogError> {
+    fn fill_batch(&mut self) -> Result<(), LogError> {
         // The marks are those of what is written, as no record is taken yet.
         self.segments.free_space(&self.marks)?;
         if self.segments.is_full() {
@@ -235,12 +239,21 @@ impl Writer {
         let share = BATCH_BYTES / keys.len().max(1);
         keys.drain(..).for_each(|key| self.take_turn(key, share));
         self.keys = keys;
-        if self.records > 0 {
-            self.write_when_there_is_space()?;
-            self.tell_places();
-        } else {
-            self.segments.take_space(0)?;
+        Ok(())
+    }
+
+    /// May be repeated after `LogError::Full`.
+    fn write_batch(&mut self) -> Result<(), LogError> {
+        if self.records == 0 {
+            return self.segments.take_space(0);
         }
+        self.segments.write(&mut self.batch, self.records)?;
+        self.records = 0;
+        self.tell_places();
+        Ok(())
+    }
+
+    fn acknowledge_batch(&mut self) -> Result<(), LogError> {
         let acknowledges = self.entry_bytes > 0 || !self.waiters.is_empty();
         let promised = self.fsync == Fsync::Always && !planted::is(Bug::AcknowledgeBeforeSync);
         if self.must_sync || (promised && acknowledges) {

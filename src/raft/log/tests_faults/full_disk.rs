@@ -280,3 +280,21 @@ fn a_disk_that_gets_full_again_and_again_loses_nothing_acknowledged() {
 fn is_timeout(error: std::sync::mpsc::RecvTimeoutError) -> bool {
     error == std::sync::mpsc::RecvTimeoutError::Timeout
 }
+
+#[tokio::test]
+async fn a_simulated_writer_waits_for_space_between_its_steps() {
+    let disk = MemoryDisk::default();
+    disk.keep_no_space();
+    let options = LogOptions { fsync: Fsync::Always, segment_bytes: 1 << 20, accept_loss: false, memory_bytes: 0 };
+    let (node_log, _, mut writer) =
+        NodeLog::recover(Arc::new(disk.clone()), Path::new(DIRECTORY), options, b"boot".to_vec(), None).expect("opens");
+    let mut replica = Replica::new(&node_log, KEYS[0]);
+    disk.limit_free(Some(0));
+    replica.append(vec![entry(log_id(1, 0), vec![7; 1000])], Fsync::Always).await.expect("queued");
+    for (free_bytes, waiting_count) in [(Some(0), 1), (Some(0), 1), (None, 0)] {
+        disk.limit_free(free_bytes);
+        assert!(writer.step());
+        replica.listen();
+        assert_eq!(replica.waiting.len(), waiting_count);
+    }
+}
