@@ -340,6 +340,9 @@ fn listed_replicas_answer_every_read_without_readonly_unless_it_follows_a_redire
     let (follower, mut writer) = (trio.follower(1), trio.leader().connect());
     let mut client = follower.connect();
     assert_eq!(client.call(&["CLUSTER", "SLOTS"]).unwrap().items()[0].items().len(), 2 + 3);
+    check(&mut client, "CLIENT SETINFO LIB-NAME node-redis", &["OK"]);
+    let slots = ask(&mut client, "CLUSTER SLOTS");
+    assert!(slots.contains(&format!(" {} ", trio.leader().port)) && slots.contains(&format!(" 0{} ", follower.port)));
     // ioredis sends this to a node that it takes for a primary.
     check(&mut client, "READWRITE", &["OK"]);
     check(&mut client, "GET k", &["first"]);

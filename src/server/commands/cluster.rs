@@ -14,7 +14,7 @@ use crate::keyspace::{Bucket, Keyspace};
 use crate::protocol::{Args, Reply};
 use crate::raft::{NoLeader, PeerState, Replication};
 use crate::server::commands::cluster_change::{self, registered};
-use crate::server::commands::cluster_replicas::ranges_with_followers;
+use crate::server::commands::cluster_replicas::{PortForm, ranges_with_followers};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_led, route_in_time};
 use crate::server::commands::node_calls::{self, Trust};
@@ -83,7 +83,7 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
             Ok(())
         }
         ClusterCommand::Slots if lists_replicas && topology.level() > FIRST_LEVEL => {
-            slots_with_followers(&view(), &absent, reply);
+            slots_with_followers(&view(), &absent, PortForm::of_followers(&context.session.client.names()), reply);
             Ok(())
         }
         ClusterCommand::Slots => {
@@ -254,27 +254,36 @@ fn slots(view: &ClusterView<'_>, reply: &mut Reply) {
         reply.integer(i64::from(range.start.get()));
         reply.integer(i64::from(range.end.get()));
         let info = view.node(range.node).expect("owners are registered");
-        node(ids.entry(range.node).or_insert_with(|| range.node.to_string()), info, reply);
+        node(ids.entry(range.node).or_insert_with(|| range.node.to_string()), info, PortForm::Integer, reply);
     }
 }
 
-fn slots_with_followers(view: &ClusterView<'_>, absent: &Absent, reply: &mut Reply) {
+fn slots_with_followers(view: &ClusterView<'_>, absent: &Absent, of_followers: PortForm, reply: &mut Reply) {
     let (ranges, mut ids) = (ranges_with_followers(view, absent), BTreeMap::new());
     reply.array(ranges.len());
     for range in ranges {
         reply.array(2 + range.nodes.len());
         reply.integer(i64::from(range.start.get()));
         reply.integer(i64::from(range.end.get()));
-        for id in range.nodes {
-            node(ids.entry(id).or_insert_with(|| id.to_string()), view.node(id).expect("it is registered"), reply);
+        for (index, id) in range.nodes.into_iter().enumerate() {
+            let form = if index == 0 { PortForm::Integer } else { of_followers };
+            node(
+                ids.entry(id).or_insert_with(|| id.to_string()),
+                view.node(id).expect("it is registered"),
+                form,
+                reply,
+            );
         }
     }
 }
 
-fn node(id: &str, info: &NodeInfo, reply: &mut Reply) {
+fn node(id: &str, info: &NodeInfo, form: PortForm, reply: &mut Reply) {
     reply.array(4);
     reply.bulk(info.host.as_bytes());
-    reply.integer(i64::from(info.port));
+    match form {
+        PortForm::Integer => reply.integer(i64::from(info.port)),
+        PortForm::LeadingZero => reply.bulk(format!("0{}", info.port).as_bytes()),
+    }
     reply.bulk(id.as_bytes());
     // No hostname beside the preferred endpoint: Redis writes an empty map, which is an empty array in RESP2.
     reply.map(0);

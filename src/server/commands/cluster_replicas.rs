@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::{Absent, ClusterView, GroupId, NodeId};
+use crate::server::state::ClientNames;
 use crate::slot::{KeySlot, Slot};
 
 /// Neighbouring key slots, both ends included, that the same nodes serve.
@@ -15,6 +16,20 @@ pub struct ServedRange {
     pub end: KeySlot,
     /// The leader comes first.
     pub nodes: Vec<NodeId>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum PortForm {
+    Integer,
+    LeadingZero,
+}
+
+impl PortForm {
+    /// node-redis keeps one role for each text `host:port`, and since release 6 fails to connect if one has both. It
+    /// takes `host:0port` for a second node, and connects to the same port.
+    pub fn of_followers(client: &ClientNames) -> Self {
+        if client.library_name.starts_with(b"node-redis") { Self::LeadingZero } else { Self::Integer }
+    }
 }
 
 /// Ascending, without holes.
