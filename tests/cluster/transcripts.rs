@@ -1,6 +1,4 @@
-//! The transcripts of `tests/transcripts` over a socket: against a Kvorum node and, on request, against a real Redis.
-//!
-//! `KVORUM_TRANSCRIPTS_REDIS=1 cargo test transcripts` runs them against the `redis-server` on the path as well.
+//! The transcripts of `tests/transcripts` over a socket: against a Kvorum node and against Redis 7.4.
 
 #[path = "../transcripts/format.rs"]
 mod format;
@@ -40,13 +38,8 @@ fn a_node_answers_the_transcripts_as_the_command_table_does() {
 }
 
 #[test]
-fn a_real_redis_answers_the_transcripts_if_asked_for() {
-    if std::env::var_os("KVORUM_TRANSCRIPTS_REDIS").is_none_or(|value| value != "1") {
-        return;
-    }
-    let Some(redis) = Oracle::start_program("redis-server", &["--cluster-enabled", "yes"]) else {
-        return println!("SKIPPED: no redis-server is installed");
-    };
+fn a_real_redis_answers_the_transcripts() {
+    let Some(redis) = Oracle::start_known("redis-server-7.4", &["--cluster-enabled", "yes"]) else { return };
     let mut connection = redis.connect();
     connection.call(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).expect("answers");
     let is_ok = || connection.call(&["CLUSTER", "INFO"]).expect("answers").text().contains("cluster_state:ok");
