@@ -28,7 +28,7 @@ fn a_file_with_a_fault_at_its_end_is_refused_before_anything_is_written() {
         (with(b"\xfa\x08aof-base\xc0\x01"), "base of an append-only file"),
         (with(b"\x63"), "unknown type 99"),
         (with(b"\xfe\x10\x00\x02\x1bk\x01v"), "1 key in databases above 15, such as \"\\x1bk\""),
-        (b"REDIS0099".to_vec(), "version 99"),
+        (b"REDIS0999".to_vec(), "version 999"),
         (b"port 6379\n".to_vec(), "not an RDB file"),
     ] {
         fs::write(cluster.directory().join("dump.rdb"), file).unwrap();

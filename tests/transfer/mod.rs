@@ -1,7 +1,9 @@
 //! Data in and out: `kvorum import`, `kvorum backup`, SYNC and SAVE, against real nodes and real Redis servers.
 
 mod backups;
+mod formats;
 mod imports;
 mod migrations;
 mod sample;
+mod sources;
 mod tools;

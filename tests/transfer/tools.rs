@@ -43,7 +43,11 @@ pub fn start_oracle(program: &str, flags: &[&str]) -> Option<Oracle> {
 
 /// A file with these records and a sound checksum.
 pub fn rdb(records: &[u8]) -> Vec<u8> {
-    let (start, mut checksum) = ([b"REDIS0011", records].concat(), Checksum::default());
+    rdb_headed("REDIS0011", records)
+}
+
+pub fn rdb_headed(head: &str, records: &[u8]) -> Vec<u8> {
+    let (start, mut checksum) = ([head.as_bytes(), records].concat(), Checksum::default());
     checksum.add(&start);
     [start, checksum.into_end()].concat()
 }

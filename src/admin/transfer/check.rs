@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::dump::Dump;
-use super::error::{TransferError, keys, shown};
+use super::error::{TransferError, keys};
 use super::target::{Batch, Outcome, Target};
 use crate::clock::Timestamp;
 use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
 use crate::command::op::KEY_BYTES_MAX;
-use crate::command::rdb_file::{Record, StoredKey};
+use crate::command::rdb_file::{Record, StoredKey, shown_key};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Frame;
 
@@ -42,7 +42,7 @@ pub fn check(dumps: &[Dump], existing: Existing, target: &mut Target) -> Result<
         dump.read("checking", |record| {
             match record {
                 Record::Key(key) if findings.admits(&key) => {
-                    key.decode().map_err(|error| dump.failed(error))?;
+                    dump.decode(&key)?;
                     findings.key_count += 1;
                     if existing == Existing::Refuse {
                         probes.push(key.database, &[b"EXISTS", &key.name]);
@@ -86,7 +86,7 @@ impl Findings {
     fn note_unsupported(&mut self, reason: String, key: &[u8]) {
         let is_named = self.unsupported.len() < NAMES_MAX || self.unsupported.contains_key(&reason);
         let reason = if is_named { reason } else { "of other kinds".to_owned() };
-        self.unsupported.entry(reason).or_insert_with(|| (0, shown(key))).0 += 1;
+        self.unsupported.entry(reason).or_insert_with(|| (0, shown_key(key))).0 += 1;
     }
 
     fn add_library(&mut self, source: Vec<u8>) -> Result<(), TransferError> {

@@ -2,15 +2,22 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::error::TransferError;
 use super::files::temporary_file;
 use crate::admin::progress;
-use crate::command::rdb_file::{FileError, FileReader, Record};
+use crate::command::rdb_file::{FileError, FileReader, Record, StoredKey, is_own_file};
+use crate::keyspace::AnyValue;
 
 /// `redis-cli --rdb -` leaves the end mark of the transfer behind the file.
 const END_MARK_BYTES: usize = 40;
+/// How the files of gzip, zstd, xz, bzip2, lz4 and zip begin.
+const COMPRESSED_STARTS: [&[u8]; 6] =
+    [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh", b"\x04\x22\x4d\x18", b"PK\x03"];
+/// How a command, a time stamp and a manifest begin.
+const APPEND_ONLY_STARTS: [&[u8]; 3] = [b"*", b"#TS:", b"file "];
 
 #[derive(Debug)]
 pub struct Dump {
@@ -23,13 +30,35 @@ pub struct Dump {
 
 impl Dump {
     pub fn open(path: &Path, temp_dir: &Path) -> Result<Self, TransferError> {
+        let name = path.display().to_string();
+        if let Ok(entries) = path.read_dir() {
+            let is_append_only = entries.flatten().any(|entry| has_append_only_name(&entry.path()));
+            return Err(if is_append_only { TransferError::AppendOnly(name) } else { TransferError::Directory(name) });
+        }
         let mut file = File::open(path).map_err(TransferError::of_file(path))?;
         if file.rewind().is_err() {
             // A pipe cannot be read twice.
             let copied = temporary_file(temp_dir).and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
             file = copied.map_err(TransferError::of_file(temp_dir))?;
         }
-        Ok(Self { name: path.display().to_string(), file, only_database: None })
+        let start = first_bytes(&file);
+        let starts_with = |starts: &[&[u8]]| starts.iter().any(|other| start.starts_with(other));
+        if starts_with(&APPEND_ONLY_STARTS) || (start.is_empty() && has_append_only_name(path)) {
+            Err(TransferError::AppendOnly(name))
+        } else if starts_with(&COMPRESSED_STARTS) {
+            Err(TransferError::Compressed(name))
+        } else {
+            Ok(Self { name, file, only_database: None })
+        }
+    }
+
+    /// Whether Kvorum wrote the file.
+    pub fn is_backup(&self) -> bool {
+        is_own_file(&first_bytes(&self.file))
+    }
+
+    pub fn decode(&self, key: &StoredKey) -> Result<AnyValue, TransferError> {
+        key.decode().map_err(|source| TransferError::Value { name: self.name.clone(), key: key.name.clone(), source })
     }
 
     /// Visits every record, under a progress bar that names the `activity`.
@@ -61,7 +90,18 @@ impl Dump {
         if rest.is_empty() || is_end_mark { Ok(()) } else { Err(TransferError::Trailing(self.name.clone())) }
     }
 
-    pub fn failed(&self, source: FileError) -> TransferError {
+    fn failed(&self, source: FileError) -> TransferError {
         TransferError::Rdb { name: self.name.clone(), source }
     }
+}
+
+/// Empty if the file cannot be read, which the first pass then reports.
+fn first_bytes(file: &File) -> Vec<u8> {
+    let mut start = [0; 32];
+    let count = file.read_at(&mut start, 0).unwrap_or(0);
+    start[..count].to_vec()
+}
+
+fn has_append_only_name(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "aof" || extension == "manifest")
 }

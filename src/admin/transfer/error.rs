@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use indicatif::HumanCount;
 
 use crate::admin::client::ClientError;
-use crate::command::rdb_file::FileError;
+use crate::command::rdb_file::{FileError, shown_key};
 use crate::config::HostPort;
 use crate::tls::TlsError;
 
-const SHOWN_KEY_BYTES_MAX: usize = 80;
+const INSTEAD_OF_AOF: &str =
+    "start Redis on it, then import from that server (redis://HOST:PORT), or run SAVE there and import its dump.rdb";
 
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
@@ -22,10 +23,18 @@ pub enum TransferError {
     File { path: PathBuf, source: io::Error },
     #[error("{name}: {source}")]
     Rdb { name: String, source: FileError },
-    #[error("{0}: more data follows the dump; if this is an append-only file, have Redis load it and SAVE")]
+    #[error("{0}: more data follows the dump; if this is an append-only file, {INSTEAD_OF_AOF}")]
     Trailing(String),
-    #[error("{0} is the base of an append-only file and lacks the later writes; have Redis load them and SAVE")]
+    #[error("{0} is the base of an append-only file and lacks the later writes; {INSTEAD_OF_AOF}")]
     AofBase(String),
+    #[error("{0} belongs to Redis's append-only file, which Kvorum cannot replay; {INSTEAD_OF_AOF}")]
+    AppendOnly(String),
+    #[error("{0} is a directory; name the RDB files in it")]
+    Directory(String),
+    #[error("{0} is compressed; unpack it first")]
+    Compressed(String),
+    #[error("{name}: the key {}: {source}", shown_key(.key))]
+    Value { name: String, key: Vec<u8>, source: FileError },
     #[error("--node {0} is not a Kvorum node")]
     NotKvorum(HostPort),
     #[error("{0} is a replica that has lost its primary, so keys may be missing or outdated")]
@@ -39,13 +48,13 @@ pub enum TransferError {
     Url,
     #[error("the source cluster is moving slots, or does not serve them all; try again when it is stable")]
     UnstableSource,
-    #[error("{address} dumped the key {} in a format that Kvorum cannot read", shown(.key))]
+    #[error("{address} dumped the key {} in a format that Kvorum cannot read", shown_key(.key))]
     UnreadableDump { address: HostPort, key: Vec<u8> },
     #[error("Kvorum cannot store these keys; add --skip-unsupported to import the others:\n{0}")]
     Unsupported(String),
     #[error("the function libraries exceed the number or the size that a cluster can hold")]
     TooManyLibraries,
-    #[error("the key {} exists already in database {database}; add --replace or --keep-existing", shown(.key))]
+    #[error("the key {} exists already in database {database}; add --replace or --keep-existing", shown_key(.key))]
     KeyExists { database: u64, key: Vec<u8> },
     #[error("the cluster has other functions of the same name ({0}); add --replace or --keep-existing")]
     LibraryExists(String),
@@ -53,9 +62,9 @@ pub enum TransferError {
     LibrariesRefused(String),
     #[error("the cluster refused {command}: {message}")]
     CommandRefused { command: &'static str, message: String },
-    #[error("the cluster refused the key {}: {message}", shown(.key))]
+    #[error("the cluster refused the key {}: {message}", shown_key(.key))]
     KeyRefused { key: Vec<u8>, message: String },
-    #[error("the large key {} was evicted or interrupted each time it was sent", shown(.0))]
+    #[error("the large key {} was evicted or interrupted each time it was sent", shown_key(.0))]
     LargeKey(Vec<u8>),
     #[error("the cluster has been unavailable for too long: {0}")]
     Unavailable(ClientError),
@@ -65,12 +74,6 @@ impl TransferError {
     pub fn of_file(path: &Path) -> impl Fn(io::Error) -> Self {
         |source| Self::File { path: path.to_owned(), source }
     }
-}
-
-/// A key in quotes, shortened, and without bytes that a terminal would interpret.
-pub fn shown(key: &[u8]) -> String {
-    let (start, rest) = key.split_at(key.len().min(SHOWN_KEY_BYTES_MAX));
-    format!("\"{}\"{}", start.escape_ascii(), if rest.is_empty() { "" } else { "..." })
 }
 
 pub fn keys(count: u64) -> String {

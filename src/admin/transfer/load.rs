@@ -62,7 +62,7 @@ pub fn load_keys(
             return Ok(());
         }
         if key.expanded_bytes > RESTORE_BYTES_MAX {
-            match load_large(&key, key.decode().map_err(|error| dump.failed(error))?, existing, target)? {
+            match load_large(&key, dump.decode(&key)?, existing, target)? {
                 Loaded::Written => tally.written += 1,
                 Loaded::Kept => tally.kept += 1,
             }

@@ -6,7 +6,7 @@
 //! | `check`, `load` | an import's two passes over its dumps |
 //! | `large` | loading a large value in pieces |
 //! | `dump` | an RDB file on disk, read with a progress bar |
-//! | `url`, `source` | getting dumps from a running Redis or Redis Cluster |
+//! | `url`, `source`, `survey` | getting dumps from a running Redis or Redis Cluster |
 //! | `download`, `scan` | the two ways to copy one server: SYNC, or SCAN and DUMP |
 //! | `target` | sending commands to a cluster through redirections and failovers |
 //! | `connection`, `files`, `error` | pipelined connections, private files, and what can go wrong |
@@ -23,6 +23,7 @@ mod large;
 mod load;
 mod scan;
 mod source;
+mod survey;
 mod target;
 mod url;
 

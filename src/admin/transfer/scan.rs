@@ -8,6 +8,7 @@ use std::path::Path;
 use super::connection::Connection;
 use super::dump::Dump;
 use super::error::{TransferError, keys};
+use super::survey::databases;
 use crate::admin::client::ClientError;
 use crate::admin::progress;
 use crate::clock::Timestamp;
@@ -27,12 +28,10 @@ pub fn scan_to_file(mut connection: Connection, dump: &Dump, directory: &Path) -
         file.write_all(bytes).map_err(TransferError::of_file(directory))
     };
     let libraries = libraries(&mut connection)?;
-    // In a file of this version, the reader accepts the types of Redis as well as those of Valkey.
-    write(&file_head(Version::VALKEY_9, &[], &libraries.iter().map(Vec::as_slice).collect::<Vec<_>>()))?;
-    let info = connection.call_for_text(&[b"INFO", b"keyspace"])?;
-    let databases = info.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok());
+    write(&file_head(Version::REDIS_7_2, &[], &libraries.iter().map(Vec::as_slice).collect::<Vec<_>>()))?;
+    let databases = dump.only_database.map_or_else(|| databases(&mut connection), |only| Ok(vec![only]))?;
     let bar = progress::bar(None);
-    for database in databases.filter(|database| dump.only_database.is_none_or(|only| only == *database)) {
+    for database in databases {
         connection.select(database)?;
         let mut cursor = b"0".to_vec();
         loop {

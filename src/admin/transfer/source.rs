@@ -12,6 +12,7 @@ use super::dump::Dump;
 use super::error::TransferError;
 use super::files::temporary_file;
 use super::scan::scan_to_file;
+use super::survey::{SourceKind, is_moving_slots, source_kind};
 use super::url::SourceUrl;
 use crate::admin::access::Access;
 use crate::admin::client::ClientError;
@@ -62,25 +63,19 @@ struct Source<'a> {
 
 pub fn fetch_dumps(url: &SourceUrl, flags: &SourceFlags, temp_dir: &Path) -> Result<Vec<Dump>, TransferError> {
     let source = Source { url, access: flags.access(url)?, prefers_scan: flags.scan, temp_dir };
-    let info = source.connect(&url.address)?.call_for_text(&[b"INFO"])?;
-    let has_line = |start: &str| info.lines().any(|line| line.starts_with(start));
-    if has_line("kvorum_version:") {
-        // Any node of a Kvorum cluster sends the keys of all nodes.
-        let mut connection = source.connect(&url.address)?;
-        request_file(&mut connection)?;
-        let dump = source.empty_dump(&url.address)?;
-        return receive_file(connection, &dump.file, temp_dir).map(|_| vec![dump]);
-    }
-    if !has_line("cluster_enabled:1") {
-        if has_line("master_link_status:down") {
-            return Err(TransferError::DetachedReplica(url.address.clone()));
+    let kind = source_kind(&mut source.connect(&url.address)?)?;
+    match kind {
+        SourceKind::Kvorum => {
+            // Any node of a Kvorum cluster sends the keys of all nodes.
+            let mut connection = source.connect(&url.address)?;
+            request_file(&mut connection)?;
+            let dump = source.empty_dump(&url.address)?;
+            receive_file(connection, &dump.file, temp_dir).map(|_| vec![dump])
         }
-        return Ok(vec![source.copy(&url.address)?]);
+        SourceKind::Cluster => source.copy_cluster(),
+        SourceKind::Standalone => Ok(vec![source.copy(&url.address)?]),
+        SourceKind::Detached => Err(TransferError::DetachedReplica(url.address.clone())),
     }
-    // § The primaries are copied one after the other, so a key that moved between them could be missed.
-    let layout = source.stable_layout()?;
-    let dumps = primaries(&layout).into_iter().map(|primary| source.copy(primary)).collect::<Result<_, _>>()?;
-    if source.stable_layout()? == layout { Ok(dumps) } else { Err(TransferError::UnstableSource) }
 }
 
 impl SourceFlags {
@@ -129,6 +124,19 @@ impl Source<'_> {
         scan_to_file(self.connect(address)?, &dump, self.temp_dir).map(|()| dump)
     }
 
+    /// § The primaries are copied one after the other, so a key that moved between them could be missed.
+    fn copy_cluster(&self) -> Result<Vec<Dump>, TransferError> {
+        let (layout, mut dumps) = (self.stable_layout()?, Vec::new());
+        for primary in primaries(&layout) {
+            match self.copy(primary)? {
+                // The source is a Kvorum cluster that forbids INFO.
+                whole if whole.is_backup() => return Ok(vec![whole]),
+                part => dumps.push(part),
+            }
+        }
+        if self.stable_layout()? == layout { Ok(dumps) } else { Err(TransferError::UnstableSource) }
+    }
+
     /// Fails unless every key slot has a primary and none is being moved.
     fn stable_layout(&self) -> Result<Vec<SlotRange>, TransferError> {
         let mut connection = self.connect(&self.url.address)?;
@@ -141,9 +149,7 @@ impl Source<'_> {
         let mut is_stable =
             layout.iter().flat_map(|range| range.first..=range.last).eq(KeySlot::all().map(KeySlot::get));
         for primary in primaries(&layout) {
-            // A node lists only its own moves.
-            let nodes = self.connect(primary)?.call_for_text(&[b"CLUSTER", b"NODES"])?;
-            is_stable &= !nodes.contains("->-") && !nodes.contains("-<-");
+            is_stable &= !is_moving_slots(&mut self.connect(primary)?)?;
         }
         if is_stable { Ok(layout) } else { Err(TransferError::UnstableSource) }
     }

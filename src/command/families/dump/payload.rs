@@ -22,6 +22,8 @@ commands! { [Keyspace]
 
 /// What a payload may expand to, as `Input` counts it. § Replicas must agree on it.
 const EXPANDED_BYTES_MAX: u64 = 2 << 30;
+/// § Release 0.2 refuses the payloads of Redis 8.10, Valkey 9.2 and later.
+const LATER_VERSIONS_LEVEL: u16 = 3;
 /// Serializing a byte of memory, or restoring a byte of a payload, takes about as long as copying this many.
 const DUMP_WORK_PER_BYTE: usize = 8;
 const RESTORE_WORK_PER_BYTE: usize = 64;
@@ -71,6 +73,9 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         ms if options.is_ttl_absolute => Expiry::At(Timestamp(ms)),
         ms => Expiry::At(now.saturating_add(Duration::from_millis(ms.unsigned_abs()))),
     };
+    if stated_version(payload).is_some_and(Version::is_later) {
+        db.require_level(LATER_VERSIONS_LEVEL)?;
+    }
     let hasher = Collection::from(db.empty::<List>()).hasher();
     let value = db.compute(payload.len().saturating_mul(RESTORE_WORK_PER_BYTE), || open(payload, hasher, now))?;
     if db.recreate(key, value, expiry) {
@@ -124,12 +129,16 @@ pub(super) fn with_trailer(mut body: Vec<u8>, Version(version): Version) -> Vec<
     body
 }
 
+fn stated_version(payload: &[u8]) -> Option<Version> {
+    payload.last_chunk::<10>().map(|[low, high, ..]| Version(u16::from_le_bytes([*low, *high])))
+}
+
 /// What comes before the trailer, and its version.
 pub(super) fn check_trailer(payload: &[u8]) -> Result<(&[u8], Version), DumpError> {
     let (summed, checksum) = payload.split_last_chunk().ok_or(DumpError::Trailer)?;
     let (body, version) = summed.split_last_chunk().ok_or(DumpError::Trailer)?;
     let version = Version(u16::from_le_bytes(*version));
-    if !version.is_known() || rdb::crc64(summed) != u64::from_le_bytes(*checksum) {
+    if !(version.is_known() || version.is_later()) || rdb::crc64(summed) != u64::from_le_bytes(*checksum) {
         return Err(DumpError::Trailer);
     }
     Ok((body, version))
@@ -139,7 +148,11 @@ pub(super) fn check_trailer(payload: &[u8]) -> Result<(&[u8], Version), DumpErro
 fn open(payload: &[u8], hasher: MemberHasher, now: Timestamp) -> Result<AnyValue, DumpError> {
     let (body, version) = check_trailer(payload)?;
     let mut input = Input::new(body, EXPANDED_BYTES_MAX);
-    let mut value = rdb::read_value(input.byte()?, version, &mut input, hasher)?;
+    let kind = input.byte()?;
+    if version.is_later() && version.unread_type(kind).is_some() {
+        return Err(DumpError::Format);
+    }
+    let mut value = rdb::read_value(kind, version.nearest_known(), &mut input, hasher)?;
     if !input.is_empty() {
         return Err(DumpError::Format);
     }

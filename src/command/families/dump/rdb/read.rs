@@ -31,6 +31,16 @@ pub fn read_value(
     input: &mut Input<'_>,
     hasher: MemberHasher,
 ) -> Result<AnyValue, DumpError> {
+    let value = read_possibly_empty(kind, version, input, hasher)?;
+    require(!matches!(&value, AnyValue::Collection(collection) if collection.is_empty())).map(|()| value)
+}
+
+pub fn read_possibly_empty(
+    kind: u8,
+    version: Version,
+    input: &mut Input<'_>,
+    hasher: MemberHasher,
+) -> Result<AnyValue, DumpError> {
     let collection = match kind {
         kinds::STRING => {
             let string = input.string()?;
@@ -54,7 +64,6 @@ pub fn read_value(
         | kinds::STREAM_RELEASED => build(hasher, |stream| read_stream(kind, input, stream)),
         _ => Err(DumpError::Format),
     }?;
-    require(!collection.is_empty())?;
     Ok(AnyValue::Collection(collection))
 }
 

@@ -6,6 +6,7 @@ use std::io::{ErrorKind, Read};
 
 use super::format::{FileError, VALUE_BYTES_MAX};
 use crate::command::families::dump::rdb::crc::extend_crc64;
+use crate::command::families::dump::rdb::input::Input;
 use crate::command::families::dump::rdb::kinds::{self, Version};
 
 const READ_BYTES_MAX: u64 = 64 << 10;
@@ -63,6 +64,15 @@ impl<R: Read> Cursor<R> {
         self.length_after(first)
     }
 
+    /// Reads and decompresses a string. Bytes are discarded afterwards.
+    pub fn string(&mut self) -> Result<Vec<u8>, FileError> {
+        self.keep();
+        self.pass_string()?;
+        self.discard();
+        let string = Input::new(&self.kept, VALUE_BYTES_MAX).string();
+        string.map(|string| string.into_owned()).map_err(|error| FileError::located(&error, self.offset))
+    }
+
     pub fn pass(&mut self, parts: &[Part]) -> Result<(), FileError> {
         parts.iter().try_for_each(|part| match *part {
             Text => self.pass_string(),
@@ -110,9 +120,17 @@ impl<R: Read> Cursor<R> {
     pub fn pass_module_value(&mut self) -> Result<String, FileError> {
         let id = self.length()?;
         let letter = |index: u32| char::from(MODULE_NAME_ALPHABET[(id >> (58 - 6 * index) & 63) as usize]);
+        self.pass_module_items().map(|()| (0..9).map(letter).collect())
+    }
+
+    pub fn pass_key_metadata(&mut self) -> Result<(), FileError> {
+        (0..self.length()?).try_for_each(|_| self.advance(4).and_then(|()| self.pass_module_items()))
+    }
+
+    fn pass_module_items(&mut self) -> Result<(), FileError> {
         loop {
             let item = match self.length()? {
-                0 => return Ok((0..9).map(letter).collect()),
+                0 => return Ok(()),
                 1 | 2 => Lengths(1),
                 3 => Raw(4),
                 4 => Raw(8),
@@ -201,7 +219,7 @@ impl<R: Read> Cursor<R> {
         Ok(())
     }
 
-    fn damaged(&self) -> FileError {
+    pub fn damaged(&self) -> FileError {
         FileError::Damaged { offset: self.offset }
     }
 }

@@ -8,10 +8,23 @@
 //!           0xF5 | string                 a function library
 //!           0xF7 | module value           a module's own state
 //!           0xFB | 2 lengths   or   0xF4 | 3 lengths      table sizes
+//!           0xF3 | count | (4 bytes | module items)...    Redis: what modules attach to the next key
+//!           0xF3 | ...                    Valkey: slots that the server is receiving
+//!           0xF2 | template               Redis: see `hashes.rs`
+//!           0xF1                          Redis: the next key is not to be evicted
 //! ```
+//! Files before version 5 have no checksum.
 
 use std::io;
 
+use crate::command::errors::DumpError;
+
+/// Higher bytes begin other records than keys.
+pub const TYPE_MAX: u8 = 0x7F;
+pub const NO_EVICTION: u8 = 0xF1;
+pub const HASH_TEMPLATE: u8 = 0xF2;
+pub const KEY_METADATA: u8 = 0xF3;
+pub const VALKEY_SLOT_IMPORT: u8 = 0xF3;
 pub const SLOT_SIZES: u8 = 0xF4;
 pub const LIBRARY: u8 = 0xF5;
 pub const MODULE_STATE: u8 = 0xF7;
@@ -29,6 +42,11 @@ pub const MAGIC_BYTES: usize = 9;
 pub const WRITER_FIELD: &[u8] = b"kvorum-ver";
 /// The number of keys in a backup, in decimal.
 pub const KEY_COUNT_FIELD: &[u8] = b"kvorum-keys";
+/// In a file that is made from replies to DUMP: the version of the values that follow, as two bytes.
+pub const VERSION_FIELD: &[u8] = b"kvorum-dump-ver";
+/// In such a file: stands for a key of a type that is not read. Its value is the type byte and the key's name.
+pub const UNREAD_KEY_FIELD: &[u8] = b"kvorum-unread-key";
+const SHOWN_KEY_BYTES_MAX: usize = 80;
 
 /// The most that one value may take in memory, uncompressed.
 pub const VALUE_BYTES_MAX: u64 = 8 << 30;
@@ -39,7 +57,7 @@ pub enum FileError {
     Io(io::Error),
     #[error("this is not an RDB file")]
     NotRdb,
-    #[error("RDB version {0} is not supported; Kvorum reads the files of Redis up to 8.8 and of Valkey up to 9")]
+    #[error("RDB version {0} is neither Redis's nor Valkey's")]
     Version(u16),
     #[error("the data is cut off after byte {offset}")]
     Truncated { offset: u64 },
@@ -51,4 +69,30 @@ pub enum FileError {
     TooLarge { offset: u64 },
     #[error("the data is damaged: its checksum does not match")]
     Checksum,
+    #[error(
+        "the key {} in database {database} has the type {type_name}, which Kvorum cannot read; delete such keys and \
+         save again, or import from the running server with --scan --skip-unsupported",
+        shown_key(.key)
+    )]
+    UnreadType { database: u64, key: Vec<u8>, type_name: String },
+    #[error(
+        "Valkey was moving slots to this server, which had only some of their keys; wait until CLUSTER \
+         GETSLOTMIGRATIONS shows that the moves have ended, then import from the running cluster or from new dumps"
+    )]
+    SlotImport,
+    #[error("the hash templates take more than 256 MiB; import from the running server with --scan")]
+    TooManyTemplates,
+}
+
+impl FileError {
+    /// The error for a value that ends at `offset` and cannot be decoded.
+    pub(super) fn located(error: &DumpError, offset: u64) -> Self {
+        if *error == DumpError::TooLarge { Self::TooLarge { offset } } else { Self::Damaged { offset } }
+    }
+}
+
+/// A key in quotes, shortened, and without bytes that a terminal would interpret.
+pub fn shown_key(key: &[u8]) -> String {
+    let (start, rest) = key.split_at(key.len().min(SHOWN_KEY_BYTES_MAX));
+    format!("\"{}\"{}", start.escape_ascii(), if rest.is_empty() { "" } else { "..." })
 }

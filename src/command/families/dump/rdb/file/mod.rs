@@ -4,17 +4,20 @@
 //! |---|---|
 //! | `format` | the layout, and what can be wrong with a file |
 //! | `reader`, `cursor` | reading a file record by record; finding the end of a value without decoding it |
+//! | `hashes` | the forms of a hash that the reader turns into the plain form |
 //! | `writer` | writing a file in pieces |
 //! | `fuzzing` | the property that the fuzz target and the mutation test check |
 
 mod cursor;
 mod format;
 mod fuzzing;
+mod hashes;
 mod reader;
 mod writer;
 
 pub use super::kinds::Version;
 pub(crate) use cursor::Cursor;
+pub(crate) use format::shown_key;
 pub use format::{FileError, KEY_COUNT_FIELD};
 pub use fuzzing::check_any_bytes;
 pub use reader::{FileReader, Record, StoredKey};

@@ -4,16 +4,23 @@ use std::io::Read;
 
 use super::cursor::{Cursor, Part};
 use super::format::{self, FileError, MAGIC_BYTES, VALUE_BYTES_MAX};
+use super::hashes::Templates;
 use crate::clock::Timestamp;
-use crate::command::errors::DumpError;
 use crate::command::families::dump::payload::with_trailer;
 use crate::command::families::dump::rdb::kinds::{self, Version};
+use crate::command::families::dump::rdb::read::read_possibly_empty;
 use crate::command::families::dump::rdb::{Input, read_value};
 use crate::keyspace::{AnyValue, HashSecret, MemberHasher};
+
+/// A list with one empty ziplist is the largest form of an empty collection.
+const EMPTY_BODY_BYTES_MAX: u64 = 14;
 
 pub struct FileReader<R> {
     cursor: Cursor<R>,
     version: Version,
+    /// Differs from `version` behind a [`format::VERSION_FIELD`].
+    values_version: Version,
+    templates: Templates,
     database: u64,
     keeps_values: bool,
 }
@@ -47,6 +54,7 @@ pub struct StoredKey {
     pub expanded_bytes: u64,
     /// The type byte and the value.
     body: Vec<u8>,
+    /// § A version that RESTORE takes at every feature level.
     version: Version,
     end_offset: u64,
 }
@@ -59,9 +67,14 @@ impl<R: Read> FileReader<R> {
         let digits = magic.strip_prefix(b"REDIS").or_else(|| magic.strip_prefix(b"VALKEY"));
         let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).map(Version);
         match version.ok_or(FileError::NotRdb)? {
-            version if version.is_known() && version >= Version::REDIS_2_6 => {
-                Ok(Self { cursor, version, database: 0, keeps_values: true })
-            }
+            version if version.0 > 0 && (version.is_known() || version.is_later()) => Ok(Self {
+                cursor,
+                version,
+                values_version: version,
+                templates: Templates::default(),
+                database: 0,
+                keeps_values: true,
+            }),
             Version(number) => Err(FileError::Version(number)),
         }
     }
@@ -82,6 +95,7 @@ impl<R: Read> FileReader<R> {
 
     /// `None` at the file's end, once the checksum has been verified.
     pub fn next_record(&mut self) -> Result<Option<Record>, FileError> {
+        let is_recent_redis = self.version >= Version::REDIS_8_10 && !self.version.is_valkey();
         let mut expire_at = None;
         loop {
             let cursor = &mut self.cursor;
@@ -96,16 +110,28 @@ impl<R: Read> FileReader<R> {
                 format::DATABASE_SIZES => cursor.pass(&[Part::Lengths(2)])?,
                 format::SLOT_SIZES => cursor.pass(&[Part::Lengths(3)])?,
                 format::DATABASE => self.database = cursor.length()?,
-                format::FIELD => return Ok(Some(Record::Field { name: self.string()?, value: self.string()? })),
-                format::LIBRARY => return Ok(Some(Record::Library(self.string()?))),
+                format::VALKEY_SLOT_IMPORT if self.version.is_valkey() => return Err(FileError::SlotImport),
+                format::KEY_METADATA if self.version > Version::REDIS_7_4 => cursor.pass_key_metadata()?,
+                format::HASH_TEMPLATE if is_recent_redis => self.templates.read_template(cursor)?,
+                format::NO_EVICTION if is_recent_redis => (),
+                format::FIELD => match (cursor.string()?, cursor.string()?) {
+                    (name, value) if name == format::VERSION_FIELD => {
+                        self.values_version =
+                            Version(u16::from_le_bytes(value.try_into().map_err(|_| cursor.damaged())?));
+                    }
+                    (name, value) if name == format::UNREAD_KEY_FIELD => return self.unread_key(&value).map(Some),
+                    (name, value) => return Ok(Some(Record::Field { name, value })),
+                },
+                format::LIBRARY => return Ok(Some(Record::Library(cursor.string()?))),
                 format::MODULE_STATE => return Ok(Some(Record::ModuleState(cursor.pass_module_value()?))),
+                format::END if self.version < Version::CHECKSUMMED => return Ok(None),
                 format::END => {
                     let (computed, stored) = (cursor.checksum, u64::from_le_bytes(cursor.array()?));
                     return if stored == computed || stored == 0 { Ok(None) } else { Err(FileError::Checksum) };
                 }
-                kind @ ..=kinds::ARRAY => match self.key(kind, expire_at.take())? {
+                kind @ ..=format::TYPE_MAX => match self.key(kind, expire_at.take())? {
                     // Old releases of Redis could save an empty collection, which Redis drops when it loads the file.
-                    Record::Key(key) if kind != kinds::STRING && key.body == [kind, 0] => (),
+                    Record::Key(key) if key.is_empty_collection() => (),
                     record => return Ok(Some(record)),
                 },
                 kind => return Err(FileError::UnknownRecord { kind, offset: cursor.offset }),
@@ -114,32 +140,43 @@ impl<R: Read> FileReader<R> {
     }
 
     fn key(&mut self, kind: u8, expire_at: Option<Timestamp>) -> Result<Record, FileError> {
-        let (name, database, version) = (self.string()?, self.database, self.version);
-        let cursor = &mut self.cursor;
-        let type_name = match kind {
-            kinds::MODULE => cursor.pass_module_value()?,
-            kinds::ARRAY => cursor.pass_array().map(|()| "array".to_owned())?,
+        let (cursor, database, version) = (&mut self.cursor, self.database, self.values_version.nearest_known());
+        if let Some(type_name) = self.values_version.unread_type(kind) {
+            let unknown = FileError::UnknownRecord { kind, offset: cursor.offset };
+            return Err(cursor.string().map_or(unknown, |key| FileError::UnreadType { database, key, type_name }));
+        }
+        let name = cursor.string()?;
+        let (expanded_bytes, body) = match kind {
+            kinds::MODULE => return Ok(Record::ForeignKey { database, name, type_name: cursor.pass_module_value()? }),
+            kinds::ARRAY => {
+                return cursor.pass_array().map(|()| Record::ForeignKey {
+                    database,
+                    name,
+                    type_name: "array".to_owned(),
+                });
+            }
+            kinds::HASH_ZIPMAP | kinds::HASH_NAMES_LISTPACK..=kinds::HASH_TEMPLATE_STRINGS => {
+                let body = self.templates.read_hash(kind, cursor)?;
+                (body.len() as u64, body)
+            }
             _ => {
                 if self.keeps_values {
                     cursor.keep();
                     cursor.kept.push(kind);
                 }
                 cursor.pass_value(kind, version)?;
-                let body = if self.keeps_values { std::mem::take(&mut cursor.kept) } else { Vec::new() };
-                let (expanded_bytes, end_offset) = (cursor.expanded_bytes, cursor.offset);
-                let key = StoredKey { database, name, expire_at, expanded_bytes, body, version, end_offset };
-                return Ok(Record::Key(key));
+                (cursor.expanded_bytes, if self.keeps_values { std::mem::take(&mut cursor.kept) } else { Vec::new() })
             }
         };
-        Ok(Record::ForeignKey { database, name, type_name })
+        let end_offset = cursor.offset;
+        Ok(Record::Key(StoredKey { database, name, expire_at, expanded_bytes, body, version, end_offset }))
     }
 
-    fn string(&mut self) -> Result<Vec<u8>, FileError> {
-        self.cursor.keep();
-        self.cursor.pass(&[Part::Text])?;
-        self.cursor.discard();
-        let string = Input::new(&self.cursor.kept, VALUE_BYTES_MAX).string();
-        string.map(|string| string.into_owned()).map_err(|error| located(&error, self.cursor.offset))
+    /// `value` belongs to a [`format::UNREAD_KEY_FIELD`].
+    fn unread_key(&self, value: &[u8]) -> Result<Record, FileError> {
+        let (kind, name) = value.split_first().ok_or_else(|| self.cursor.damaged())?;
+        let type_name = self.values_version.unread_type(*kind).ok_or_else(|| self.cursor.damaged())?;
+        Ok(Record::ForeignKey { database: self.database, name: name.to_vec(), type_name })
     }
 }
 
@@ -150,7 +187,7 @@ impl StoredKey {
         match input.byte().and_then(|kind| read_value(kind, self.version, &mut input, hasher)) {
             Ok(value) if input.is_empty() => Ok(value),
             Ok(_) => Err(FileError::Damaged { offset: self.end_offset }),
-            Err(error) => Err(located(&error, self.end_offset)),
+            Err(error) => Err(FileError::located(&error, self.end_offset)),
         }
     }
 
@@ -158,8 +195,15 @@ impl StoredKey {
     pub fn payload(&self) -> Vec<u8> {
         with_trailer(self.body.clone(), self.version)
     }
-}
 
-fn located(error: &DumpError, offset: u64) -> FileError {
-    if *error == DumpError::TooLarge { FileError::TooLarge { offset } } else { FileError::Damaged { offset } }
+    fn is_empty_collection(&self) -> bool {
+        let is_short = self.expanded_bytes <= EMPTY_BODY_BYTES_MAX;
+        let Some((kind, value)) = self.body.split_first().filter(|(kind, _)| is_short && **kind != kinds::STRING)
+        else {
+            return false;
+        };
+        let (mut input, hasher) = (Input::new(value, 0), MemberHasher::new(HashSecret([0; 4])));
+        let value = read_possibly_empty(*kind, self.version, &mut input, hasher);
+        matches!(value, Ok(AnyValue::Collection(collection)) if collection.is_empty())
+    }
 }

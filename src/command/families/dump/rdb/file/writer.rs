@@ -1,11 +1,12 @@
 //! Writes an RDB file as a head, any number of independent runs of keys, and an end.
 
+use super::cursor::Cursor;
 use super::format::{self, KEY_COUNT_FIELD, MAGIC_BYTES, WRITER_FIELD};
 use crate::clock::Timestamp;
 use crate::command::families::dump::payload::{check_trailer, with_trailer};
 use crate::command::families::dump::rdb::crc::extend_crc64;
 use crate::command::families::dump::rdb::write::append_value;
-use crate::command::families::dump::rdb::{Output, Version, write_value};
+use crate::command::families::dump::rdb::{Output, Version, kinds, write_value};
 use crate::keyspace::{AnyValue, ImageKey, ValueType};
 
 /// Writes a run of keys. Memory use does not depend on the number of keys or of their elements.
@@ -97,17 +98,36 @@ pub fn version_needed(key: &ImageKey<'_>) -> Version {
 
 /// The records for a key, made from a reply to DUMP. `None` if that is damaged or of an unknown version.
 pub fn dumped_key(database: u64, name: &[u8], expire_at: Option<Timestamp>, payload: &[u8]) -> Option<Vec<u8>> {
-    let ((kind, value), mut output) = (check_trailer(payload).ok()?.0.split_first()?, Output::new(usize::MAX));
+    let ((mut body, version), mut output) = (check_trailer(payload).ok()?, Output::new(usize::MAX));
+    if let [format::KEY_METADATA, rest @ ..] = body {
+        body = rest;
+        Cursor::new(&mut body).pass_key_metadata().ok()?;
+    }
+    let (kind, value) = body.strip_prefix(&[format::NO_EVICTION]).unwrap_or(body).split_first()?;
     write_database(database, &mut output);
-    write_expiry(expire_at, &mut output);
-    output.begin_value(*kind, Some(name))?;
-    output.raw(value).map(|()| output.bytes)
+    // The higher type bytes mean different things in different versions.
+    if *kind > kinds::STREAM_ACTIVE_TIMES {
+        write_field(format::VERSION_FIELD, &version.0.to_le_bytes(), &mut output)?;
+    }
+    if version.unread_type(*kind).is_some() {
+        write_field(format::UNREAD_KEY_FIELD, &[&[*kind], name].concat(), &mut output)?;
+    } else {
+        write_expiry(expire_at, &mut output);
+        output.begin_value(*kind, Some(name))?;
+        output.raw(value)?;
+    }
+    Some(output.bytes)
 }
 
 /// The value as an argument of RESTORE.
 pub fn payload_of(value: AnyValue) -> Vec<u8> {
     let (body, version) = write_value(value, usize::MAX).expect("the output has no limit");
     with_trailer(body, version)
+}
+
+fn write_field(name: &[u8], value: &[u8], output: &mut Output) -> Option<()> {
+    output.bytes.push(format::FIELD);
+    output.string(name).and_then(|()| output.string(value))
 }
 
 fn write_database(database: u64, output: &mut Output) {
