@@ -130,3 +130,11 @@ groups:
         annotations:
           summary: "Rebalancing is paused in {{ $labels.job }}"
           description: Run `kvorum cluster resume-rebalance`; until then lost replicas are not rebuilt.
+
+      - alert: KvorumCertificateExpiring
+        expr: kvorum_tls_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 14 days left"
+          description: Replace the files. If you have, the node's log says why it refuses the new ones.

@@ -80,7 +80,7 @@ impl AccessFlags {
         if !(self.tls || node.tls || self.cacert.is_some() || self.cert.is_some()) {
             return Ok(Connector::default());
         }
-        let authorities = self.cacert.as_deref().or(node.tls_ca_cert_file.as_deref()).or(node.tls_cert_file.as_deref());
+        let authorities = self.cacert.as_deref().or(node.tls_authorities().next()).or(node.tls_cert_file.as_deref());
         let given =
             self.cert.clone().zip(self.key.clone()).map(|(certificate, key)| IdentityFiles { certificate, key });
         // The node may not demand a certificate, so its own is left out if it is unreadable or only fit for a server.

@@ -59,7 +59,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
          cluster-enabled proto-max-bulk-len client-query-buffer-limit maxmemory maxmemory-policy maxmemory-samples
          maxmemory-clients tracking-table-max-keys slowlog-log-slower-than slowlog-max-len latency-monitor-threshold
          notify-keyspace-events logfile pidfile daemonize supervised tls-port tls-cert-file tls-key-file
-         tls-ca-cert-file tls-auth-clients tls-client-cert-file tls-client-key-file",
+         tls-ca-cert-file tls-ca-cert-dir tls-auth-clients tls-client-cert-file tls-client-key-file",
         Rule::Same,
     ),
     ("bind latency-tracking-info-percentiles initial-cluster join tls-protocols", Rule::List),

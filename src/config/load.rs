@@ -273,6 +273,7 @@ fn config_of(matches: &ArgMatches) -> Result<Config, clap::Error> {
         &mut config.tls_cert_file,
         &mut config.tls_key_file,
         &mut config.tls_ca_cert_file,
+        &mut config.tls_ca_cert_dir,
         &mut config.tls_client_cert_file,
         &mut config.tls_client_key_file,
     ] {

@@ -152,6 +152,9 @@ pub struct Config {
     /// The authorities that sign the certificates of nodes and clients.
     #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "TLS")]
     pub tls_ca_cert_file: Option<PathBuf>,
+    /// A directory of such authorities, prepared with `openssl rehash`.
+    #[arg(long, value_name = "DIR", value_parser = parse_optional_path, help_heading = "TLS")]
+    pub tls_ca_cert_dir: Option<PathBuf>,
     /// Whether clients must present a certificate; nodes always must. With a redis.conf the default is yes.
     #[arg(long, value_enum, default_value = "optional", value_name = "WHEN", help_heading = "TLS")]
     pub tls_auth_clients: TlsAuthClients,

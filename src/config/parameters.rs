@@ -284,6 +284,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("requirepass-file", |config| path_text(config.requirepass_file.as_deref())),
     started_with("tls-cert-file", |config| path_text(config.tls_cert_file.as_deref())),
     started_with("tls-key-file", |config| path_text(config.tls_key_file.as_deref())),
+    started_with("tls-ca-cert-dir", |config| path_text(config.tls_ca_cert_dir.as_deref())),
     started_with("tls-ca-cert-file", |config| path_text(config.tls_ca_cert_file.as_deref())),
     started_with("tls-client-cert-file", |config| path_text(config.tls_client_cert_file.as_deref())),
     started_with("tls-client-key-file", |config| path_text(config.tls_client_key_file.as_deref())),

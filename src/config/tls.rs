@@ -1,7 +1,7 @@
 //! The values of the TLS settings, and the rules between them. `crate::tls` reads the files that they name.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::ValueEnum;
@@ -62,10 +62,18 @@ impl fmt::Display for TlsProtocols {
 }
 
 impl Config {
-    /// All certificate and key files that are set.
+    /// All certificate and key files that are set, and `tls-ca-cert-dir`.
     pub fn tls_files(&self) -> impl Iterator<Item = &PathBuf> {
         let client = [&self.tls_client_cert_file, &self.tls_client_key_file];
-        [&self.tls_cert_file, &self.tls_key_file, &self.tls_ca_cert_file].into_iter().chain(client).flatten()
+        [&self.tls_cert_file, &self.tls_key_file, &self.tls_ca_cert_file, &self.tls_ca_cert_dir]
+            .into_iter()
+            .chain(client)
+            .flatten()
+    }
+
+    /// The file and the directory of authorities, as far as they are set.
+    pub(crate) fn tls_authorities(&self) -> impl Iterator<Item = &Path> {
+        self.tls_ca_cert_file.iter().chain(&self.tls_ca_cert_dir).map(PathBuf::as_path)
     }
 
     /// Turns Redis's `--port 0 --tls-port N` into `--tls yes --port N`.
@@ -90,9 +98,9 @@ impl Config {
             Err("tls: give tls-cert-file and tls-key-file")
         } else if self.tls_client_cert_file.is_some() != self.tls_client_key_file.is_some() {
             Err("tls: give both tls-client-cert-file and tls-client-key-file, or neither")
-        } else if self.tls_ca_cert_file.is_none() && self.tls_auth_clients == TlsAuthClients::Yes {
+        } else if self.tls_authorities().next().is_none() && self.tls_auth_clients == TlsAuthClients::Yes {
             Err("tls-auth-clients: give tls-ca-cert-file to verify clients with, or set this to no")
-        } else if self.tls_ca_cert_file.is_none() && self.names_peers() {
+        } else if self.tls_authorities().next().is_none() && self.names_peers() {
             Err("tls: give tls-ca-cert-file, with which the nodes verify each other")
         } else {
             Ok(())

@@ -118,6 +118,10 @@ impl NodeMetrics {
     pub fn limit_reached(limit: &'static str) -> Counter {
         counter!(names::LIMIT_REACHED, "limit" => limit)
     }
+
+    pub(crate) fn certificate_expiry(certificate: &'static str) -> Gauge {
+        gauge!(names::TLS_EXPIRY, "certificate" => certificate)
+    }
 }
 
 impl Default for NodeMetrics {

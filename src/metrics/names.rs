@@ -30,6 +30,7 @@ pub(super) const MEMORY_CLIENTS_BYTES: &str = "kvorum_memory_clients_bytes";
 pub(super) const DISK_FULL: &str = "kvorum_disk_full";
 pub(super) const CPU_SECONDS: &str = "kvorum_cpu_seconds";
 pub(super) const UPTIME_SECONDS: &str = "kvorum_uptime_seconds";
+pub(super) const TLS_EXPIRY: &str = "kvorum_tls_expiry_timestamp_seconds";
 pub(super) const TOPOLOGY_EPOCH: &str = "kvorum_topology_epoch";
 pub(super) const READY: &str = "kvorum_ready";
 pub(super) const NODES: &str = "kvorum_nodes";
@@ -115,6 +116,7 @@ static METRICS: &[(&str, Described, &str)] = &[
         "1 while this node is short of disk space (see disk-free-min), or has none for a replica that it is to get.",
     ),
     (CPU_SECONDS, Gauge, "User and system time of the process."),
+    (TLS_EXPIRY, Gauge, "Unix time at which a certificate in use expires: server, client or ca."),
     (UPTIME_SECONDS, Gauge, "Seconds since the process started."),
     (TOPOLOGY_EPOCH, Gauge, "Epoch of the topology this node knows."),
     (READY, Gauge, "1 if this node has caught up and knows a leader for every group."),

@@ -1,4 +1,4 @@
-//! Reloads the TLS certificates when their files change, and on SIGHUP.
+//! Reloads the TLS certificates when their files change, and on SIGHUP, and keeps the metric of their expiry.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::admin::{self, NodeError};
 use crate::config::Config;
+use crate::metrics::NodeMetrics;
 use crate::tls::Tls;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -15,6 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub fn start(config: &Config, tasks: &mut JoinSet<()>) -> Result<Tls, NodeError> {
     let tls = Tls::new(config)?;
     if tls.is_on() {
+        publish_expiries(&tls);
         tasks.spawn(keep_current(tls.clone(), signal(SignalKind::hangup())?));
     } else {
         tasks.spawn(admin::ignore_hangups()?);
@@ -28,7 +30,8 @@ async fn keep_current(tls: Tls, mut hangup: Signal) {
     loop {
         let is_asked = tokio::time::timeout(POLL_INTERVAL, hangup.recv()).await.is_ok();
         let tls = tls.clone();
-        let reload = move || (is_asked || tls.have_files_changed()).then(|| tls.reload());
+        let reload =
+            move || (is_asked || tls.have_files_changed()).then(|| tls.reload().map(|()| publish_expiries(&tls)));
         let Ok(outcome) = spawn_blocking(reload).await else { return };
         if matches!(outcome, Some(Ok(()))) {
             tracing::info!("reloaded the TLS certificates");
@@ -45,5 +48,11 @@ async fn keep_current(tls: Tls, mut hangup: Signal) {
         }
         logged_failure = logged_failure.filter(|_| kind.is_some());
         previous_failure = kind;
+    }
+}
+
+fn publish_expiries(tls: &Tls) {
+    for expiry in tls.expiries() {
+        NodeMetrics::certificate_expiry(expiry.certificate).set(expiry.unix_seconds.map_or(f64::NAN, |at| at as f64));
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustls::{ClientConfig, ClientConnection, DEFAULT_VERSIONS, StreamOwned};
 
 use super::error::{TlsError, explain};
-use super::files::{IdentityFiles, read_certificates};
+use super::files::{IdentityFiles, read_authorities};
 use super::handle::server_name;
 use super::trust::{HostCheck, Trust};
 
@@ -42,15 +42,17 @@ impl Connector {
             Some(path) => (path.to_owned(), HostCheck::of_setting(verify_host)),
             None => (system_authorities().ok_or(TlsError::NoAuthorities)?, HostCheck::Always),
         };
-        let trust = Trust::new(read_certificates(&path)?, &path, host_check)?;
-        let identity = identity.map(IdentityFiles::load).transpose()?;
+        let listed = read_authorities(&[&path])?;
+        let trust = Trust::new(&listed, &path, host_check)?;
+        let identity = identity.map(|files| files.load(&listed)).transpose()?.map(|identity| identity.certified);
         Ok(Self(Some(Arc::new(trust.client_config(identity, DEFAULT_VERSIONS)))))
     }
 
     /// True if the identity can be read, and a server with these authorities would accept it from a client.
     pub fn can_present(identity: &IdentityFiles, authorities: &Path) -> bool {
-        let trust = read_certificates(authorities).and_then(|listed| Trust::new(listed, authorities, HostCheck::Never));
-        matches!((trust, identity.load()), (Ok(trust), Ok(identity)) if trust.check_client(&identity).is_ok())
+        let Ok(listed) = read_authorities(&[authorities]) else { return false };
+        let loaded = (Trust::new(&listed, authorities, HostCheck::Never), identity.load(&listed));
+        matches!(loaded, (Ok(trust), Ok(identity)) if trust.check_client(&identity.certified).is_ok())
     }
 
     pub fn is_on(&self) -> bool {

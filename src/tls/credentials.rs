@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{ServerName, UnixTime};
 use rustls::version::{TLS12, TLS13};
 use rustls::{CertificateError, ClientConfig, Error, ServerConfig};
 use sha2::{Digest, Sha256};
 
+use super::certificate::Certificate;
 use super::error::TlsError;
-use super::files::{IdentityFiles, read, read_certificates};
+use super::files::{Identity, IdentityFiles, files_at, read, read_authorities};
 use super::trust::{HostCheck, Trust, Versions};
 use crate::config::{Config, TlsAuthClients, TlsProtocols};
 
@@ -22,6 +23,15 @@ pub(super) struct Credentials {
     pub to_nodes: Arc<ClientConfig>,
     /// Why a node with the same authorities would refuse this one. A single node can serve clients all the same.
     pub objection: Option<TlsError>,
+    pub expiries: Vec<Expiry>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Expiry {
+    /// `server`, `client`, or `ca` for the first to expire of the authorities above those two.
+    pub certificate: &'static str,
+    /// `None` if the files have no such certificate.
+    pub unix_seconds: Option<u64>,
 }
 
 impl Credentials {
@@ -29,17 +39,26 @@ impl Credentials {
     pub fn load(config: &Config, host: &ServerName<'_>) -> Result<Self, TlsError> {
         let files = IdentityFiles::of_server(config).zip(IdentityFiles::of_client(config));
         let (server_files, client_files) = files.ok_or(TlsError::NoIdentity)?;
-        let (server, client) = (server_files.load()?, client_files.load()?);
+        let authority_paths: Vec<_> = config.tls_authorities().collect();
+        let authorities = read_authorities(&authority_paths)?;
+        let (server, client) = (load_current(&server_files, &authorities)?, load_current(&client_files, &authorities)?);
+        let known = [&authorities[..], &server.chain, &client.chain].concat();
+        let issuers = [&server, &client].into_iter().filter_map(|own| own.chain[0].issuers_not_after(&known)).min();
+        let expiries =
+            [("server", Some(server.chain[0].not_after)), ("client", Some(client.chain[0].not_after)), ("ca", issuers)];
+        let expiries =
+            expiries.map(|(certificate, at)| Expiry { certificate, unix_seconds: at.map(|at| at.as_secs()) });
         let host_check = HostCheck::of_setting(config.tls_verify_host);
-        let (trust, auth_clients) = match &config.tls_ca_cert_file {
-            Some(path) => (Trust::new(read_certificates(path)?, path, host_check)?, config.tls_auth_clients),
+        let (trust, auth_clients) = match authority_paths.first() {
+            Some(path) => (Trust::new(&authorities, path, host_check)?, config.tls_auth_clients),
             // § Only our own certificate, not its chain: a public authority signs for anybody.
             None => {
                 let is_demanded = config.tls_auth_clients == TlsAuthClients::Yes;
-                let trust = Trust::new(server.cert[..1].to_vec(), &server_files.certificate, host_check)?;
+                let trust = Trust::new(&server.chain[..1], &server_files.certificate, host_check)?;
                 (trust, if is_demanded { TlsAuthClients::Yes } else { TlsAuthClients::No })
             }
         };
+        let (server, client) = (server.certified, client.certified);
         let checked = (trust.check_server(&server, host).map_err(|reason| (server_files.certificate, reason)))
             .and_then(|()| trust.check_client(&client).map_err(|reason| (client_files.certificate, reason)));
         let objection = match checked {
@@ -59,6 +78,7 @@ impl Credentials {
             for_nodes: Arc::new(trust.server_config(server, TlsAuthClients::Yes, versions)),
             to_nodes: Arc::new(to_nodes),
             objection,
+            expiries: expiries.into(),
         })
     }
 }
@@ -66,10 +86,21 @@ impl Credentials {
 /// A hash of the contents of all the files. Unlike modification times, it also notices a swapped symbolic link.
 pub(super) fn fingerprint(config: &Config) -> [u8; 32] {
     let mut hash = Sha256::new();
-    for path in config.tls_files() {
-        hash.update(Sha256::digest(read(path).unwrap_or_default()));
+    for path in config.tls_files().flat_map(|path| files_at(path).unwrap_or_default()) {
+        hash.update(Sha256::digest(read(&path).unwrap_or_default()));
     }
     hash.finalize().into()
+}
+
+/// Checks the expiry here, because rustls does not get to the dates of a certificate that it cannot parse.
+fn load_current(files: &IdentityFiles, authorities: &[Certificate]) -> Result<Identity, TlsError> {
+    let identity = files.load(authorities)?;
+    let (time, not_after) = (UnixTime::now(), identity.chain[0].not_after);
+    if not_after < time {
+        let reason = CertificateError::ExpiredContext { time, not_after }.into();
+        return Err(TlsError::Unusable { path: files.certificate.clone(), reason });
+    }
+    Ok(identity)
 }
 
 fn is_about_dates(error: &Error) -> bool {

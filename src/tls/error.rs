@@ -9,9 +9,9 @@ use rustls::{AlertDescription, CertificateError, Error};
 pub enum TlsError {
     #[error("cannot read {}: {source}", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
-    #[error("{} is not a certificate file in PEM format, or is incomplete", path.display())]
+    #[error("{} is not a certificate file in PEM format, or is incomplete; `openssl x509 -in FILE` converts other formats", path.display())]
     NoCertificate { path: PathBuf },
-    #[error("{} holds no unencrypted private key in PEM format", path.display())]
+    #[error("{} holds no unencrypted private key in PEM format; `openssl pkey -in FILE` decrypts or converts a key", path.display())]
     NoKey { path: PathBuf },
     #[error("the key in {} does not belong to the certificate in {}", key.display(), certificate.display())]
     OtherKey { certificate: PathBuf, key: PathBuf },
@@ -23,6 +23,14 @@ pub enum TlsError {
     NoIdentity,
     #[error("this system has no list of certificate authorities; name the server's with --cacert")]
     NoAuthorities,
+    #[error(
+        "the key in {} is not plain RSA of 2048 to 4096 bits, ECDSA with its public part on the named curve P-256 or \
+         P-384, or Ed25519; make a new key with `openssl genpkey -algorithm RSA`, and reissue the certificate for it",
+        path.display()
+    )]
+    UnsupportedKey { path: PathBuf },
+    #[error("{} has no certificates under their hashed names; run `openssl rehash` on it", path.display())]
+    NotHashed { path: PathBuf },
 }
 
 /// Rewords an error of rustls, which may be wrapped in `error`. Other errors are returned unchanged.
@@ -33,15 +41,41 @@ pub(super) fn explain(error: io::Error) -> io::Error {
     }
 }
 
+/// The advice, if a handshake failed over a form of certificate that OpenSSL accepts and rustls does not.
+pub(super) fn needs_reissue(error: &io::Error) -> Option<String> {
+    let Error::InvalidCertificate(reason) = error.get_ref()?.downcast_ref()? else { return None };
+    reissue_advice(reason)
+}
+
+fn reissue_advice(reason: &CertificateError) -> Option<String> {
+    match reason {
+        CertificateError::Other(reason) => Some(format!(
+            "the certificate must be X.509 version 3, without unknown critical extensions, and not an authority's own \
+             ({reason}); reissue it with `openssl x509 -req -extfile FILE`, where FILE has the lines \
+             basicConstraints=CA:FALSE and subjectAltName=DNS:HOST"
+        )),
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => Some(
+            "the certificate is signed with an unsupported algorithm, such as SHA-1 or P-521; reissue it with `-sha256`, \
+             from an authority whose key is RSA, P-256, P-384 or Ed25519"
+                .to_owned(),
+        ),
+        _ => None,
+    }
+}
+
 fn describe(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "the certificate is not signed by a trusted authority".to_owned()
         }
-        Error::InvalidCertificate(CertificateError::Other(reason)) => {
-            format!("the certificate must be X.509 version 3, and not an authority's own ({reason})")
+        Error::InvalidCertificate(reason @ CertificateError::NotValidForNameContext { .. }) => {
+            format!("{reason}; reissue it with the host in subjectAltName, because the common name is not used")
         }
-        Error::InvalidCertificate(reason) => reason.to_string(),
+        Error::InvalidCertificate(reason @ CertificateError::InvalidPurposeContext { .. }) => {
+            format!("{reason}; reissue it with extendedKeyUsage=serverAuth,clientAuth")
+        }
+        Error::InvalidCertificate(reason) => reissue_advice(reason).unwrap_or_else(|| reason.to_string()),
         Error::AlertReceived(AlertDescription::CertificateRequired) => "a client certificate is required".to_owned(),
         Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
             "the other side does not trust the authority that signed our certificate".to_owned()

@@ -10,17 +10,25 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
+use super::certificate::Certificate;
 use super::error::TlsError;
 use crate::config::Config;
 
 /// A system's whole list of authorities takes about 250 KB.
 const FILE_BYTES_MAX: u64 = 4 << 20;
+const DIRECTORY_FILE_COUNT_MAX: usize = 1024;
 
-/// A certificate, followed by any intermediate certificates, and its private key. Both may be in one file.
+/// A certificate with any intermediate certificates, and its private key. Both may be in one file.
 #[derive(Debug, Clone)]
 pub struct IdentityFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
+}
+
+pub(super) struct Identity {
+    /// Begins with the certificate of the key.
+    pub chain: Vec<Certificate>,
+    pub certified: Arc<CertifiedKey>,
 }
 
 impl IdentityFiles {
@@ -35,24 +43,70 @@ impl IdentityFiles {
         separate.map(|(certificate, key)| Self { certificate, key }).or_else(|| Self::of_server(config))
     }
 
-    pub(super) fn load(&self) -> Result<Arc<CertifiedKey>, TlsError> {
+    /// `authorities` may hold intermediate certificates that the certificate's file lacks.
+    pub(super) fn load(&self, authorities: &[Certificate]) -> Result<Identity, TlsError> {
         let Self { certificate, key } = self.clone();
-        let chain = read_certificates(&certificate)?;
-        let secret = PrivateKeyDer::from_pem_slice(&read(&key)?).map_err(|_| TlsError::NoKey { path: key.clone() })?;
-        let signer = any_supported_type(&secret).map_err(|reason| TlsError::Unusable { path: key.clone(), reason })?;
-        let identity = CertifiedKey::new(chain, signer);
-        match identity.keys_match() {
-            Ok(()) => Ok(Arc::new(identity)),
-            Err(rustls::Error::InconsistentKeys(_)) => Err(TlsError::OtherKey { certificate, key }),
-            Err(reason) => Err(TlsError::Unusable { path: certificate, reason }),
-        }
+        let secret =
+            PrivateKeyDer::from_pem_slice(&read_pem(&key)?).map_err(|_| TlsError::NoKey { path: key.clone() })?;
+        let signer = any_supported_type(&secret).map_err(|_| TlsError::UnsupportedKey { path: key.clone() })?;
+        let mut given = read_certificates(&certificate)?;
+        let own = signer.public_key().and_then(|own| given.iter().position(|other| other.public_key == own[..]));
+        let own = given.remove(own.ok_or(TlsError::OtherKey { certificate, key })?);
+        let chain = own.into_chain(given, authorities);
+        let certified = CertifiedKey::new(chain.iter().map(|link| link.der.clone()).collect(), signer);
+        Ok(Identity { chain, certified: Arc::new(certified) })
     }
 }
 
+/// The certificates in these files and directories: at least one, unless there are no paths.
+pub(super) fn read_authorities(paths: &[&Path]) -> Result<Vec<Certificate>, TlsError> {
+    let mut authorities = Vec::new();
+    for path in paths {
+        for file in files_at(path)? {
+            let new: Vec<_> =
+                read_certificates(&file)?.into_iter().filter(|found| !authorities.contains(found)).collect();
+            authorities.extend(new);
+        }
+    }
+    match paths.last() {
+        Some(path) if authorities.is_empty() => Err(TlsError::NotHashed { path: path.to_path_buf() }),
+        Some(_) | None => Ok(authorities),
+    }
+}
+
+/// The file itself, or a directory's files with names such as `5ed36f99.0`. § OpenSSL trusts no others there.
+pub(super) fn files_at(path: &Path) -> Result<Vec<PathBuf>, TlsError> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let unreadable = |source| TlsError::Unreadable { path: path.to_owned(), source };
+    let is_hashed = |file: &PathBuf| {
+        let parts = file.file_name().and_then(|name| name.to_str()?.split_once('.'));
+        parts.is_some_and(|(hash, number)| {
+            hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok() && number.parse::<u32>().is_ok() && file.is_file()
+        })
+    };
+    let entries = path.read_dir().map_err(unreadable)?.flatten().map(|entry| entry.path());
+    let mut files: Vec<_> = entries.filter(is_hashed).take(DIRECTORY_FILE_COUNT_MAX + 1).collect();
+    if files.len() > DIRECTORY_FILE_COUNT_MAX {
+        return Err(unreadable(io::Error::other(format!("it has over {DIRECTORY_FILE_COUNT_MAX} certificate files"))));
+    }
+    files.sort();
+    Ok(files)
+}
+
 /// Returns at least one certificate.
-pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let certificates = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>().ok();
+fn read_certificates(path: &Path) -> Result<Vec<Certificate>, TlsError> {
+    let certificates: Option<Vec<_>> =
+        CertificateDer::pem_slice_iter(&read_pem(path)?).map(|der| Certificate::parse(&der.ok()?).ok()).collect();
     certificates.filter(|all| !all.is_empty()).ok_or_else(|| TlsError::NoCertificate { path: path.to_owned() })
+}
+
+/// Also accepts what OpenSSL does: a byte order mark, blanks at the ends of lines, and an older label.
+fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let text =
+        String::from_utf8_lossy(&read(path)?).replace('\u{feff}', "").replace(" X509 CERTIFICATE-", " CERTIFICATE-");
+    Ok(text.lines().flat_map(|line| [line.trim_end(), "\n"]).collect::<String>().into_bytes())
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {

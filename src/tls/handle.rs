@@ -2,8 +2,9 @@
 //!
 //! A reload affects new connections only. § Files that cannot be used never replace the certificates in force.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use arc_swap::ArcSwap;
@@ -14,14 +15,16 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, TlsStream};
 
-use super::credentials::{Credentials, NODE_PROTOCOL, fingerprint};
-use super::error::{TlsError, explain};
+use super::credentials::{Credentials, Expiry, NODE_PROTOCOL, fingerprint};
+use super::error::{TlsError, explain, needs_reissue};
 use super::stream::Stream;
 use crate::config::Config;
 
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Handshakes in progress at the client and HTTP ports. Further callers wait, within their time limit.
 const HANDSHAKE_COUNT_MAX: usize = 1024;
+/// Anybody can cause a failed handshake, so warnings about them are this far apart.
+const ADVICE_INTERVAL: Duration = Duration::from_secs(60);
 const PLAINTEXT_REFUSAL: &[u8] = b"-ERR this port accepts only TLS connections\r\n";
 
 /// Cheap to clone. The default has TLS off.
@@ -34,6 +37,7 @@ struct Enabled {
     /// The fingerprint of the files that are in force. Locked during a reload.
     loaded: Mutex<[u8; 32]>,
     handshakes: Semaphore,
+    advised_at: Mutex<Option<Instant>>,
 }
 
 impl Tls {
@@ -50,11 +54,17 @@ impl Tls {
             None => (),
         }
         let (credentials, handshakes) = (ArcSwap::from_pointee(credentials), Semaphore::new(HANDSHAKE_COUNT_MAX));
-        Ok(Self(Some(Arc::new(Enabled { config: config.clone(), credentials, loaded, handshakes }))))
+        let advised_at = Mutex::default();
+        Ok(Self(Some(Arc::new(Enabled { config: config.clone(), credentials, loaded, handshakes, advised_at }))))
     }
 
     pub fn is_on(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// Of the certificates in force. Empty if TLS is off.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        self.0.as_ref().map(|tls| tls.credentials.load().expiries.clone()).unwrap_or_default()
     }
 
     /// True if the files differ from the certificates in force. Blocks.
@@ -85,11 +95,12 @@ impl Tls {
             // Before the permit, so that silent connections cannot keep others from their handshakes.
             refuse_plaintext(&socket).await?;
             let _permit = tls.handshakes.acquire().await.map_err(io::Error::other)?;
+            let client = socket.peer_addr()?;
             let start = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
             let is_node = start.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == NODE_PROTOCOL));
             let credentials = tls.credentials.load_full();
             let config = if is_node { &credentials.for_nodes } else { &credentials.for_clients };
-            start.into_stream(config.clone()).await
+            start.into_stream(config.clone()).await.inspect_err(|error| tls.advise(client, error))
         })
         .await
     }
@@ -109,6 +120,18 @@ impl Tls {
         let Some(tls) = &self.0 else { return Ok(Stream::Plain(socket)) };
         let connector = TlsConnector::from(tls.credentials.load().to_nodes.clone());
         within_time_limit(connector.connect(server_name(host)?, socket)).await
+    }
+}
+
+impl Enabled {
+    /// The client sees only a TLS alert, so the log has to say why a certificate that worked with Redis is refused.
+    fn advise(&self, client: SocketAddr, error: &io::Error) {
+        let Some(advice) = needs_reissue(error) else { return };
+        let mut advised_at = self.advised_at.lock();
+        if advised_at.is_none_or(|at| at.elapsed() >= ADVICE_INTERVAL) {
+            *advised_at = Some(Instant::now());
+            tracing::warn!(%client, "refused a client: {advice}");
+        }
     }
 }
 

@@ -7,6 +7,7 @@
 //! are accepted, and `docs/operate/tls.md` is the operator's guide.
 
 mod blocking;
+mod certificate;
 mod credentials;
 mod error;
 mod files;
@@ -16,6 +17,7 @@ mod stream;
 mod trust;
 
 pub use blocking::{BlockingStream, Connector};
+pub(crate) use credentials::Expiry;
 pub use error::TlsError;
 pub use files::IdentityFiles;
 pub use handle::Tls;

@@ -20,6 +20,7 @@ use rustls::{
     SignatureScheme, SupportedProtocolVersion,
 };
 
+use super::certificate::Certificate;
 use super::error::TlsError;
 use crate::config::TlsAuthClients;
 
@@ -67,7 +68,8 @@ impl HostCheck {
 
 impl Trust {
     /// `path` is where `listed` came from, for error messages.
-    pub fn new(listed: Vec<CertificateDer<'static>>, path: &Path, host_check: HostCheck) -> Result<Self, TlsError> {
+    pub fn new(listed: &[Certificate], path: &Path, host_check: HostCheck) -> Result<Self, TlsError> {
+        let listed: Vec<_> = listed.iter().map(|certificate| certificate.der.clone()).collect();
         let mut roots = RootCertStore::empty();
         for certificate in &listed {
             roots.add(certificate.clone()).map_err(|reason| TlsError::Unusable { path: path.to_owned(), reason })?;

@@ -67,7 +67,7 @@ pub mod shim;
 mod slowness;
 mod status_page;
 mod stored_data;
-mod tls;
+pub mod tls;
 mod tools;
 mod tracking;
 mod transactions;

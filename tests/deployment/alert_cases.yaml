@@ -157,3 +157,12 @@ tests:
       - expr: count by (job) (ALERTS{alertname="KvorumRebalancePaused",alertstate="firing"})
         eval_time: 90m
         exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_tls_expiry_timestamp_seconds{job="kvorum-good"}', values: 2592000x90}
+      - {series: 'kvorum_tls_expiry_timestamp_seconds{job="kvorum-bad"}', values: 604800x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumCertificateExpiring",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]

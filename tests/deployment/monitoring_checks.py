@@ -56,7 +56,8 @@ def check(board, node, victim):
     queries = [target["expr"] for panel in board["panels"] for target in panel.get("targets", [])]
     assert queries
     expect(*queries)
-    expect(*set(re.findall(r"kvorum_\w+", RULES + json.dumps(board))))
+    # These nodes run without TLS.
+    expect(*set(re.findall(r"kvorum_(?!tls_)\w+", RULES + json.dumps(board))))
     ok(f"monitoring: all {len(queries)} queries of the board return data, and every metric of the rules exists")
 
     node.execute_command("CLUSTER", "KVORUM", "SET-GROUPS", "2")

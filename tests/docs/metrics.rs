@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::pages::{assert_current, escaped, files, read};
 use crate::cluster::harness::{Cluster, eventually};
+use crate::cluster::tls::setup::Site;
 
 const INTRODUCTION: &str = "\
 # Metrics
@@ -41,11 +42,14 @@ fn the_page_of_metrics_is_current() {
     let cluster = Cluster::start(2, &[]);
     let node = &cluster.nodes[0];
     assert!(node.ask(&["SELECT", "none"]).text().contains("ERR"));
+    let site = Site::generate();
+    let with_tls = site.start(1, &[]);
+    let tls_scrape = site.open(with_tls.nodes[0].port + 1000, None).unwrap().exchange(b"GET /metrics HTTP/1.0\r\n\r\n");
     let mut tables: BTreeMap<String, String> = BTreeMap::new();
     for name in declared_names() {
         let mut found = None;
         let has_sample = || {
-            found = describe(&node.ask_http("/metrics"), &name);
+            found = describe(&node.ask_http("/metrics"), &name).or_else(|| describe(&tls_scrape, &name));
             found.is_some()
         };
         eventually(Duration::from_secs(30), || format!("/metrics shows {name}"), has_sample);

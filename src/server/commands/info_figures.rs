@@ -140,6 +140,7 @@ pub struct ScriptFigures {
 pub struct ServerFigures {
     pub os: String,
     pub run_id: String,
+    pub certificate_expiries: Vec<crate::tls::Expiry>,
     pub port: u16,
     pub binds: Vec<String>,
     pub now: Timestamp,
@@ -306,6 +307,7 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
     ServerFigures {
         os: [uname.sysname(), uname.release(), uname.machine()].map(word).join(" "),
         run_id: shared.run_id.clone(),
+        certificate_expiries: shared.tls().expiries(),
         port: shared.config.port,
         binds: shared.config.bind.iter().map(ToString::to_string).collect(),
         now: Timestamp::wall_now(),

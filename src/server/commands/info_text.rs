@@ -177,6 +177,11 @@ fn server(figures: &Figures, text: &mut Text) {
     text.field("process_supervised", "no");
     text.field("run_id", &server.run_id);
     text.field("tcp_port", server.port);
+    for expiry in &server.certificate_expiries {
+        let Some(at) = expiry.unix_seconds else { continue };
+        let name = format!("tls_{}_cert_expires_in_seconds", expiry.certificate);
+        text.field(&name, at.cast_signed() - server.now.as_ms() / 1000);
+    }
     text.field("server_time_usec", server.now.as_ms().saturating_mul(1000));
     text.field("uptime_in_seconds", server.uptime_seconds);
     text.field("uptime_in_days", server.uptime_seconds / 86_400);

@@ -39,7 +39,16 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(parameters, KeyPair::generate().expect("a key")).expect("signs"))
     }
 
-    /// The authority's own, self-signed certificate.
+    /// An intermediate authority, which expires as `year` begins.
+    pub fn delegate(&self, year: i32) -> Self {
+        let mut parameters = CertificateParams::default();
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.distinguished_name.push(DnType::CommonName, format!("until {year}"));
+        parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+        Self(CertifiedIssuer::signed_by(parameters, KeyPair::generate().expect("a key"), &self.0).expect("signs"))
+    }
+
+    /// The authority's own certificate.
     pub fn own(&self) -> Identity {
         Identity { certificate: self.0.pem(), key: self.0.key().serialize_pem() }
     }
