@@ -8,10 +8,12 @@ mod bind_file;
 mod certificates;
 mod cluster_flags;
 mod file_modes;
+mod first_load;
 mod meeting;
 mod open_files;
 mod pages;
 mod password;
+mod redis_files;
 mod resident;
 mod rollback;
 mod serving;
@@ -124,6 +126,7 @@ async fn serve(
 
     let Some(opened) = open_unless_stopped(&config, &mut signal).await? else { return Ok(End::Stop) };
     let mut service = begin_service(&loaded, &opened.1.record).await?;
+    let first_load = first_load::FirstLoad::plan(&loaded, &opened.1.record)?;
     let suspect = rollback::suspect(&config, &opened)?;
     let is_restart = opened.1.record.is_member();
     let formation = FormationConfig { tls: tls.clone(), ..formation_config(&config, opened.1.record.info()) };
@@ -149,6 +152,8 @@ async fn serve(
         replication.catch_up_config().await;
     }
     users::StartingUsers { file: user_file, is_restart }.start(&shared, &mut background).await?;
+    let loading = first_load.run_unless_stopped(&shared, &formation, open_port, &health, &mut signal);
+    let Some(open_port) = loading.await? else { return Ok(End::Stop) };
     let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
@@ -355,6 +360,7 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
     let directory = &config.data_dir;
     // § First, so that nothing is changed in the directory of a newer release.
     NodeFile::check_version(directory)?;
+    first_load::discard_unfinished(directory)?;
     power_loss::finish_set_aside(directory)?;
     let record = NodeFile::read(directory)?;
     let member = record.as_ref().is_some_and(raft::NodeRecord::is_member);

@@ -38,4 +38,4 @@ pub(crate) use password_record::{forget_password, had_password, record_password}
 pub(crate) use service::Service;
 pub use signals::shutdown_signal;
 pub(crate) use signals::{ignore_hangups, watch_shutdown};
-pub(crate) use transfer::{PartialFile, is_backup};
+pub(crate) use transfer::{PartialFile, import_in_process, is_backup};

@@ -190,6 +190,9 @@ pub struct Config {
     /// Not available as a variable or a TOML key.
     #[arg(long, value_name = "DIR", help_heading = "Storage")]
     pub dir: Option<PathBuf>,
+    /// Redis's `appendonly`, if a directive or a redis.conf's default sets it. It says which of Redis's files has the data.
+    #[arg(skip)]
+    pub appendonly: Option<bool>,
     /// Where the cluster keeps its keys. Fixed when the cluster is founded [default: disk, or memory with both
     /// --appendonly no and --save ""; a member or a node that joins takes the cluster's value].
     #[arg(long, value_enum, help_heading = "Storage")]
@@ -455,7 +458,7 @@ impl Config {
     }
 
     /// The last value of one of `parameters`.
-    pub(super) fn parameter(&self, name: &str) -> Option<&str> {
+    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
         self.parameters.iter().rfind(|(given, _)| given == name).map(|(_, value)| value.0.trim())
     }
 

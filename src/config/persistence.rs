@@ -45,6 +45,7 @@ impl Persistence {
     /// Sets the storage that the directives ask for. `given` names the settings that any source gave.
     pub fn settle(&self, config: &mut Config, given: &BTreeSet<String>) -> Result<(), String> {
         config.turns_persistence_off = self.is_off;
+        config.appendonly = self.appendonly.or(self.has_redis_file.then_some(false));
         // Redis has save points unless they are turned off.
         let saves_by_default = config.parameter("save").is_none() && (self.has_redis_file || self.appendonly.is_some());
         match (config.storage, self.request(config, given)) {

@@ -15,9 +15,10 @@ const GROUP_AND_OTHERS: u32 = 0o077;
 /// Others can reach a file in the directory, but cannot list it.
 const PASSABLE: u32 = 0o711;
 /// What a node keeps at the top of its data directory. While a file is replaced, `.new` is added to its name.
-const OWN_NAMES: [&str; 13] = [
+const OWN_NAMES: [&str; 14] = [
     LOG_DIRECTORY,
     SET_ASIDE,
+    super::first_load::MARKER_FILE,
     "groups",
     "node.kvn",
     "node.kvn.next",

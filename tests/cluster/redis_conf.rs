@@ -72,7 +72,9 @@ fn a_redis_conf_starts_a_node_however_it_is_named_and_leaves_the_data_of_redis_a
         fs::create_dir(at(name)).unwrap();
     }
     fs::write(at("parts/a.conf"), b"\xef\xbb\xbftimeout 77\n# Latin-1: gr\xfcn\n").unwrap();
-    fs::write(at("old.rdb"), "REDIS0011").unwrap();
+    let dump = b"REDIS0004\0\x03key\x03old\xff";
+    fs::write(at("old.rdb"), dump).unwrap();
+    fs::write(at("appendonlydir/appendonly.aof.manifest"), "").unwrap();
     for before in [&[][..], &["server"], &["--config"]] {
         node.flags = before.iter().map(|word| (*word).to_owned()).collect();
         node.flags.extend([file.display().to_string(), "--maxclients".to_owned(), "55".to_owned()]);
@@ -83,9 +85,9 @@ fn a_redis_conf_starts_a_node_however_it_is_named_and_leaves_the_data_of_redis_a
         node.kill();
     }
     let log = node.log();
-    let warning = log.lines().find(|line| line.contains("not loaded")).expect("a warning");
+    let warning = log.lines().find(|line| line.contains("not loaded now")).expect("a warning");
     assert!(warning.contains("old.rdb") && warning.contains("appendonlydir"), "{warning}");
-    assert_eq!(fs::read_to_string(at("old.rdb")).unwrap(), "REDIS0011");
+    assert_eq!(fs::read(at("old.rdb")).unwrap(), dump);
 }
 
 #[test]

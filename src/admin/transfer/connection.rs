@@ -9,16 +9,19 @@ use crate::admin::client::{ClientError, NodeClient};
 use crate::command::parse_integer;
 use crate::config::HostPort;
 use crate::protocol::{FRAME_BYTES_MAX, Frame, LINE_BYTES_MAX, decode_frame, encode_command};
-use crate::tls::BlockingStream;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 const BUFFER_BYTES: usize = 256 << 10;
 /// A reply that is one string, such as DUMP's. Other replies are limited to [`FRAME_BYTES_MAX`].
 const STRING_BYTES_MAX: u64 = 8 << 30;
 
+pub trait Duplex: Read + Write {}
+
+impl<T: Read + Write> Duplex for T {}
+
 pub struct Connection {
     pub address: HostPort,
-    pub stream: BufReader<BlockingStream>,
+    pub stream: BufReader<Box<dyn Duplex>>,
     database: u64,
 }
 
@@ -29,7 +32,12 @@ impl Connection {
         let socket = stream.socket();
         let set = socket.set_read_timeout(Some(wait_max)).and_then(|()| socket.set_write_timeout(Some(wait_max)));
         set.map_err(|source| ClientError::Io { address: address.clone(), source })?;
-        Ok(Self { address: address.clone(), stream: BufReader::with_capacity(BUFFER_BYTES, stream), database: 0 })
+        Ok(Self::over(Box::new(stream), address))
+    }
+
+    /// `address` names the other side in errors.
+    pub fn over(stream: Box<dyn Duplex>, address: &HostPort) -> Self {
+        Self { address: address.clone(), stream: BufReader::with_capacity(BUFFER_BYTES, stream), database: 0 }
     }
 
     /// § During a migration the old Redis often listens at the default address, and must not be taken for the cluster.

@@ -52,6 +52,11 @@ pub enum TransferError {
     UnreadableDump { address: HostPort, key: Vec<u8> },
     #[error("Kvorum cannot store these keys; add --skip-unsupported to import the others:\n{0}")]
     Unsupported(String),
+    #[error(
+        "{name} has keys that Kvorum cannot store:\n{kinds}\nTo load the others, start without the file and run `kvorum \
+         import --skip-unsupported` on it."
+    )]
+    UnsupportedAtStart { name: String, kinds: String },
     #[error("the function libraries exceed the number or the size that a cluster can hold")]
     TooManyLibraries,
     #[error("the key {} exists already in database {database}; add --replace or --keep-existing", shown_key(.key))]

@@ -94,7 +94,7 @@ fn prepare(flags: &ImportFlags, access: &Access) -> Result<(Target, Vec<Dump>, F
     }
 }
 
-fn report(opening: &str, tally: &Tally, library_count: usize, findings: &Findings) -> String {
+pub(super) fn report(opening: &str, tally: &Tally, library_count: usize, findings: &Findings) -> String {
     let libraries = match library_count {
         0 => String::new(),
         1 => " and 1 function library".to_owned(),

@@ -3,6 +3,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `backup`, `import` | the two commands |
+//! | `in_process` | the import that a new node runs for itself |
 //! | `check`, `load` | an import's two passes over its dumps |
 //! | `large` | loading a large value in pieces |
 //! | `dump` | an RDB file on disk, read with a progress bar |
@@ -19,6 +20,7 @@ mod dump;
 mod error;
 mod files;
 mod import;
+mod in_process;
 mod large;
 mod load;
 mod scan;
@@ -30,3 +32,4 @@ mod url;
 pub use backup::{BackupFlags, backup};
 pub use files::{PartialFile, is_backup};
 pub use import::{ImportFlags, import};
+pub use in_process::import_in_process;

@@ -26,8 +26,11 @@ const BATCH_BYTES_MAX: usize = 2 << 20;
 /// The codes of errors that pass by themselves.
 const PASSING_ERRORS: [&str; 4] = ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY"];
 
+/// Opens a connection to the node at an address.
+pub type Dial = Box<dyn FnMut(&HostPort) -> Result<Connection, ClientError>>;
+
 pub struct Target {
-    access: Access,
+    dial: Dial,
     nodes: Vec<Node>,
     /// For each slot, an index into `nodes`.
     routes: Vec<usize>,
@@ -86,14 +89,20 @@ impl Batch {
 }
 
 impl Target {
+    /// Starts with the one node at `address`.
+    pub fn new(address: &HostPort, dial: Dial) -> Self {
+        Self { dial, nodes: vec![Node { address: address.clone(), connection: None }], routes: vec![0; SLOT_COUNT] }
+    }
+
     pub fn connect(address: &HostPort, access: &Access) -> Result<Self, TransferError> {
         let mut connection = Connection::open(address, access, REPLY_WAIT_MAX)?;
         connection.call(&[b"PING"])?;
         connection.require_kvorum()?;
         // A user who may not ask for the members can still import.
         let status = connection.try_call(&[b"CLUSTER", b"KVORUM", b"STATUS"])?;
-        let nodes = vec![Node { address: address.clone(), connection: Some(connection) }];
-        let mut target = Self { access: access.clone(), nodes, routes: vec![0; SLOT_COUNT] };
+        let access = access.clone();
+        let mut target = Self::new(address, Box::new(move |node| Connection::open(node, &access, REPLY_WAIT_MAX)));
+        target.nodes[0].connection = Some(connection);
         if let Some(Frame::Bulk(json)) = status
             && let Ok(status) = serde_json::from_slice::<serde_json::Value>(&json)
         {
@@ -152,8 +161,7 @@ impl Target {
 
     fn send(&mut self, node: usize, database: u64, commands: &[Command]) -> Result<Connection, ClientError> {
         let Node { address, connection } = &mut self.nodes[node];
-        let open = || Connection::open(address, &self.access, REPLY_WAIT_MAX);
-        let mut connection = connection.take().map_or_else(open, Ok)?;
+        let mut connection = connection.take().map_or_else(|| (self.dial)(address), Ok)?;
         connection.select(database)?;
         connection.send(&commands.iter().map(|command| &command.bytes[..]).collect::<Vec<_>>().concat())?;
         Ok(connection)

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::raft::log::disk::Disk;
 
-const FILE: &str = "failed-sync";
+pub const FILE: &str = "failed-sync";
 const TEXT: &[u8] = b"A sync of this log failed, and acknowledged writes may be missing from it.\n";
 
 fn path(directory: &Path) -> PathBuf {

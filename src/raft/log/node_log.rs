@@ -14,10 +14,9 @@ use tokio::sync::watch;
 
 use crate::cluster::{GroupId, ReplicaId};
 use crate::planted::{self, Bug};
-use crate::raft::disk::{create_directory, private_file};
+use crate::raft::disk::{create_directory, private_file, sync_directory};
 use crate::raft::log::disk::{Disk, RealDisk};
 use crate::raft::log::error::LogError;
-use crate::raft::log::failed_sync;
 use crate::raft::log::format::{LogKey, Record, StartMark};
 use crate::raft::log::queue::{Item, Queue};
 use crate::raft::log::recover::{DroppedTail, Replayed, replay};
@@ -26,6 +25,7 @@ use crate::raft::log::segments::{Mark, Marks, OldContents, Segments, first_lsn};
 use crate::raft::log::store::{Backing, GroupLog};
 use crate::raft::log::tail::Tail;
 use crate::raft::log::writer::Writer;
+use crate::raft::log::{durable_lsn, failed_sync};
 use crate::raft::types::LogId;
 
 const LOCK_FILE: &str = "lock";
@@ -114,10 +114,24 @@ impl NodeLog {
         }
     }
 
+    /// Keeps other processes from opening the log while the returned file is open.
+    pub(crate) fn lock(directory: &Path) -> Result<File, LogError> {
+        create_directory(directory).map_err(|error| LogError::io("create", directory, error))?;
+        lock(directory)
+    }
+
+    /// Deletes the files of a log that is locked and not open. The directory stays, since it may be a mount point.
+    pub(crate) fn erase(directory: &Path) -> io::Result<()> {
+        let is_own = |path: &Path| {
+            first_lsn(path).is_some() || path.ends_with(durable_lsn::FILE) || path.ends_with(failed_sync::FILE)
+        };
+        RealDisk.list(directory)?.iter().filter(|path| is_own(path)).try_for_each(std::fs::remove_file)?;
+        sync_directory(directory)
+    }
+
     /// Creates the directory if needed, takes its lock, recovers, starts the writer. Blocks.
     pub fn open(directory: &Path, options: LogOptions) -> Result<(Self, Recovered), LogError> {
-        create_directory(directory).map_err(|error| LogError::io("create", directory, error))?;
-        let lock = lock(directory)?;
+        let lock = Self::lock(directory)?;
         Self::open_on(Arc::new(RealDisk), directory, options, boot_id(), Some(lock))
     }
 

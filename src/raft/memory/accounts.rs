@@ -66,6 +66,7 @@ pub struct MemoryAccounts {
     /// Peers should hear of this node's use before the next periodic report.
     pub report_due: Notify,
     pub catch_up: Arc<CatchUp>,
+    pub(crate) is_limit_suspended: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -84,13 +85,14 @@ impl MemoryAccounts {
     pub fn new(parameters: Arc<ConfigTable>, level: Arc<AtomicU16>) -> Self {
         let (calm_limit_bytes, peer_limit_bytes) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
         let (books, report_due) = (Mutex::default(), Notify::new());
+        let is_limit_suspended = AtomicBool::new(false);
         let catch_up = Arc::new(CatchUp::new(parameters.clone()));
-        Self { parameters, level, books, calm_limit_bytes, peer_limit_bytes, report_due, catch_up }
+        Self { parameters, level, books, calm_limit_bytes, peer_limit_bytes, report_due, catch_up, is_limit_suspended }
     }
 
     /// This node's limit; 0 is none.
     pub fn limit_bytes(&self) -> u64 {
-        self.parameters.tunables().maxmemory_bytes
+        if self.is_limit_suspended.load(Relaxed) { 0 } else { self.parameters.tunables().maxmemory_bytes }
     }
 
     /// How victims are picked; `None` if nothing is evicted.

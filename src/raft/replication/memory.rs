@@ -1,6 +1,7 @@
 //! How much memory a node's replicas take, for INFO, /metrics and the cluster's status.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,6 +18,15 @@ impl Replication {
     pub fn memory(&self) -> NodeMemory {
         let used_bytes = self.groups().iter().map(|group| group.keyspace().counters().bytes).sum();
         NodeMemory { used_bytes, max_bytes: self.parameters.tunables().maxmemory_bytes }
+    }
+
+    /// Until `work` has finished, this node neither evicts nor refuses a write because of `maxmemory`.
+    pub(crate) async fn without_memory_limit<T>(&self, work: impl Future<Output = T>) -> T {
+        self.memory.is_limit_suspended.store(true, Ordering::Relaxed);
+        let outcome = work.await;
+        self.memory.is_limit_suspended.store(false, Ordering::Relaxed);
+        self.memory.refresh();
+        outcome
     }
 
     /// About how much memory the logs of the data replicas here take.

@@ -19,6 +19,7 @@ fn a_client_that_knows_only_the_root_gets_the_chain_however_the_files_are_arrang
     let (leaf, key) = (&own.certificate, &own.key);
     fs::create_dir(site.path("all")).unwrap();
     fs::write(site.path("all/unhashed.crt"), stranger.own().certificate).unwrap();
+    fs::write(site.path("dump.rdb"), b"REDIS0004\0\x03key\x03old\xff").unwrap();
     let from_windows = format!("\u{feff}{leaf}Bag Attributes\n{lower}{key}").replace('\n', " \r\n");
     for (combined, directive, authorities) in [
         (format!("{leaf}{key}"), "file all/0123abcd.0", format!("{root}{upper}{lower}")),
@@ -37,7 +38,7 @@ fn a_client_that_knows_only_the_root_gets_the_chain_however_the_files_are_arrang
         node.start();
         site.wait_ready(node);
         let mut client = site.connect(node);
-        assert_eq!(client.call(&["PING"]), "PONG");
+        assert_eq!(client.call(&["GET", "key"]), "old");
         assert_eq!(client.0.get_ref().conn.peer_certificates(), Some(&chain[..]));
         assert!(site.open(node.port, Some(&stranger.issue())).unwrap().try_call(&["PING"]).is_err());
     }

@@ -1,0 +1,35 @@
+//! The two passes of an import, run by a node for itself. `node/first_load.rs` decides when, and makes it atomic.
+
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use super::check::{Existing, check};
+use super::connection::Connection;
+use super::dump::Dump;
+use super::error::TransferError;
+use super::import::report;
+use super::load::{Tally, load_keys, load_libraries};
+use super::target::Target;
+use crate::admin::client::ClientError;
+use crate::config::{Config, HostPort};
+
+/// Loads the file into the empty node that `connect` opens blocking sockets to. Blocks, and returns a line for the log.
+pub fn import_in_process(
+    path: &Path,
+    config: &Config,
+    mut connect: impl FnMut() -> io::Result<UnixStream> + 'static,
+) -> Result<String, TransferError> {
+    let dial = move |address: &HostPort| match connect() {
+        Ok(socket) => Ok(Connection::over(Box::new(socket), address)),
+        Err(source) => Err(ClientError::Io { address: address.clone(), source }),
+    };
+    let (dump, mut target) = (Dump::open(path, &config.data_dir)?, Target::new(&config.announce(), Box::new(dial)));
+    let findings = check(std::slice::from_ref(&dump), Existing::Replace, &mut target)?;
+    if let Some(kinds) = findings.unsupported() {
+        return Err(TransferError::UnsupportedAtStart { name: dump.name, kinds });
+    }
+    let (library_count, mut tally) = (load_libraries(&findings, Existing::Replace, &mut target)?, Tally::default());
+    load_keys(&dump, &findings, Existing::Replace, &mut target, &mut tally)?;
+    Ok(report("loaded", &tally, library_count, &findings).trim_end().replace('\n', " "))
+}

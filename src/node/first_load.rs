@@ -1,0 +1,180 @@
+//! A new node without peers loads Redis's dump before it serves anybody. `redis_files.rs` finds the file.
+//!
+//! § The load is whole or nothing. An empty marker file is durable before the cluster is founded, and is removed when
+//! all keys are durable. No client is served in between, so a start that finds the marker can discard everything and
+//! be a first start again. A member without the marker never loads, however empty it is.
+
+use std::fs::{self, File};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::redis_files::RedisFiles;
+use crate::admin::{self, Health, HttpPeer, NodeError};
+use crate::config::{ByteSize, Config, ConfigTable, LoadedConfig, MemoryLimit, Storage};
+use crate::raft::power_loss::LOG_DIRECTORY;
+use crate::raft::{self, EarlyPort, FormationConfig, Membership, NodeFile, NodeLog, NodeRecord, OpenPort};
+use crate::server::{GatewayConnection, Shared};
+
+pub const MARKER_FILE: &str = "first-load";
+
+/// The dump that this start has to load, if any.
+pub struct FirstLoad(Option<PathBuf>);
+
+/// Deletes what an unfinished load has left, before the log is opened. Blocks.
+pub fn discard_unfinished(directory: &Path) -> Result<(), NodeError> {
+    let (marker, log) = (directory.join(MARKER_FILE), directory.join(LOG_DIRECTORY));
+    // § The marker is checked again under the lock, because another process may have been loading until now.
+    let Some(_lock) = marker.exists().then(|| NodeLog::lock(&log)).transpose()?.filter(|_| marker.exists()) else {
+        return Ok(());
+    };
+    tracing::warn!("the last start did not finish loading Redis's dump; this node begins again as a new one");
+    NodeLog::erase(&log)?;
+    remove_snapshots(&directory.join("groups"))?;
+    if NodeFile::path(directory).try_exists()? {
+        fs::remove_file(NodeFile::path(directory))?;
+    }
+    raft::sync_directory(directory)?;
+    Ok(remove_marker(directory)?)
+}
+
+impl FirstLoad {
+    /// Call it with the data directory locked, before a cluster is founded.
+    pub fn plan(loaded: &LoadedConfig, record: &NodeRecord) -> Result<Self, NodeError> {
+        let (config, files) = (&loaded.config, RedisFiles::find(loaded));
+        match record.membership {
+            Membership::Member { .. } | Membership::Planned(_) => files.without_backups().warn_of_skipping(),
+            Membership::Empty if config.names_peers() => files.warn_of_skipping(),
+            Membership::Empty => {
+                if let Some(dump) = files.into_dump()? {
+                    raft::replace_file(&config.data_dir.join(MARKER_FILE), &[])?;
+                    return Ok(Self(Some(dump)));
+                }
+            }
+        }
+        Ok(Self(None))
+    }
+
+    /// Call it before clients are served. Returns the port for the server, or `None` if the node is told to stop first.
+    pub async fn run_unless_stopped(
+        self,
+        shared: &Shared,
+        formation: &FormationConfig,
+        open_port: OpenPort,
+        health: &watch::Sender<Health>,
+        signal: impl Future<Output = &'static str>,
+    ) -> Result<Option<OpenPort>, NodeError> {
+        let Some(path) = self.0 else { return Ok(Some(open_port)) };
+        drop(open_port);
+        let (cluster, addresses) =
+            (shared.replication.topology().cluster_id(), shared.config.listen_addresses(shared.config.port));
+        let port = EarlyPort::open_for_loading(formation, cluster, &addresses)?;
+        tracing::info!(file = %path.display(), "loading Redis's dump");
+        health.send_replace(Health { ready: false, reason: "loading Redis's dump".to_owned() });
+        let report = tokio::select! {
+            report = shared.replication.without_memory_limit(load(path.clone(), shared)) => report,
+            reason = signal => {
+                tracing::info!(reason, "stopping before the dump was loaded");
+                return Ok(None);
+            }
+        };
+        let report = report.map_err(|error| {
+            format!(
+                "{error}\nNothing was loaded, and the next start tries again. To start without {}, move it away or \
+                 give another --dbfilename.",
+                path.display()
+            )
+        })?;
+        tracing::info!("{report} The file is not read again; move it away before the first SAVE");
+        warn_of_losses(shared);
+        Ok(Some(port.stop().await))
+    }
+}
+
+async fn load(path: PathBuf, shared: &Shared) -> Result<String, NodeError> {
+    let (config, connect, mut watching) = (shared.config.clone(), private_server(shared), JoinSet::new());
+    if shared.replication.topology().storage() == Storage::Disk {
+        // Ends the load with an error before the disk is full.
+        let space = shared.replication.space().clone();
+        watching.spawn(raft::watch_space(space, config.data_dir.clone(), config.disk_free_min.0));
+    }
+    raft::blocking(move || {
+        let report = admin::import_in_process(&path, &config, connect)?;
+        sync_log(&config.data_dir.join(LOG_DIRECTORY))?;
+        remove_marker(&config.data_dir)?;
+        Ok(report)
+    })
+    .await?
+}
+
+/// Returns a function that connects to a second server over the node's replicas. That server has no port and the default
+/// settings, so passwords, users, TLS, renamed commands and the limits on clients do not apply.
+fn private_server(shared: &Shared) -> impl FnMut() -> io::Result<UnixStream> + use<> {
+    let config = Config { maxmemory_clients: MemoryLimit::Bytes(ByteSize(0)), ..Config::default() };
+    let parameters = Arc::new(ConfigTable::new(&config));
+    let server = Arc::new(Shared::new(shared.replication.clone(), config, None, parameters));
+    let (runtime, address, mut serving) = (Handle::current(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), None);
+    move || {
+        let peer = HttpPeer { remote: address, local: address };
+        let connection = GatewayConnection::open(server.clone(), peer, &runtime).map_err(io::Error::other)?;
+        serving.replace(connection.task);
+        let socket = connection.socket.into_std()?;
+        socket.set_nonblocking(false).map(|()| socket)
+    }
+}
+
+/// § With `appendfsync everysec` or `no`, a power loss could otherwise take the last keys and leave no marker.
+fn sync_log(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        match File::open(&path) {
+            Ok(file) => file.sync_all()?,
+            Err(error) if path.is_file() => return Err(error),
+            // A snapshot has replaced the segment meanwhile.
+            Err(_) => (),
+        }
+    }
+    raft::sync_directory(directory)
+}
+
+/// § Removes only directories named `<group>-<replica>`, because the data directory may hold other programs' files.
+fn remove_snapshots(groups: &Path) -> io::Result<()> {
+    if !groups.try_exists()? {
+        return Ok(());
+    }
+    for entry in fs::read_dir(groups)? {
+        let path = entry?.path();
+        let ids = path.file_name().and_then(|name| name.to_str()?.split_once('-'));
+        if ids.is_some_and(|(group, replica)| group.parse::<u64>().is_ok() && replica.parse::<u64>().is_ok()) {
+            fs::remove_dir_all(path)?;
+        }
+    }
+    raft::sync_directory(groups)
+}
+
+fn remove_marker(directory: &Path) -> io::Result<()> {
+    fs::remove_file(directory.join(MARKER_FILE))?;
+    raft::sync_directory(directory)
+}
+
+fn warn_of_losses(shared: &Shared) {
+    let memory = shared.replication.memory();
+    if (1..memory.used_bytes).contains(&memory.max_bytes) {
+        tracing::warn!(
+            used_bytes = memory.used_bytes,
+            maxmemory = memory.max_bytes,
+            "the loaded keys exceed maxmemory, so keys are now evicted or writes refused, as maxmemory-policy says"
+        );
+    }
+    if shared.replication.topology().storage() == Storage::Memory {
+        tracing::warn!(
+            "storage is memory, so a restart loses the loaded keys; unlike Redis, it does not load them again"
+        );
+    }
+}

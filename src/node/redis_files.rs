@@ -1,0 +1,75 @@
+//! Finds the data that Redis has left where this node starts, and decides which of it Redis would have loaded.
+//!
+//! § These files are only ever read, so that the operator can go back to Redis.
+
+use std::path::{Path, PathBuf};
+
+use crate::admin::{NodeError, is_backup};
+use crate::config::LoadedConfig;
+
+pub struct RedisFiles {
+    dump: Option<PathBuf>,
+    /// The directory of Redis 7 and later, or the single file of earlier releases.
+    append_only: Option<PathBuf>,
+    /// `appendonly` is off. Without a redis.conf that is known only if a flag says so.
+    prefers_dump: bool,
+}
+
+impl RedisFiles {
+    pub fn find(loaded: &LoadedConfig) -> Self {
+        let config = &loaded.config;
+        // Whoever names a data directory, and nothing of Redis's, does not mean a stray file in the working directory.
+        let working = (config.appendonly.is_some() || !loaded.given.contains("data-dir")).then_some(Path::new("."));
+        let places = config.dir.as_deref().or(working).into_iter().chain([config.data_dir.as_path()]);
+        let paths = |name, default| {
+            places
+                .clone()
+                .map(move |place| place.join(config.parameter(name).filter(|name| !name.is_empty()).unwrap_or(default)))
+        };
+        let mut append_only = paths("appenddirname", "appendonlydir").chain(paths("appendfilename", "appendonly.aof"));
+        Self {
+            dump: paths("dbfilename", "dump.rdb").find(|path| path.symlink_metadata().is_ok()),
+            append_only: append_only.find(|path| has_contents(path)),
+            prefers_dump: config.appendonly == Some(false),
+        }
+    }
+
+    /// The file that a new lone node has to load. § A dump beside an append-only file may lack hours of writes.
+    pub fn into_dump(self) -> Result<Option<PathBuf>, NodeError> {
+        let Some(path) = self.append_only.as_deref().map(Path::display) else { return Ok(self.dump) };
+        if !self.prefers_dump {
+            return Err(format!(
+                "Redis keeps its data in {path}, and Kvorum cannot replay an append-only file.\nTo keep the data, start \
+                 Redis again and stop it with `redis-cli shutdown save`. Then move {path} away and start this node, \
+                 which loads the dump."
+            )
+            .into());
+        }
+        tracing::warn!(%path, "as in Redis, the append-only file is not loaded, because appendonly is off");
+        Ok(self.dump)
+    }
+
+    /// For a node that has run before, and has probably saved a backup itself.
+    pub fn without_backups(self) -> Self {
+        Self { dump: self.dump.filter(|path| !is_backup(path)), ..self }
+    }
+
+    pub fn warn_of_skipping(&self) {
+        let files: Vec<_> = self.dump.iter().chain(&self.append_only).map(|path| path.display().to_string()).collect();
+        if !files.is_empty() {
+            tracing::warn!(
+                files = files.join(" "),
+                "Redis's data files are not loaded now: only a node without peers loads them, at its first start. \
+                 `kvorum import` loads an RDB file at any time"
+            );
+        }
+    }
+}
+
+/// A directory that cannot be listed may have contents.
+fn has_contents(path: &Path) -> bool {
+    match path.read_dir() {
+        Ok(mut entries) => entries.next().is_some(),
+        Err(_) => path.metadata().is_ok_and(|found| found.is_dir() || found.len() > 0),
+    }
+}

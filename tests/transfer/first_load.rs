@@ -1,0 +1,140 @@
+//! `kvorum redis.conf` beside the files that Redis has left.
+
+use std::fs;
+
+use super::sample::{LIBRARY, ask, assert_same, contents, fill};
+use super::tools::{WAIT, rdb, rdb_string, start_oracle, string_record};
+use crate::cluster::harness::{Cluster, Connection, Node, Reply, eventually};
+
+/// A node that is not started, with a redis.conf that ends in `lines`, beside `dump`.
+fn prepare(lines: &str, dump: &[u8]) -> Cluster {
+    let mut cluster = Cluster::prepare(1, &[]);
+    let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
+    let (file, text) = (directory.join("redis.conf"), format!("port {}\ndir {directory:?}\n{lines}", node.port));
+    fs::write(&file, text).and_then(|()| fs::write(directory.join("dump.rdb"), dump)).expect("they are written");
+    node.flags = vec![file.display().to_string()];
+    cluster
+}
+
+/// A library, and keys of 100 bytes.
+fn records(count: usize) -> Vec<u8> {
+    let keys = (0..count).flat_map(|number| string_record(&format!("key{number}"), &format!("{number:0100}")));
+    [0xF5].into_iter().chain(rdb_string(LIBRARY)).chain(keys).collect()
+}
+
+fn start(node: &mut Node) {
+    node.start();
+    eventually(WAIT, || node.log(), || node.ask_http("/readyz").starts_with("HTTP/1.0 200"));
+}
+
+#[test]
+fn the_dump_of_a_real_redis_is_loaded_once_and_left_alone() {
+    let mut cluster = prepare("", &rdb(b""));
+    let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
+    let Some(redis) = start_oracle("redis-server-7.4", &["--dir", directory.to_str().unwrap()]) else { return };
+    fill(&mut redis.connect());
+    ask(&mut redis.connect(), "SAVE");
+    let (expected, dump) = (contents(&[redis.port()]), fs::read(directory.join("dump.rdb")).unwrap());
+    for which in ["the first start", "a restart"] {
+        start(node);
+        assert_same(&contents(&[node.port]), &expected, which);
+        node.kill();
+    }
+    assert!(fs::read(directory.join("dump.rdb")).unwrap() == dump);
+}
+
+#[test]
+fn no_setting_gets_in_the_way_and_flushed_keys_stay_away() {
+    let dump = rdb(&[&records(100), &b"\xfe\x09"[..], &string_record("large", &"x".repeat(3 << 20))].concat());
+    for lines in [
+        "requirepass secret\nmaxmemory 1mb\nproto-max-bulk-len 1mb\nappendonly yes\nappendfsync no",
+        "user default off\ncluster-enabled yes\ngroups 3",
+        "save \"\"\nappendonly no\nrename-command RESTORE \"\"\nrename-command TIME clock",
+    ] {
+        let mut cluster = prepare(&format!("user app on >word ~* +@all -restore\n{lines}"), &dump);
+        let node = &mut cluster.nodes[0];
+        for expected in ["OK 100 OK 3145728 OK", "OK 0 OK 0 OK"] {
+            start(node);
+            let client = &mut node.connect();
+            let commands = ["AUTH app word", "DBSIZE", "SELECT 9", "STRLEN large", "FLUSHALL"];
+            let replies = commands.map(|line| client.call(&line.split(' ').collect::<Vec<_>>()).unwrap().text());
+            assert_eq!(replies.join(" "), expected, "{lines}");
+            assert!(ask(client, "FUNCTION LIST").text().contains("answer"), "{lines}");
+            node.kill();
+        }
+    }
+}
+
+#[test]
+fn maxmemory_applies_once_the_dump_is_loaded() {
+    let mut cluster = prepare("maxmemory 1mb\nmaxmemory-policy allkeys-lru", &rdb(&records(12_000)));
+    let node = &mut cluster.nodes[0];
+    start(node);
+    assert!(node.log().contains("exceed maxmemory"), "{}", node.log());
+    eventually(WAIT, || node.log(), || matches!(node.ask(&["DBSIZE"]), Reply::Integer(1..11_000)));
+}
+
+#[test]
+fn an_interrupted_load_leaves_nothing_and_clients_never_see_a_part() {
+    let mut cluster = prepare("log-segment-bytes 1mb\nlog-bytes-max 4mb", &rdb(&records(100_000)));
+    let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
+    let segment_count = || fs::read_dir(directory.join("kvorum-data/log")).map_or(0, Iterator::count);
+    node.start();
+    eventually(WAIT, || node.log(), || segment_count() > 4 || node.log().contains("loaded 100,000"));
+    let reply = node.connect().call(&["DBSIZE"]).unwrap().text();
+    assert!(reply.starts_with("LOADING") || reply == "100000", "{reply}");
+    node.kill();
+    // On a busy machine the kill may come too late.
+    let expected = if directory.join("kvorum-data/first-load").exists() { 5000 } else { 100_000 };
+    println!("expecting {expected} keys");
+    fs::write(directory.join("dump.rdb"), rdb(&records(5000))).unwrap();
+    node.start();
+    eventually(WAIT, || node.log(), || Connection::open(node.port).is_ok());
+    let (mut client, mut reply) = (node.connect(), String::new());
+    let has_loaded = || {
+        reply = client.call(&["DBSIZE"]).unwrap().text();
+        !reply.starts_with("LOADING")
+    };
+    eventually(WAIT, || node.log(), has_loaded);
+    assert_eq!(reply, expected.to_string());
+}
+
+#[test]
+fn data_that_cannot_be_loaded_stops_every_start_until_it_is_moved_away() {
+    let (sound, aof) = (rdb(&records(3)), b"*1\r\n$8\r\nFLUSHALL\r\n".to_vec());
+    for (name, file, advice, count) in [
+        ("dump.rdb", sound[..sound.len() - 3].to_vec(), "cut off", 0),
+        ("dump.rdb", rdb(&[&records(3), &b"\xfe\x10\0\x01k\x01v"[..]].concat()), "import --skip-unsupported", 0),
+        ("appendonlydir/appendonly.aof.1.incr.aof", aof.clone(), "redis-cli shutdown save", 3),
+        ("appendonly.aof", aof, "redis-cli shutdown save", 3),
+    ] {
+        let mut cluster = prepare("appendonly yes", &sound);
+        let (path, node) = (cluster.directory().join(name), &mut cluster.nodes[0]);
+        fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(&path, &file)).unwrap();
+        for _ in 0..2 {
+            node.start();
+            assert!(node.wait(WAIT) == Some(1) && node.log().contains(advice), "{}", node.log());
+        }
+        assert_eq!(fs::read(&path).unwrap(), file);
+        fs::remove_file(path).unwrap();
+        start(node);
+        assert_eq!(node.ask(&["DBSIZE"]), Reply::Integer(count));
+    }
+}
+
+#[test]
+fn a_node_that_has_run_before_or_has_peers_loads_nothing() {
+    let (mut used, mut founders) = (Cluster::start(1, &[]), Cluster::prepare(2, &[]));
+    used.nodes[0].kill();
+    for cluster in [&mut used, &mut founders] {
+        for node in &mut cluster.nodes {
+            fs::create_dir_all(&node.directory).unwrap();
+            fs::write(node.directory.join("dump.rdb"), rdb(&records(30))).unwrap();
+            node.start();
+        }
+        cluster.wait_ready();
+        for node in &cluster.nodes {
+            assert!(node.ask(&["DBSIZE"]) == Reply::Integer(0) && node.log().contains("not loaded"), "{}", node.log());
+        }
+    }
+}
