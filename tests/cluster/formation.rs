@@ -286,7 +286,7 @@ fn nodes_in_protected_mode_find_each_other_and_serve_nobody_else_elsewhere() {
         connection.send_raw(b"\r\n\n").expect("sends");
         std::thread::sleep(Duration::from_millis(20));
         let answer = connection.call(words).expect("answers").text();
-        assert!(answer.starts_with("DENIED Kvorum is running in protected mode"), "{answer}");
+        assert!(answer.starts_with("DENIED this node has no password"), "{answer}");
         assert!(connection.receive().is_err(), "closed after a refusal");
     }
 }

@@ -22,13 +22,10 @@ pub const QUESTIONERS_MAX: usize = 64;
 /// A node waits for less than this for the longest of its answers.
 const LIFETIME_MAX: Duration = Duration::from_secs(10);
 
-/// Redis's words, but for the options' names.
-pub const PROTECTED_MODE_TEXT: &str = "DENIED Kvorum is running in protected mode because protected mode is enabled and no password is \
-     set for the default user. In this mode connections are only accepted from the loopback interface. If you want to connect from \
-     external computers, you may adopt one of the following solutions: 1) Disable protected mode by sending the command \
-     'CONFIG SET protected-mode no' from the loopback interface. 2) Start the server with '--protected-mode no'. 3) Set a password \
-     with '--requirepass'. NOTE: You only need to do one of the above things in order for the server to start accepting \
-     connections from the outside.";
+/// Clients recognise this error by its code.
+pub const PROTECTED_MODE_TEXT: &str = "DENIED this node has no password, so protected mode admits only clients on its own \
+     machine. To admit others, start it with --requirepass. If you trust everyone who can reach its ports, \
+     --protected-mode no works too. A local client can change either setting with CONFIG SET.";
 
 /// Answers until something else is asked, for a while at most. `place` is one of `QUESTIONERS_MAX`.
 pub async fn serve(
