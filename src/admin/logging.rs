@@ -1,17 +1,23 @@
 //! Log lines to standard error or a file, as text or JSON, with a level that CONFIG SET loglevel changes.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
 
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
-use tracing_subscriber::fmt::writer::{BoxMakeWriter, EitherWriter};
+use tracing_subscriber::fmt::writer::{BoxMakeWriter, EitherWriter, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 use crate::config::{Config, LogFormat, LogLevel};
+
+/// A longer line of text is cut. The longest message of a script fits, with all its bytes escaped.
+const LINE_BYTES_MAX: usize = 32 << 10;
+
+/// Writes each event as one line of text, whatever names and paths it quotes. JSON has its own escapes.
+struct SingleLines<W>(W);
 
 /// Changes the level while the node runs.
 #[derive(Clone)]
@@ -40,7 +46,7 @@ pub(super) fn open_log_file(path: &Path) -> io::Result<File> {
 fn init_with_writer(level: LogLevel, format: LogFormat, writer: BoxMakeWriter) -> LogControl {
     let (filter, handle) = reload::Layer::new(filter_of(level));
     let lines = match format {
-        LogFormat::Text => fmt::layer().with_ansi(false).with_writer(writer).boxed(),
+        LogFormat::Text => fmt::layer().with_ansi(false).with_writer(SingleLines(writer)).boxed(),
         LogFormat::Json => fmt::layer().json().with_writer(writer).boxed(),
     };
     // The only error is that a subscriber is already set.
@@ -64,5 +70,48 @@ impl LogControl {
     /// Without effect where `init_logging` found another subscriber in place.
     pub fn set_level(&self, level: LogLevel) {
         let _ = self.filter.reload(filter_of(level));
+    }
+}
+
+impl<'a, M: MakeWriter<'a>> MakeWriter<'a> for SingleLines<M> {
+    type Writer = SingleLines<M::Writer>;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        SingleLines(self.0.make_writer())
+    }
+}
+
+impl<W: Write> Write for SingleLines<W> {
+    /// The formatter passes a whole event in one call.
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let mut line = String::new();
+        for letter in String::from_utf8_lossy(event.trim_ascii_end()).chars() {
+            if line.len() >= LINE_BYTES_MAX {
+                line.push_str("...");
+                break;
+            } else if letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}') {
+                line.extend(letter.escape_default());
+            } else {
+                line.push(letter);
+            }
+        }
+        line.push('\n');
+        self.0.write_all(line.as_bytes()).map(|()| event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_event_is_cut_and_still_ends_its_line() {
+        let mut lines = SingleLines(Vec::new());
+        lines.write_all(&vec![b'x'; 2 * LINE_BYTES_MAX]).unwrap();
+        assert_eq!(lines.0[LINE_BYTES_MAX..], *b"...\n");
     }
 }

@@ -14,8 +14,12 @@ use parking_lot::Mutex;
 use super::latency::{LatencyCounts, LatencyHistogram};
 
 const STRIPES: usize = 8;
-/// As in Redis: a script or module that makes up error words must not fill memory.
+/// Scripts make up error codes. Once so many are known, further ones count as [`ErrorStats::OTHER`].
 const ERROR_WORDS_MAX: usize = 128;
+const ERROR_WORD_BYTES_MAX: usize = 32;
+/// The server's own codes are counted beyond that limit, because alerts depend on them.
+const OWN_ERROR_WORDS: &str = "BUSYGROUP BUSYKEY CLUSTERDOWN CROSSSLOT DENIED ERR EXECABORT INVALIDOBJ LOADING MISCONF \
+    MOVED NOAUTH NOGROUP NOPERM NOPROTO NOSCRIPT NOTBUSY OOM TRYAGAIN UNBLOCKED WRONGPASS WRONGTYPE";
 
 static NEXT_STRIPE: AtomicUsize = AtomicUsize::new(0);
 thread_local! {
@@ -178,16 +182,22 @@ fn push(out: &mut String, text: std::fmt::Arguments<'_>) {
 }
 
 impl ErrorStats {
+    /// Stands for an empty code, and for the codes beyond the limit.
+    const OTHER: &str = "OTHER";
+
     /// `error` is the reply's text without the dash; its first word is counted, as in Redis.
+    ///
+    /// § The word is made safe for INFO and for a label before it is counted, so no two counts are shown under one name.
     pub fn record(&self, error: &[u8]) {
-        let word = error.split(|byte| *byte == b' ').next().unwrap_or_default();
-        let word = String::from_utf8_lossy(&word[..word.len().min(32)]);
+        let safe =
+            |byte: &u8| if byte.is_ascii_alphanumeric() || b"-.".contains(byte) { char::from(*byte) } else { '_' };
+        let word: String =
+            error.iter().take(ERROR_WORD_BYTES_MAX).take_while(|byte| !byte.is_ascii_whitespace()).map(safe).collect();
         let mut counts = self.counts.lock();
-        if let Some(count) = counts.get_mut(word.as_ref()) {
-            *count += 1;
-        } else if counts.len() < ERROR_WORDS_MAX {
-            counts.insert(word.into_owned(), 1);
-        }
+        let has_place = counts.len() < ERROR_WORDS_MAX
+            || counts.contains_key(&word)
+            || OWN_ERROR_WORDS.split(' ').any(|own| own == word);
+        *counts.entry(if has_place && !word.is_empty() { word } else { Self::OTHER.to_owned() }).or_default() += 1;
     }
 
     pub fn counts(&self) -> BTreeMap<String, u64> {
@@ -207,9 +217,7 @@ impl ErrorStats {
         let name = "kvorum_error_replies_total";
         push(out, format_args!("# HELP {name} Error replies by their first word.\n# TYPE {name} counter\n"));
         for (word, count) in self.counts() {
-            let label: String =
-                word.chars().filter(|letter| letter.is_ascii_alphanumeric() || *letter == '_').collect();
-            push(out, format_args!("{name}{{error=\"{label}\"}} {count}\n"));
+            push(out, format_args!("{name}{{error=\"{word}\"}} {count}\n"));
         }
     }
 }
@@ -264,6 +272,7 @@ mod tests {
         errors.record(b"ERR");
         (0..1000).for_each(|number| errors.record(format!("E{number} x").as_bytes()));
         let counts = errors.counts();
-        assert_eq!((counts["MOVED"], counts["ERR"], counts.len()), (2, 1, ERROR_WORDS_MAX));
+        assert_eq!((counts["MOVED"], counts["ERR"], counts.len()), (2, 1, ERROR_WORDS_MAX + 1));
+        assert_eq!(errors.total(), 1003);
     }
 }
