@@ -42,6 +42,7 @@ pub struct Context {
     pub hits: AtomicU64,
     pub misses: AtomicU64,
     pub expired: AtomicU64,
+    pub expired_fields: AtomicU64,
     pub evicted: AtomicU64,
 }
 
@@ -115,6 +116,7 @@ impl Context {
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
             expired: AtomicU64::new(0),
+            expired_fields: AtomicU64::new(0),
             evicted: AtomicU64::new(0),
         }
     }
@@ -361,8 +363,11 @@ impl Bucket {
         if self.record(index).expire_at().is_some_and(|at| at <= stamp) {
             self.remove_at(index);
             self.context.expired.fetch_add(1, Relaxed);
-            self.notify(Event::Expired, key);
-        } else if self.record(index).gone_at().is_some_and(|at| at <= stamp) {
+            return self.notify(Event::Expired, key);
+        }
+        let field_count = self.record(index).big_collection().map_or(0, |hash| hash.due_count(stamp));
+        self.context.expired_fields.fetch_add(field_count as u64, Relaxed);
+        if self.record(index).gone_at().is_some_and(|at| at <= stamp) {
             self.remove_at(index);
             [Event::Hexpired, Event::Del].into_iter().for_each(|event| self.notify(event, key));
         } else {

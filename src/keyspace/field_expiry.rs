@@ -27,6 +27,11 @@ impl Keyspace {
         self.context.has_expiring_elements.load(Relaxed)
     }
 
+    /// How many fields have expired since the process started.
+    pub(crate) fn expired_field_count(&self) -> u64 {
+        self.context.expired_fields.load(Relaxed)
+    }
+
     /// How many fields a write to the key at `stamp` has to remove one by one.
     pub(crate) fn due_field_count(&self, key: &[u8], database: u8, stamp: Timestamp) -> usize {
         let key_slot = KeySlot::of_key(key);
@@ -74,6 +79,7 @@ impl Bucket {
 
     fn remove_earliest_fields(&mut self, key: &[u8]) {
         let index = self.find(self.hash(key), key).expect("the key has due fields");
+        self.context.expired_fields.fetch_add(FIELDS_PER_STEP as u64, Relaxed);
         self.update_collection_at(index, &mut |mut collection| {
             hash::remove_earliest(&mut collection, FIELDS_PER_STEP);
             collection

@@ -36,6 +36,8 @@ struct Graves {
     trees: Vec<Tree>,
     /// Of the tables and the trees.
     bytes: usize,
+    /// The values, and the keys of the tables, that have been taken out to be freed.
+    freed_count: u64,
 }
 
 impl Graveyard {
@@ -82,6 +84,7 @@ impl Graveyard {
             let tree = graves.trees.pop();
             let (table, table_bytes) = if tree.is_none() { graves.tables.pop().unzip() } else { (None, None) };
             graves.bytes -= tree.as_ref().map_or(0, Tree::memory_bytes) + table_bytes.unwrap_or(0);
+            graves.freed_count += (graves.values.len() + table.as_ref().map_or(0, |table| table.len())) as u64;
             (std::mem::take(&mut graves.values), tree, table)
         });
         let is_large = |tree: &Tree| tree.memory_bytes() > TREE_BYTES_AT_ONCE;
@@ -97,6 +100,15 @@ impl Graveyard {
                 graves.trees.extend(trees);
             });
         }
+    }
+
+    pub fn waiting_count(&self) -> u64 {
+        let Graves { values, tables, trees, .. } = &*self.graves.lock();
+        (values.len() + trees.len() + tables.iter().map(|(table, _)| table.len()).sum::<usize>()) as u64
+    }
+
+    pub fn freed_count(&self) -> u64 {
+        self.graves.lock().freed_count
     }
 
     fn bytes(&self) -> usize {

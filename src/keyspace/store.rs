@@ -243,6 +243,16 @@ impl Keyspace {
         }
     }
 
+    /// Flushed keys, large values and parts of them that wait to be freed.
+    pub(crate) fn unfreed_count(&self) -> u64 {
+        self.context.graveyard.waiting_count()
+    }
+
+    /// Flushed keys and large values that have been freed since the process started.
+    pub(crate) fn freed_count(&self) -> u64 {
+        self.context.graveyard.freed_count()
+    }
+
     /// [`Counters::bytes`] alone.
     pub fn bytes(&self) -> u64 {
         count_of(&self.bytes) + self.context.marks.ghosts.bytes()

@@ -29,6 +29,7 @@ mod growing;
 pub mod harness;
 mod http_client;
 mod http_keys;
+mod introspection;
 mod long_work;
 mod low_disk;
 #[cfg(target_os = "linux")]
@@ -77,4 +78,5 @@ mod unix_socket;
 mod unread;
 mod upgrades;
 mod used_memory;
+mod user_text;
 mod withdrawn_access;

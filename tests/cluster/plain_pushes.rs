@@ -1,5 +1,6 @@
 //! With `--cluster-enabled no`, three nodes look like one server to subscribers, caching clients and monitors.
 
+use std::io::BufRead;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -348,4 +349,39 @@ fn a_monitor_sees_each_command_of_every_node_once() {
     let lines = "MULTI ; INCR k ; EXEC ; BLPOP l 0.01 ; PING";
     check(&mut cluster.nodes[origin].connect(), lines, &["OK", "QUEUED", "2", "(nil)", "PONG"]);
     assert_eq!(shown(5), lines.split(" ; ").collect::<Vec<_>>());
+}
+
+/// The replies, and the pushes ahead of them. A repeated push counts once, since each group reports its own flush.
+fn until_ok(client: &mut Connection, lines: &str) -> Vec<String> {
+    send(client, lines);
+    let mut seen: Vec<_> = std::iter::repeat_with(|| next(client)).take_while(|reply| reply != "OK").collect();
+    seen.dedup();
+    seen
+}
+
+#[test]
+fn a_client_that_flushes_gets_its_invalidation_before_the_ok() {
+    let lines = ["FLUSHALL", "FLUSHDB ASYNC", "SWAPDB 0 1"];
+    for (groups, lines) in [("1", &lines[..]), ("3", &lines[..2])] {
+        let (cluster, _) = start(&[LONG_LEASE, &["--groups", groups]].concat());
+        for (node, line) in cluster.nodes.iter().flat_map(|node| lines.iter().map(move |line| (node, line))) {
+            assert_eq!(say(node, "SET k v"), "OK");
+            let seen = until_ok(&mut tracker(node, ""), &format!("GET k ; {line} ; GET k"));
+            assert!(seen.ends_with(&["v", EVERYTHING].map(String::from)), "{line}: {seen:?}");
+        }
+    }
+}
+
+/// As in Redis. Their replies may hold values that were read before the flush.
+#[test]
+fn the_invalidation_of_a_transaction_or_script_arrives_with_its_reply_and_behind_it() {
+    let (cluster, _) = start(LONG_LEASE);
+    for node in &cluster.nodes {
+        for lines in ["MULTI ; GET k ; FLUSHALL ; EXEC", "EVAL return(redis.call('FLUSHDB')) 0"] {
+            let client = &mut tracker(node, "");
+            send(client, lines);
+            let arrived = String::from_utf8_lossy(client.reader().fill_buf().unwrap()).into_owned();
+            assert!(arrived.contains("+OK\r\n>2\r\n$10\r\ninvalidate\r\n_\r\n"), "{lines}: {arrived:?}");
+        }
+    }
 }

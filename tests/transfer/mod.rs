@@ -1,6 +1,7 @@
 //! Data in and out: `kvorum import`, `kvorum backup`, SYNC and SAVE, against real nodes and real Redis servers.
 
 mod backups;
+mod cluster_backup;
 mod first_load;
 mod formats;
 mod imports;

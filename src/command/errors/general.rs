@@ -395,6 +395,21 @@ pub enum WireError {
     /// Our own: leadership is being handed over already.
     #[error("ERR The shutdown in progress cannot be aborted.")]
     ShutdownUnderWay,
+    #[error("ERR maxage is not an integer or out of range")]
+    MaxageNotAnInteger,
+    #[error("ERR maxage should be greater than 0")]
+    MaxageNotPositive,
+    #[error("ERR REPLICAOF not allowed in cluster mode.")]
+    ReplicaofInCluster,
+    /// Our own.
+    #[error("ERR Kvorum cannot follow a Redis; copy its data with kvorum import, or add a node with --join")]
+    CannotFollow,
+    /// Our own.
+    #[error("ERR FAILOVER is not supported; send CLUSTER FAILOVER to the node that should lead")]
+    UseClusterFailover,
+    /// Our own.
+    #[error("ERR Kvorum has no modules")]
+    NoModules,
 }
 
 /// Redis cuts a name it echoes back, and stops echoing arguments, at this many bytes.

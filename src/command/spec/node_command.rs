@@ -53,6 +53,13 @@ pub enum NodeCommand {
     Bgsave,
     Replconf,
     Sync,
+    Lolwut,
+    ModuleList,
+    /// MODULE LOAD, LOADEX and UNLOAD.
+    ModuleChange,
+    /// REPLICAOF and SLAVEOF.
+    Replicaof,
+    Failover,
 }
 
 /// The commands that open and close a transaction.

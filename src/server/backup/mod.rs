@@ -15,4 +15,4 @@ mod whole;
 
 pub use leader::serve_part;
 pub use save::{background_save, run_saves, save};
-pub use sync::{replconf, sync};
+pub use sync::{own_slots_in, replconf, sync};

@@ -1,4 +1,4 @@
-//! REPLCONF and SYNC, as far as `redis-cli --rdb` and `kvorum backup` need them.
+//! REPLCONF and SYNC, as far as `redis-cli --rdb`, `redis-cli --cluster backup` and `kvorum backup` need them.
 //!
 //! ```text
 //! reply to SYNC     "$EOF:" | mark of 40 random hex digits | CR LF | the file | the mark
@@ -14,7 +14,7 @@ use crate::random;
 use crate::server::backup::whole::Backup;
 use crate::server::client::{Flow, Output, Session};
 use crate::server::state::{Shared, SyncOptions};
-use crate::slot::SlotSet;
+use crate::slot::{KeySlot, SlotSet};
 
 /// A client that reads nothing for so long is closed, because the images hold memory.
 const STALL_MAX: Duration = Duration::from_secs(60);
@@ -44,12 +44,9 @@ pub fn replconf(args: &Args<'_>, session: &mut Session, reply: &mut Reply) {
 pub async fn sync(shared: &Shared, session: &Session, output: &mut Output<'_>) -> (Flow, usize) {
     let _blocked = session.client.postpone();
     let begun = async {
-        // § A Redis replica would load the file and then serve it for ever, since no changes follow.
-        let SyncOptions { reads_to_mark: true, is_file_only: true, omits_keys } = session.sync_options else {
-            return Err(BackupError::NoReplicas);
-        };
+        let slots = wanted_slots(session).ok_or(BackupError::NoReplicas)?;
         let permit = shared.saves.admit_sync()?;
-        Ok((permit, Backup::begin(if omits_keys { SlotSet::default() } else { SlotSet::ALL }, shared).await?))
+        Ok::<_, BackupError>((permit, Backup::begin(slots, shared).await?))
     };
     match begun.await {
         Ok((_permit, backup)) => {
@@ -65,6 +62,31 @@ pub async fn sync(shared: &Shared, session: &Session, output: &mut Output<'_>) -
             (Flow::Continue, start)
         }
     }
+}
+
+/// The slots that a reply to CLUSTER NODES lists for the node that gave it.
+pub fn own_slots_in(reply: &[u8]) -> Option<SlotSet> {
+    let is_own = |line: &&str| line.split(' ').nth(2).is_some_and(|flags| flags.starts_with("myself"));
+    let ranges = str::from_utf8(reply).ok()?.lines().find(is_own)?.split(' ').skip(8).filter_map(|range| {
+        let (first, last) = range.split_once('-')?;
+        Some(KeySlot::new(first.parse().ok()?)?.up_to(KeySlot::new(last.parse().ok()?)?))
+    });
+    Some(ranges.flatten().map(KeySlot::slot).collect())
+}
+
+/// `None` if the client must not get a file.
+fn wanted_slots(session: &Session) -> Option<SlotSet> {
+    let SyncOptions { reads_to_mark, is_file_only, omits_keys } = session.sync_options;
+    let slots = match (reads_to_mark, is_file_only) {
+        (true, true) => SlotSet::ALL,
+        // § A Redis replica would load the file and then serve it for ever, since no changes follow.
+        (true, false) => return None,
+        // `redis-cli --cluster backup` reads to the mark without saying so. It asks every node for CLUSTER NODES, checks
+        // that the slots add up, and then fetches one file after the other. § Each file has the slots that the tool
+        // was shown, wherever they are by now, or a failover between two files would lose keys.
+        (false, _) => *session.shown_slots.as_deref()?,
+    };
+    Some(if omits_keys { SlotSet::default() } else { slots })
 }
 
 async fn send(mut backup: Backup<'_>, shared: &Shared, output: &mut Output<'_>) -> io::Result<()> {

@@ -94,6 +94,14 @@ impl<'a> Output<'a> {
         }
     }
 
+    /// Puts the client's pushes ahead of the last reply, which begins at `mark`. § That reply must hold nothing that a
+    /// client caches, or the client would keep a value whose invalidation it has already seen.
+    pub fn insert_pushes(&mut self, mark: usize, mailbox: &Mailbox) {
+        let last = self.reply.split_off(mark);
+        self.take_pushes(mailbox);
+        last.append_to(self.reply.buffer_mut(), 0..last.bytes().len());
+    }
+
     /// Takes a part of the client's pushes if the socket has taken all earlier output. Until then they stay in the mailbox,
     /// where large ones share their memory with other clients'. § Only between two replies.
     pub fn take_some_pushes(&mut self, client: &Client) {

@@ -16,6 +16,7 @@ use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
 use crate::server::state::{Client, ClientNames, Shared, Signal, SyncOptions};
 use crate::server::stats::DenialContext;
+use crate::slot::SlotSet;
 
 /// CLIENT REPLY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +74,8 @@ pub struct Session {
     pub meets: Option<Address>,
     /// REPLCONF.
     pub sync_options: SyncOptions,
+    /// This node's slots in the last reply to CLUSTER NODES; see `backup/sync.rs`.
+    pub shown_slots: Option<Box<SlotSet>>,
     /// CLUSTER PEER.
     pub callee: Callee,
 }
@@ -100,6 +103,7 @@ impl Session {
             tracking: None,
             meets: None,
             sync_options: SyncOptions::default(),
+            shown_slots: None,
             callee: Callee::default(),
         }
     }
@@ -154,6 +158,11 @@ impl Session {
         queued + self.watched.as_deref().map_or(0, Watched::bytes)
     }
 
+    /// Ends the client's watches. They stay in force at their leaders until the result is dropped.
+    pub fn take_watched(&mut self) -> Option<Box<Watched>> {
+        self.watched.take().inspect(|_| self.client.watched_keys.clear())
+    }
+
     pub fn note_write(&mut self, group: GroupId) {
         self.last_answer(group);
     }
@@ -201,7 +210,8 @@ impl Session {
         if self.reply_mode != ReplyMode::SkipThis {
             self.reply_mode = ReplyMode::On;
         }
-        (self.transaction, self.watched) = (None, None);
+        self.transaction = None;
+        self.take_watched();
         self.set_protocol(Protocol::Resp2);
         shared.pubsub.forget(&self.client);
         shared.monitors.remove(&self.client);
@@ -209,7 +219,7 @@ impl Session {
         // § What has arrived while RESET ran would follow its reply, and be taken for the next reply.
         self.client.mailbox.clear();
         self.select(0);
-        self.sync_options = SyncOptions::default();
+        (self.sync_options, self.shown_slots) = (SyncOptions::default(), None);
         let switches = &self.client.switches;
         for switch in [&switches.no_evict, &switches.no_touch, &switches.readonly] {
             switch.store(false, Ordering::Relaxed);

@@ -93,10 +93,6 @@ impl Transaction {
         &self.commands
     }
 
-    pub fn rows(&self) -> impl Iterator<Item = &'static Row> {
-        self.commands.rows().iter().copied()
-    }
-
     /// § The user may have lost a permission since a command was checked and queued.
     pub fn check_again(&self, permissions: &Arc<Permissions>) -> Result<(), AclError> {
         if Arc::ptr_eq(permissions, &self.permissions) {

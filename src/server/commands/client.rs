@@ -168,13 +168,16 @@ fn filter_by_type(word: &[u8], filter: &mut ClientFilter) -> Result<(), WireErro
 async fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow, WireError> {
     let own = context.session.client.id;
     let old_form = args.len() == 3;
-    let filter = if old_form {
-        ClientFilter { addr: Some(args[2].into()), ..ClientFilter::default() }
+    let (mut filter, age_min) = if old_form {
+        (ClientFilter { addr: Some(args[2].into()), ..ClientFilter::default() }, None)
     } else {
         kill_filter(args, own)?
     };
     if let Some(user) = filter.user.as_ref().filter(|user| context.shared.users.get(user).is_none()) {
         return Err(WireError::NoSuchUser(WireError::echo(user)));
+    }
+    if let Some(age_min) = age_min {
+        filter.ids = Some(client_search::ids_of_age(&filter, age_min, context.shared).await);
     }
     // The caller gets its reply before its connection is closed.
     let kills_itself = filter.covers(&context.session.client);
@@ -187,9 +190,10 @@ async fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow,
     Ok(if kills_itself { Flow::Close } else { Flow::Continue })
 }
 
-fn kill_filter(args: &Args<'_>, own: u64) -> Result<ClientFilter, WireError> {
+/// The filter, and the age from which MAXAGE kills a client.
+fn kill_filter(args: &Args<'_>, own: u64) -> Result<(ClientFilter, Option<Duration>), WireError> {
     let mut filter = ClientFilter { except: Some(own), ..ClientFilter::default() };
-    let mut at = 2;
+    let (mut at, mut age_min) = (2, None);
     while let Some(option) = args.get(at) {
         let value = args.get(at + 1).ok_or(WireError::Syntax)?;
         if option.eq_ignore_ascii_case(b"id") {
@@ -202,6 +206,12 @@ fn kill_filter(args: &Args<'_>, own: u64) -> Result<ClientFilter, WireError> {
             filter.laddr = Some(value.into());
         } else if option.eq_ignore_ascii_case(b"user") {
             filter.user = Some(value.into());
+        } else if option.eq_ignore_ascii_case(b"maxage") {
+            let seconds = parse_integer(value).ok_or(WireError::MaxageNotAnInteger)?;
+            if seconds <= 0 {
+                return Err(WireError::MaxageNotPositive);
+            }
+            age_min = Some(Duration::from_secs(seconds.unsigned_abs()));
         } else if option.eq_ignore_ascii_case(b"skipme") {
             if value.eq_ignore_ascii_case(b"yes") {
                 filter.except = Some(own);
@@ -215,7 +225,7 @@ fn kill_filter(args: &Args<'_>, own: u64) -> Result<ClientFilter, WireError> {
         }
         at += 2;
     }
-    Ok(filter)
+    Ok((filter, age_min))
 }
 
 fn pause(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
@@ -272,7 +282,7 @@ mod tests {
                 range
             })
             .collect();
-        kill_filter(&Args::new(&bytes, &ranges), 7).map_err(|error| error.to_string())
+        kill_filter(&Args::new(&bytes, &ranges), 7).map(|(filter, _)| filter).map_err(|error| error.to_string())
     }
 
     #[test]

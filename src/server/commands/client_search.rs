@@ -2,6 +2,7 @@
 //! reachable node in that mode.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -32,8 +33,28 @@ pub async fn list(filter: &ClientFilter, shared: &Shared) -> Vec<u8> {
     lines.iter().map(|(_, line)| &line[..]).collect::<Vec<_>>().concat()
 }
 
+/// The clients that the filter covers and that have been connected for at least `age_min`. Ages are read from CLIENT
+/// LIST, which peers of every release answer.
+pub async fn ids_of_age(filter: &ClientFilter, age_min: Duration, shared: &Shared) -> BTreeSet<u64> {
+    let number =
+        |line: &str, field: &str| line.split(' ').find_map(|word| word.strip_prefix(field)?.parse::<u64>().ok());
+    let text = list(filter, shared).await;
+    let is_old = |line: &&str| number(line, "age=") >= Some(age_min.as_secs());
+    String::from_utf8_lossy(&text).lines().filter(is_old).filter_map(|line| number(line, "id=")).collect()
+}
+
 /// Returns how many clients were killed.
-pub async fn kill(filter: ClientFilter, shared: &Shared) -> usize {
+pub async fn kill(mut filter: ClientFilter, shared: &Shared) -> usize {
+    let Some(ids) = filter.ids.take() else { return kill_in_one_round(filter, shared).await };
+    let mut count = 0;
+    for ids in Vec::from_iter(ids).chunks(IDS_SENT_MAX) {
+        let ids = Some(ids.iter().copied().collect());
+        count += kill_in_one_round(ClientFilter { ids, ..filter.clone() }, shared).await;
+    }
+    count
+}
+
+async fn kill_in_one_round(filter: ClientFilter, shared: &Shared) -> usize {
     let (here, peers) = (kill_here(&filter, shared), peers_for(&filter, shared));
     let question = Question::KillClients(filter);
     let counts = join_all(peers.into_iter().map(|node| ask::<usize>(shared, node, &question))).await;

@@ -146,6 +146,8 @@ fn reset_statistics(shared: &Shared) {
     shared.rates.reset(Baseline {
         expired: counters.iter().map(|counters| counters.expired).sum(),
         evicted: counters.iter().map(|counters| counters.evicted).sum(),
+        expired_fields: shared.replication.groups().iter().map(|group| group.keyspace().expired_field_count()).sum(),
+        freed_objects: shared.replication.groups().iter().map(|group| group.keyspace().freed_count()).sum(),
         hits,
         misses,
         peer_read_bytes,

@@ -1,10 +1,12 @@
-//! ROLE, and INFO: which sections are asked for. `info_text` writes them, `info_figures` gathers what they say.
+//! What the node says about itself: INFO, ROLE, REPLICAOF and LOLWUT. `info_text` writes INFO's sections, and
+//! `info_figures` gathers what they say.
 
 use std::collections::BTreeSet;
 
+use crate::command::{WireError, parse_integer};
 use crate::protocol::Args;
 use crate::server::commands::across;
-use crate::server::commands::context::CommandContext;
+use crate::server::commands::context::{CommandContext, REDIS_VERSION};
 use crate::server::commands::info_figures::{Figures, Section};
 use crate::server::commands::info_text;
 
@@ -58,6 +60,26 @@ pub fn role(context: &mut CommandContext<'_>) {
     context.reply.bulk(b"master");
     context.reply.integer(i64::try_from(offset).unwrap_or(i64::MAX));
     context.reply.array(0);
+}
+
+/// NO ONE asks for the role that every node has already.
+pub fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
+    if context.shared.config.cluster_enabled {
+        WireError::ReplicaofInCluster.reply(context.reply);
+    } else if args[1].eq_ignore_ascii_case(b"no") && args[2].eq_ignore_ascii_case(b"one") {
+        context.reply.ok();
+    } else {
+        WireError::CannotFollow.reply(context.reply);
+    }
+}
+
+/// The arguments choose a picture in Redis. Here there is only the version line, in which clients look for `Redis ver.`.
+pub fn lolwut(args: &Args<'_>, context: &mut CommandContext<'_>) {
+    if args.len() > 2 && args[1].eq_ignore_ascii_case(b"version") && parse_integer(&args[2]).is_none() {
+        return WireError::NotAnInteger.reply(context.reply);
+    }
+    let text = format!("Kvorum {}, compatible with Redis ver. {REDIS_VERSION}\n", env!("CARGO_PKG_VERSION"));
+    context.reply.verbatim("txt", text.as_bytes());
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use crate::cluster::GroupId;
 use crate::config::Storage;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts};
 use crate::metrics::CommandCounts;
-use crate::server::state::{ClientFilter, SaveFigures, Shared, SubscriptionFigures, TrackingFigures};
+use crate::server::state::{ClientFilter, SaveFigures, Shared, SubscriptionFigures, TrackingFigures, WatchedKeys};
 use crate::server::stats::{PerSecond, UsageFigures};
 
 /// In the order in which they are printed.
@@ -155,6 +155,8 @@ pub struct ServerFigures {
 pub struct ClientFigures {
     pub connected: usize,
     pub blocked: usize,
+    pub watching: usize,
+    pub watched_keys: usize,
     /// Keys that clients wait for, and those among them whose deletion ends a wait.
     pub awaited_keys: usize,
     pub needed_keys: usize,
@@ -178,7 +180,10 @@ pub struct StatFigures {
     pub writes: u64,
     pub per_second: PerSecond,
     pub expired_keys: u64,
+    pub expired_fields: u64,
     pub evicted_keys: u64,
+    pub unfreed_objects: u64,
+    pub freed_objects: u64,
     pub keyspace_hits: u64,
     pub keyspace_misses: u64,
     pub replica_reads: u64,
@@ -190,6 +195,7 @@ pub struct StatFigures {
     /// AUTH and HELLO with a wrong user or password.
     pub denied_auths: u64,
     pub denied_requests: [u64; 3],
+    pub query_overflows: u64,
     pub mailbox_overflows: u64,
     pub evicted_clients: u64,
 }
@@ -205,7 +211,10 @@ pub struct GroupFigures {
     pub databases: [KeyCounts; DATABASE_COUNT],
     pub keyspace_bytes: u64,
     pub expired: u64,
+    pub expired_fields: u64,
     pub evicted: u64,
+    pub unfreed_objects: u64,
+    pub freed_objects: u64,
     pub log_bytes: u64,
     /// Those that a snapshot covers.
     pub covered_log_bytes: u64,
@@ -303,7 +312,8 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
     let (started_boottime, started) = shared.started;
     let uname = rustix::system::uname();
     let word = |part: &std::ffi::CStr| part.to_string_lossy().into_owned();
-    let path = |path: &std::path::Path| path.display().to_string();
+    // A line break in a path would start a new field.
+    let path = |path: &std::path::Path| path.display().to_string().replace(char::is_control, "_");
     ServerFigures {
         os: [uname.sysname(), uname.release(), uname.machine()].map(word).join(" "),
         run_id: shared.run_id.clone(),
@@ -342,6 +352,8 @@ fn clients(shared: &Shared) -> ClientFigures {
         needed_keys: awaited.iter().map(|keys| keys.needed).sum(),
         connected: all.len(),
         blocked: all.iter().filter(|client| client.is_blocked()).count(),
+        watching: all.iter().filter(|client| client.watched_keys.count() > 0).count(),
+        watched_keys: WatchedKeys::count_distinct(all.iter().map(|client| &client.watched_keys)),
         peer_connections: shared.replication.peers().iter().filter(|peer| peer.connected_for.is_some()).count(),
         maxclients: shared.parameters.tunables().maxclients,
         query_bytes_max,
@@ -367,6 +379,9 @@ fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
         per_second: shared.rates.now(),
         expired_keys: sum(|group| group.expired).saturating_sub(baseline.expired),
         evicted_keys: sum(|group| group.evicted).saturating_sub(baseline.evicted),
+        expired_fields: sum(|group| group.expired_fields).saturating_sub(baseline.expired_fields),
+        unfreed_objects: sum(|group| group.unfreed_objects),
+        freed_objects: sum(|group| group.freed_objects).saturating_sub(baseline.freed_objects),
         keyspace_hits: hits.saturating_sub(baseline.hits),
         keyspace_misses: misses.saturating_sub(baseline.misses),
         replica_reads: shared.stats.replica_reads.answered(),
@@ -377,6 +392,7 @@ fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
         peer_written_bytes: peer_written_bytes.saturating_sub(baseline.peer_written_bytes),
         denied_auths: load(&shared.stats.denied_auths),
         denied_requests: shared.stats.denied_requests.each_ref().map(load),
+        query_overflows: load(&shared.stats.query_overflows),
         mailbox_overflows: load(&shared.stats.mailbox_overflows),
         evicted_clients: load(&shared.stats.evicted_clients),
     }
@@ -402,7 +418,10 @@ fn groups(shared: &Shared) -> Vec<GroupFigures> {
             databases: std::array::from_fn(|database| group.keyspace().key_counts(database as u8)),
             keyspace_bytes: counters.bytes,
             expired: counters.expired,
+            expired_fields: group.keyspace().expired_field_count(),
             evicted: counters.evicted,
+            unfreed_objects: group.keyspace().unfreed_count(),
+            freed_objects: group.keyspace().freed_count(),
             log_bytes: group.log_bytes(),
             covered_log_bytes: group.covered_log_bytes(),
         }

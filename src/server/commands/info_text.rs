@@ -1,4 +1,4 @@
-//! INFO's text: a pure function of the figures. Names and order are those of Redis 7.2, since clients and exporters read them; a
+//! INFO's text: a pure function of the figures. Names and order are those of Redis 7.4, since clients and exporters read them; a
 //! field about something that Kvorum does not have says so with the value that an idle Redis shows.
 
 use std::collections::BTreeSet;
@@ -207,7 +207,9 @@ fn clients(figures: &Figures, text: &mut Text) {
     text.field("blocked_clients", clients.blocked + figures.parked.requests);
     text.field("pubsub_clients", figures.pubsub.clients);
     text.field("tracking_clients", figures.tracking.clients);
+    text.field("watching_clients", clients.watching);
     text.fields(CLIENTS_REST);
+    text.field("total_watched_keys", clients.watched_keys);
     text.field("total_blocking_keys", clients.awaited_keys);
     text.field("total_blocking_keys_on_nokey", clients.needed_keys);
 }
@@ -226,6 +228,7 @@ fn memory(figures: &Figures, text: &mut Text) {
     text.field("allocator_allocated", allocated);
     text.field("allocator_active", allocated);
     text.field("allocator_resident", resident);
+    text.field("allocator_muzzy", 0);
     text.bytes("total_system_memory", figures.process.system_memory_bytes);
     script_memory(&figures.scripts, text);
     text.bytes("maxmemory", figures.maxmemory_bytes);
@@ -242,9 +245,10 @@ fn memory(figures: &Figures, text: &mut Text) {
     text.field("mem_cluster_links", 0);
     text.field("mem_aof_buffer", figures.log_memory_bytes);
     text.field("mem_allocator", "mimalloc");
+    text.field("mem_overhead_db_hashtable_rehashing", 0);
     text.field("active_defrag_running", 0);
-    text.field("lazyfree_pending_objects", 0);
-    text.field("lazyfreed_objects", 0);
+    text.field("lazyfree_pending_objects", figures.stats.unfreed_objects);
+    text.field("lazyfreed_objects", figures.stats.freed_objects);
 }
 
 fn script_memory(scripts: &ScriptFigures, text: &mut Text) {
@@ -299,6 +303,7 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.field("instantaneous_output_repl_kbps", format_args!("{:.2}", stats.per_second.peer_written_bytes / 1024.0));
     text.field("rejected_connections", stats.connections_rejected);
     text.fields(STATS_SYNC);
+    text.field("expired_subkeys", stats.expired_fields);
     text.field("expired_keys", stats.expired_keys);
     text.fields(STATS_EXPIRY);
     text.field("evicted_keys", stats.evicted_keys);
@@ -313,6 +318,7 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.field("pubsub_channels", figures.pubsub.channels);
     text.field("pubsub_patterns", figures.pubsub.patterns);
     text.field("pubsubshard_channels", figures.pubsub.shard_channels);
+    text.field("client_query_buffer_limit_disconnections", stats.query_overflows);
     text.field("client_output_buffer_limit_disconnections", stats.mailbox_overflows);
     text.fields(STATS_REST);
     text.field("tracking_total_keys", figures.tracking.keys);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::command::MemoryCommand;
 use crate::config::EvictionPolicy;
+use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Reply;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::info_figures::{self, Figures};
@@ -32,15 +33,16 @@ enum Value {
     Ratio(f64),
 }
 
-/// Names and order of Redis 7.2, followed by Kvorum's own.
+/// Names and order of Redis 7.4, followed by Kvorum's own.
 fn stats(figures: &Figures, reply: &mut Reply) {
     let values = values(figures);
-    let keys: u64 = figures.led().map(|group| group.keys).sum();
-    reply.map(values.len() + usize::from(keys > 0));
+    let has_keys = |database: &usize| figures.led().any(|group| group.databases[*database].keys > 0);
+    let databases: Vec<usize> = (0..DATABASE_COUNT).filter(has_keys).collect();
+    reply.map(values.len() + databases.len());
     for (name, value) in values {
-        // Redis puts the database before its sum of overheads.
-        if name == "overhead.total" && keys > 0 {
-            reply.bulk(b"db.0");
+        // Redis puts the databases before its sums of overheads.
+        for database in databases.iter().filter(|_| name == "overhead.db.hashtable.lut") {
+            reply.bulk(format!("db.{database}").as_bytes());
             reply.map(2);
             // Tables hold keys and values in one piece here: what a table costs beside them is in the overhead.
             for field in ["overhead.hashtable.main", "overhead.hashtable.expires"] {
@@ -74,7 +76,11 @@ fn values(figures: &Figures) -> Vec<(&'static str, Value)> {
         ("aof.buffer", Value::Count(figures.log_memory_bytes)),
         ("lua.caches", Value::Count(figures.scripts.script_bytes)),
         ("functions.caches", Value::Count(figures.scripts.library_bytes)),
+        // Keys are kept in sorted vectors, which have no lookup table and are never rehashed.
+        ("overhead.db.hashtable.lut", Value::Count(0)),
+        ("overhead.db.hashtable.rehashing", Value::Count(0)),
         ("overhead.total", Value::Count(figures.overhead_bytes())),
+        ("db.dict.rehashing.count", Value::Count(0)),
         ("keys.count", Value::Count(keys)),
         ("keys.bytes-per-key", Value::Count(used.checked_div(keys).unwrap_or(0))),
         ("dataset.bytes", Value::Count(used)),
@@ -83,6 +89,7 @@ fn values(figures: &Figures) -> Vec<(&'static str, Value)> {
         ("allocator.allocated", Value::Count(allocated)),
         ("allocator.active", Value::Count(allocated)),
         ("allocator.resident", Value::Count(resident)),
+        ("allocator.muzzy", Value::Count(0)),
         // What the allocator holds free is not known apart from what the program does not use.
         ("allocator-fragmentation.ratio", Value::Ratio(1.0)),
         ("allocator-fragmentation.bytes", Value::Count(0)),
@@ -155,7 +162,8 @@ mod tests {
     use crate::server::commands::info_figures::GroupFigures;
 
     fn figures(keys: u64, bytes: u64) -> Figures {
-        let group = GroupFigures { leads: true, keys, keyspace_bytes: bytes, ..GroupFigures::default() };
+        let mut group = GroupFigures { leads: true, keys, keyspace_bytes: bytes, ..GroupFigures::default() };
+        group.databases[0].keys = keys;
         let mut figures = Figures { groups: vec![group], startup_bytes: 1 << 20, ..Figures::default() };
         figures.process.allocated_bytes = 100 << 20;
         figures.process.resident_bytes = 110 << 20;
@@ -165,7 +173,7 @@ mod tests {
 
     #[test]
     fn stats_are_one_whole_reply_with_and_without_keys() {
-        for (keys, pairs) in [(0, 30), (10, 31)] {
+        for (keys, pairs) in [(0, 34), (10, 35)] {
             let mut reply = Reply::new(Protocol::Resp2);
             stats(&figures(keys, keys * 100), &mut reply);
             let bytes = reply.take().freeze();

@@ -1,6 +1,6 @@
 //! Which function answers which command, and when: in place or alone. Hot path: PING.
 
-use crate::command::{self, NodeCommand, PubsubError, WireError};
+use crate::command::{self, ClusterCommand, NodeCommand, PubsubError, WireError};
 use crate::protocol::Args;
 use crate::server::backup;
 use crate::server::client::Flow;
@@ -20,6 +20,11 @@ pub fn runs_in_place(command: NodeCommand) -> bool {
         | NodeCommand::Lastsave
         | NodeCommand::Asking
         | NodeCommand::Migrate
+        | NodeCommand::Lolwut
+        | NodeCommand::ModuleList
+        | NodeCommand::ModuleChange
+        | NodeCommand::Replicaof
+        | NodeCommand::Failover
         | NodeCommand::Publish(_)
         | NodeCommand::Help => true,
         // AUTH, HELLO, RESET, SELECT, READONLY and CLIENT REPLY change how the requests behind them are treated.
@@ -77,6 +82,11 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         // Slots move in one step here, so there is never a half-moved one to ask for.
         NodeCommand::Asking => context.reply.ok(),
         NodeCommand::Migrate => WireError::MigrateNotNeeded.reply(context.reply),
+        NodeCommand::Lolwut => info::lolwut(args, context),
+        NodeCommand::ModuleList => context.reply.array(0),
+        NodeCommand::ModuleChange => WireError::NoModules.reply(context.reply),
+        NodeCommand::Replicaof => info::replica_of(args, context),
+        NodeCommand::Failover => WireError::UseClusterFailover.reply(context.reply),
         NodeCommand::Publish(kind) => pubsub::publish(kind, args, context),
         NodeCommand::Help => command::help_reply(args, context.reply),
         NodeCommand::Auth
@@ -126,6 +136,10 @@ pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &m
         pubsub::run(which, Setting::TopLevel, args, context).await;
     } else if command == NodeCommand::Monitor {
         pubsub::monitor(context).await;
+    } else if command == NodeCommand::Cluster(ClusterCommand::Nodes) {
+        let mark = context.reply.len();
+        cluster::run(ClusterCommand::Nodes, args, context).await;
+        context.session.shown_slots = backup::own_slots_in(&context.reply.buffer()[mark..]).map(Box::new);
     } else {
         return run_alone(command, args, context).await;
     }
@@ -188,6 +202,11 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         | NodeCommand::Lastsave
         | NodeCommand::Asking
         | NodeCommand::Migrate
+        | NodeCommand::Lolwut
+        | NodeCommand::ModuleList
+        | NodeCommand::ModuleChange
+        | NodeCommand::Replicaof
+        | NodeCommand::Failover
         | NodeCommand::Help => run(command, args, context),
     }
     Flow::Continue

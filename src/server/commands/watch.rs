@@ -28,7 +28,7 @@ pub async fn watch(args: &Args<'_>, context: &mut CommandContext<'_>) {
 }
 
 pub fn unwatch(context: &mut CommandContext<'_>) {
-    context.session.watched = None;
+    context.session.take_watched();
     context.reply.ok();
 }
 
@@ -72,6 +72,7 @@ async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Re
             Routed::Down => break,
         };
         if is_watched {
+            session.client.watched_keys.add(&keys, session.database);
             return Ok(());
         }
         patience.note_attempt(began);

@@ -277,6 +277,9 @@ impl Connection<'_> {
             }
             let last = self.requests.len() < requests_max;
             if let Some(error) = malformed {
+                if matches!(error, ProtocolError::RequestTooBig) {
+                    self.shared.stats.query_overflows.fetch_add(1, Ordering::Relaxed);
+                }
                 self.refuse(&format!("ERR {error}"));
                 return Ok(Flow::Close);
             }

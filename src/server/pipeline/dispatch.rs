@@ -5,10 +5,13 @@
 use std::sync::Arc;
 
 use crate::cluster::NodeId;
-use crate::command::{self, Category, Flag, NodeCommand, Row, Run, Target, TransactionCommand, WireError};
+use crate::command::{
+    self, Category, Flag, NodeCommand, Row, Run, ScriptSource, Target, TransactionCommand, WireError,
+};
 use crate::protocol::Args;
 use crate::raft::{Group, Route};
-use crate::server::client::{Session, Transaction};
+use crate::script::{Program, script_flags};
+use crate::server::client::{Queued, Session, Transaction};
 use crate::server::commands;
 use crate::server::pipeline::splitting::is_splittable;
 use crate::server::pubsub::{ShardRoute, route_shard_command};
@@ -17,6 +20,8 @@ use crate::slot::KeySlot;
 
 /// The longest blocking command. Its attempts are added to entries of other commands.
 const BLOCKING_BYTES_MAX: usize = 32 << 20;
+/// How much of a script is searched for its flags during a pause. A script with a longer first line waits.
+const SHEBANG_BYTES_MAX: usize = 1024;
 
 /// A request for keys that this node's replica of a group answers.
 #[derive(Debug)]
@@ -83,20 +88,28 @@ pub fn dispatch(args: &Args<'_>, shared: &Shared, session: &Session, paused: Opt
         return Dispatch::Refused { row: Some(row), error: error.into() };
     }
     if let Some(transaction) = &session.transaction {
-        return dispatch_in_transaction(row, transaction, paused);
+        return dispatch_in_transaction(row, args, transaction, paused, shared);
     }
     if let Some(paused) = paused
-        && is_held_back(row, paused)
+        && is_held_back(row, args, paused, shared)
     {
         return hold_back(row, args, shared, session);
     }
     dispatch_row(row, args, shared, session)
 }
 
-fn dispatch_in_transaction(row: &'static Row, transaction: &Transaction, paused: Option<Paused>) -> Dispatch {
+fn dispatch_in_transaction(
+    row: &'static Row,
+    args: &Args<'_>,
+    transaction: &Transaction,
+    paused: Option<Paused>,
+    shared: &Shared,
+) -> Dispatch {
     let is_exec = matches!(row.run, Run::Node(NodeCommand::Transaction(TransactionCommand::Exec)));
-    let waits =
-        |paused| is_held_back(row, paused) || (is_exec && transaction.rows().any(|row| is_held_back(row, paused)));
+    let waits = |paused| {
+        let is_held = |queued: &Queued| is_held_back(queued.row, &queued.args.args(), paused, shared);
+        is_held_back(row, args, paused, shared) || (is_exec && transaction.commands().iter().any(is_held))
+    };
     match row.run {
         _ if paused.is_some_and(waits) => Dispatch::Paused(row),
         Run::Node(command @ (NodeCommand::Quit | NodeCommand::Reset)) => Dispatch::Alone { row, command },
@@ -167,15 +180,31 @@ fn is_named(args: &Args<'_>, names: &[&[u8]]) -> bool {
     args.get(0).is_some_and(|name| names.iter().any(|known| name.eq_ignore_ascii_case(known)))
 }
 
-fn is_held_back(row: &Row, paused: Paused) -> bool {
+fn is_held_back(row: &Row, args: &Args<'_>, paused: Paused, shared: &Shared) -> bool {
     match paused {
         Paused::All => true,
         Paused::Writes => match row.run {
             Run::Node(NodeCommand::Publish(_)) => true,
-            Run::Node(NodeCommand::Eval(_)) => !row.has(Flag::Readonly),
-            _ => row.has(Flag::Write),
+            Run::Node(NodeCommand::Eval(source)) => {
+                !row.has(Flag::Readonly) && !declares_no_writes(source, &args[1], shared)
+            }
+            // Redis documents that PFCOUNT waits too.
+            _ => row.has(Flag::Write) || row.name == "pfcount",
         },
     }
+}
+
+/// False for a script or function that this node does not know.
+fn declares_no_writes(source: ScriptSource, word: &[u8], shared: &Shared) -> bool {
+    let flags = match source {
+        ScriptSource::Text => script_flags(&word[..word.len().min(SHEBANG_BYTES_MAX)]).ok(),
+        ScriptSource::Sha => shared.scripts.get(word).map(|script| Program::Script(script).flags()),
+        ScriptSource::Function => shared
+            .functions
+            .find(shared.replication.newest_topology().libraries(), word)
+            .map(|function| function.flags()),
+    };
+    flags.is_some_and(|flags| flags.no_writes)
 }
 
 pub fn dispatch_keyed(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {

@@ -112,6 +112,10 @@ impl Turn<'_, '_> {
                     Stop::CrossProtocol => return Ok(Flow::Close),
                 }
             }
+            // The invalidations of a client's own writes leave in the same write to the socket as the replies.
+            if self.session.tracking.is_some() {
+                self.output.take_pushes(&self.session.client.mailbox);
+            }
             if let Some(request) = excepted.filter(|request| next > *request) {
                 self.session.end_caching_exception(&self.requests.get(request, self.bytes));
             }
@@ -145,7 +149,7 @@ impl Turn<'_, '_> {
             ReplyMode::On | ReplyMode::Off => STEP_COUNT_MAX,
             ReplyMode::SkipNext | ReplyMode::SkipThis => 1,
         };
-        let end = self.requests.len().min(from + count_max);
+        let end = self.end_of_batch(from, count_max);
         let mut has_write = false;
         for request in from..end {
             let args = self.requests.get(request, self.bytes);
@@ -201,6 +205,22 @@ impl Turn<'_, '_> {
         (Stop::Bound, end - from)
     }
 
+    /// A tracking client's SWAPDB forms a batch of its own, so that its invalidation can go ahead of its reply.
+    fn end_of_batch(&self, from: usize, count_max: usize) -> usize {
+        let end = self.requests.len().min(from + count_max);
+        let swap = self.session.tracking.and_then(|_| (from..end).find(|request| self.is_swap(*request)));
+        swap.map_or(end, |swap| swap.max(from + 1))
+    }
+
+    /// Whether the batch was one SWAPDB, whose reply has come from the log and is not in the output yet.
+    fn has_only_swapped(&self) -> bool {
+        matches!(self.stretch.steps[..], [Step { request, place: Place::Foreign { .. }, .. }] if self.is_swap(request))
+    }
+
+    fn is_swap(&self, request: usize) -> bool {
+        self.requests.get(request, self.bytes).get(0).is_some_and(|name| name.eq_ignore_ascii_case(b"swapdb"))
+    }
+
     /// Whether a leader may take only a part of the writes that were collected last; see `raft/group/amplification.rs`.
     fn may_be_deferred(&self) -> bool {
         let last = self.stretch.steps.iter().rev().map_while(|step| step.task.target());
@@ -212,7 +232,7 @@ impl Turn<'_, '_> {
         if self.stretch.steps.is_empty() {
             return Ok((0, Flow::Continue));
         }
-        let mark = self.output.reply.len();
+        let mut mark = self.output.reply.len();
         let mut pass = Pass {
             shared: self.shared,
             session: &mut *self.session,
@@ -235,6 +255,10 @@ impl Turn<'_, '_> {
         // Settling may have left the last steps for the next batch.
         let answered = self.stretch.steps.len();
         self.account(began, worked);
+        if self.session.tracking.is_some() && self.has_only_swapped() {
+            self.output.take_pushes(&self.session.client.mailbox);
+            mark = self.output.reply.len();
+        }
         let Stretch { steps, places, buffers, long_replies, .. } = &mut *self.stretch;
         places.clear();
         places.extend(steps.iter().map(|step| step.place));
@@ -331,6 +355,14 @@ impl Turn<'_, '_> {
 
     /// `ran`: requests that took so long each.
     pub(super) fn note_slow(&self, usec: i64, ran: impl Iterator<Item = (usize, &'static Row)> + Clone) {
+        self.note_slow_commands(usec, ran.map(|(request, row)| (self.requests.get(request, self.bytes), row)));
+    }
+
+    pub(super) fn note_slow_commands<'w>(
+        &self,
+        usec: i64,
+        ran: impl Iterator<Item = (Args<'w>, &'static Row)> + Clone,
+    ) {
         // No threshold is below a millisecond, and most commands are.
         if usec >= 1000 {
             let events = ran.clone().map(|(_, row)| LatencyEvent::of_command(row));
@@ -340,9 +372,8 @@ impl Turn<'_, '_> {
         if tunables.slowlog_log_slower_than_us < 0 || usec < tunables.slowlog_log_slower_than_us {
             return;
         }
-        for (request, _) in ran {
+        for (args, _) in ran {
             let client = &self.session.client;
-            let args = self.requests.get(request, self.bytes);
             let name = client.names().name;
             let slow = SlowCommand { args, usec: usec as u64, addr: client.addr, name };
             self.shared.slowlog.push(slow, tunables.slowlog_max_len);
@@ -356,6 +387,8 @@ impl Turn<'_, '_> {
         if self.session.reply_mode == ReplyMode::SkipNext {
             self.session.reply_mode = ReplyMode::SkipThis;
         }
+        // CLIENT LIST shows the request that is running as part of the query buffer.
+        self.session.client.memory.query_bytes.store(self.bytes.len(), Ordering::Relaxed);
         let (flow, mark) = self.run_watched(&args, command).await;
         self.show_to_monitors(request);
         // As in Redis, what WAIT and SYNC wait for is not work.
@@ -368,6 +401,10 @@ impl Turn<'_, '_> {
         // CLIENT REPLY SKIP is about the next one's.
         if self.session.reply_mode != ReplyMode::SkipNext {
             self.mute(mark);
+        }
+        // A client that has seen the OK must not find a flushed value in its cache.
+        if matches!(command, NodeCommand::Flushall | NodeCommand::Flushdb) && self.session.tracking.is_some() {
+            self.output.insert_pushes(mark, &self.session.client.mailbox);
         }
         flow
     }

@@ -143,18 +143,19 @@ impl Turn<'_, '_> {
             }
             TransactionCommand::Discard => {
                 session.transaction.take().ok_or(TransactionError::NotOpen("DISCARD"))?;
-                session.watched = None;
+                session.take_watched();
             }
             TransactionCommand::Exec => {
                 if let Some(Err(error)) =
                     session.transaction.as_ref().map(|open| open.check_again(&session.permissions))
                 {
                     session.note_refusal(&error, self.shared);
-                    (session.transaction, session.watched) = (None, None);
+                    session.transaction = None;
+                    session.take_watched();
                     return Err(TransactionError::AbortedBy(Box::new(error.into())).into());
                 }
                 let transaction = session.transaction.take().ok_or(TransactionError::NotOpen("EXEC"))?;
-                let (watched, commands) = (session.watched.take(), transaction.close()?);
+                let (watched, commands) = (session.take_watched(), transaction.close()?);
                 let mut keys = commands.iter().filter_map(|Queued { row, args }| first_key_slot(row, &args.args()));
                 let key_slot = keys.next().or(watched.as_ref().and_then(|watched| watched.key_slot));
                 let bytes = commands.bytes();
@@ -169,6 +170,12 @@ impl Turn<'_, '_> {
     fn queue(&mut self, row: &'static Row, args: &Args<'_>) -> Result<(), WireError> {
         if row.has(Flag::NoMulti) {
             return Err(TransactionError::NotAllowed.into());
+        }
+        // § A transaction is forwarded whole, and a leader of release 0.2 cannot decode the commands of later releases.
+        if row.docs.since == "0.3.0"
+            && let current @ ..3 = self.shared.replication.topology().level()
+        {
+            return Err(WireError::FeatureLevel { needed: 3, current });
         }
         // In plain mode, shard channels belong to no slot.
         let is_channel = matches!(row.run, Run::Node(NodeCommand::Pubsub(_) | NodeCommand::Publish(_)));
@@ -335,11 +342,14 @@ impl Turn<'_, '_> {
         });
         let (args, mark) = (brief.as_ref().unwrap_or(args).args(), self.output.reply.len());
         let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
+        let began = Boottime::now();
         let flow = Box::pin(commands::run_alone(command, &args, &mut context)).await;
+        let took = Boottime::now().saturating_since(began);
         if let NodeCommand::Client(command) = command {
             self.session.settle_queued(command, self.shared);
         }
-        self.shared.stats.count_reply(row, self.output.reply.buffer().get(mark..).unwrap_or_default(), Duration::ZERO);
+        self.shared.stats.count_reply(row, self.output.reply.buffer().get(mark..).unwrap_or_default(), took);
+        self.note_slow_commands(i64::try_from(took.as_micros()).unwrap_or(i64::MAX), std::iter::once((args, *row)));
         flow
     }
 }

@@ -22,6 +22,7 @@ use crate::protocol::Reply;
 use crate::server::state::budget::{Account, Budget, Buffer};
 use crate::server::state::client_ids::ClientIds;
 use crate::server::state::mailbox::{Audience, Mailbox, Posted, Push};
+use crate::server::state::watched_keys::WatchedKeys;
 
 /// A client that was silent for this long gives its buffers back.
 const TRIM_AFTER_MS: u64 = 2_000;
@@ -144,6 +145,7 @@ pub struct Client {
     pub switches: ClientSwitches,
     pub memory: ClientMemory,
     pub(crate) account: Account,
+    pub(crate) watched_keys: WatchedKeys,
     pub mailbox: Mailbox,
     /// How many of each `SubscriptionKind` it has; kept by `subscriptions.rs`.
     pub(super) subscriptions: [AtomicUsize; 3],
@@ -377,7 +379,7 @@ impl Client {
         self.socket_path.get().map_or_else(|| address.to_string(), |path| format!("{}:0", path.display()))
     }
 
-    /// One line of CLIENT LIST, as Redis 7.2 prints it. `command` is the full name of the last command.
+    /// One line of CLIENT LIST, as Redis 7.4 prints it. `command` is the full name of the last command.
     pub fn describe(&self, command: &str) -> Vec<u8> {
         let now = now_ms();
         let names = self.names.lock();
@@ -427,10 +429,12 @@ impl Client {
         let (multi, total) = (self.memory.transaction_bytes.load(Ordering::Relaxed), self.total_bytes());
         write!(
             rest,
-            " age={age} idle={idle} flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi={queued} qbuf={query} qbuf-free={query_free} \
+            " age={age} idle={idle} flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi={queued} \
+             watch={watch} qbuf={query} qbuf-free={query_free} \
              argv-mem=0 multi-mem={multi} rbs={output} rbp=0 obl=0 oll=0 omem={output} tot-mem={total} events=r cmd={command} \
              user={user} redir={redirect} resp={resp} lib-name=",
- user = String::from_utf8_lossy(&self.user()),
+            watch = self.watched_keys.count(),
+            user = String::from_utf8_lossy(&self.user()),
         )
         .expect("writing to a String cannot fail");
         line.extend_from_slice(rest.as_bytes());
@@ -518,6 +522,7 @@ impl Clients {
             switches: ClientSwitches::default(),
             memory: ClientMemory::default(),
             account,
+            watched_keys: WatchedKeys::default(),
             mailbox: Mailbox::new(self.budget.mailbox_bytes.clone()),
             subscriptions: Default::default(),
             listens: AtomicU8::new(0),

@@ -35,6 +35,7 @@ mod subscriptions;
 mod tracked_keys;
 mod tracker;
 mod users;
+mod watched_keys;
 
 pub use admission::{argument_bytes, refusal_at, refusal_of_flush, target_of};
 pub(crate) use budget::{ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction};
@@ -58,3 +59,4 @@ pub use shared::{Meeting, Shared};
 pub use slot_intents::Stay;
 pub use subscriptions::{Confirm, CountCursor, NAME_BYTES_MAX, SubscriptionFigures};
 pub use tracker::{Redirect, TrackingFigures, TrackingMode, TrackingOptions};
+pub(crate) use watched_keys::WatchedKeys;

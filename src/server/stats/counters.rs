@@ -41,6 +41,8 @@ pub struct Stats {
     pub denied_requests: [AtomicU64; 3],
     /// Connections closed because they read their pushes too slowly.
     pub mailbox_overflows: AtomicU64,
+    /// Connections closed for a request above `client-query-buffer-limit`.
+    pub(crate) query_overflows: AtomicU64,
     pub(crate) evicted_clients: AtomicU64,
     pub replica_reads: ReplicaReads,
     /// What the metrics have of `read_bytes` and `written_bytes`.
@@ -78,6 +80,7 @@ impl Default for Stats {
             denied_auths: AtomicU64::new(0),
             denied_requests: Default::default(),
             mailbox_overflows: AtomicU64::new(0),
+            query_overflows: AtomicU64::new(0),
             evicted_clients: AtomicU64::new(0),
             replica_reads: ReplicaReads::default(),
             sampled: Default::default(),
@@ -157,7 +160,7 @@ impl Stats {
         self.commands.reset();
         self.errors.reset();
         self.replica_reads.reset();
-        let closed = [&self.mailbox_overflows, &self.evicted_clients];
+        let closed = [&self.mailbox_overflows, &self.query_overflows, &self.evicted_clients];
         let counters = [&self.read_bytes, &self.written_bytes, &self.reads, &self.writes, &self.denied_auths];
         for counter in counters.into_iter().chain(&self.sampled).chain(&self.denied_requests).chain(closed) {
             counter.store(0, Ordering::Relaxed);

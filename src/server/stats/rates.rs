@@ -31,7 +31,9 @@ pub struct PerSecond {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Baseline {
     pub expired: u64,
+    pub expired_fields: u64,
     pub evicted: u64,
+    pub freed_objects: u64,
     pub hits: u64,
     pub misses: u64,
     pub peer_read_bytes: u64,

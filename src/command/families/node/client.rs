@@ -8,9 +8,9 @@ commands! { [Connection]
     "client|id"                   2 [Noscript Loading Stale] node(Client(Id));
     "client|info"                 2 [Noscript Loading Stale] tips(Varies) node(Client(Info));
     "client|list"                -2 [Admin Noscript Loading Stale] tips(Varies) node(Client(List));
-    "client|setname"              3 [Noscript Loading Stale] node(Client(Setname));
+    "client|setname"              3 [Noscript Loading Stale] tips(ToAllNodes AllOk) node(Client(Setname));
     "client|getname"              2 [Noscript Loading Stale] node(Client(Getname));
-    "client|setinfo"              4 [Noscript Loading Stale] node(Client(Setinfo));
+    "client|setinfo"              4 [Noscript Loading Stale] tips(ToAllNodes AllOk) node(Client(Setinfo));
     "client|reply"                3 [Noscript Loading Stale] node(Client(Reply));
     "client|kill"                -3 [Admin Noscript Loading Stale] node(Client(Kill));
     "client|pause"               -3 [Admin Noscript Loading Stale] node(Client(Pause));

@@ -22,7 +22,7 @@ commands! { [Connection]
     "command|info"            -2 [Loading Stale] tips(Unordered) node(Command(Info));
     "command|docs"            -2 [Loading Stale] tips(Unordered) node(Command(Docs));
     "command|list"            -2 [Loading Stale] tips(Unordered) node(Command(List));
-    "command|getkeys"         -4 [Loading Stale] node(Command(Getkeys));
-    "command|getkeysandflags" -4 [Loading Stale] node(Command(Getkeysandflags));
+    "command|getkeys"         -3 [Loading Stale] node(Command(Getkeys));
+    "command|getkeysandflags" -3 [Loading Stale] node(Command(Getkeysandflags));
     "command|help"             2 [Loading Stale] node(Help);
 }

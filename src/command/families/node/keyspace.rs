@@ -4,7 +4,7 @@ use crate::command::spec::commands;
 
 commands! { [Keyspace]
     "keys"       2 [Readonly]      acl(Dangerous) tips(ToAllLeaders Unordered) node(Keys);
-    "scan"      -2 [Readonly]      tips(Varies SpecialRoute) node(Scan);
+    "scan"      -2 [Readonly]      tips(Varies SpecialRoute SpecialMerge) node(Scan);
     "randomkey"  1 [Readonly]      tips(ToAllLeaders SpecialMerge Varies) node(Randomkey);
     "dbsize"     1 [Readonly Fast] tips(ToAllLeaders Sum) node(Dbsize);
     "flushall"  -1 [Write]         acl(Dangerous) tips(ToAllLeaders AllOk) node(Flushall);

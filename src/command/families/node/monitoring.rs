@@ -15,7 +15,7 @@ commands! { []
     "latency"           -2 [];
     "latency|latest"     2 [Admin Noscript Loading Stale] tips(Varies ToAllNodes SpecialMerge) node(Latency(Latest));
     "latency|history"    3 [Admin Noscript Loading Stale] tips(Varies ToAllNodes SpecialMerge) node(Latency(History));
-    "latency|reset"     -2 [Admin Noscript Loading Stale] tips(ToAllNodes AllOk) node(Latency(Reset));
+    "latency|reset"     -2 [Admin Noscript Loading Stale] tips(ToAllNodes Sum) node(Latency(Reset));
     "latency|doctor"     2 [Admin Noscript Loading Stale] tips(Varies ToAllNodes SpecialMerge) node(Latency(Doctor));
     "latency|graph"      3 [Admin Noscript Loading Stale] tips(Varies ToAllNodes SpecialMerge) node(Latency(Graph));
     "latency|histogram" -2 [Admin Noscript Loading Stale] tips(Varies ToAllNodes SpecialMerge) node(Latency(Histogram));

@@ -9,6 +9,7 @@ commands! { []
     "role"      1 [Noscript Loading Stale Fast] acl(Admin Dangerous) node(Role);
     "time"      1 [Loading Stale Fast] tips(Varies) node(Time);
     "lastsave"  1 [Loading Stale Fast] acl(Admin Dangerous) tips(Varies) node(Lastsave);
+    "lolwut"   -1 [Readonly Fast] node(Lolwut);
     "debug"    -2 [Admin Noscript Loading Stale] node(Debug);
     "shutdown" -1 [Admin Noscript Loading Stale NoMulti AllowBusy] node(Shutdown);
 
@@ -17,11 +18,22 @@ commands! { []
     "sync"      1 [Admin Noscript NoAsyncLoading NoMulti] node(Sync);
     "replconf" -1 [Admin Noscript Loading Stale AllowBusy] node(Replconf);
 
+    "replicaof"  3 [Admin Noscript Stale NoAsyncLoading] node(Replicaof);
+    "slaveof"    3 [Admin Noscript Stale NoAsyncLoading] node(Replicaof);
+    "failover"  -1 [Admin Noscript Stale] node(Failover);
+
+    "module"        -2 [];
+    "module|list"    2 [Admin Noscript] tips(Unordered) node(ModuleList);
+    "module|load"   -3 [Admin Noscript NoAsyncLoading] node(ModuleChange);
+    "module|loadex" -3 [Admin Noscript NoAsyncLoading] node(ModuleChange);
+    "module|unload"  3 [Admin Noscript NoAsyncLoading] node(ModuleChange);
+    "module|help"    2 [Loading Stale] node(Help);
+
     "config"           -2 [];
     "config|get"       -3 [Admin Noscript Loading Stale] node(Config(Get));
     "config|set"       -4 [Admin Noscript Loading Stale] tips(ToAllNodes AllOk) node(Config(Set));
-    "config|resetstat"  2 [Admin Noscript Loading Stale] node(Config(Resetstat));
-    "config|rewrite"    2 [Admin Noscript Loading Stale] node(Config(Rewrite));
+    "config|resetstat"  2 [Admin Noscript Loading Stale] tips(ToAllNodes AllOk) node(Config(Resetstat));
+    "config|rewrite"    2 [Admin Noscript Loading Stale] tips(ToAllNodes AllOk) node(Config(Rewrite));
     "config|help"       2 [Loading Stale] node(Help);
 
     // MEMORY USAGE reads a key, so it is in `generic/object.rs`.
