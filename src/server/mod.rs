@@ -6,22 +6,28 @@
 //! |---|---|
 //! | `net` | accepting clients, reading and writing their sockets |
 //! | `remote` | serving the requests that other nodes forward |
-//! | `pipeline` | routing and answering the requests of one socket read |
+//! | `pipeline` | answering the requests of one socket read, in order |
+//! | `blocking` | blocking commands |
+//! | `batch` | running consecutive reads and writes together |
+//! | `dispatch` | checking and routing one request |
 //! | `evaluate` | running transactions and scripts |
 //! | `commands` | the commands that a node answers itself |
 //! | `backup` | making an RDB file of the whole cluster |
-//! | `forward` | sending requests to the node that leads their group |
-//! | `per_group` | one group's part of a command over several groups |
-//! | `client` | one client's session, replies and pushes |
+//! | `per_group` | commands over several groups, group by group |
 //! | `pubsub` | publishing across the cluster, and the routing of shard channels |
+//! | `leader` | finding a group's leader, forwarding to it, and trying again |
+//! | `client` | one client's session, replies and pushes |
 //! | `state` | what all connections share |
 //! | `stats` | counters, rates, the slow log and latency events |
 
 mod backup;
+mod batch;
+mod blocking;
 mod client;
 mod commands;
+mod dispatch;
 mod evaluate;
-mod forward;
+mod leader;
 mod net;
 mod per_group;
 mod pipeline;
@@ -40,7 +46,6 @@ pub(crate) use net::{GatewayConnection, GatewayError};
 pub use net::{Listener, serve_again};
 pub use pubsub::{end_moved_subscriptions, relay_messages};
 pub use remote::serve_peers;
-pub use state::{Client, ClientFilter, ClientNames, Clients, Meeting, Shared, Signal};
-pub use state::{Push, Source};
+pub use state::{Client, ClientFilter, ClientNames, Clients, Meeting, Push, Shared, Signal, Source};
 pub use stats::Stats;
 pub(crate) use stats::TrafficSample;

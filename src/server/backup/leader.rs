@@ -11,7 +11,7 @@ use crate::cluster::GroupId;
 use crate::command::rdb_file::{KeyWriter, version_needed};
 use crate::keyspace::Image;
 use crate::raft::{Channel, blocking};
-use crate::server::forward::{seal, unseal};
+use crate::server::leader::{seal, unseal};
 use crate::server::state::Shared;
 use crate::slot::SlotSet;
 

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use crate::cluster::GroupId;
 use crate::raft::{Channel, Route};
 use crate::server::backup::leader::{Answer, HeldImage, Step};
-use crate::server::forward::{Call, Opening, seal, unseal};
+use crate::server::leader::{Call, Opening, seal, unseal};
 use crate::server::state::Shared;
 use crate::slot::SlotSet;
 

@@ -7,7 +7,6 @@
 mod notifications;
 mod output;
 mod queued;
-mod redirects;
 mod reply_locations;
 mod session;
 mod stream;

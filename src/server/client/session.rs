@@ -10,6 +10,7 @@ use crate::acl::{DEFAULT_USER, Permissions};
 use crate::clock::Boottime;
 use crate::cluster::{Address, GroupId, NodeId};
 use crate::command::AclError;
+use crate::keyspace::Marking;
 use crate::protocol::Protocol;
 use crate::raft::{Callee, Channel};
 use crate::server::client::tracking::SessionTracking;
@@ -53,12 +54,12 @@ pub struct Session {
     pub database: u8,
     /// Groups that this connection has written to, for WAIT, and the entry that answered it last in each.
     pub written: Vec<(GroupId, Option<u64>)>,
-    /// The channels to the nodes that this connection's requests were forwarded to; see `server/forward/`.
+    /// The channels to the nodes that this connection's requests were forwarded to; see `server/leader/`.
     pub channels: Vec<(NodeId, Channel)>,
     /// A time after the last forwarded request was answered; `None` until a replica read needs it.
     pub last_forwarded: Option<Boottime>,
     /// A request of the current pipeline was answered with MOVED.
-    pub(super) was_redirected: AtomicBool,
+    pub was_redirected: AtomicBool,
     /// Groups whose leaders, on other nodes, have published messages for this connection that may still be under way.
     pub publishers: Vec<GroupId>,
     /// Whether this node has published messages for this connection that may still be under way.
@@ -105,6 +106,14 @@ impl Session {
             sync_options: SyncOptions::default(),
             shown_slots: None,
             callee: Callee::default(),
+        }
+    }
+
+    /// How this connection's reads mark keys for eviction.
+    pub fn marking(&self, shared: &Shared) -> Marking {
+        Marking {
+            untouched: self.client.switches.no_touch.load(Ordering::Relaxed),
+            by_frequency: shared.parameters.tunables().eviction_policy.counts_uses(),
         }
     }
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use crate::command::{WireError, parse_integer};
 use crate::protocol::Args;
-use crate::server::commands::across;
 use crate::server::commands::context::{CommandContext, REDIS_VERSION};
 use crate::server::commands::info_figures::{Figures, Section};
-use crate::server::commands::info_text;
+use crate::server::commands::{across, info_text};
+use crate::server::per_group::awaited_keys_elsewhere;
 
 /// The sections that the words ask for, each once; as in Redis, a word that names none is passed over.
 fn wanted<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> BTreeSet<Section> {
@@ -38,7 +38,7 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
     // A node whose own clients do not wait spares itself the question.
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Clients) && figures.clients.blocked > 0 {
-        let (all, needed) = across::awaited_keys_elsewhere(context.shared, context.session).await;
+        let (all, needed) = awaited_keys_elsewhere(context.shared, context.session).await;
         figures.clients.awaited_keys += all;
         figures.clients.needed_keys += needed;
     }

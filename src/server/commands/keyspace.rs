@@ -22,8 +22,9 @@ use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_all, settled_groups};
 use crate::server::commands::scan::append_keys;
+use crate::server::leader::{Patience, refusal_of_flush};
 use crate::server::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
-use crate::server::state::{Patience, Shared, refusal_of_flush};
+use crate::server::state::Shared;
 
 /// The reply is no snapshot: a key that is written or deleted meanwhile may or may not be in it.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {

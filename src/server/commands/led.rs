@@ -11,9 +11,10 @@ use tokio::time::Instant;
 use crate::cluster::GroupId;
 use crate::command::WireError;
 use crate::raft::{Group, Route};
+use crate::server::leader::{Patience, Routed, wait_for_route};
 use crate::server::per_group::ReadAllError;
 pub use crate::server::per_group::{read_leading, read_led};
-use crate::server::state::{Patience, Routed, Shared, wait_for_route};
+use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
 /// The pause before a read is retried after a group has lost its leader.

@@ -42,7 +42,7 @@ mod traffic;
 mod wait;
 mod watch;
 
-pub use across::{await_earlier_messages, is_full_elsewhere, run_split};
+pub use across::run_split;
 pub use context::{CommandContext, REDIS_VERSION};
 pub use info::info_at_once;
 pub use keyspace::is_flush_mode;

@@ -10,9 +10,9 @@ use crate::metrics::LatencyCounts;
 use crate::protocol::{Args, Reply};
 use crate::raft::{self, Group};
 use crate::server::client::Flow;
-use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::latency_graph;
+use crate::server::per_group::digest_elsewhere;
 use crate::server::stats::{LatencyEvent, LatencySeries};
 
 const SLOWLOG_ENTRIES_DEFAULT: usize = 10;
@@ -188,7 +188,7 @@ pub async fn debug(args: &Args<'_>, context: &mut CommandContext<'_>) {
 async fn digest(context: &mut CommandContext<'_>) {
     let mut elsewhere = 0;
     if !context.shared.config.cluster_enabled {
-        match across::digest_elsewhere(context.shared, context.session).await {
+        match digest_elsewhere(context.shared, context.session).await {
             Ok(digest) => elsewhere = digest,
             Err(error) => return error.reply(context.reply),
         }

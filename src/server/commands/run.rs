@@ -4,12 +4,12 @@ use crate::command::{self, ClusterCommand, NodeCommand, PubsubError, WireError};
 use crate::protocol::Args;
 use crate::server::backup;
 use crate::server::client::Flow;
-use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::pubsub::{self, Setting};
 use crate::server::commands::{
     acl, client, cluster, config, connection, function, info, keyspace, memory, observe, scan, script, wait, watch,
 };
+use crate::server::per_group::await_earlier_messages;
 
 /// Whether `run` answers the command; otherwise `run_alone` does.
 pub fn runs_in_place(command: NodeCommand) -> bool {
@@ -193,7 +193,7 @@ pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut Comm
         NodeCommand::Sync => context.reply.error(&command::BackupError::NoReplicas.to_string()),
         NodeCommand::Shutdown => return observe::shutdown(args, context),
         NodeCommand::Publish(_) => {
-            across::await_earlier_messages(context.shared.replication.node(), context.shared, context.session).await;
+            await_earlier_messages(context.shared.replication.node(), context.shared, context.session).await;
             run(command, args, context);
         }
         NodeCommand::Ping

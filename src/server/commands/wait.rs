@@ -17,9 +17,8 @@ use crate::config::Storage;
 use crate::protocol::Args;
 use crate::raft::MembershipStatus;
 use crate::server::client::Session;
-use crate::server::commands::across::ask_once;
 use crate::server::commands::context::CommandContext;
-use crate::server::per_group::{Durability, Progress, Question, progress_of};
+use crate::server::per_group::{Durability, Progress, Question, ask_once, progress_of};
 use crate::server::state::{Shared, Signal, Unblocked};
 
 /// The pause between two looks at the replicas' progress, which is not announced.

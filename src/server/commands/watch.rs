@@ -12,8 +12,10 @@ use crate::raft::Group;
 use crate::server::client::{RemoteWatch, Session};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::read_leading;
-use crate::server::forward::{Call, CallWriter, Exchange, Response, Subject};
-use crate::server::state::{Patience, Routed, Shared, target_of, wait_for_route};
+use crate::server::leader::{
+    Call, CallWriter, Exchange, Patience, Response, Routed, Subject, target_of, wait_for_route,
+};
+use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
 /// Until a group that has lost its leader is asked again.

@@ -8,7 +8,7 @@ use crate::planted::{self, Bug};
 use crate::protocol::{Args, Requests};
 use crate::server::client::{Queued, QueuedList, Watched};
 use crate::server::evaluate::request::{Answer, Request, Work};
-use crate::server::forward::{Call, CallWriter, read_commands};
+use crate::server::leader::{Call, CallWriter, read_commands};
 use crate::slot::KeySlot;
 
 /// What a request is beside its commands.

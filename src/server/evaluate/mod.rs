@@ -7,13 +7,14 @@
 
 mod forwarded;
 mod messages;
+mod proposal;
 mod request;
 mod run;
 mod script;
 mod tally;
 mod whole_keyspace;
 
-pub use forwarded::{WatchLost, decode_answers, decode_requests, encode_answers, encode_requests};
-pub use request::{Answer, Caller, Piece, Request, Work};
-pub use run::{answer_all, answer_without_keys};
-pub use tally::Tally;
+pub use forwarded::{WatchLost, decode_requests, encode_answers};
+pub use proposal::{Outcome, answer_with, caller, forward, propose};
+pub use request::{Answer, Piece, Request, Work};
+pub use run::answer_without_keys;

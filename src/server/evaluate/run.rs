@@ -14,7 +14,8 @@ use crate::server::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
 use crate::server::evaluate::request::{Answer, Caller, Message, Piece, Request, Work};
 use crate::server::evaluate::tally::Tally;
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
-use crate::server::state::{Source, refusal_at, target_of};
+use crate::server::leader::{refusal_at, target_of};
+use crate::server::state::Source;
 use crate::slot::KeySlot;
 
 /// With so many bytes of replies, a connection's further requests wait for its next chunk.

@@ -15,7 +15,8 @@ use crate::server::client::Session;
 use crate::server::commands::{self, CommandContext};
 use crate::server::evaluate::run::{Interruption, Running};
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
-use crate::server::state::{RunningScript, Source, refusal_at, target_of};
+use crate::server::leader::{refusal_at, target_of};
+use crate::server::state::{RunningScript, Source};
 use crate::server::stats::Verdict;
 
 /// What a message that waits for the commit counts for beside its bytes.

@@ -6,7 +6,7 @@ use crate::protocol::{Args, Reply};
 use crate::random;
 use crate::server::commands::{is_flush_mode, keys_at, scan_at};
 use crate::server::evaluate::run::{Interruption, Place, Running};
-use crate::server::state::refusal_of_flush;
+use crate::server::leader::refusal_of_flush;
 use crate::slot::KeySlot;
 
 pub fn is_whole_keyspace(command: NodeCommand) -> bool {

@@ -20,10 +20,11 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::acl::DEFAULT_USER;
 use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
+use crate::server::batch::Stretch;
 use crate::server::client::{Accepted, Flow, Output, ReplyMode, Session};
 use crate::server::net::input::Input;
 use crate::server::net::{handshake, size_limits};
-use crate::server::pipeline::{Stretch, Turn};
+use crate::server::pipeline::Turn;
 use crate::server::state::{Activity, Buffer, Client, LARGE_BYTES_MIN, Meeting, Reservation, Shared, Signal};
 use crate::server::stats::Verdict;
 

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use crate::protocol::{ReadLimits, RequestReader, Requests};
+use crate::server::batch::Stretch;
 use crate::server::client::{Flow, Output, Session};
-use crate::server::pipeline::{Stretch, Turn};
+use crate::server::pipeline::Turn;
 use crate::server::state::Shared;
 
 pub struct SimulatedConnection {

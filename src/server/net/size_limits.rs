@@ -1,6 +1,6 @@
 //! The limits on keys and commands, checked when a word's length is announced and before its bytes are buffered.
 //!
-//! `server/pipeline/dispatch.rs` checks the same limits on complete requests, which covers keys whose position depends
+//! `server/dispatch.rs` checks the same limits on complete requests, which covers keys whose position depends
 //! on later words. The limits that need no knowledge of commands are in `protocol/limits.rs`.
 
 use crate::command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};

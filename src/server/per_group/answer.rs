@@ -10,6 +10,7 @@ use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Args;
 use crate::raft::{self, Group, NoLeader};
 use crate::server::client::Session;
+use crate::server::leader::refusal_of_flush;
 use crate::server::per_group::keyed::{Failure, run_command, submit};
 use crate::server::per_group::progress::progress_of;
 use crate::server::per_group::question::{
@@ -17,7 +18,7 @@ use crate::server::per_group::question::{
 };
 use crate::server::per_group::reads::{draw_key, read_leading, read_led};
 use crate::server::per_group::slices::read_slots;
-use crate::server::state::{Shared, refusal_of_flush};
+use crate::server::state::Shared;
 use crate::slot::SlotSet;
 
 /// `args` are the words of a [`Question`]. `session` has the client's database, protocol and tracking.

@@ -13,9 +13,10 @@ use crate::keyspace::{Marking, Time};
 use crate::protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Reply};
 use crate::raft::{Chunk, ChunkOutcome, Group, NoLeader};
 use crate::server::client::Session;
+use crate::server::leader::refusal_at;
 use crate::server::per_group::question::{Covered, check_reply, owned_among};
 use crate::server::per_group::reads::{ReadAllError, read_leading};
-use crate::server::state::{Shared, refusal_at};
+use crate::server::state::Shared;
 use crate::slot::{KeySlot, SlotSet};
 
 /// How the replies of a command's parts are merged.

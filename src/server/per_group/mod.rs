@@ -1,18 +1,28 @@
-//! One group's part of a command over several groups or over all keys. It runs at the group's leader.
+//! Commands over several groups or over all keys, group by group.
 //!
-//! With `--cluster-enabled no`, the client's node sends a [`Question`] to each group and merges the answers; see
-//! `server/commands/across/`. In cluster mode the commands use the reads of this folder directly.
+//! With `--cluster-enabled no`, the client's node sends a [`Question`] to each group's leader (`ask_leader`, `asking`,
+//! `gather`), where `answer` runs it. `server/commands/across/` merges the answers. In cluster mode the commands use the
+//! reads of this folder directly.
 
 mod answer;
+mod ask_leader;
+mod asking;
+mod digest;
+mod gather;
 mod keyed;
+mod leaders;
 mod progress;
 mod question;
 mod reads;
 mod slices;
 
 pub use answer::answer_for_group;
+pub use asking::ask_once;
+pub use digest::digest_elsewhere;
+pub use gather::{WriteError, read_slots, write_slots};
 pub use keyed::Merge;
+pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, is_full_elsewhere};
 pub use progress::{Durability, Progress, progress_of};
-pub use question::{AtLeader, Covered, DatabaseCounts, Drawn, Question, Task, decode_answer};
+pub use question::{AtLeader, Covered, DatabaseCounts, Drawn, Question, Task};
 pub use reads::{ReadAllError, draw_key, read_leading, read_led};
 pub use slices::{KeyFilter, SLICE_KEYS, Slice, matching_now, merge, read_part, read_slice};

@@ -11,14 +11,11 @@ use futures_util::future::join_all;
 
 use crate::clock::Boottime;
 use crate::command::Run;
-use crate::keyspace::Time;
 use crate::protocol::Args;
 use crate::raft::{Group, Staleness};
-use crate::server::client::{Place, ReplyMode};
-use crate::server::pipeline::dispatch::{Dispatch, Keyed, dispatch, dispatch_keyed};
-use crate::server::pipeline::request_batch::{
-    Job, LOCAL_BYTES_MAX, LocalRead, Pass, STEP_COUNT_MAX, Stretch, Task, marking, read_from,
-};
+use crate::server::batch::{STEP_COUNT_MAX, Task};
+use crate::server::client::ReplyMode;
+use crate::server::dispatch::{Dispatch, Keyed, dispatch, dispatch_keyed};
 use crate::server::pipeline::request_pipeline::{Stop, Turn};
 use crate::server::state::Paused;
 
@@ -80,43 +77,5 @@ impl Turn<'_, '_> {
             }
         }
         (Stop::Bound, reads)
-    }
-}
-
-impl Stretch {
-    /// The counterpart of `execute` for a batch of replica reads. Returns how many steps it ran.
-    pub(super) fn execute_at_replicas(&mut self, pass: &mut Pass<'_>) -> usize {
-        let (mark, marking) = (pass.reply.total_len(), marking(pass.shared, pass.session));
-        let (mut ran, mut answered, mut declined) = (0, 0, 0);
-        for (index, step) in self.steps.iter_mut().enumerate() {
-            if pass.reply.total_len() - mark > LOCAL_BYTES_MAX {
-                break;
-            }
-            ran += 1;
-            // § Without a confirmation, all the group's reads go to the leader, in order.
-            let Task::AtReplica { target, replica: Some((group, confirmation)) } = &step.task else {
-                declined += 1;
-                continue;
-            };
-            let (args, start) = (pass.requests.get(step.request, pass.bytes), pass.reply.len());
-            let read = group.read_confirmed(*confirmation, |keyspace, time| {
-                read_from(keyspace, *target, &args, pass.session.database, Time { marking, ..time }, pass.reply)
-            });
-            match read {
-                Some(LocalRead::Answered) => step.place = Place::Own { start, end: pass.reply.len() },
-                Some(LocalRead::Compute(job)) => self.jobs.push(Job { step: index, job }),
-                // § Only the leader's log expires a key or a field. A slot that is frozen or gone, a bucket inside a
-                // transaction and a replica that installs a snapshot have nothing to answer with. The batch ends
-                // here, or the reads behind this one could be answered from an older state than the leader's.
-                Some(LocalRead::Due | LocalRead::NotOwned) | None => {
-                    pass.reply.truncate(start);
-                    declined += u64::from(!group.leads());
-                    break;
-                }
-            }
-            answered += u64::from(!group.leads());
-        }
-        pass.shared.stats.replica_reads.count(answered, declined);
-        ran
     }
 }

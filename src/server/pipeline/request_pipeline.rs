@@ -15,12 +15,13 @@ use crate::clock::Boottime;
 use crate::command::{NodeCommand, Row, Target, WireError, amplifies};
 use crate::protocol::{Args, Reply, Requests};
 use crate::server::backup;
+use crate::server::batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
+use crate::server::blocking::BlockingCommand;
 use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Session, assemble, bytes_of};
 use crate::server::commands::{self, CommandContext};
-use crate::server::pipeline::blocking::BlockingCommand;
-use crate::server::pipeline::dispatch::Dispatch;
-use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
-use crate::server::state::{ADMITTED_BYTES_MIN, Detour, Patience, Routed, Shared, Signal, Source, wait_for_route_with};
+use crate::server::dispatch::Dispatch;
+use crate::server::leader::{Detour, Patience, Routed, wait_for_route_with};
+use crate::server::state::{ADMITTED_BYTES_MIN, Shared, Signal, Source};
 use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
 use crate::slot::KeySlot;
 

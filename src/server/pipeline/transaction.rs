@@ -15,15 +15,16 @@ use crate::clock::Boottime;
 use crate::command::{self, Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
 use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::raft::{CHUNK_BYTES_MAX, Route};
+use crate::server::batch::{STEP_COUNT_MAX, compute};
 use crate::server::client::{Flow, Queued, ReplyMode, Transaction, offload_if_long};
 use crate::server::commands::{self, CommandContext};
-use crate::server::evaluate::{Answer, Piece, Request, Work, answer_without_keys};
-use crate::server::pipeline::completion::compute;
-use crate::server::pipeline::dispatch::{Dispatch, dispatch};
-use crate::server::pipeline::proposal::{Outcome, answer_with, caller, forward, propose};
-use crate::server::pipeline::request_batch::STEP_COUNT_MAX;
+use crate::server::dispatch::{Dispatch, dispatch};
+use crate::server::evaluate::{
+    Answer, Outcome, Piece, Request, Work, answer_with, answer_without_keys, caller, forward, propose,
+};
+use crate::server::leader::{Detour, Patience, Routed, moved, refusal_at, target_of, wait_for_route_with};
+use crate::server::per_group::{await_earlier_messages, is_full_elsewhere};
 use crate::server::pipeline::request_pipeline::Turn;
-use crate::server::state::{Detour, Patience, Routed, moved, refusal_at, target_of, wait_for_route_with};
 use crate::slot::KeySlot;
 
 /// The pause before a request is routed again, unless the routes change earlier.
@@ -59,7 +60,7 @@ impl Turn<'_, '_> {
             next += 1;
             let args = self.requests.get(index, self.bytes);
             let is_full = self.session.transaction.is_some()
-                && commands::is_full_elsewhere(current, &args, self.shared, self.session).await;
+                && is_full_elsewhere(current, &args, self.shared, self.session).await;
             if let Some(request) = self.admit(index, current, is_full.then_some(WireError::OutOfMemory), &mut replies) {
                 bytes += request.bytes;
                 is_last |= request.is_barrier() || bytes >= CHUNK_BYTES_MAX;
@@ -303,7 +304,7 @@ impl Turn<'_, '_> {
         let (tally, shared) = (answer.tally, self.shared.clone());
         offload_if_long(request.bytes, move || tally.add_to(&shared.stats)).await;
         if !answer.messages.is_empty() {
-            commands::await_earlier_messages(self.shared.replication.node(), self.shared, self.session).await;
+            await_earlier_messages(self.shared.replication.node(), self.shared, self.session).await;
             self.session.has_published_here = true;
         }
         answer.messages.iter().for_each(|message| message.publish(self.shared));

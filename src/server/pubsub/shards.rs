@@ -13,7 +13,8 @@ use crate::cluster::{GroupId, NodeId, Topology};
 use crate::command::{self, NodeCommand, PubsubCommand, Row, WireError};
 use crate::protocol::Args;
 use crate::raft::Route;
-use crate::server::state::{Client, Shared, moved};
+use crate::server::leader::moved;
+use crate::server::state::{Client, Shared};
 use crate::slot::KeySlot;
 
 /// Subscriptions are also checked this often, for one that was made just as its slot left.

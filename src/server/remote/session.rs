@@ -15,19 +15,19 @@ use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
 use crate::raft::{BlockingRequest, CHANNEL_BYTES_MAX, Channel, Route};
 use crate::server::backup::serve_part;
+use crate::server::batch::{BatchReplies, Pass, Stretch};
+use crate::server::blocking::{QUORUM_CHECK_INTERVAL, Visit, Waiter};
 use crate::server::client::{Session, offload_if_long};
 use crate::server::commands;
-use crate::server::evaluate::{Answer, Request, WatchLost, decode_requests, encode_answers};
-use crate::server::forward::{
-    Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Response, WHOLE_BYTES_MAX, read_commands, seal, unseal,
+use crate::server::evaluate::{
+    Answer, Outcome, Request, WatchLost, answer_with, decode_requests, encode_answers, propose,
+};
+use crate::server::leader::{
+    Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Response, WHOLE_BYTES_MAX, read_commands,
+    route_after_long_work, route_group_after_long_work, seal, target_of, unseal,
 };
 use crate::server::per_group::{AtLeader, answer_for_group};
-use crate::server::pipeline::{
-    BatchReplies, Outcome, Pass, QUORUM_CHECK_INTERVAL, Stretch, Visit, Waiter, answer_with, propose,
-};
-use crate::server::state::{
-    Buffer, Client, LARGE_BYTES_MIN, Shared, route_after_long_work, route_group_after_long_work, target_of,
-};
+use crate::server::state::{Buffer, Client, LARGE_BYTES_MIN, Shared};
 use crate::slot::KeySlot;
 
 /// A response and its data.

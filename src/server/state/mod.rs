@@ -1,16 +1,15 @@
 //! State that all connections of a node share.
 //!
-//! `shared` holds all of it. `clients` lists who is connected, `pause` implements CLIENT PAUSE, `route` waits for a key
-//! slot's leader within the limits of `parking` and `patience`, and `migrations` and `slot_intents` track the slot moves
+//! `shared` holds all of it. `clients` lists who is connected, `pause` implements CLIENT PAUSE, `parking` bounds
+//! the requests that wait for a leader, and `migrations` and `slot_intents` track the slot moves
 //! that clients have requested or announced. `scan_marks` remembers which groups each SCAN began with.
 //! `large_requests` limits how many large requests are in memory at once, and `budget` the buffers of all clients.
 //! `mailbox` holds the pushes that wait for a client; `subscriptions` and `monitors` post most of them.
 //! `feeds` connects those, and the `tracker`, to the other nodes in plain mode.
 //! `functions` finds a function by its name, and `running_scripts` lists the scripts that KILL can stop.
 //! `client_ids` numbers the clients, and `script_flushes` remembers the latest SCRIPT FLUSH of any node.
-//! `admission` says whether a group can take a command. `saves` knows of the backups under way. `users` holds the ACL users that are in force.
+//! `saves` knows of the backups under way. `users` holds the ACL users that are in force.
 
-mod admission;
 mod budget;
 mod client_ids;
 mod clients;
@@ -22,9 +21,7 @@ mod migrations;
 mod monitors;
 mod observer;
 mod parking;
-mod patience;
 mod pause;
-mod route;
 mod running_scripts;
 mod saves;
 mod scan_marks;
@@ -37,7 +34,6 @@ mod tracker;
 mod users;
 mod watched_keys;
 
-pub use admission::{argument_bytes, refusal_at, refusal_of_flush, target_of};
 pub(crate) use budget::{ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction};
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub use feeds::{
@@ -48,9 +44,7 @@ pub use large_requests::{LARGE_BYTES_MIN, Reservation};
 pub use mailbox::{Mailbox, Push};
 pub use migrations::{KeySlotRange, Migration, MigrationState};
 pub use monitors::Source;
-pub use patience::{Patience, route_after_long_work, route_group_after_long_work};
 pub use pause::Paused;
-pub use route::{Detour, Routed, moved, wait_for_route, wait_for_route_with};
 pub use running_scripts::{RunningFunction, RunningScript, ScriptKind};
 pub use saves::{SaveFigures, SyncOptions};
 pub use scan_marks::{LedGroup, ScanMarks};

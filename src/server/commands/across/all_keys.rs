@@ -11,11 +11,12 @@ use crate::command::WireError;
 use crate::protocol::Reply;
 use crate::random;
 use crate::server::client::{Flow, Session, whole_reply_bytes_max};
-use crate::server::commands::across::gather::{WriteError, read_slots, write_slots};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::keyspace::drawn_index;
 use crate::server::commands::scan::append_keys;
-use crate::server::per_group::{Covered, DatabaseCounts, Drawn, KeyFilter, Question, Slice, Task, merge};
+use crate::server::per_group::{
+    Covered, DatabaseCounts, Drawn, KeyFilter, Question, Slice, Task, WriteError, merge, read_slots, write_slots,
+};
 use crate::server::state::Shared;
 use crate::slot::{KeySlot, SlotSet};
 

@@ -3,14 +3,7 @@
 //! The client's node asks the leader of each group for its part (`server/per_group/`), and merges the answers.
 
 mod all_keys;
-mod asking;
-mod digest;
-mod gather;
-mod leaders;
 mod split;
 
 pub use all_keys::{count_keys, find_keys, flush, key_counts_for_info, local_key_counts, random_key, scan_slice};
-pub use asking::ask_once;
-pub use digest::digest_elsewhere;
-pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, is_full_elsewhere};
 pub use split::run_split;

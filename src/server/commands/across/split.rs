@@ -5,9 +5,8 @@ use bytes::Bytes;
 use crate::command::{self, Row, Run, WireError, parse_integer};
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::server::client::Flow;
-use crate::server::commands::across::gather::{WriteError, read_slots, write_slots};
 use crate::server::commands::context::CommandContext;
-use crate::server::per_group::{Covered, Merge, Question, Task};
+use crate::server::per_group::{Covered, Merge, Question, Task, WriteError, read_slots, write_slots};
 use crate::slot::{KeySlot, SlotSet};
 
 /// Answers a command that has a [`Merge`], with any number of groups.

@@ -8,10 +8,10 @@ use crate::cluster::NodeId;
 use crate::command::WireError;
 use crate::protocol::{OwnedArgs, Reply, Requests};
 use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
+use crate::server::batch::compute_reply;
 use crate::server::client::Session;
-use crate::server::forward::{Call, CallWriter, Exchange, Received, Response, Subject, read_commands};
-use crate::server::pipeline::large_reads::compute_reply;
-use crate::server::state::{Shared, refusal_at};
+use crate::server::leader::{Call, CallWriter, Exchange, Received, Response, Subject, read_commands, refusal_at};
+use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
 /// A command whose first attempt has found nothing.

@@ -9,12 +9,14 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::cluster::GroupId;
-use crate::command::WireError;
+use crate::command::{Target, WireError};
 use crate::protocol::Replies;
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
+use crate::server::batch::request_batch::{Job, Pass, Step, Stretch, Task, Trust, is_of_load};
 use crate::server::client::{Place, Session};
-use crate::server::pipeline::request_batch::{Job, Pass, Stretch, Task, Trust, is_of_load};
-use crate::server::state::{Patience, Routed, refusal_at, wait_for_route_with};
+use crate::server::leader::{Patience, Routed, refusal_at, wait_for_route_with};
+use crate::server::per_group::Merge;
+use crate::server::state::Shared;
 
 /// First wait before a request is routed again while the route has not changed; doubles up to the last.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
@@ -64,7 +66,7 @@ impl Stretch {
     }
 
     /// Makes one attempt for the steps of local groups. Those that have not happened stay pending.
-    pub(super) async fn settle_once(&mut self, pass: &mut Pass<'_>) {
+    pub async fn settle_once(&mut self, pass: &mut Pass<'_>) {
         self.dispel_doubts(pass, &mut Patience::default()).await;
         self.submit(pass.session).await;
         self.finish_jobs(pass).await;
@@ -153,7 +155,7 @@ impl Stretch {
         items.iter().any(|step| matches!(self.steps[*step].place, Place::Foreign { .. }))
     }
 
-    pub(super) fn place_replies(&mut self, replies: Replies, ends: &[u32], items: &[usize]) {
+    pub fn place_replies(&mut self, replies: Replies, ends: &[u32], items: &[usize]) {
         let buffer = self.buffers.len() as u32;
         let mut start = 0;
         for (step, end) in items.iter().zip(ends.iter().copied()) {
@@ -183,6 +185,23 @@ impl Stretch {
                 return;
             }
         }
+    }
+
+    /// Ends the batch ahead of a pending step that was taken in while the cluster had one group, and has to be split now.
+    /// The turn then dispatches it again. Returns whether the batch was cut.
+    ///
+    /// § It is not cut if a later write has happened, which the split command would overtake. The step gets CROSSSLOT then.
+    fn cut_for_split(&mut self, step: usize, target: Target, shared: &Shared) -> bool {
+        let is_joint = target.is_joint && !shared.config.cluster_enabled && Merge::of(target.row).is_some();
+        // PUBLISH never follows a command with keys in one batch, and other commands that run in place change nothing.
+        let can_be_repeated = |step: &Step| {
+            step.place == Place::Pending || step.changes_nothing() || matches!(step.task, Task::InPlace { .. })
+        };
+        let cuts = is_joint && !shared.has_single_group() && self.steps[step..].iter().all(can_be_repeated);
+        if cuts {
+            self.steps.truncate(step);
+        }
+        cuts
     }
 
     /// False also for a step that was cut off the batch.

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use crate::protocol::{Cursor, Replies};
 use crate::raft::Channel;
 use crate::server::client::Session;
-use crate::server::forward::messages::{Call, CallHead, PIECE_BYTES_MAX, Pull, unseal};
+use crate::server::leader::messages::{Call, CallHead, PIECE_BYTES_MAX, Pull, unseal};
 use crate::server::state::{Account, Activity};
 
 /// Large values stay shared with the keyspace until their piece is sent.

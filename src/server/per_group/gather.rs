@@ -16,10 +16,10 @@ use crate::command::WireError;
 use crate::protocol::OwnedArgs;
 use crate::raft::Route;
 use crate::server::client::Session;
-use crate::server::commands::across::asking::ask_each;
-use crate::server::forward::AtLeader;
-use crate::server::per_group::{Covered, decode_answer};
-use crate::server::state::{Patience, Shared};
+use crate::server::leader::Patience;
+use crate::server::per_group::asking::ask_each;
+use crate::server::per_group::question::{AtLeader, Covered, decode_answer};
+use crate::server::state::Shared;
 use crate::slot::SlotSet;
 
 /// The first pause before the slots that are left are tried again, unless the routes change earlier. It doubles.

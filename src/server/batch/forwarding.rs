@@ -7,9 +7,9 @@ use bytes::BytesMut;
 
 use crate::cluster::NodeId;
 use crate::protocol::Replies;
+use crate::server::batch::request_batch::{Pass, Step, Stretch, Task};
 use crate::server::client::Place;
-use crate::server::forward::{Call, CallWriter, Exchange, Remainder, Response, Subject, note_written};
-use crate::server::pipeline::request_batch::{Pass, Step, Stretch, Task};
+use crate::server::leader::{Call, CallWriter, Exchange, Remainder, Response, Subject, note_written};
 
 /// A call that is under way, and the steps that it is for.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct Forwarded {
 
 impl Stretch {
     /// Sends all pending steps that are to be forwarded. Those whose node cannot be reached stay pending.
-    pub(super) fn forward(&self, pass: &mut Pass<'_>) -> Vec<Forwarded> {
+    pub fn forward(&self, pass: &mut Pass<'_>) -> Vec<Forwarded> {
         let mut calls: Vec<(NodeId, Vec<usize>, bool)> = Vec::new();
         for (index, step) in self.steps.iter().enumerate().filter(|(_, step)| step.place == Place::Pending) {
             let Task::Forwarded { node, .. } = step.task else { continue };
@@ -40,7 +40,7 @@ impl Stretch {
     }
 
     /// Waits for the responses, and places their replies. Returns whether any step was answered.
-    pub(super) async fn await_forwarded(&mut self, calls: Vec<Forwarded>, pass: &mut Pass<'_>) -> bool {
+    pub async fn await_forwarded(&mut self, calls: Vec<Forwarded>, pass: &mut Pass<'_>) -> bool {
         let mut has_answers = false;
         for Forwarded { mut exchange, steps } in calls {
             let subjects = steps.iter().filter_map(|step| self.steps[*step].task.target());
@@ -81,7 +81,7 @@ impl Stretch {
 
     /// Ends the batch ahead of a pending step, if no step from there on has had an effect. The replies so far can then be
     /// sent, instead of piling up while a leader answers large reads a few at a time.
-    pub(super) fn cut_at(&mut self, pending: usize) -> bool {
+    pub fn cut_at(&mut self, pending: usize) -> bool {
         let can_be_repeated = |step: &Step| step.place == Place::Pending || step.changes_nothing();
         let can_cut = pending > 0 && self.steps[pending..].iter().all(can_be_repeated);
         if can_cut {

@@ -9,9 +9,9 @@ use bytes::BytesMut;
 
 use crate::cluster::NodeId;
 use crate::raft::Channel;
+use crate::server::batch::request_batch::{Pass, Stretch};
 use crate::server::client::{Output, Place, Rest, Session, bytes_of};
-use crate::server::forward::{Exchange, Incoming, Tail};
-use crate::server::pipeline::request_batch::{Pass, Stretch};
+use crate::server::leader::{Exchange, Incoming, Tail};
 
 /// The tails of one request batch.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl LongReplies {
     }
 
     /// Takes over the channel of a call for `steps`, whose response has announced `tails`.
-    pub(super) fn add(&mut self, exchange: Exchange, tails: &[Tail], steps: &[usize], session: &Session) {
+    pub fn add(&mut self, exchange: Exchange, tails: &[Tail], steps: &[usize], session: &Session) {
         let ((node, channel), source) = (exchange.into_channel(), self.sources.len());
         let incoming = Incoming::open(tails.iter().map(|tail| tail.bytes as usize).sum(), &channel, &session.client);
         self.sources.push(Source { node, channel, incoming });
@@ -55,12 +55,7 @@ impl LongReplies {
     }
 
     /// Sends the rest of a batch's replies as the client reads, each followed by its tail.
-    pub(super) async fn send(
-        &mut self,
-        mut rest: Rest<'_>,
-        output: &mut Output<'_>,
-        bytes_max: usize,
-    ) -> io::Result<()> {
+    pub async fn send(&mut self, mut rest: Rest<'_>, output: &mut Output<'_>, bytes_max: usize) -> io::Result<()> {
         let _pinned = output.account().hold(rest.buffers());
         let count = rest.count();
         for &StepTail { step, source, mut bytes } in self.tails.iter().take_while(|tail| tail.step < count) {
@@ -82,7 +77,7 @@ impl LongReplies {
     }
 
     /// Gives the channels back to the session, whose watches depend on them.
-    pub(super) fn close(&mut self, session: &mut Session) {
+    pub fn close(&mut self, session: &mut Session) {
         for Source { node, channel, incoming } in std::mem::take(self).sources {
             if incoming.close(&channel) {
                 session.channels.push((node, channel));
@@ -93,7 +88,7 @@ impl LongReplies {
 
 impl Stretch {
     /// Fetches all tails into memory. A batch that needs further calls does this first, to free its channels.
-    pub(super) async fn gather_tails(&mut self, pass: &mut Pass<'_>) {
+    pub async fn gather_tails(&mut self, pass: &mut Pass<'_>) {
         let LongReplies { sources, tails } = &mut self.long_replies;
         sources.iter_mut().for_each(|source| source.incoming.park(&source.channel));
         pass.session.client.account.admit(tails.iter().map(|tail| tail.bytes).sum()).await;

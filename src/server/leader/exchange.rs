@@ -13,8 +13,8 @@ use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
 use crate::raft::{Channel, ChannelSender, Route};
 use crate::server::client::Session;
-use crate::server::forward::incoming::Incoming;
-use crate::server::forward::messages::{Call, CallHead, CallWriter, Opening, Response, Written, seal, unseal};
+use crate::server::leader::incoming::Incoming;
+use crate::server::leader::messages::{Call, CallHead, CallWriter, Opening, Response, Written, seal, unseal};
 use crate::server::state::{Client, FeedMark, Shared};
 use crate::slot::KeySlot;
 

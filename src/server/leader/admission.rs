@@ -3,7 +3,7 @@
 use crate::command::{self, Row, Target, WireError};
 use crate::protocol::Args;
 use crate::raft::Group;
-use crate::server::state::shared::Shared;
+use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
 /// Errors: no keys, keys of several slots in a cluster of several groups, or a malformed count of keys.

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::{Bytes, BytesMut};
 
 use crate::raft::Channel;
-use crate::server::forward::messages::{Call, PIECE_BYTES_MAX, PIECE_BYTES_MIN, Pull};
+use crate::server::leader::messages::{Call, PIECE_BYTES_MAX, PIECE_BYTES_MIN, Pull};
 use crate::server::state::{Account, Buffer, Client};
 
 /// All methods are cancel-safe. A leader that falls silent loses its link, which ends every wait here.

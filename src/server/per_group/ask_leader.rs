@@ -6,11 +6,10 @@ use crate::cluster::GroupId;
 use crate::protocol::Args;
 use crate::raft::Route;
 use crate::server::client::Session;
-use crate::server::forward::exchange::{Exchange, Subject};
-use crate::server::forward::messages::{Call, CallWriter, Response};
-pub use crate::server::per_group::AtLeader;
-use crate::server::per_group::answer_for_group;
-use crate::server::state::{Patience, Shared};
+use crate::server::leader::{Call, CallWriter, Exchange, Patience, Response, Subject};
+use crate::server::per_group::answer::answer_for_group;
+use crate::server::per_group::question::AtLeader;
+use crate::server::state::Shared;
 
 /// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader within `patience`.
 pub async fn ask_leader(

@@ -13,9 +13,10 @@ use tokio::time::Instant;
 use crate::command::{AclError, Row, Target, WireError};
 use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::raft::BlockingRequest;
+use crate::server::blocking::waiter::{Ending, Visit, Waiter};
 use crate::server::client::{Output, Session};
-use crate::server::pipeline::waiter::{Ending, Visit, Waiter};
-use crate::server::state::{Patience, Routed, Shared, Signal, Unblocked, wait_for_route_with};
+use crate::server::leader::{Patience, Routed, wait_for_route_with};
+use crate::server::state::{Shared, Signal, Unblocked};
 
 /// How often a waiter checks that its group still has a quorum.
 pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);

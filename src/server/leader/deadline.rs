@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster::GroupId;
 use crate::raft::Route;
-use crate::server::state::shared::Shared;
+use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
 /// How often a parked request looks whether its group is at long work.

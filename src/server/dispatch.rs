@@ -13,9 +13,10 @@ use crate::raft::{Group, Route};
 use crate::script::{Program, script_flags};
 use crate::server::client::{Queued, Session, Transaction};
 use crate::server::commands;
-use crate::server::pipeline::splitting::is_splittable;
+use crate::server::leader::{Detour, argument_bytes, moved, refusal_at, target_of};
+use crate::server::per_group::Merge;
 use crate::server::pubsub::{ShardRoute, route_shard_command};
-use crate::server::state::{Detour, Paused, Shared, argument_bytes, moved, refusal_at, target_of};
+use crate::server::state::{Paused, Shared};
 use crate::slot::KeySlot;
 
 /// The longest blocking command. Its attempts are added to entries of other commands.
@@ -255,4 +256,9 @@ fn at_replica(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Ses
 fn may_block(row: &Row, args: &Args<'_>) -> bool {
     row.has(Flag::Blocking)
         && (!row.categories.contains(&Category::Stream) || args.iter().any(|word| word.eq_ignore_ascii_case(b"block")))
+}
+
+/// Whether a node with `--cluster-enabled no` splits the command instead of refusing it with `error`.
+pub fn is_splittable(row: &Row, error: &WireError) -> bool {
+    error.is_cross_slot() && Merge::of(row).is_some()
 }

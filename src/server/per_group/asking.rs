@@ -10,9 +10,10 @@ use serde::de::DeserializeOwned;
 use crate::cluster::{GroupId, NodeId};
 use crate::protocol::OwnedArgs;
 use crate::server::client::Session;
-use crate::server::forward::{AtLeader, ask_leader};
-use crate::server::per_group::{Question, decode_answer};
-use crate::server::state::{Patience, Shared};
+use crate::server::leader::Patience;
+use crate::server::per_group::ask_leader::ask_leader;
+use crate::server::per_group::question::{AtLeader, Question, decode_answer};
+use crate::server::state::Shared;
 
 /// Questions that are asked one after another. A client has one channel to each other node, which carries one call at a
 /// time, so the groups that such a node leads share a lane. Every other group has its own.

@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use crate::command::{Flag, Row};
-use crate::server::client::session::Session;
-use crate::server::state::{Detour, Shared};
+use crate::server::client::Session;
+use crate::server::leader::route::Detour;
+use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
 impl Session {

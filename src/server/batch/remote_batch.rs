@@ -9,12 +9,11 @@ use crate::clock::Boottime;
 use crate::command::{self, Run, WireError};
 use crate::protocol::REPLY_BYTES_MAX;
 use crate::raft::CHANNEL_BYTES_MAX;
+use crate::server::batch::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
 use crate::server::client::Place;
-use crate::server::forward::{Outgoing, Remainder, Tail};
-use crate::server::pipeline::dispatch::{Dispatch, dispatch_keyed};
-use crate::server::pipeline::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
-use crate::server::pipeline::splitting::is_splittable;
-use crate::server::state::{ADMITTED_BYTES_MIN, route_after_long_work, target_of};
+use crate::server::dispatch::{Dispatch, dispatch_keyed, is_splittable};
+use crate::server::leader::{Outgoing, Remainder, Tail, route_after_long_work, target_of};
+use crate::server::state::ADMITTED_BYTES_MIN;
 
 /// With so many bytes of replies, the reads at the end of a batch are left for the origin's next call.
 const RESPONSE_BYTES: usize = 1 << 20;

@@ -3,8 +3,8 @@
 use crate::command::{self, WireError};
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
 use crate::raft;
+use crate::server::batch::request_batch::{Job, Pass, Stretch, Task};
 use crate::server::client::{Place, Session};
-use crate::server::pipeline::request_batch::{Job, Pass, Stretch, Task};
 use crate::server::state::{Buffer, Shared};
 
 /// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
@@ -13,7 +13,7 @@ const COMPUTED_BYTES: usize = 1 << 20;
 impl Stretch {
     /// Runs a batch's first pass. Returns how many steps it ran.
     #[inline]
-    pub(super) fn begin(&mut self, pass: &mut Pass<'_>) -> usize {
+    pub fn begin(&mut self, pass: &mut Pass<'_>) -> usize {
         match self.steps.first().map(|step| &step.task) {
             Some(Task::AtReplica { .. }) => self.execute_at_replicas(pass),
             _ => self.execute(0..self.steps.len(), pass),
@@ -22,7 +22,7 @@ impl Stretch {
 
     /// Takes back the last of the `ran` steps if it is a read whose reply has no room. A large reply ends its pass, so no
     /// earlier step can have one. Returns how many steps remain, which is never none: a lone read waits and runs again.
-    pub(super) async fn admit_last_read(&mut self, ran: usize, pass: &mut Pass<'_>) -> usize {
+    pub async fn admit_last_read(&mut self, ran: usize, pass: &mut Pass<'_>) -> usize {
         let (step, account) = (&mut self.steps[ran - 1], &pass.session.client.account);
         let Place::Own { start, end } = step.place else { return ran };
         if !step.changes_nothing() || account.try_admit(end - start) {
@@ -39,7 +39,7 @@ impl Stretch {
     }
 
     /// Long computations run where they block nobody. Steps at the end may be removed, undone.
-    pub(super) async fn finish_jobs(&mut self, pass: &Pass<'_>) {
+    pub async fn finish_jobs(&mut self, pass: &Pass<'_>) {
         self.jobs.sort_unstable_by_key(|job| job.step);
         let mut bytes = 0;
         for Job { step, mut job } in std::mem::take(&mut self.jobs) {
@@ -67,7 +67,7 @@ impl Stretch {
 /// Builds a reply on another thread, once the node has room for replies.
 ///
 /// § The reply is counted before the permit is given back, so only the permits' worth of replies can pass the limit.
-pub(super) async fn compute_reply(
+pub async fn compute_reply(
     write: impl FnOnce(&mut Reply) + Send + 'static,
     shared: &Shared,
     session: &Session,

@@ -6,9 +6,8 @@ use std::sync::atomic::Ordering;
 use crate::cluster::NodeId;
 use crate::command::WireError;
 use crate::raft::{Group, Route};
-use crate::server::state::clients::Client;
-use crate::server::state::patience::Patience;
-use crate::server::state::shared::Shared;
+use crate::server::leader::deadline::Patience;
+use crate::server::state::{Client, Shared};
 use crate::server::stats::LatencyEvent;
 use crate::slot::KeySlot;
 

@@ -7,9 +7,10 @@ use crate::cluster::{GroupId, NodeId};
 use crate::command::{self, Row};
 use crate::protocol::Args;
 use crate::server::client::Session;
-use crate::server::commands::across::asking::ask_once;
-use crate::server::per_group::Question;
-use crate::server::state::{Relay, Shared, target_of};
+use crate::server::leader::target_of;
+use crate::server::per_group::asking::ask_once;
+use crate::server::per_group::question::Question;
+use crate::server::state::{Relay, Shared};
 
 /// None of these questions is worth a longer wait.
 const WAIT_MAX: Duration = Duration::from_millis(500);

@@ -4,7 +4,6 @@
 //! waiting (commits, doubtful leases, re-routing) is `completion.rs`.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::clock::Boottime;
 use crate::cluster::NodeId;
@@ -15,10 +14,10 @@ use crate::keyspace::{Keyspace, Marking, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply, Requests};
 use crate::raft::{CHUNK_BYTES_MAX, Chunk, Confirmation, Cue, Group, LeaseGuard};
+use crate::server::batch::long_replies::LongReplies;
 use crate::server::client::{Cueing, Place, Session};
 use crate::server::commands::{self, CommandContext};
-use crate::server::pipeline::dispatch::Keyed;
-use crate::server::pipeline::long_replies::LongReplies;
+use crate::server::dispatch::Keyed;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
@@ -215,7 +214,7 @@ impl Stretch {
         let mark = pass.reply.total_len();
         let (mut chunk_bytes, mut later_words) = (0, 0);
         let mut ran = 0;
-        let mut marking = marking(pass.shared, pass.session);
+        let mut marking = pass.session.marking(pass.shared);
         let cueing = pass.session.cueing(pass.shared);
         for index in steps {
             let full = pass.reply.total_len() - mark > LOCAL_BYTES_MAX || chunk_bytes > CHUNK_BYTES_MAX;
@@ -233,7 +232,7 @@ impl Stretch {
                         CommandContext { shared: pass.shared, session: &mut *pass.session, reply: &mut *pass.reply };
                     commands::run(*command, &args, &mut context);
                     // It may have been CONFIG SET or CLIENT NO-TOUCH.
-                    marking = self::marking(pass.shared, pass.session);
+                    marking = pass.session.marking(pass.shared);
                 }
                 Task::AtReplica { .. } => unreachable!("replica reads form batches of their own"),
                 Task::Forwarded { .. } => {
@@ -396,13 +395,6 @@ impl<'g> Lease<'g> {
             Self::Untaken | Self::Unwanted | Self::Covered => true,
             Self::Missing => false,
         }
-    }
-}
-
-pub fn marking(shared: &Shared, session: &Session) -> Marking {
-    Marking {
-        untouched: session.client.switches.no_touch.load(Ordering::Relaxed),
-        by_frequency: shared.parameters.tunables().eviction_policy.counts_uses(),
     }
 }
 

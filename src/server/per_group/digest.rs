@@ -7,8 +7,9 @@ use tokio::time::Instant;
 
 use crate::command::WireError;
 use crate::server::client::Session;
-use crate::server::commands::across::asking::ask_once;
-use crate::server::per_group::{Durability, Progress, Question};
+use crate::server::per_group::asking::ask_once;
+use crate::server::per_group::progress::{Durability, Progress};
+use crate::server::per_group::question::Question;
 use crate::server::state::Shared;
 
 const APPLIED_POLL: Duration = Duration::from_millis(2);

@@ -12,10 +12,12 @@ use crate::planted::{self, Bug};
 use crate::protocol::Reply;
 use crate::raft::{ChunkOutcome, Group, Route};
 use crate::server::client::{Session, offload_if_long};
-use crate::server::commands::await_earlier_messages;
-use crate::server::evaluate::{Answer, Caller, Piece, Request, Tally, answer_all, decode_answers, encode_requests};
-use crate::server::forward::{Exchange, Response, Subject};
-use crate::server::pipeline::request_batch::marking;
+use crate::server::evaluate::forwarded::{decode_answers, encode_requests};
+use crate::server::evaluate::request::{Answer, Caller, Piece, Request};
+use crate::server::evaluate::run::answer_all;
+use crate::server::evaluate::tally::Tally;
+use crate::server::leader::{Exchange, Response, Subject};
+use crate::server::per_group::await_earlier_messages;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
@@ -143,7 +145,7 @@ pub fn caller(shared: &Arc<Shared>, session: &Session) -> Caller {
         permissions: session.permissions.clone(),
         protocol: session.protocol,
         database: session.database,
-        marking: marking(shared, session),
+        marking: session.marking(shared),
         cueing: session.cueing(shared),
     }
 }

@@ -1,0 +1,21 @@
+//! Runs the requests between two barriers together. Hot path.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `request_batch`, `at_replicas` | one synchronous pass that answers reads and plans writes |
+//! | `completion` | waiting for commits, ReadIndex and leaders |
+//! | `forwarding`, `remote_batch` | sending commands to other leaders, and running them there |
+//! | `large_reads`, `long_replies` | building large replies as there is room; passing forwarded ones on in pieces |
+
+mod at_replicas;
+mod completion;
+mod forwarding;
+mod large_reads;
+mod long_replies;
+mod remote_batch;
+mod request_batch;
+
+pub use completion::compute;
+pub use large_reads::compute_reply;
+pub use remote_batch::BatchReplies;
+pub use request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};

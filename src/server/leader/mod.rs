@@ -1,0 +1,31 @@
+//! The way from a connection to a group's leader.
+//!
+//! If another node leads, the client's node, the *origin*, sends it a *call* and waits for the *response*.
+//! `server/remote/` is the leader's end.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `route`, `redirects`, `deadline` | finding the leader; MOVED or forwarding; how long a request may look |
+//! | `admission` | whether a group can take a command now |
+//! | `messages`, `exchange` | the format of calls; sending one, and when to give up on it |
+//! | `outgoing`, `incoming` | a long response, in pieces |
+
+mod admission;
+mod deadline;
+mod exchange;
+mod incoming;
+mod messages;
+mod outgoing;
+mod redirects;
+mod route;
+
+pub use admission::{argument_bytes, refusal_at, refusal_of_flush, target_of};
+pub use deadline::{Patience, route_after_long_work, route_group_after_long_work};
+pub use exchange::{Exchange, Received, Subject, note_written};
+pub use incoming::Incoming;
+pub use messages::{
+    Call, CallHead, CallWriter, LONG_LEVEL, Opening, Remainder, Response, Tail, WHOLE_BYTES_MAX, read_commands, seal,
+    unseal,
+};
+pub use outgoing::Outgoing;
+pub use route::{Detour, Routed, moved, wait_for_route, wait_for_route_with};
