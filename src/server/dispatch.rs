@@ -40,12 +40,12 @@ pub enum Dispatch {
         error: WireError,
     },
     /// Answered by this node at once, reading nothing replicated.
-    InPlace {
+    Inline {
         row: &'static Row,
         command: NodeCommand,
     },
     /// Answered by this node after everything before it has been.
-    Alone {
+    Barrier {
         row: &'static Row,
         command: NodeCommand,
     },
@@ -113,7 +113,7 @@ fn dispatch_in_transaction(
     };
     match row.run {
         _ if paused.is_some_and(waits) => Dispatch::Paused(row),
-        Run::Node(command @ (NodeCommand::Quit | NodeCommand::Reset)) => Dispatch::Alone { row, command },
+        Run::Node(command @ (NodeCommand::Quit | NodeCommand::Reset)) => Dispatch::Barrier { row, command },
         Run::Container => Dispatch::Refused { row: Some(row), error: WireError::WrongArity(row.name) },
         Run::Node(_) | Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => Dispatch::Transactional(row),
     }
@@ -134,18 +134,18 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
                 ShardRoute::Park(key_slot) => Dispatch::Park(key_slot),
                 // A subscriber gets its own message before the next reply, and earlier messages may have to be waited for.
                 ShardRoute::Here
-                    if commands::runs_in_place(command)
+                    if commands::runs_inline(command)
                         && !session.client.is_listener()
                         && session.publishers.is_empty() =>
                 {
-                    Dispatch::InPlace { row, command }
+                    Dispatch::Inline { row, command }
                 }
-                ShardRoute::Here => Dispatch::Alone { row, command },
+                ShardRoute::Here => Dispatch::Barrier { row, command },
             }
         }
         Run::Node(NodeCommand::Transaction(_) | NodeCommand::Eval(_)) => Dispatch::Transactional(row),
-        Run::Node(command) if commands::runs_in_place(command) => Dispatch::InPlace { row, command },
-        Run::Node(command) => Dispatch::Alone { row, command },
+        Run::Node(command) if commands::runs_inline(command) => Dispatch::Inline { row, command },
+        Run::Node(command) => Dispatch::Barrier { row, command },
         Run::Container => Dispatch::Refused { row: Some(row), error: WireError::WrongArity(row.name) },
     }
 }
@@ -156,8 +156,8 @@ fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Sess
     let outcome = dispatch_row(row, args, shared, session);
     let would_run = matches!(
         outcome,
-        Dispatch::InPlace { .. }
-            | Dispatch::Alone { .. }
+        Dispatch::Inline { .. }
+            | Dispatch::Barrier { .. }
             | Dispatch::Keyed(_)
             | Dispatch::AtReplica(_)
             | Dispatch::Forwarded { .. }

@@ -209,7 +209,7 @@ impl Client {
         machine.spawn(async move {
             let mut connection = connection.lock().await;
             let connection = connection.get_or_insert_with(|| SimulatedConnection::open(shared));
-            let replies = connection.turn(&bytes).await;
+            let replies = connection.pipeline(&bytes).await;
             *slot.lock() = Some(replies);
         });
         self.waiting = Some(Waiting { owned, call, with_read, answer });

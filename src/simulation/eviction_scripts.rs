@@ -78,7 +78,7 @@ fn load(world: &mut World) {
     }
     for (machine, pipeline) in world.machines.iter().zip(pipelines).filter(|(_, pipeline)| !pipeline.is_empty()) {
         let Some(shared) = machine.shared() else { continue };
-        machine.spawn(async move { drop(SimulatedConnection::open(shared).turn(&pipeline).await) });
+        machine.spawn(async move { drop(SimulatedConnection::open(shared).pipeline(&pipeline).await) });
     }
 }
 

@@ -20,7 +20,7 @@ impl KeptConnection {
         machine.spawn(async move {
             let mut connection = SimulatedConnection::open(shared);
             while let Some((bytes, sender)) = requests.recv().await {
-                let Some(replies) = connection.turn(&bytes).await else { return };
+                let Some(replies) = connection.pipeline(&bytes).await else { return };
                 drop(sender.send(replies));
             }
         });

@@ -58,7 +58,7 @@ fn ask(world: &World, keys: &[String]) {
     }
     for (node, pipeline) in pipelines {
         let Some(shared) = world.machines[node].shared() else { continue };
-        world.machines[node].spawn(async move { drop(SimulatedConnection::open(shared).turn(&pipeline).await) });
+        world.machines[node].spawn(async move { drop(SimulatedConnection::open(shared).pipeline(&pipeline).await) });
     }
 }
 

@@ -141,8 +141,8 @@ impl Sent {
         let (select, command) = (encode(&format!("SELECT {}", call.database)), encode(&call.command));
         world.machines[node].spawn(async move {
             let mut connection = SimulatedConnection::open(shared);
-            let replies = match connection.turn(&select).await {
-                Some(selected) if selected.starts_with(b"+OK") => connection.turn(&command).await,
+            let replies = match connection.pipeline(&select).await {
+                Some(selected) if selected.starts_with(b"+OK") => connection.pipeline(&command).await,
                 refused => refused,
             };
             if let Some(replies) = replies {

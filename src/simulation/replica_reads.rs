@@ -78,7 +78,7 @@ impl Read {
         put(&mut bytes, &[b"GET", key.as_bytes()]);
         let slot = answer.clone();
         world.machines[node].spawn(async move {
-            let replies = SimulatedConnection::open(shared).turn(&bytes).await;
+            let replies = SimulatedConnection::open(shared).pipeline(&bytes).await;
             *slot.lock() = Some(replies);
         });
         Some(Self { key, start_ms: world.now_ms, answer })

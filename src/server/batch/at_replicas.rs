@@ -3,10 +3,10 @@
 //! `pipeline/replica_reads.rs` collects the reads, and has their replicas confirmed.
 
 use crate::keyspace::Time;
-use crate::server::batch::request_batch::{Job, LOCAL_BYTES_MAX, LocalRead, Pass, Stretch, Task, read_from};
-use crate::server::client::Place;
+use crate::server::batch::request_batch::{Job, LOCAL_BYTES_MAX, LocalRead, Pass, RequestBatch, Task, read_from};
+use crate::server::client::ReplyLocation;
 
-impl Stretch {
+impl RequestBatch {
     /// The counterpart of `execute` for a batch of replica reads. Returns how many steps it ran.
     pub fn execute_at_replicas(&mut self, pass: &mut Pass<'_>) -> usize {
         let (mark, marking) = (pass.reply.total_len(), pass.session.marking(pass.shared));
@@ -26,7 +26,7 @@ impl Stretch {
                 read_from(keyspace, *target, &args, pass.session.database, Time { marking, ..time }, pass.reply)
             });
             match read {
-                Some(LocalRead::Answered) => step.place = Place::Own { start, end: pass.reply.len() },
+                Some(LocalRead::Answered) => step.location = ReplyLocation::Own { start, end: pass.reply.len() },
                 Some(LocalRead::Compute(job)) => self.jobs.push(Job { step: index, job }),
                 // § Only the leader's log expires a key or a field. A slot that is frozen or gone, a bucket inside a
                 // transaction and a replica that installs a snapshot have nothing to answer with. The batch ends

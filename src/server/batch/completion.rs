@@ -12,9 +12,9 @@ use crate::cluster::GroupId;
 use crate::command::{Target, WireError};
 use crate::protocol::Replies;
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
-use crate::server::batch::request_batch::{Job, Pass, Step, Stretch, Task, Trust, is_of_load};
-use crate::server::client::{Place, Session};
-use crate::server::leader::{Patience, Routed, refusal_at, wait_for_route_with};
+use crate::server::batch::request_batch::{Job, Pass, RequestBatch, Step, Task, Trust, is_of_load};
+use crate::server::client::{ReplyLocation, Session};
+use crate::server::leader::{Deadline, Routed, refusal_at, wait_for_route_with};
 use crate::server::per_group::Merge;
 use crate::server::state::Shared;
 
@@ -22,42 +22,42 @@ use crate::server::state::Shared;
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
-impl Stretch {
+impl RequestBatch {
     /// Afterwards every step has its reply, or an unknown outcome. Steps at the end may have been removed, undone.
-    pub async fn settle(&mut self, pass: &mut Pass<'_>, patience: &mut Patience) {
+    pub async fn settle(&mut self, pass: &mut Pass<'_>, deadline: &mut Deadline) {
         let mut backoff = BACKOFF_MIN;
-        // A refused ReadIndex is a part of the wait. Groups are asked also when the turn's patience is over.
-        let mut of_reads = patience.rest_or_new();
+        // A refused ReadIndex is a part of the wait. Groups are asked also when the pipeline's deadline is over.
+        let mut of_reads = deadline.rest_or_new();
         loop {
             if self.dispel_doubts(pass, &mut of_reads).await {
                 // One that was answered is none of the next one's wait.
-                of_reads = patience.rest_or_new();
-            } else if !patience.has_begun() {
-                *patience = of_reads;
+                of_reads = deadline.rest_or_new();
+            } else if !deadline.has_begun() {
+                *deadline = of_reads;
             }
-            let began = patience.has_begun().then(Instant::now);
+            let began = deadline.has_begun().then(Instant::now);
             let forwarded = if self.has_forwarded { self.forward(pass) } else { Vec::new() };
             let has_answers = self.submit(pass.session).await;
             self.finish_jobs(pass).await;
             if (!forwarded.is_empty() && self.await_forwarded(forwarded, pass).await) || has_answers {
                 // A leader may answer a part of a call or chunk, which is progress and no reason to wait.
-                (*patience, backoff) = (Patience::default(), Duration::ZERO);
+                (*deadline, backoff) = (Deadline::default(), Duration::ZERO);
             }
             let mut again: Vec<usize> = Vec::new();
-            again.extend((0..self.steps.len()).filter(|step| self.steps[*step].place == Place::Pending));
+            again.extend((0..self.steps.len()).filter(|step| self.steps[*step].location == ReplyLocation::Pending));
             if again.first().is_none_or(|first| (has_answers || self.has_forwarded) && self.cut_at(*first)) {
-                began.into_iter().for_each(|began| patience.exclude(began));
+                began.into_iter().for_each(|began| deadline.exclude(began));
                 return;
             }
-            began.into_iter().for_each(|began| patience.note_attempt(began));
+            began.into_iter().for_each(|began| deadline.note_attempt(began));
             if !self.long_replies.is_empty() {
                 let began = Instant::now();
                 Box::pin(self.gather_tails(pass)).await;
-                patience.exclude(began);
+                deadline.exclude(began);
             }
-            self.route_again(&again, pass, patience, backoff).await;
-            if !patience.is_over(pass.shared) {
-                of_reads = *patience;
+            self.route_again(&again, pass, deadline, backoff).await;
+            if !deadline.is_over(pass.shared) {
+                of_reads = *deadline;
             }
             again.retain(|step| self.is_pending(*step));
             self.execute_all(&again, pass);
@@ -67,14 +67,14 @@ impl Stretch {
 
     /// Makes one attempt for the steps of local groups. Those that have not happened stay pending.
     pub async fn settle_once(&mut self, pass: &mut Pass<'_>) {
-        self.dispel_doubts(pass, &mut Patience::default()).await;
+        self.dispel_doubts(pass, &mut Deadline::default()).await;
         self.submit(pass.session).await;
         self.finish_jobs(pass).await;
     }
 
-    /// § One ReadIndex per doubtful group, *before* its chunk is submitted: reads that stand before the turn's own writes must
+    /// § One ReadIndex per doubtful group, *before* its chunk is submitted: reads that stand before the pipeline's own writes must
     /// not see them. False if a group has refused it.
-    async fn dispel_doubts(&mut self, pass: &mut Pass<'_>, patience: &mut Patience) -> bool {
+    async fn dispel_doubts(&mut self, pass: &mut Pass<'_>, deadline: &mut Deadline) -> bool {
         let doubtful: Vec<usize> =
             (0..self.loads.len()).filter(|load| self.loads[*load].trust == Trust::Doubtful).collect();
         if doubtful.is_empty() {
@@ -82,13 +82,13 @@ impl Stretch {
         }
         for load in self.loads.iter_mut().filter(|load| load.trust == Trust::Doubtful) {
             if std::mem::take(&mut load.needs_level) {
-                let deadline = Instant::now() + pass.shared.config.park_time_max();
-                pass.shared.replication.wait_for_level_rise(deadline).await;
+                let give_up = Instant::now() + pass.shared.config.park_time_max();
+                pass.shared.replication.wait_for_level_rise(give_up).await;
                 load.chunk = load.new_chunk();
             }
         }
         let groups: Vec<Arc<Group>> = doubtful.iter().map(|load| self.loads[*load].group.clone()).collect();
-        let give_up = patience.until(pass.shared);
+        let give_up = deadline.until(pass.shared);
         let indexes =
             join_all(groups.iter().map(|group| tokio::time::timeout_at(give_up, group.read_past_lease()))).await;
         let mut all = true;
@@ -104,7 +104,8 @@ impl Stretch {
         let steps: Vec<usize> = (0..self.steps.len())
             .filter(|step| {
                 let step = &self.steps[*step];
-                step.place == Place::Pending && doubtful.iter().any(|load| indexed(*load) && is_of_load(step, *load))
+                step.location == ReplyLocation::Pending
+                    && doubtful.iter().any(|load| indexed(*load) && is_of_load(step, *load))
             })
             .collect();
         self.execute_all(&steps, pass);
@@ -150,9 +151,9 @@ impl Stretch {
             }
             // § None of it happened: all of the chunk stays pending and is routed again, in order, and planned again.
             ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => (),
-            ChunkOutcome::Unknown => items.iter().for_each(|step| self.steps[*step].place = Place::Unknown),
+            ChunkOutcome::Unknown => items.iter().for_each(|step| self.steps[*step].location = ReplyLocation::Unknown),
         }
-        items.iter().any(|step| matches!(self.steps[*step].place, Place::Foreign { .. }))
+        items.iter().any(|step| matches!(self.steps[*step].location, ReplyLocation::Foreign { .. }))
     }
 
     pub fn place_replies(&mut self, replies: Replies, ends: &[u32], items: &[usize]) {
@@ -161,7 +162,7 @@ impl Stretch {
         for (step, end) in items.iter().zip(ends.iter().copied()) {
             // An empty reply: the slot had left the group, or the entry had no room. The step stays pending.
             if end > start {
-                self.steps[*step].place = Place::Foreign { buffer, start, end };
+                self.steps[*step].location = ReplyLocation::Foreign { buffer, start, end };
             }
             start = end;
         }
@@ -169,18 +170,18 @@ impl Stretch {
     }
 
     /// Gives each of these steps a new route, waiting where there is none yet. A step that now belongs elsewhere is answered.
-    async fn route_again(&mut self, again: &[usize], pass: &mut Pass<'_>, patience: &mut Patience, backoff: Duration) {
-        let give_up = patience.until(pass.shared);
+    async fn route_again(&mut self, again: &[usize], pass: &mut Pass<'_>, deadline: &mut Deadline, backoff: Duration) {
+        let give_up = deadline.until(pass.shared);
         if !backoff.is_zero() {
             let (pause, mut changes) = (give_up.min(Instant::now() + backoff), pass.shared.replication.changes());
             // Either a change of leadership or the back-off: the route may be the same and yet work now.
             let _ = tokio::time::timeout_at(pause, changes.changed()).await;
         }
         self.close_loads();
-        // § All by the same routes; see `Turn::collect`.
+        // § All by the same routes; see `Pipeline::collect`.
         loop {
             let version = pass.shared.replication.version();
-            self.give_routes(again, pass, patience).await;
+            self.give_routes(again, pass, deadline).await;
             if version == pass.shared.replication.version() {
                 return;
             }
@@ -188,14 +189,16 @@ impl Stretch {
     }
 
     /// Ends the batch ahead of a pending step that was taken in while the cluster had one group, and has to be split now.
-    /// The turn then dispatches it again. Returns whether the batch was cut.
+    /// The pipeline then dispatches it again. Returns whether the batch was cut.
     ///
     /// § It is not cut if a later write has happened, which the split command would overtake. The step gets CROSSSLOT then.
     fn cut_for_split(&mut self, step: usize, target: Target, shared: &Shared) -> bool {
         let is_joint = target.is_joint && !shared.config.cluster_enabled && Merge::of(target.row).is_some();
         // PUBLISH never follows a command with keys in one batch, and other commands that run in place change nothing.
         let can_be_repeated = |step: &Step| {
-            step.place == Place::Pending || step.changes_nothing() || matches!(step.task, Task::InPlace { .. })
+            step.location == ReplyLocation::Pending
+                || step.changes_nothing()
+                || matches!(step.task, Task::Inline { .. })
         };
         let cuts = is_joint && !shared.has_single_group() && self.steps[step..].iter().all(can_be_repeated);
         if cuts {
@@ -206,14 +209,14 @@ impl Stretch {
 
     /// False also for a step that was cut off the batch.
     fn is_pending(&self, step: usize) -> bool {
-        self.steps.get(step).is_some_and(|step| step.place == Place::Pending)
+        self.steps.get(step).is_some_and(|step| step.location == ReplyLocation::Pending)
     }
 
-    async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, patience: &mut Patience) {
+    async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, deadline: &mut Deadline) {
         for step in again.iter().filter(|step| self.is_pending(**step)).copied().collect::<Vec<_>>() {
             let Some(target) = self.steps[step].task.target() else { continue };
             let detour = pass.session.detour(target.row, target.key_slot, pass.shared);
-            let routed = wait_for_route_with(detour, target.key_slot, pass.bytes.len(), pass.shared, patience).await;
+            let routed = wait_for_route_with(detour, target.key_slot, pass.bytes.len(), pass.shared, deadline).await;
             let args = pass.requests.get(self.steps[step].request, pass.bytes);
             let refusal =
                 if let Routed::Local(group) = &routed { refusal_at(group, target, &args, pass.shared) } else { None };
@@ -222,12 +225,12 @@ impl Stretch {
             }
             let error = match routed {
                 _ if let Some(error) = refusal => error,
-                Routed::Local(group) if !patience.is_over(pass.shared) => {
+                Routed::Local(group) if !deadline.is_over(pass.shared) => {
                     self.steps[step].task =
                         Task::Keyed { target, load: self.load_of(group, pass.shared, pass.session) };
                     continue;
                 }
-                Routed::Forward(node) if !patience.is_over(pass.shared) => {
+                Routed::Forward(node) if !deadline.is_over(pass.shared) => {
                     (self.steps[step].task, self.has_forwarded) = (Task::Forwarded { target, node }, true);
                     continue;
                 }
@@ -239,7 +242,7 @@ impl Stretch {
             };
             let start = pass.reply.len();
             error.reply(pass.reply);
-            self.steps[step].place = Place::Own { start, end: pass.reply.len() };
+            self.steps[step].location = ReplyLocation::Own { start, end: pass.reply.len() };
         }
     }
 }

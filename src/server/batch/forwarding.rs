@@ -7,8 +7,8 @@ use bytes::BytesMut;
 
 use crate::cluster::NodeId;
 use crate::protocol::Replies;
-use crate::server::batch::request_batch::{Pass, Step, Stretch, Task};
-use crate::server::client::Place;
+use crate::server::batch::request_batch::{Pass, RequestBatch, Step, Task};
+use crate::server::client::ReplyLocation;
 use crate::server::leader::{Call, CallWriter, Exchange, Remainder, Response, Subject, note_written};
 
 /// A call that is under way, and the steps that it is for.
@@ -18,11 +18,11 @@ pub struct Forwarded {
     steps: Vec<usize>,
 }
 
-impl Stretch {
+impl RequestBatch {
     /// Sends all pending steps that are to be forwarded. Those whose node cannot be reached stay pending.
     pub fn forward(&self, pass: &mut Pass<'_>) -> Vec<Forwarded> {
         let mut calls: Vec<(NodeId, Vec<usize>, bool)> = Vec::new();
-        for (index, step) in self.steps.iter().enumerate().filter(|(_, step)| step.place == Place::Pending) {
+        for (index, step) in self.steps.iter().enumerate().filter(|(_, step)| step.location == ReplyLocation::Pending) {
             let Task::Forwarded { node, .. } = step.task else { continue };
             let at = calls.iter().position(|(other, ..)| *other == node).unwrap_or_else(|| {
                 calls.push((node, Vec::with_capacity(self.steps.len() - index), false));
@@ -74,7 +74,7 @@ impl Stretch {
                 | Response::Waiting { .. }
                 | Response::FoundNothing => &steps[..],
             };
-            unknown.iter().for_each(|step| self.steps[*step].place = Place::Unknown);
+            unknown.iter().for_each(|step| self.steps[*step].location = ReplyLocation::Unknown);
         }
         has_answers
     }
@@ -82,7 +82,7 @@ impl Stretch {
     /// Ends the batch ahead of a pending step, if no step from there on has had an effect. The replies so far can then be
     /// sent, instead of piling up while a leader answers large reads a few at a time.
     pub fn cut_at(&mut self, pending: usize) -> bool {
-        let can_be_repeated = |step: &Step| step.place == Place::Pending || step.changes_nothing();
+        let can_be_repeated = |step: &Step| step.location == ReplyLocation::Pending || step.changes_nothing();
         let can_cut = pending > 0 && self.steps[pending..].iter().all(can_be_repeated);
         if can_cut {
             self.steps.truncate(pending);

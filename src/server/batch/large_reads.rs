@@ -3,14 +3,14 @@
 use crate::command::{self, WireError};
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
 use crate::raft;
-use crate::server::batch::request_batch::{Job, Pass, Stretch, Task};
-use crate::server::client::{Place, Session};
+use crate::server::batch::request_batch::{Job, Pass, RequestBatch, Task};
+use crate::server::client::{ReplyLocation, Session};
 use crate::server::state::{Buffer, Shared};
 
 /// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
 const COMPUTED_BYTES: usize = 1 << 20;
 
-impl Stretch {
+impl RequestBatch {
     /// Runs a batch's first pass. Returns how many steps it ran.
     #[inline]
     pub fn begin(&mut self, pass: &mut Pass<'_>) -> usize {
@@ -24,12 +24,12 @@ impl Stretch {
     /// earlier step can have one. Returns how many steps remain, which is never none: a lone read waits and runs again.
     pub async fn admit_last_read(&mut self, ran: usize, pass: &mut Pass<'_>) -> usize {
         let (step, account) = (&mut self.steps[ran - 1], &pass.session.client.account);
-        let Place::Own { start, end } = step.place else { return ran };
+        let ReplyLocation::Own { start, end } = step.location else { return ran };
         if !step.changes_nothing() || account.try_admit(end - start) {
             return ran;
         }
         pass.reply.take_back(start);
-        step.place = Place::Pending;
+        step.location = ReplyLocation::Pending;
         if ran > 1 {
             return ran - 1;
         }
@@ -51,14 +51,14 @@ impl Stretch {
                 *job = command::Job::new(|reply| WireError::ReplyTooLarge.reply(reply));
             }
             // A panic there is a bug that has been reported; to the client the outcome of a read is simply not known.
-            self.steps[step].place = match compute_reply(|reply| job.run(reply), pass.shared, pass.session).await {
+            self.steps[step].location = match compute_reply(|reply| job.run(reply), pass.shared, pass.session).await {
                 Some(mut reply) => {
                     bytes += reply.total_len();
                     let end = u32::try_from(reply.len()).expect("a reply is below 4 GiB");
                     self.buffers.push(reply.take_replies());
-                    Place::Foreign { buffer: self.buffers.len() as u32 - 1, start: 0, end }
+                    ReplyLocation::Foreign { buffer: self.buffers.len() as u32 - 1, start: 0, end }
                 }
-                None => Place::Unknown,
+                None => ReplyLocation::Unknown,
             };
         }
     }

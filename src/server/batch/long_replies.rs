@@ -9,8 +9,8 @@ use bytes::BytesMut;
 
 use crate::cluster::NodeId;
 use crate::raft::Channel;
-use crate::server::batch::request_batch::{Pass, Stretch};
-use crate::server::client::{Output, Place, Rest, Session, bytes_of};
+use crate::server::batch::request_batch::{Pass, RequestBatch};
+use crate::server::client::{Output, ReplyLocation, Rest, Session, bytes_of};
 use crate::server::leader::{Exchange, Incoming, Tail};
 
 /// The tails of one request batch.
@@ -86,7 +86,7 @@ impl LongReplies {
     }
 }
 
-impl Stretch {
+impl RequestBatch {
     /// Fetches all tails into memory. A batch that needs further calls does this first, to free its channels.
     pub async fn gather_tails(&mut self, pass: &mut Pass<'_>) {
         let LongReplies { sources, tails } = &mut self.long_replies;
@@ -94,12 +94,12 @@ impl Stretch {
         pass.session.client.account.admit(tails.iter().map(|tail| tail.bytes).sum()).await;
         for tail in tails {
             let (Source { channel, incoming, .. }, place) =
-                (&mut sources[tail.source], &mut self.steps[tail.step].place);
+                (&mut sources[tail.source], &mut self.steps[tail.step].location);
             let mut reply = BytesMut::from(bytes_of(pass.reply, place, &self.buffers));
             let length = reply.len() + tail.bytes;
             *place = match (incoming.fill(&mut reply, length, channel).await, u32::try_from(length)) {
-                (Some(()), Ok(end)) => Place::Foreign { buffer: self.buffers.len() as u32, start: 0, end },
-                (None, _) | (_, Err(_)) => Place::Unknown,
+                (Some(()), Ok(end)) => ReplyLocation::Foreign { buffer: self.buffers.len() as u32, start: 0, end },
+                (None, _) | (_, Err(_)) => ReplyLocation::Unknown,
             };
             self.buffers.push(reply.into());
         }

@@ -18,4 +18,4 @@ mod request_batch;
 pub use completion::compute;
 pub use large_reads::compute_reply;
 pub use remote_batch::BatchReplies;
-pub use request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
+pub use request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};

@@ -9,8 +9,8 @@ use crate::clock::Boottime;
 use crate::command::{self, Run, WireError};
 use crate::protocol::REPLY_BYTES_MAX;
 use crate::raft::CHANNEL_BYTES_MAX;
-use crate::server::batch::request_batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
-use crate::server::client::Place;
+use crate::server::batch::request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
+use crate::server::client::ReplyLocation;
 use crate::server::dispatch::{Dispatch, dispatch_keyed, is_splittable};
 use crate::server::leader::{Outgoing, Remainder, Tail, route_after_long_work, target_of};
 use crate::server::state::ADMITTED_BYTES_MIN;
@@ -40,11 +40,11 @@ async fn await_long_work(pass: &Pass<'_>) {
     }
 }
 
-impl Stretch {
+impl RequestBatch {
     /// Runs the first of the pass's requests, as many as one batch takes. Replies that would take the data beyond
     /// `whole_bytes_max` are left to be pulled.
     pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>, whole_bytes_max: usize) -> BatchReplies {
-        // § All by the same routes; see `Turn::collect`.
+        // § All by the same routes; see `Pipeline::collect`.
         loop {
             let version = pass.shared.replication.version();
             self.collect_forwarded(pass);
@@ -60,7 +60,7 @@ impl Stretch {
             ran = Box::pin(self.admit_last_read(ran, pass)).await;
         }
         self.steps.truncate(ran);
-        if self.steps.iter().any(|step| !matches!(step.place, Place::Own { .. })) {
+        if self.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
             self.settle_once(pass).await;
             self.note_writes(pass.session);
         }
@@ -108,20 +108,20 @@ impl Stretch {
         let bytes = self.buffers.iter().map(|buffer| buffer.bytes().len()).sum::<usize>();
         let mut data = BytesMut::with_capacity(bytes.min(whole_bytes_max) + 64 + 4 * self.steps.len());
         let (mut tails, mut spans, mut total_bytes) = (Vec::new(), Vec::new(), 0);
-        let has_effect = |step: &Step| step.place != Place::Pending && !step.changes_nothing();
+        let has_effect = |step: &Step| step.location != ReplyLocation::Pending && !step.changes_nothing();
         let needed_count = self.steps.iter().rposition(has_effect).map_or(0, |last| last + 1);
         for (index, step) in self.steps.iter().enumerate() {
             if index >= needed_count && total_bytes >= RESPONSE_BYTES {
                 break;
             }
-            let (buffer, mut range) = match step.place {
-                Place::Pending => (own, 0..0),
-                Place::Own { start, end } if total_bytes <= REPLY_BYTES_MAX => (own, start..end),
-                Place::Foreign { buffer, start, end } if total_bytes <= REPLY_BYTES_MAX => {
+            let (buffer, mut range) = match step.location {
+                ReplyLocation::Pending => (own, 0..0),
+                ReplyLocation::Own { start, end } if total_bytes <= REPLY_BYTES_MAX => (own, start..end),
+                ReplyLocation::Foreign { buffer, start, end } if total_bytes <= REPLY_BYTES_MAX => {
                     (buffer as usize, start as usize..end as usize)
                 }
                 // Replies that do not fit a response are lost, so the client must lose its connection.
-                Place::Unknown | Place::Own { .. } | Place::Foreign { .. } => {
+                ReplyLocation::Unknown | ReplyLocation::Own { .. } | ReplyLocation::Foreign { .. } => {
                     remainder = Remainder::Unknown;
                     break;
                 }

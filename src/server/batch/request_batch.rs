@@ -1,4 +1,4 @@
-//! A stretch: the requests of a turn between two commands that have to run alone. Hot path.
+//! A batch: the requests of a pipeline between two barriers. Hot path.
 //!
 //! `execute` is one synchronous pass: local reads are answered, writes are planned into one chunk per group. What needs
 //! waiting (commits, doubtful leases, re-routing) is `completion.rs`.
@@ -15,13 +15,13 @@ use crate::planted::{self, Bug};
 use crate::protocol::{Args, OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply, Requests};
 use crate::raft::{CHUNK_BYTES_MAX, Chunk, Confirmation, Cue, Group, LeaseGuard};
 use crate::server::batch::long_replies::LongReplies;
-use crate::server::client::{Cueing, Place, Session};
+use crate::server::client::{Cueing, ReplyLocation, Session};
 use crate::server::commands::{self, CommandContext};
 use crate::server::dispatch::Keyed;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
-/// A stretch ends when it has this many requests, ...
+/// A batch ends when it has this many requests, ...
 pub const STEP_COUNT_MAX: usize = 1024;
 /// ... its local replies this many bytes, ...
 pub const LOCAL_BYTES_MAX: usize = 256 << 10;
@@ -32,18 +32,18 @@ const LATER_WORDS_MAX: usize = 256;
 /// its writes list counts towards the chunk's size.
 const LISTED_PART: usize = 8;
 
-/// What one request of the stretch needs.
+/// What one request of the batch needs.
 #[derive(Debug)]
 pub enum Task {
     Refused {
         row: Option<&'static Row>,
         error: WireError,
     },
-    InPlace {
+    Inline {
         row: &'static Row,
         command: NodeCommand,
     },
-    /// `load` is an index into [`Stretch::loads`].
+    /// `load` is an index into [`RequestBatch::loads`].
     Keyed {
         target: Target,
         load: usize,
@@ -61,10 +61,10 @@ pub enum Task {
 
 #[derive(Debug)]
 pub struct Step {
-    /// Index in the turn's requests.
+    /// Index in the pipeline's requests.
     pub request: usize,
     pub task: Task,
-    pub place: Place,
+    pub location: ReplyLocation,
 }
 
 /// How far reads from the local replica may be trusted.
@@ -76,11 +76,11 @@ pub enum Trust {
     NoLease,
     /// § The lease was missing or did not hold to the end: what was read under it counts for nothing.
     Doubtful,
-    /// A ReadIndex covers all reads of the group in this stretch.
+    /// A ReadIndex covers all reads of the group in this batch.
     Indexed,
 }
 
-/// What the stretch wants from one group.
+/// What the batch wants from one group.
 #[derive(Debug)]
 pub struct Load {
     pub group: Arc<Group>,
@@ -104,16 +104,16 @@ pub struct Job {
 }
 
 #[derive(Debug, Default)]
-pub struct Stretch {
+pub struct RequestBatch {
     pub steps: Vec<Step>,
     pub loads: Vec<Load>,
     pub jobs: Vec<Job>,
-    /// Replies made elsewhere; see [`Place::Foreign`].
+    /// Replies made elsewhere; see [`ReplyLocation::Foreign`].
     pub buffers: Vec<Replies>,
     /// Replies of which other nodes still hold the larger part.
     pub long_replies: LongReplies,
     /// The steps' places, side by side for `assemble`; kept for its memory.
-    pub places: Vec<Place>,
+    pub places: Vec<ReplyLocation>,
     /// Some step is, or was, for another node.
     pub has_forwarded: bool,
     /// Loads before this one are history: their steps were answered or have moved on to a later load.
@@ -150,8 +150,8 @@ pub enum LocalRead {
     Compute(Box<command::Job>),
 }
 
-impl Stretch {
-    /// Makes it empty; memory that an unusual stretch took is given back.
+impl RequestBatch {
+    /// Makes it empty; memory that an unusual batch took is given back.
     pub fn clear(&mut self) {
         self.steps.clear();
         self.loads.clear();
@@ -166,7 +166,7 @@ impl Stretch {
 
     pub fn push(&mut self, request: usize, task: Task) {
         self.has_forwarded |= matches!(task, Task::Forwarded { .. });
-        self.steps.push(Step { request, task, place: Place::Pending });
+        self.steps.push(Step { request, task, location: ReplyLocation::Pending });
     }
 
     pub fn push_keyed(&mut self, request: usize, keyed: Keyed, shared: &Shared, session: &Session) {
@@ -205,7 +205,7 @@ impl Stretch {
         self.first_open_load = self.loads.len();
     }
 
-    /// Runs the steps with these indices, in order, until one of the stretch's bounds is met. Returns how many it ran.
+    /// Runs the steps with these indices, in order, until one of the batch's bounds is met. Returns how many it ran.
     /// Afterwards a step is answered, or in its group's chunk, or a job, or, if its group's trust is doubtful or the
     /// slot is not here, still pending.
     pub fn execute(&mut self, steps: impl Iterator<Item = usize>, pass: &mut Pass<'_>) -> usize {
@@ -226,7 +226,7 @@ impl Stretch {
             let start = pass.reply.len();
             match &step.task {
                 Task::Refused { error, .. } => error.reply(pass.reply),
-                Task::InPlace { command, .. } => {
+                Task::Inline { command, .. } => {
                     let args = pass.requests.get(step.request, pass.bytes);
                     let mut context =
                         CommandContext { shared: pass.shared, session: &mut *pass.session, reply: &mut *pass.reply };
@@ -266,7 +266,7 @@ impl Stretch {
                     }
                 }
             }
-            step.place = Place::Own { start, end: pass.reply.len() };
+            step.location = ReplyLocation::Own { start, end: pass.reply.len() };
         }
         let doubtful: Vec<usize> =
             leases.into_iter().enumerate().filter_map(|(load, lease)| (!lease.confirm()).then_some(load)).collect();
@@ -274,7 +274,7 @@ impl Stretch {
         ran
     }
 
-    /// Runs all of these steps, whatever the bounds: what stands behind them in the stretch may have been answered already. The
+    /// Runs all of these steps, whatever the bounds: what stands behind them in the batch may have been answered already. The
     /// pass that took them in first kept to the bounds.
     pub fn execute_all(&mut self, steps: &[usize], pass: &mut Pass<'_>) {
         let mut ran = 0;
@@ -308,7 +308,10 @@ impl Stretch {
         load.items.clear();
         let steps = &mut self.steps;
         self.jobs.retain(|job| !is_of_load(&steps[job.step], doubtful));
-        steps.iter_mut().filter(|step| is_of_load(step, doubtful)).for_each(|step| step.place = Place::Pending);
+        steps
+            .iter_mut()
+            .filter(|step| is_of_load(step, doubtful))
+            .for_each(|step| step.location = ReplyLocation::Pending);
     }
 }
 
@@ -318,7 +321,7 @@ impl Task {
             Self::Keyed { target, .. } | Self::Forwarded { target, .. } | Self::AtReplica { target, .. } => {
                 Some(*target)
             }
-            Self::Refused { .. } | Self::InPlace { .. } => None,
+            Self::Refused { .. } | Self::Inline { .. } => None,
         }
     }
 
@@ -326,7 +329,7 @@ impl Task {
     pub fn row(&self) -> Option<&'static Row> {
         match self {
             Self::Refused { .. } => None,
-            Self::InPlace { row, .. }
+            Self::Inline { row, .. }
             | Self::Keyed { target: Target { row, .. }, .. }
             | Self::Forwarded { target: Target { row, .. }, .. }
             | Self::AtReplica { target: Target { row, .. }, .. } => Some(row),
@@ -365,7 +368,7 @@ impl Load {
 pub fn is_of_load(step: &Step, index: usize) -> bool {
     match &step.task {
         Task::Keyed { load, .. } => *load == index,
-        Task::Refused { .. } | Task::InPlace { .. } | Task::Forwarded { .. } | Task::AtReplica { .. } => false,
+        Task::Refused { .. } | Task::Inline { .. } | Task::Forwarded { .. } | Task::AtReplica { .. } => false,
     }
 }
 
@@ -442,7 +445,7 @@ fn run_keyed<'g>(
             }
         }
         Run::Read(_) => {
-            // § A read behind a write of the same turn to the same group rides along with it, answered at apply in order.
+            // § A read behind a write of the same pipeline to the same group rides along with it, answered at apply in order.
             if !load.chunk.is_empty() && !planted::is(Bug::ReadOvertakesWrite) {
                 return ride_along(keyed, load);
             }
@@ -457,7 +460,7 @@ fn run_keyed<'g>(
                     KeyedOutcome::Answered
                 }
                 LocalRead::Due => ask_the_log(keyed, load),
-                // Not re-tried beside the chunk: a later write to the slot in this turn might then overtake it.
+                // Not re-tried beside the chunk: a later write to the slot in this pipeline might then overtake it.
                 LocalRead::NotOwned => ride_along(keyed, load),
                 LocalRead::Compute(job) => KeyedOutcome::Compute(job),
             }
@@ -483,7 +486,7 @@ fn ask_the_log(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
 }
 
 fn read_locally(keyed: &KeyedStep<'_>, group: &Group, database: u8, reply: &mut Reply) -> LocalRead {
-    // Taken for each read, not once a turn: a later read must not be answered at an earlier stamp than one before it.
+    // Taken for each read, not once a pipeline: a later read must not be answered at an earlier stamp than one before it.
     let time = Time { marking: keyed.marking, ..group.time() };
     read_from(group.keyspace(), keyed.target, &keyed.args, database, time, reply)
 }

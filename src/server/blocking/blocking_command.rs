@@ -15,7 +15,7 @@ use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::raft::BlockingRequest;
 use crate::server::blocking::waiter::{Ending, Visit, Waiter};
 use crate::server::client::{Output, Session};
-use crate::server::leader::{Patience, Routed, wait_for_route_with};
+use crate::server::leader::{Deadline, Routed, wait_for_route_with};
 use crate::server::state::{Shared, Signal, Unblocked};
 
 /// How often a waiter checks that its group still has a quorum.
@@ -49,12 +49,12 @@ impl BlockingCommand<'_, '_> {
         let (shared, database, protocol) = (self.shared, self.session.database, self.session.protocol);
         let mut request = BlockingRequest { target, args: OwnedArgs::copy(args), database, protocol };
         // Set by the first attempt that finds nothing. The inner `None` means no limit.
-        let mut deadline: Option<Option<Instant>> = None;
-        let mut patience = Patience::default();
+        let mut timeout_at: Option<Option<Instant>> = None;
+        let mut deadline = Deadline::default();
         let error = loop {
             let mut changes = shared.replication.changes();
             let detour = self.session.detour(target.row, target.key_slot, shared);
-            let routed = wait_for_route_with(detour, target.key_slot, args.span(), shared, &mut patience).await;
+            let routed = wait_for_route_with(detour, target.key_slot, args.span(), shared, &mut deadline).await;
             if let Err(error) = self.check_permission(target.row, args) {
                 self.session.note_refusal(&error, shared);
                 self.is_denied = true;
@@ -66,22 +66,22 @@ impl BlockingCommand<'_, '_> {
                     self.session.note_redirect();
                     break error.clone();
                 }
-                Routed::Local(group) if !patience.is_over(shared) => {
+                Routed::Local(group) if !deadline.is_over(shared) => {
                     Waiter::begin_here(group, &mut request, shared, self.session).await
                 }
-                Routed::Forward(node) if !patience.is_over(shared) => {
+                Routed::Forward(node) if !deadline.is_over(shared) => {
                     Waiter::begin_at(*node, &mut request, shared, self.session).await
                 }
                 Routed::Local(_) | Routed::Forward(_) | Routed::Down => break WireError::ClusterDown,
             };
-            patience.note_attempt(began);
+            deadline.note_attempt(began);
             let (visit, interruption) = match begun {
                 Err(visit) => (visit, None),
                 Ok(mut waiter) => {
                     let timeout = Some(Duration::from_millis(waiter.timeout_ms)).filter(|timeout| !timeout.is_zero());
-                    let deadline = *deadline.get_or_insert_with(|| Instant::now().checked_add(timeout?));
-                    let (ending, interruption) = self.wait(&mut waiter, deadline, target.row, args).await?;
-                    patience = Patience::default();
+                    let timeout_at = *timeout_at.get_or_insert_with(|| Instant::now().checked_add(timeout?));
+                    let (ending, interruption) = self.wait(&mut waiter, timeout_at, target.row, args).await?;
+                    deadline = Deadline::default();
                     (waiter.finish(ending, shared, self.session).await, interruption)
                 }
             };
@@ -96,7 +96,7 @@ impl BlockingCommand<'_, '_> {
                 // From here on nothing was taken.
                 (_, Some(Interruption::Closed)) => return Ok(None),
                 (_, Some(Interruption::Refused)) => break WireError::Unblocked,
-                (_, Some(Interruption::TimedOut)) => deadline = Some(Some(Instant::now())),
+                (_, Some(Interruption::TimedOut)) => timeout_at = Some(Some(Instant::now())),
                 (_, Some(Interruption::Rerouted) | None) => (),
             }
             let _ = tokio::time::timeout(RETRY_PAUSE, changes.changed()).await;
@@ -115,7 +115,7 @@ impl BlockingCommand<'_, '_> {
     async fn wait(
         &mut self,
         waiter: &mut Waiter<'_>,
-        deadline: Option<Instant>,
+        timeout_at: Option<Instant>,
         row: &Row,
         args: &Args<'_>,
     ) -> io::Result<(Ending, Option<Interruption>)> {
@@ -127,7 +127,9 @@ impl BlockingCommand<'_, '_> {
                 _ if client.signal() >= Signal::Drain => break Interruption::Closed,
                 Some(Unblocked::TimedOut) => break Interruption::TimedOut,
                 Some(Unblocked::Refused) => break Interruption::Refused,
-                None if deadline.is_some_and(|deadline| Instant::now() >= deadline) => break Interruption::TimedOut,
+                None if timeout_at.is_some_and(|timeout_at| Instant::now() >= timeout_at) => {
+                    break Interruption::TimedOut;
+                }
                 None if !waiter.is_home(self.shared) => break Interruption::Rerouted,
                 // The next attempt answers with the refusal.
                 None if self.check_permission(row, args).is_err() => break Interruption::Rerouted,
@@ -140,7 +142,7 @@ impl BlockingCommand<'_, '_> {
                 () = self.output.send_until_closed(&client) => break Interruption::Closed,
                 () = client.interrupted() => (),
                 Ok(()) = changes.changed() => (),
-                () = tokio::time::sleep_until(deadline.map_or(check, |deadline| deadline.min(check))) => (),
+                () = tokio::time::sleep_until(timeout_at.map_or(check, |timeout_at| timeout_at.min(check))) => (),
             }
         };
         Ok((waiter.withdraw(self.shared).await, Some(interruption)))

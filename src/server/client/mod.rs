@@ -16,7 +16,7 @@ mod transaction;
 pub use notifications::notify_clients;
 pub use output::{Output, whole_reply_bytes_max};
 pub use queued::{Queued, QueuedList, offload_if_long};
-pub use reply_locations::{Assembled, Place, Rest, assemble, bytes_of};
+pub use reply_locations::{Assembled, ReplyLocation, Rest, assemble, bytes_of};
 pub use session::{Flow, ReplyMode, Session};
 pub use stream::{Accepted, ReadHalf, Stream};
 pub use tracking::{Cueing, SessionTracking};

@@ -1,6 +1,6 @@
 //! What a connection has to send, and how much of it may wait. Hot path.
 //!
-//! Most replies leave with one `try_write` right after their turn. What the socket does not take waits here while the
+//! Most replies leave with one `try_write` right after their pipeline. What the socket does not take waits here while the
 //! connection goes on reading, since a client may well send its whole pipeline before it reads the first reply. Beyond
 //! the limits the connection runs nothing further until the client reads.
 
@@ -23,7 +23,7 @@ const NODE_BYTES_MAX: usize = 1 << 30;
 const ASSURED_BYTES: usize = 64 << 10;
 /// A reply up to this size is never refused for lack of room.
 const SMALL_BYTES: usize = 1 << 20;
-/// Of the replies of one stretch, what is made before some of it is sent.
+/// Of the replies of one batch, what is made before some of it is sent.
 const PART_BYTES: usize = 256 << 10;
 /// Parts that wait are at least that large.
 const SMALL_PART_BYTES: usize = 16 << 10;
@@ -33,9 +33,9 @@ const KEPT_BYTES_MAX: usize = 128 << 10;
 #[derive(Debug)]
 pub struct Output<'a> {
     stream: WriteHalf<'a>,
-    /// Replies of the turn under way.
+    /// Replies of the pipeline under way.
     pub reply: Reply,
-    /// Replies of earlier turns that the socket has not taken yet, in parts: one buffer would be copied each time that it grows.
+    /// Replies of earlier pipelines that the socket has not taken yet, in parts: one buffer would be copied each time that it grows.
     waiting: VecDeque<Part>,
     /// How much of the first part was sent. Its memory is freed only when all of it is.
     sent_bytes: usize,
@@ -138,7 +138,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Takes the turn's replies back if they are these, and all that is unsent.
+    /// Takes the pipeline's replies back if they are these, and all that is unsent.
     pub fn withhold(&mut self, replies: &[u8]) -> bool {
         let is_all = self.waiting.is_empty() && self.reply.buffer()[..] == *replies;
         if is_all {
@@ -227,7 +227,7 @@ impl<'a> Output<'a> {
         self.account().note_progress(self.written_bytes - std::mem::replace(&mut self.noted_bytes, self.written_bytes));
     }
 
-    /// Bytes of earlier turns' replies that the socket has not taken.
+    /// Bytes of earlier pipelines' replies that the socket has not taken.
     pub fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
     }
@@ -270,7 +270,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Appends as much of a stretch's replies as is made at a time; mostly all.
+    /// Appends as much of a batch's replies as is made at a time; mostly all.
     pub fn append(&mut self, rest: &mut Rest<'_>) {
         while !rest.is_empty() && self.reply.len() < PART_BYTES {
             rest.append_next(self.reply.buffer_mut(), PART_BYTES);
@@ -398,7 +398,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::server::client::reply_locations::{Place, assemble};
+    use crate::server::client::reply_locations::{ReplyLocation, assemble};
 
     fn pipelining_client() -> std::sync::Arc<Client> {
         let client = crate::server::state::Clients::default().stand_in(1, ([127, 0, 0, 1], 1).into());
@@ -425,7 +425,7 @@ mod tests {
         for _ in 0..READS {
             let start = replies.len() as u32;
             replies.bulk_pieces(value.len(), [value.clone()]);
-            places.push(Place::Foreign { buffer: 0, start, end: replies.len() as u32 });
+            places.push(ReplyLocation::Foreign { buffer: 0, start, end: replies.len() as u32 });
         }
         let mut buffers = [replies.take_replies()];
         let (_, mut rest) = assemble(&mut output.reply, 0, &places, &mut buffers);

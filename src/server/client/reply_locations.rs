@@ -1,7 +1,7 @@
-//! Where the replies of a stretch lie, and in which order they leave. Pure. Hot path.
+//! Where the replies of a batch lie, and in which order they leave. Pure. Hot path.
 //!
 //! Replies come from two kinds of buffers: the connection's own reply buffer, where local reads and errors are written as
-//! they are found, and the buffers that groups filled while they applied chunks. A stretch of local replies only is in
+//! they are found, and the buffers that groups filled while they applied chunks. A batch of local replies only is in
 //! order as it stands; otherwise everything from the first reply that is out of place is copied once, as are large values: a part
 //! at a time (`output.rs`), for what they come to in all may be more than the connection has room for.
 
@@ -14,7 +14,7 @@ const ADOPTED_BYTES_MIN: usize = 16 << 10;
 
 /// Where one reply lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum ReplyLocation {
     /// Not answered yet.
     Pending,
     /// In the connection's own reply buffer.
@@ -27,7 +27,7 @@ pub enum Place {
 
 /// Whether all replies are known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[must_use = "a stretch that was cut must end the connection"]
+#[must_use = "a batch that was cut must end the connection"]
 pub enum Assembled {
     Complete,
     /// The replies before the first unknown one leave; the connection must be closed after them.
@@ -37,7 +37,7 @@ pub enum Assembled {
 /// What is still to be appended to the connection's reply buffer, in request order.
 #[derive(Debug)]
 pub struct Rest<'a> {
-    places: &'a [Place],
+    places: &'a [ReplyLocation],
     /// The number of replies in all, those before `places` included.
     count: usize,
     buffers: &'a [Replies],
@@ -52,11 +52,11 @@ pub struct Rest<'a> {
 pub fn assemble<'a>(
     reply: &mut Reply,
     mark: usize,
-    places: &'a [Place],
+    places: &'a [ReplyLocation],
     buffers: &'a mut [Replies],
 ) -> (Assembled, Rest<'a>) {
     // Pending places are settled before; if one were left, its command's effect would be as unknown.
-    let known = places.iter().position(|place| matches!(place, Place::Pending | Place::Unknown));
+    let known = places.iter().position(|place| matches!(place, ReplyLocation::Pending | ReplyLocation::Unknown));
     let assembled = if known.is_none() { Assembled::Complete } else { Assembled::Cut };
     let places = &places[..known.unwrap_or(places.len())];
     let (in_order, kept) = prefix_in_order(reply, mark, places);
@@ -72,7 +72,7 @@ pub fn assemble<'a>(
             Rest { places: &[], count: places.len(), buffers, own: Replies::default(), kept, cursor: None },
         );
     }
-    let needs_own = rest.iter().any(|place| matches!(place, Place::Own { .. }));
+    let needs_own = rest.iter().any(|place| matches!(place, ReplyLocation::Own { .. }));
     let own = if needs_own { reply.split_off(kept) } else { Replies::default() };
     reply.truncate(kept);
     (assembled, Rest { places: rest, count: places.len(), buffers, own, kept, cursor: None })
@@ -100,9 +100,11 @@ impl Rest<'_> {
     pub fn append_next(&mut self, out: &mut BytesMut, bytes_max: usize) {
         let Some((place, rest)) = self.places.split_first() else { return };
         let (replies, range) = match *place {
-            Place::Pending | Place::Unknown => unreachable!("cut off before"),
-            Place::Own { start, end } => (&self.own, start - self.kept..end - self.kept),
-            Place::Foreign { buffer, start, end } => (&self.buffers[buffer as usize], start as usize..end as usize),
+            ReplyLocation::Pending | ReplyLocation::Unknown => unreachable!("cut off before"),
+            ReplyLocation::Own { start, end } => (&self.own, start - self.kept..end - self.kept),
+            ReplyLocation::Foreign { buffer, start, end } => {
+                (&self.buffers[buffer as usize], start as usize..end as usize)
+            }
         };
         let mut cursor = self.cursor.unwrap_or_else(|| replies.cursor(range.start));
         if replies.append_some(out, &mut cursor, range.end, bytes_max) {
@@ -115,7 +117,7 @@ impl Rest<'_> {
 
 /// A large buffer that holds all these replies in order and nothing else is used as it is. Small ones are cheaper copied, since
 /// the connection's own buffer is there already.
-fn sole_buffer(places: &[Place], buffers: &mut [Replies]) -> Option<BytesMut> {
+fn sole_buffer(places: &[ReplyLocation], buffers: &mut [Replies]) -> Option<BytesMut> {
     let [buffer] = buffers else { return None };
     if buffer.bytes().len() < ADOPTED_BYTES_MIN {
         return None;
@@ -123,32 +125,40 @@ fn sole_buffer(places: &[Place], buffers: &mut [Replies]) -> Option<BytesMut> {
     let mut next = 0;
     for place in places {
         match *place {
-            Place::Foreign { start, end, buffer: _ } if start == next => next = end,
-            Place::Foreign { .. } | Place::Own { .. } | Place::Pending | Place::Unknown => return None,
+            ReplyLocation::Foreign { start, end, buffer: _ } if start == next => next = end,
+            ReplyLocation::Foreign { .. }
+            | ReplyLocation::Own { .. }
+            | ReplyLocation::Pending
+            | ReplyLocation::Unknown => return None,
         }
     }
     if next as usize == buffer.bytes().len() { buffer.take_whole() } else { None }
 }
 
 /// How many replies already lie in order after `mark`, with nothing missing from them, and where they end.
-fn prefix_in_order(reply: &Reply, mark: usize, places: &[Place]) -> (usize, usize) {
+fn prefix_in_order(reply: &Reply, mark: usize, places: &[ReplyLocation]) -> (usize, usize) {
     let whole = reply.first_large().unwrap_or(usize::MAX);
     let mut kept = mark;
     for (index, place) in places.iter().enumerate() {
         match *place {
-            Place::Own { start, end } if start == kept && end <= whole => kept = end,
-            Place::Own { .. } | Place::Foreign { .. } | Place::Pending | Place::Unknown => return (index, kept),
+            ReplyLocation::Own { start, end } if start == kept && end <= whole => kept = end,
+            ReplyLocation::Own { .. }
+            | ReplyLocation::Foreign { .. }
+            | ReplyLocation::Pending
+            | ReplyLocation::Unknown => return (index, kept),
         }
     }
     (places.len(), kept)
 }
 
 /// The bytes of one reply without its large values, before `assemble` has moved them; empty if there are none.
-pub fn bytes_of<'a>(reply: &'a Reply, place: &Place, buffers: &'a [Replies]) -> &'a [u8] {
+pub fn bytes_of<'a>(reply: &'a Reply, place: &ReplyLocation, buffers: &'a [Replies]) -> &'a [u8] {
     match *place {
-        Place::Pending | Place::Unknown => &[],
-        Place::Own { start, end } => &reply.buffer()[start..end],
-        Place::Foreign { buffer, start, end } => &buffers[buffer as usize].bytes()[start as usize..end as usize],
+        ReplyLocation::Pending | ReplyLocation::Unknown => &[],
+        ReplyLocation::Own { start, end } => &reply.buffer()[start..end],
+        ReplyLocation::Foreign { buffer, start, end } => {
+            &buffers[buffer as usize].bytes()[start as usize..end as usize]
+        }
     }
 }
 
@@ -159,15 +169,15 @@ mod tests {
     use super::*;
     use crate::protocol::Protocol;
 
-    fn own(start: usize, end: usize) -> Place {
-        Place::Own { start, end }
+    fn own(start: usize, end: usize) -> ReplyLocation {
+        ReplyLocation::Own { start, end }
     }
 
-    fn foreign(buffer: u32, start: u32, end: u32) -> Place {
-        Place::Foreign { buffer, start, end }
+    fn foreign(buffer: u32, start: u32, end: u32) -> ReplyLocation {
+        ReplyLocation::Foreign { buffer, start, end }
     }
 
-    fn check(own_bytes: &str, mark: usize, places: &[Place], buffers: &[&str], expected: (&str, Assembled)) {
+    fn check(own_bytes: &str, mark: usize, places: &[ReplyLocation], buffers: &[&str], expected: (&str, Assembled)) {
         for bytes_max in [1, usize::MAX] {
             check_parts(own_bytes, mark, places, buffers, expected, bytes_max);
         }
@@ -176,7 +186,7 @@ mod tests {
     fn check_parts(
         own_bytes: &str,
         mark: usize,
-        places: &[Place],
+        places: &[ReplyLocation],
         buffers: &[&str],
         expected: (&str, Assembled),
         bytes_max: usize,
@@ -242,8 +252,8 @@ mod tests {
 
     #[test]
     fn nothing_is_answered_from_an_unknown_outcome_on() {
-        check("ab", 0, &[own(0, 1), Place::Unknown, own(1, 2)], &[], ("a", Assembled::Cut));
-        check("ab", 0, &[Place::Pending, own(0, 1)], &[], ("", Assembled::Cut));
+        check("ab", 0, &[own(0, 1), ReplyLocation::Unknown, own(1, 2)], &[], ("a", Assembled::Cut));
+        check("ab", 0, &[ReplyLocation::Pending, own(0, 1)], &[], ("", Assembled::Cut));
     }
 
     #[test]

@@ -71,7 +71,7 @@ pub struct Session {
     pub notifications: Option<broadcast::Receiver<Bytes>>,
     /// CLIENT TRACKING ON.
     pub tracking: Option<SessionTracking>,
-    /// CLUSTER MEET: this node joins the cluster there when the turn is over.
+    /// CLUSTER MEET: this node joins the cluster there when the pipeline is over.
     pub meets: Option<Address>,
     /// REPLCONF.
     pub sync_options: SyncOptions,

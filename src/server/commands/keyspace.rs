@@ -22,7 +22,7 @@ use crate::server::commands::across;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::{read_all, settled_groups};
 use crate::server::commands::scan::append_keys;
-use crate::server::leader::{Patience, refusal_of_flush};
+use crate::server::leader::{Deadline, refusal_of_flush};
 use crate::server::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
 use crate::server::state::Shared;
 
@@ -53,7 +53,7 @@ async fn read_whole<T, F>(shared: &Shared, read: impl Fn(Vec<Arc<Group>>) -> F) 
 where
     F: Future<Output = Result<T, ReadAllError>>,
 {
-    let mut patience = Patience::default();
+    let mut deadline = Deadline::default();
     let read = &read;
     loop {
         let found = read_all(shared, |groups| async move {
@@ -68,7 +68,7 @@ where
         if let Some(found) = found.await? {
             return Ok(found);
         }
-        if patience.is_over(shared) {
+        if deadline.is_over(shared) {
             return Err(WireError::LeadershipMoved);
         }
         tokio::task::yield_now().await;
@@ -200,14 +200,14 @@ enum Flush {
 /// unnoticed between two ops. While no slot is unsettled and none has departed, any move is frozen and adopted by ops
 /// that are queued behind the flushes.
 async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) -> Flush {
-    let mut patience = Patience::default();
+    let mut deadline = Deadline::default();
     // Each group's count of departed slots when the first ops were submitted.
     let mut departed: BTreeMap<GroupId, u64> = BTreeMap::new();
     let mut emptied: BTreeSet<GroupId> = BTreeSet::new();
     loop {
         // § An error tells the client that nothing happened, so none may be sent once a group has been emptied.
         let refused = |error| if emptied.is_empty() { Flush::Refused(error) } else { Flush::Unknown };
-        let groups = match settled_groups(shared, &mut patience).await {
+        let groups = match settled_groups(shared, &mut deadline).await {
             Ok(groups) => groups,
             Err(error) => return refused(error),
         };
@@ -243,8 +243,8 @@ async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) ->
         if departed.len() == emptied.len() {
             return Flush::Done;
         }
-        patience.note_attempt(began);
-        if patience.is_over(shared) {
+        deadline.note_attempt(began);
+        if deadline.is_over(shared) {
             return if emptied.is_empty() { Flush::Refused(WireError::ClusterDown) } else { Flush::Unknown };
         }
         tokio::task::yield_now().await;

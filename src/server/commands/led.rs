@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::cluster::GroupId;
 use crate::command::WireError;
 use crate::raft::{Group, Route};
-use crate::server::leader::{Patience, Routed, wait_for_route};
+use crate::server::leader::{Deadline, Routed, wait_for_route};
 use crate::server::per_group::ReadAllError;
 pub use crate::server::per_group::{read_leading, read_led};
 use crate::server::state::Shared;
@@ -22,8 +22,8 @@ const NO_LEADER_PAUSE: Duration = Duration::from_millis(20);
 
 /// The group that this node leads for a key slot; `None` if another node does. Waits for a leader, within bounds.
 pub async fn route_in_time(key_slot: KeySlot, shared: &Shared) -> Result<Option<Arc<Group>>, WireError> {
-    let patience = &mut Patience::default();
-    match wait_for_route(key_slot, 0, shared, patience).await {
+    let deadline = &mut Deadline::default();
+    match wait_for_route(key_slot, 0, shared, deadline).await {
         Routed::Local(group) => Ok(Some(group)),
         Routed::Forward(_) | Routed::Elsewhere(_) => Ok(None),
         Routed::Down => Err(WireError::ClusterDown),
@@ -32,7 +32,7 @@ pub async fn route_in_time(key_slot: KeySlot, shared: &Shared) -> Result<Option<
 
 /// The groups that this node leads, in the order of their ids. Waits until every group with a replica here has a leader,
 /// within bounds.
-async fn led_groups(shared: &Shared, patience: &mut Patience) -> Result<Vec<Arc<Group>>, WireError> {
+async fn led_groups(shared: &Shared, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
     let replication = &shared.replication;
     let mut led = Vec::new();
     // § The list comes from the topology, because a replica that is still starting is not among the running groups yet.
@@ -43,19 +43,19 @@ async fn led_groups(shared: &Shared, patience: &mut Patience) -> Result<Vec<Arc<
     let topology = replication.topology();
     let here = topology.replicas_on(replication.node()).map(|(group, _)| group);
     for group in here.filter(|group| is_in_use(*group)) {
-        led.extend(led_until(group, shared, patience).await?);
+        led.extend(led_until(group, shared, deadline).await?);
     }
     Ok(led)
 }
 
 /// The groups that this node leads, at a moment when no slot of any of them waits for a move's outcome.
-pub async fn settled_groups(shared: &Shared, patience: &mut Patience) -> Result<Vec<Arc<Group>>, WireError> {
+pub async fn settled_groups(shared: &Shared, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
     loop {
-        let groups = led_groups(shared, patience).await?;
+        let groups = led_groups(shared, deadline).await?;
         if groups.iter().all(|group| group.slot_version().is_some()) {
             return Ok(groups);
         }
-        if patience.is_over(shared) {
+        if deadline.is_over(shared) {
             return Err(WireError::ClusterDown);
         }
         tokio::task::yield_now().await;
@@ -67,15 +67,15 @@ pub async fn read_all<T, F>(shared: &Shared, read: impl Fn(Vec<Arc<Group>>) -> F
 where
     F: Future<Output = Result<T, ReadAllError>>,
 {
-    let patience = &mut Patience::default();
+    let deadline = &mut Deadline::default();
     loop {
         let mut changes = shared.replication.changes();
-        match read(led_groups(shared, patience).await?).await {
+        match read(led_groups(shared, deadline).await?).await {
             Ok(value) => return Ok(value),
             Err(ReadAllError::Refused(error)) => return Err(error),
-            Err(ReadAllError::NoLeader) if patience.is_over(shared) => return Err(WireError::ClusterDown),
+            Err(ReadAllError::NoLeader) if deadline.is_over(shared) => return Err(WireError::ClusterDown),
             Err(ReadAllError::NoLeader) => {
-                let pause = patience.until(shared).min(Instant::now() + NO_LEADER_PAUSE);
+                let pause = deadline.until(shared).min(Instant::now() + NO_LEADER_PAUSE);
                 // Retry after a change of routes or after the pause, whichever comes first.
                 let _ = tokio::time::timeout_at(pause, changes.changed()).await;
             }
@@ -84,7 +84,7 @@ where
 }
 
 /// The group if this node leads it, once it has a leader and none of its slots waits for a move's outcome.
-async fn led_until(id: GroupId, shared: &Shared, patience: &mut Patience) -> Result<Option<Arc<Group>>, WireError> {
+async fn led_until(id: GroupId, shared: &Shared, deadline: &mut Deadline) -> Result<Option<Arc<Group>>, WireError> {
     let mut changes = shared.replication.changes();
     loop {
         match shared.replication.route_group(id) {
@@ -93,7 +93,7 @@ async fn led_until(id: GroupId, shared: &Shared, patience: &mut Patience) -> Res
             Route::Moved(_) | Route::Down => return Ok(None),
             Route::Local(_) | Route::Park => (),
         }
-        if !patience.await_change(id, &mut changes, shared).await {
+        if !deadline.await_change(id, &mut changes, shared).await {
             return Err(WireError::ClusterDown);
         }
     }

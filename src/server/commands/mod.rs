@@ -1,7 +1,7 @@
 //! The commands that a node answers itself, one file per family; `run` finds the function.
 //!
 //! Those that read nothing replicated and change nothing that the requests around them depend on run in place, between reads and writes of
-//! the same stretch. All others run alone, when everything before them is complete.
+//! the same batch. All others run alone, when everything before them is complete.
 
 mod acl;
 mod acl_reports;
@@ -49,7 +49,7 @@ pub use keyspace::is_flush_mode;
 pub use node_questions::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX};
 pub use peer_answers::answer_peers;
 pub use pubsub::refusal_to_listener;
-pub use run::{run, run_alone, run_at_top_level, runs_in_place};
+pub use run::{run, run_at_top_level, run_barrier, runs_inline};
 pub use scan::{keys_at, scan_at};
 pub use script_sharing::fetch_scripts;
 pub use traffic::{record_traffic, traffic_everywhere};

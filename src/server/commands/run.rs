@@ -11,8 +11,8 @@ use crate::server::commands::{
 };
 use crate::server::per_group::await_earlier_messages;
 
-/// Whether `run` answers the command; otherwise `run_alone` does.
-pub fn runs_in_place(command: NodeCommand) -> bool {
+/// Whether `run` answers the command; otherwise `run_barrier` does.
+pub fn runs_inline(command: NodeCommand) -> bool {
     match command {
         NodeCommand::Ping
         | NodeCommand::Echo
@@ -126,11 +126,11 @@ pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'
         | NodeCommand::Command(_)
         | NodeCommand::Slowlog(_)
         | NodeCommand::Latency(_)
-        | NodeCommand::Cluster(_) => unreachable!("runs_in_place sends these to run_alone"),
+        | NodeCommand::Cluster(_) => unreachable!("runs_inline sends these to run_barrier"),
     }
 }
 
-/// [`run_alone`] for a command outside a transaction. Only there are subscriptions confirmed by pushes, and is MONITOR allowed.
+/// [`run_barrier`] for a command outside a transaction. Only there are subscriptions confirmed by pushes, and is MONITOR allowed.
 pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     if let NodeCommand::Pubsub(which) = command {
         pubsub::run(which, Setting::TopLevel, args, context).await;
@@ -141,13 +141,13 @@ pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &m
         cluster::run(ClusterCommand::Nodes, args, context).await;
         context.session.shown_slots = backup::own_slots_in(&context.reply.buffer()[mark..]).map(Box::new);
     } else {
-        return run_alone(command, args, context).await;
+        return run_barrier(command, args, context).await;
     }
     Flow::Continue
 }
 
-/// Answers a command that stands between two stretches. It may wait; whether the connection goes on is the result.
-pub async fn run_alone(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
+/// Answers a command that stands between two batches. It may wait; whether the connection goes on is the result.
+pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     match command {
         NodeCommand::Auth => connection::auth(args, context),
         NodeCommand::Hello => connection::hello(args, context),

@@ -13,7 +13,7 @@ use crate::server::client::{RemoteWatch, Session};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::read_leading;
 use crate::server::leader::{
-    Call, CallWriter, Exchange, Patience, Response, Routed, Subject, target_of, wait_for_route,
+    Call, CallWriter, Deadline, Exchange, Response, Routed, Subject, target_of, wait_for_route,
 };
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
@@ -63,9 +63,9 @@ async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Re
     if keys.is_empty() {
         return Ok(());
     }
-    let mut patience = Patience::default();
-    while !patience.is_over(shared) {
-        let routed = wait_for_route(key_slot, args.span(), shared, &mut patience).await;
+    let mut deadline = Deadline::default();
+    while !deadline.is_over(shared) {
+        let routed = wait_for_route(key_slot, args.span(), shared, &mut deadline).await;
         let began = Instant::now();
         let is_watched = match routed {
             Routed::Local(group) => watch_here(&group, &keys, session).await,
@@ -77,7 +77,7 @@ async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Re
             session.client.watched_keys.add(&keys, session.database);
             return Ok(());
         }
-        patience.note_attempt(began);
+        deadline.note_attempt(began);
         tokio::time::sleep(NO_LEADER_PAUSE).await;
     }
     Err(WireError::ClusterDown)

@@ -282,7 +282,7 @@ impl ScriptHost<'_, '_, '_> {
                     (reply.len(), CommandContext { shared: &caller.shared, session: &mut session, reply });
                 if command == NodeCommand::Info {
                     commands::info_at_once(args, &mut context);
-                } else if commands::run_alone(command, args, &mut context).now_or_never().is_none() {
+                } else if commands::run_barrier(command, args, &mut context).now_or_never().is_none() {
                     reply.truncate(mark);
                     return Err(EvalError::NotAllowed.into());
                 }

@@ -19,12 +19,12 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Starts to run when it is first consulted. The requests of a pipeline share one, so that a hundred parked requests do
 /// not wait a hundred times.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Patience {
+pub struct Deadline {
     until: Option<Instant>,
     longest_attempt: Duration,
 }
 
-impl Patience {
+impl Deadline {
     /// When to give up.
     pub fn until(&mut self, shared: &Shared) -> Instant {
         *self.until.get_or_insert_with(|| Instant::now() + shared.config.park_time_max())
@@ -38,7 +38,7 @@ impl Patience {
         self.until.is_some()
     }
 
-    /// What is left of this patience, or a new one if nothing is.
+    /// What is left of this deadline, or a new one if nothing is.
     pub fn rest_or_new(self) -> Self {
         Self { until: self.until.filter(|until| Instant::now() < *until), ..self }
     }
@@ -56,7 +56,7 @@ impl Patience {
         self.until = self.until.map(|until| until + excess);
     }
 
-    /// Waits for a change of routes, on behalf of a request for `group`. False if the patience ends first.
+    /// Waits for a change of routes, on behalf of a request for `group`. False if the deadline ends first.
     pub async fn await_change(&mut self, group: GroupId, changes: &mut watch::Receiver<u64>, shared: &Shared) -> bool {
         loop {
             let (until, began) = (self.until(shared), Instant::now());

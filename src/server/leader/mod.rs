@@ -20,7 +20,7 @@ mod redirects;
 mod route;
 
 pub use admission::{argument_bytes, refusal_at, refusal_of_flush, target_of};
-pub use deadline::{Patience, route_after_long_work, route_group_after_long_work};
+pub use deadline::{Deadline, route_after_long_work, route_group_after_long_work};
 pub use exchange::{Exchange, Received, Subject, note_written};
 pub use incoming::Incoming;
 pub use messages::{

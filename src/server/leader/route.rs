@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::cluster::NodeId;
 use crate::command::WireError;
 use crate::raft::{Group, Route};
-use crate::server::leader::deadline::Patience;
+use crate::server::leader::deadline::Deadline;
 use crate::server::state::{Client, Shared};
 use crate::server::stats::LatencyEvent;
 use crate::slot::KeySlot;
@@ -40,9 +40,9 @@ impl Detour {
     }
 }
 
-/// Parks a request until its key slot has a route, or its patience ends.
-pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, patience: &mut Patience) -> Routed {
-    wait_for_route_with(Detour::of_node(shared), key_slot, bytes, shared, patience).await
+/// Parks a request until its key slot has a route, or its deadline ends.
+pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, deadline: &mut Deadline) -> Routed {
+    wait_for_route_with(Detour::of_node(shared), key_slot, bytes, shared, deadline).await
 }
 
 /// Like [`wait_for_route`], for a client whose detour may differ from its node's.
@@ -51,7 +51,7 @@ pub async fn wait_for_route_with(
     key_slot: KeySlot,
     bytes: usize,
     shared: &Shared,
-    patience: &mut Patience,
+    deadline: &mut Deadline,
 ) -> Routed {
     // Subscribed before the route is looked at, so no change in between is missed.
     let mut changes = shared.replication.changes();
@@ -68,7 +68,7 @@ pub async fn wait_for_route_with(
         }
         let parked = parked.get_or_insert_with(|| shared.parking.enter(bytes, &shared.stats.node));
         let group = shared.replication.topology().group_of(key_slot.slot());
-        let change = Box::pin(patience.await_change(group, &mut changes, shared));
+        let change = Box::pin(deadline.await_change(group, &mut changes, shared));
         let has_changed = match parked.shed_at(shared.config.park_time_max()) {
             Some(shed) => tokio::time::timeout_at(shed, change).await.unwrap_or(false),
             None => change.await,

@@ -1,8 +1,8 @@
-//! One client's connection: read, decode, answer one turn, write. Hot path.
+//! One client's connection: read, decode, answer one pipeline, write. Hot path.
 //!
 //! One task per connection, which owns all of this; others reach it through `server/state/clients.rs`. What a client can make it hold is
 //! bounded: the read buffer by `client-query-buffer-limit`, and grown as bytes arrive or have arrived before, never by an announced length alone;
-//! replies by `server/client/output.rs`; requests per turn by `REQUEST_COUNT_MAX`; all clients together by
+//! replies by `server/client/output.rs`; requests per pipeline by `REQUEST_COUNT_MAX`; all clients together by
 //! `server/state/budget/`.
 //!
 //! § A client that has not authenticated can hold one request of 20 KiB (`protocol/limits.rs`) and
@@ -20,15 +20,15 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::acl::DEFAULT_USER;
 use crate::protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
-use crate::server::batch::Stretch;
+use crate::server::batch::RequestBatch;
 use crate::server::client::{Accepted, Flow, Output, ReplyMode, Session};
 use crate::server::net::input::Input;
 use crate::server::net::{handshake, size_limits};
-use crate::server::pipeline::Turn;
+use crate::server::pipeline::Pipeline;
 use crate::server::state::{Activity, Buffer, Client, LARGE_BYTES_MIN, Meeting, Reservation, Shared, Signal};
 use crate::server::stats::Verdict;
 
-/// Requests of one turn; the rest of what has arrived makes the next.
+/// Requests of one pipeline; the rest of what has arrived makes the next.
 const REQUEST_COUNT_MAX: usize = 1024;
 /// Bytes read at a time; more once a client has filled this.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -75,7 +75,7 @@ pub(super) async fn serve_registered(accepted: Accepted, registered: Registered,
         unread_unauthenticated: 0,
         reader: RequestReader::new(ReadLimits::default()),
         requests: Requests::default(),
-        stretch: Stretch::default(),
+        batch: RequestBatch::default(),
         may_be_kept,
         is_kept: false,
         quiet_at: None,
@@ -120,7 +120,7 @@ struct Connection<'a> {
     buffer: BytesMut,
     /// How much the next read asks for at least.
     read_bytes: usize,
-    /// Bytes of the largest turn so far: another of the kind may be given its memory at once.
+    /// Bytes of the largest pipeline so far: another of the kind may be given its memory at once.
     brought: usize,
     /// Held from the start of a large request until it is answered.
     reservation: Option<Reservation<'a>>,
@@ -128,7 +128,7 @@ struct Connection<'a> {
     unread_unauthenticated: usize,
     reader: RequestReader,
     requests: Requests,
-    stretch: Stretch,
+    batch: RequestBatch,
     /// The socket can outlive a restart of the node as its standard input.
     may_be_kept: bool,
     /// Its CLUSTER MEET is answered when the node has started again.
@@ -160,7 +160,7 @@ impl Connection<'_> {
                 Signal::Kill => return Ok(()),
                 Signal::Drain => {
                     for _ in 0..LAST_LOOKS {
-                        // § Where a turn says that the connection is to end, what it ran is still in the buffer.
+                        // § Where a pipeline says that the connection is to end, what it ran is still in the buffer.
                         if self.answer_arrived().await? == Flow::Close || !self.input.has_unread() {
                             break;
                         }
@@ -331,7 +331,7 @@ impl Connection<'_> {
         true
     }
 
-    /// After a turn that began without AUTH and made `reply_bytes`. Err closes the connection without a farewell.
+    /// After a pipeline that began without AUTH and made `reply_bytes`. Err closes the connection without a farewell.
     async fn limit_stranger(&mut self, reply_bytes: usize) -> io::Result<()> {
         if !self.session.must_authenticate(self.shared) {
             self.unread_unauthenticated = 0;
@@ -385,19 +385,19 @@ impl Connection<'_> {
         let client = self.session.client.clone();
         let _served = client.account.enter(Activity::Served);
         client.account.has_backlog.store(self.input.is_ahead(), Ordering::Relaxed);
-        let turn = Turn {
+        let pipeline = Pipeline {
             shared: self.shared,
             session: &mut self.session,
             output: &mut self.output,
             requests: &self.requests,
             bytes: &self.buffer,
-            stretch: &mut self.stretch,
+            batch: &mut self.batch,
         };
-        // The turn first: one that never waits does not even look whether it was killed. Dropping it abandons replies, and of the ops only those
+        // The pipeline first: one that never waits does not even look whether it was killed. Dropping it abandons replies, and of the ops only those
         // that are not proposed yet.
         tokio::select! {
             biased;
-            flow = turn.run() => flow,
+            flow = pipeline.run() => flow,
             () = client.killed() => Ok(Flow::Close),
             never = self.input.read_ahead(self.shared) => match never {},
         }
@@ -456,7 +456,7 @@ impl Connection<'_> {
             self.buffer = BytesMut::new();
             self.brought = 0;
             self.requests = Requests::default();
-            self.stretch = Stretch::default();
+            self.batch = RequestBatch::default();
         }
         self.output.trim();
         self.session.client.mailbox.trim();

@@ -1,4 +1,4 @@
-//! A connection without a socket, for the simulation: a turn's bytes in, its replies out.
+//! A connection without a socket, for the simulation: a pipeline's bytes in, its replies out.
 
 use std::io::Read;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -7,16 +7,16 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use crate::protocol::{ReadLimits, RequestReader, Requests};
-use crate::server::batch::Stretch;
+use crate::server::batch::RequestBatch;
 use crate::server::client::{Flow, Output, Session};
-use crate::server::pipeline::Turn;
+use crate::server::pipeline::Pipeline;
 use crate::server::state::Shared;
 
 pub struct SimulatedConnection {
     shared: Arc<Shared>,
     session: Session,
-    stretch: Stretch,
-    /// A turn may send its first replies while it works on the rest.
+    batch: RequestBatch,
+    /// A pipeline may send its first replies while it works on the rest.
     socket: tokio::net::TcpStream,
     peer: TcpStream,
 }
@@ -37,26 +37,26 @@ impl SimulatedConnection {
         let client = shared.clients.register(address, address, 0, usize::MAX).expect("there is no limit");
         let session = Session::new(client, false);
         let socket = tokio::net::TcpStream::from_std(socket).expect("on a runtime");
-        Self { shared, session, stretch: Stretch::default(), socket, peer }
+        Self { shared, session, batch: RequestBatch::default(), socket, peer }
     }
 
-    /// The replies to one turn of complete requests, or `None` if the connection would be closed.
-    pub async fn turn(&mut self, bytes: &[u8]) -> Option<BytesMut> {
+    /// The replies to one pipeline of complete requests, or `None` if the connection would be closed.
+    pub async fn pipeline(&mut self, bytes: &[u8]) -> Option<BytesMut> {
         let mut requests = Requests::default();
         let limits = ReadLimits { requests_max: 1024, ..ReadLimits::default() };
         RequestReader::new(limits).decode(bytes, &mut requests).expect("the simulation sends what it should");
         let (_, write_half) = self.socket.split();
         let client = self.session.client.clone();
         let mut output = Output::new(write_half, &self.shared.output_bytes, &client);
-        let turn = Turn {
+        let pipeline = Pipeline {
             shared: &self.shared,
             session: &mut self.session,
             output: &mut output,
             requests: &requests,
             bytes,
-            stretch: &mut self.stretch,
+            batch: &mut self.batch,
         };
-        if !matches!(turn.run().await, Ok(Flow::Continue)) {
+        if !matches!(pipeline.run().await, Ok(Flow::Continue)) {
             return None;
         }
         let mut replies = BytesMut::zeroed(output.written_bytes as usize);

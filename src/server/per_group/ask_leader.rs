@@ -6,19 +6,19 @@ use crate::cluster::GroupId;
 use crate::protocol::Args;
 use crate::raft::Route;
 use crate::server::client::Session;
-use crate::server::leader::{Call, CallWriter, Exchange, Patience, Response, Subject};
+use crate::server::leader::{Call, CallWriter, Deadline, Exchange, Response, Subject};
 use crate::server::per_group::answer::answer_for_group;
 use crate::server::per_group::question::AtLeader;
 use crate::server::state::Shared;
 
-/// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader within `patience`.
+/// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader within `deadline`.
 pub async fn ask_leader(
     shared: &Arc<Shared>,
     session: &mut Session,
     group: GroupId,
     args: &Args<'_>,
     is_write: bool,
-    mut patience: Patience,
+    mut deadline: Deadline,
 ) -> AtLeader {
     let mut changes = shared.replication.changes();
     loop {
@@ -39,7 +39,7 @@ pub async fn ask_leader(
             Route::Down => return AtLeader::NotDone,
             Route::Moved(_) | Route::Park => (),
         }
-        if !patience.await_change(group, &mut changes, shared).await {
+        if !deadline.await_change(group, &mut changes, shared).await {
             return AtLeader::NotDone;
         }
     }

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::cluster::{GroupId, NodeId};
 use crate::protocol::OwnedArgs;
 use crate::server::client::Session;
-use crate::server::leader::Patience;
+use crate::server::leader::Deadline;
 use crate::server::per_group::ask_leader::ask_leader;
 use crate::server::per_group::question::{AtLeader, Question, decode_answer};
 use crate::server::state::Shared;
@@ -31,8 +31,8 @@ pub async fn ask_once<T: DeserializeOwned>(
     question: Question<'_>,
     wait: Duration,
 ) -> Option<T> {
-    let (words, patience) = (question.words(&[]), Patience::default());
-    match tokio::time::timeout(wait, ask_leader(shared, session, group, &words.args(), false, patience)).await {
+    let (words, deadline) = (question.words(&[]), Deadline::default());
+    match tokio::time::timeout(wait, ask_leader(shared, session, group, &words.args(), false, deadline)).await {
         Ok(AtLeader::Done(reply)) => decode_answer(&reply).ok(),
         Ok(AtLeader::NotDone | AtLeader::Unknown) | Err(_) => None,
     }
@@ -44,10 +44,10 @@ pub async fn ask_each(
     session: &mut Session,
     questions: Vec<(GroupId, OwnedArgs)>,
     is_write: bool,
-    patience: Patience,
+    deadline: Deadline,
 ) -> Vec<(GroupId, AtLeader)> {
     if let [(group, words)] = &questions[..] {
-        return vec![(*group, ask_leader(shared, session, *group, &words.args(), is_write, patience).await)];
+        return vec![(*group, ask_leader(shared, session, *group, &words.args(), is_write, deadline).await)];
     }
     // § As after any forwarded call, a later read at a replica must be no older than these answers.
     session.last_forwarded = None;
@@ -62,7 +62,7 @@ pub async fn ask_each(
             let mut outcomes = Vec::new();
             for (group, words) in questions {
                 outcomes
-                    .push((group, ask_leader(shared, &mut borrowed, group, &words.args(), is_write, patience).await));
+                    .push((group, ask_leader(shared, &mut borrowed, group, &words.args(), is_write, deadline).await));
             }
             (lane, borrowed, outcomes)
         }

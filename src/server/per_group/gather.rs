@@ -16,7 +16,7 @@ use crate::command::WireError;
 use crate::protocol::OwnedArgs;
 use crate::raft::Route;
 use crate::server::client::Session;
-use crate::server::leader::Patience;
+use crate::server::leader::Deadline;
 use crate::server::per_group::asking::ask_each;
 use crate::server::per_group::question::{AtLeader, Covered, decode_answer};
 use crate::server::state::Shared;
@@ -82,17 +82,17 @@ async fn gather<T: DeserializeOwned>(
     is_write: bool,
     parts: &mut Vec<Covered<T>>,
 ) -> Result<(), WriteError> {
-    let (mut patience, mut backoff) = (Patience::default(), BACKOFF_MIN);
+    let (mut deadline, mut backoff) = (Deadline::default(), BACKOFF_MIN);
     loop {
         let (mut changes, before) = (shared.replication.changes(), left);
         // Leaders are awaited first, so that the wait is no part of the attempt.
         for group in by_group(&left, shared).into_keys() {
             let is_parked = || matches!(shared.replication.route_group(group), Route::Park);
-            while is_parked() && patience.await_change(group, &mut changes, shared).await {}
+            while is_parked() && deadline.await_change(group, &mut changes, shared).await {}
         }
         let questions = by_group(&left, shared).into_iter().map(|(group, slots)| (group, words(slots))).collect();
         let (mut refusal, began) = (None, Instant::now());
-        for (group, outcome) in ask_each(shared, session, questions, is_write, patience).await {
+        for (group, outcome) in ask_each(shared, session, questions, is_write, deadline).await {
             match outcome {
                 AtLeader::Done(reply) => match decode_answer::<Covered<T>>(&reply) {
                     Ok(part) if part.slots.is_empty() => (),
@@ -110,7 +110,7 @@ async fn gather<T: DeserializeOwned>(
                 AtLeader::NotDone | AtLeader::Unknown => (),
             }
         }
-        patience.note_attempt(began);
+        deadline.note_attempt(began);
         // § Only after all outcomes have been seen: an unknown one outweighs a refusal.
         if let Some(error) = refusal {
             return Err(WriteError::Refused(error));
@@ -118,8 +118,8 @@ async fn gather<T: DeserializeOwned>(
         if left.is_empty() {
             return Ok(());
         } else if left != before {
-            patience = Patience::default();
-        } else if patience.is_over(shared) {
+            deadline = Deadline::default();
+        } else if deadline.is_over(shared) {
             return Err(WriteError::Refused(WireError::ClusterDown));
         }
         let _ = tokio::time::timeout(backoff, changes.changed()).await;

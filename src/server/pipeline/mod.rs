@@ -8,4 +8,4 @@ mod request_pipeline;
 mod splitting;
 mod transaction;
 
-pub use request_pipeline::Turn;
+pub use request_pipeline::Pipeline;

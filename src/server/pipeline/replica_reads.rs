@@ -16,22 +16,22 @@ use crate::raft::{Group, Staleness};
 use crate::server::batch::{STEP_COUNT_MAX, Task};
 use crate::server::client::ReplyMode;
 use crate::server::dispatch::{Dispatch, Keyed, dispatch, dispatch_keyed};
-use crate::server::pipeline::request_pipeline::{Stop, Turn};
+use crate::server::pipeline::request_pipeline::{Pipeline, Stop};
 use crate::server::state::Paused;
 
-impl Turn<'_, '_> {
+impl Pipeline<'_, '_> {
     /// A read behind a forwarded request travels with it, which saves a round trip.
     #[inline]
     pub(super) fn dispatch_in_batch(&self, args: &Args<'_>, paused: Option<Paused>) -> Dispatch {
         match dispatch(args, self.shared, self.session, paused) {
-            Dispatch::AtReplica(read) if self.stretch.has_forwarded => {
+            Dispatch::AtReplica(read) if self.batch.has_forwarded => {
                 dispatch_keyed(read.target.row, args, self.shared, self.session)
             }
             other => other,
         }
     }
 
-    /// Takes the reads from request `from` on into the stretch, and waits until their replicas are confirmed.
+    /// Takes the reads from request `from` on into the batch, and waits until their replicas are confirmed.
     ///
     /// § Everything ahead of them on the connection has been answered, so a confirmation that is asked for now covers
     /// the connection's own writes.
@@ -47,12 +47,12 @@ impl Turn<'_, '_> {
         let after = *self.session.last_forwarded.get_or_insert_with(Boottime::now);
         let staleness = Staleness { max: Duration::from_millis(self.shared.config.replica_read_staleness_max), after };
         let confirmations = join_all(groups.iter().map(|group| group.confirm_replica(staleness))).await;
-        self.stretch.clear();
+        self.batch.clear();
         for (request, Keyed { target, group }) in (from..).zip(&reads) {
             let confirmation =
                 groups.iter().position(|known| Arc::ptr_eq(known, group)).and_then(|at| confirmations[at]);
             let replica = confirmation.map(|confirmation| (group.clone(), confirmation));
-            self.stretch.push(request, Task::AtReplica { target: *target, replica });
+            self.batch.push(request, Task::AtReplica { target: *target, replica });
         }
         (stop, reads.len())
     }

@@ -1,10 +1,10 @@
-//! One turn: all requests that a read of the socket completed, answered in order. Hot path.
+//! One pipeline: all requests that a read of the socket completed, answered in order. Hot path.
 //!
-//! § While a turn is unanswered its connection parses nothing further. So a later command can never overtake one that waits
+//! § While a pipeline is unanswered its connection parses nothing further. So a later command can never overtake one that waits
 //! for a commit or for a leader, whichever packet it came in, and replies leave strictly in order.
 //!
-//! A turn is a run of stretches. Commands that look at the node as a whole (SCAN, INFO, CLIENT PAUSE, ..) stand alone between
-//! two stretches: everything before them is complete when they run.
+//! A pipeline runs in batches. A command that looks at the node as a whole (SCAN, INFO, CLIENT PAUSE) is a *barrier*
+//! between two batches: everything before it is complete when it runs.
 
 use std::io;
 use std::sync::Arc;
@@ -15,34 +15,34 @@ use crate::clock::Boottime;
 use crate::command::{NodeCommand, Row, Target, WireError, amplifies};
 use crate::protocol::{Args, Reply, Requests};
 use crate::server::backup;
-use crate::server::batch::{Pass, STEP_COUNT_MAX, Step, Stretch, Task};
+use crate::server::batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
 use crate::server::blocking::BlockingCommand;
-use crate::server::client::{Assembled, Flow, Output, Place, ReplyMode, Session, assemble, bytes_of};
+use crate::server::client::{Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, assemble, bytes_of};
 use crate::server::commands::{self, CommandContext};
 use crate::server::dispatch::Dispatch;
-use crate::server::leader::{Detour, Patience, Routed, wait_for_route_with};
+use crate::server::leader::{Deadline, Detour, Routed, wait_for_route_with};
 use crate::server::state::{ADMITTED_BYTES_MIN, Shared, Signal, Source};
 use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
 use crate::slot::KeySlot;
 
 #[derive(Debug)]
-pub struct Turn<'a, 'o> {
+pub struct Pipeline<'a, 'o> {
     pub shared: &'a Arc<Shared>,
     pub session: &'a mut Session,
     pub output: &'a mut Output<'o>,
     pub requests: &'a Requests,
     pub bytes: &'a [u8],
-    /// Reused from turn to turn.
-    pub stretch: &'a mut Stretch,
+    /// Reused from pipeline to pipeline.
+    pub batch: &'a mut RequestBatch,
 }
 
-/// Why a stretch ended before its turn did.
+/// Why a batch ended before its pipeline did.
 pub(super) enum Stop {
-    /// The turn's end, or the stretch's bound.
+    /// The pipeline's end, or the batch's bound.
     Bound,
     /// The last request may look up many keys or reach many subscribers, so the worker's other tasks go next.
     Yield,
-    Alone {
+    Barrier {
         row: &'static Row,
         command: NodeCommand,
     },
@@ -55,10 +55,10 @@ pub(super) enum Stop {
     CrossProtocol,
 }
 
-impl Turn<'_, '_> {
+impl Pipeline<'_, '_> {
     /// Leaves the replies in the output. `Close`: the connection must be closed once they are sent.
     pub async fn run(mut self) -> io::Result<Flow> {
-        let mut patience = Patience::default();
+        let mut deadline = Deadline::default();
         let mut next = 0;
         while next < self.requests.len() {
             self.session.refresh_permissions(self.shared);
@@ -68,9 +68,9 @@ impl Turn<'_, '_> {
                 (stop, collected) = Box::pin(self.collect_replica_reads(next)).await;
             }
             // § Pushes that have arrived go ahead of the replies. Those that arrive meanwhile may invalidate what the
-            // stretch reads, and so follow its replies.
+            // batch reads, and so follow its replies.
             self.output.take_pushes(&self.session.client.mailbox);
-            let (answered, flow) = self.answer_stretch(&mut patience).await?;
+            let (answered, flow) = self.answer_batch(&mut deadline).await?;
             next += answered;
             if flow == Flow::Close {
                 return Ok(Flow::Close);
@@ -81,34 +81,34 @@ impl Turn<'_, '_> {
                 match stop {
                     Stop::Bound | Stop::AtReplica => (),
                     Stop::Yield => tokio::task::yield_now().await,
-                    Stop::Alone { row, command } => {
-                        if self.run_alone(next, row, command).await == Flow::Close {
+                    Stop::Barrier { row, command } => {
+                        if self.run_barrier(next, row, command).await == Flow::Close {
                             return Ok(Flow::Close);
                         }
                         next += 1;
                     }
                     Stop::Split(row) => match self.run_split(next, row).await {
                         Flow::Close => return Ok(Flow::Close),
-                        Flow::Continue => (next, patience) = (next + 1, Patience::default()),
+                        Flow::Continue => (next, deadline) = (next + 1, Deadline::default()),
                     },
                     Stop::Blocking(target) => {
                         if self.run_blocking(next, target).await? == Flow::Close {
                             return Ok(Flow::Close);
                         }
-                        (next, patience) = (next + 1, Patience::default());
+                        (next, deadline) = (next + 1, Deadline::default());
                     }
                     Stop::Parked(key_slot) => {
-                        if self.park(next, key_slot, &mut patience).await == Parked::Refused {
+                        if self.park(next, key_slot, &mut deadline).await == Parked::Refused {
                             next += 1;
                         }
                     }
                     Stop::Paused(row) => {
                         self.wait_for_unpause(row).await;
-                        patience = Patience::default();
+                        deadline = Deadline::default();
                     }
                     Stop::Transactional(row) => match Box::pin(self.run_transactions(next, row)).await? {
                         (_, Flow::Close) => return Ok(Flow::Close),
-                        (count, Flow::Continue) => (next, patience) = (next + count, Patience::default()),
+                        (count, Flow::Continue) => (next, deadline) = (next + count, Deadline::default()),
                     },
                     Stop::CrossProtocol => return Ok(Flow::Close),
                 }
@@ -128,7 +128,7 @@ impl Turn<'_, '_> {
         Ok(Flow::Continue)
     }
 
-    /// Takes requests into the stretch until one cannot be part of it. Returns how many were taken.
+    /// Takes requests into the batch until one cannot be part of it. Returns how many were taken.
     ///
     /// § All of it by the same routes: of two commands for a slot that moves from one group of this node to another, the later must not go to the
     /// new group while the earlier is refused by the old one.
@@ -143,7 +143,7 @@ impl Turn<'_, '_> {
     }
 
     fn collect_once(&mut self, from: usize) -> (Stop, usize) {
-        self.stretch.clear();
+        self.batch.clear();
         let paused = self.shared.pause.paused();
         let count_max = match self.session.reply_mode {
             _ if self.session.has_caching_exception() => 1,
@@ -159,19 +159,19 @@ impl Turn<'_, '_> {
                 Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => Stop::Bound,
                 Dispatch::Refused { row, error } => {
                     self.session.abort_transaction();
-                    self.stretch.push(request, Task::Refused { row, error });
+                    self.batch.push(request, Task::Refused { row, error });
                     continue;
                 }
                 // § A message goes out only after the writes ahead of it have committed, and the reads have been answered.
-                Dispatch::InPlace { command: NodeCommand::Publish(_), .. } if !self.stretch.loads.is_empty() => {
+                Dispatch::Inline { command: NodeCommand::Publish(_), .. } if !self.batch.loads.is_empty() => {
                     Stop::Bound
                 }
-                // A command that has run would keep the batch from being cut; see `Stretch::cut_at`.
-                Dispatch::InPlace { .. } if self.stretch.has_forwarded || (has_write && self.may_be_deferred()) => {
+                // A command that has run would keep the batch from being cut; see `RequestBatch::cut_at`.
+                Dispatch::Inline { .. } if self.batch.has_forwarded || (has_write && self.may_be_deferred()) => {
                     Stop::Bound
                 }
-                Dispatch::InPlace { row, command } => {
-                    self.stretch.push(request, Task::InPlace { row, command });
+                Dispatch::Inline { row, command } => {
+                    self.batch.push(request, Task::Inline { row, command });
                     if matches!(command, NodeCommand::Publish(_))
                         && request - from >= self.shared.pubsub.burst_max(args[1].len())
                     {
@@ -182,17 +182,17 @@ impl Turn<'_, '_> {
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
                     let is_costly = keyed.target.row.check_reach.is_some() && keyed.target.code().is_none();
-                    self.stretch.push_keyed(request, keyed, self.shared, self.session);
+                    self.batch.push_keyed(request, keyed, self.shared, self.session);
                     if is_costly {
                         return (Stop::Yield, request + 1 - from);
                     }
                     continue;
                 }
                 Dispatch::Forwarded { target, node } => {
-                    self.stretch.push(request, Task::Forwarded { target, node });
+                    self.batch.push(request, Task::Forwarded { target, node });
                     continue;
                 }
-                Dispatch::Alone { row, command } => Stop::Alone { row, command },
+                Dispatch::Barrier { row, command } => Stop::Barrier { row, command },
                 Dispatch::AtReplica(_) => Stop::AtReplica,
                 Dispatch::Split(row) => Stop::Split(row),
                 Dispatch::Blocking(target) => Stop::Blocking(target),
@@ -215,7 +215,7 @@ impl Turn<'_, '_> {
 
     /// Whether the batch was one SWAPDB, whose reply has come from the log and is not in the output yet.
     fn has_only_swapped(&self) -> bool {
-        matches!(self.stretch.steps[..], [Step { request, place: Place::Foreign { .. }, .. }] if self.is_swap(request))
+        matches!(self.batch.steps[..], [Step { request, location: ReplyLocation::Foreign { .. }, .. }] if self.is_swap(request))
     }
 
     fn is_swap(&self, request: usize) -> bool {
@@ -224,13 +224,13 @@ impl Turn<'_, '_> {
 
     /// Whether a leader may take only a part of the writes that were collected last; see `raft/group/amplification.rs`.
     fn may_be_deferred(&self) -> bool {
-        let last = self.stretch.steps.iter().rev().map_while(|step| step.task.target());
+        let last = self.batch.steps.iter().rev().map_while(|step| step.task.target());
         self.shared.parameters.tunables().maxmemory_bytes > 0 && last.filter_map(|target| target.code()).any(amplifies)
     }
 
-    /// Runs the stretch and puts its replies in order. Returns how many requests it answered.
-    async fn answer_stretch(&mut self, patience: &mut Patience) -> io::Result<(usize, Flow)> {
-        if self.stretch.steps.is_empty() {
+    /// Runs the batch and puts its replies in order. Returns how many requests it answered.
+    async fn answer_batch(&mut self, deadline: &mut Deadline) -> io::Result<(usize, Flow)> {
+        if self.batch.steps.is_empty() {
             return Ok((0, Flow::Continue));
         }
         let mut mark = self.output.reply.len();
@@ -242,27 +242,27 @@ impl Turn<'_, '_> {
             bytes: self.bytes,
         };
         let began = Boottime::now();
-        let mut answered = self.stretch.begin(&mut pass);
+        let mut answered = self.batch.begin(&mut pass);
         let worked = Boottime::now().saturating_since(began);
         if pass.reply.len() - mark >= ADMITTED_BYTES_MIN {
-            answered = Box::pin(self.stretch.admit_last_read(answered, &mut pass)).await;
+            answered = Box::pin(self.batch.admit_last_read(answered, &mut pass)).await;
         }
-        self.stretch.steps.truncate(answered);
-        if self.stretch.steps.iter().any(|step| !matches!(step.place, Place::Own { .. })) {
-            self.stretch.settle(&mut pass, patience).await;
-            self.stretch.note_writes(self.session);
+        self.batch.steps.truncate(answered);
+        if self.batch.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
+            self.batch.settle(&mut pass, deadline).await;
+            self.batch.note_writes(self.session);
             self.note_commit(began);
         }
         // Settling may have left the last steps for the next batch.
-        let answered = self.stretch.steps.len();
+        let answered = self.batch.steps.len();
         self.account(began, worked);
         if self.session.tracking.is_some() && self.has_only_swapped() {
             self.output.take_pushes(&self.session.client.mailbox);
             mark = self.output.reply.len();
         }
-        let Stretch { steps, places, buffers, long_replies, .. } = &mut *self.stretch;
+        let RequestBatch { steps, places, buffers, long_replies, .. } = &mut *self.batch;
         places.clear();
-        places.extend(steps.iter().map(|step| step.place));
+        places.extend(steps.iter().map(|step| step.location));
         let (assembled, mut rest) = assemble(&mut self.output.reply, mark, places, buffers);
         match self.session.reply_mode {
             ReplyMode::On => {
@@ -281,10 +281,10 @@ impl Turn<'_, '_> {
             ReplyMode::SkipNext if answered == 0 => (),
             ReplyMode::Off | ReplyMode::SkipNext | ReplyMode::SkipThis => self.mute(mark),
         }
-        if !self.stretch.long_replies.is_empty() {
-            self.stretch.long_replies.close(self.session);
+        if !self.batch.long_replies.is_empty() {
+            self.batch.long_replies.close(self.session);
         }
-        self.stretch.buffers.clear();
+        self.batch.buffers.clear();
         match assembled {
             Assembled::Complete => Ok((answered, Flow::Continue)),
             Assembled::Cut => {
@@ -311,15 +311,15 @@ impl Turn<'_, '_> {
         self.shared.note_latency(LatencyEvent::Commit, waited_ms);
     }
 
-    /// Counts the stretch's commands. Its clock readings are shared out evenly: two per stretch, not two per command.
+    /// Counts the batch's commands. Its clock readings are shared out evenly: two per batch, not two per command.
     fn account(&self, began: Boottime, worked: Duration) {
         let stats = &self.shared.stats;
-        let steps = &self.stretch.steps;
-        self.stretch.note_slot_requests(began, self.shared);
+        let steps = &self.batch.steps;
+        self.batch.note_slot_requests(began, self.shared);
         let each = worked / u32::try_from(steps.len()).unwrap_or(u32::MAX).max(1);
         let mut last_command = u32::MAX;
         for step in steps {
-            let reply = bytes_of(&self.output.reply, &step.place, &self.stretch.buffers);
+            let reply = bytes_of(&self.output.reply, &step.location, &self.batch.buffers);
             let failed = reply.first() == Some(&b'-');
             if failed {
                 stats.count_error(reply);
@@ -381,7 +381,7 @@ impl Turn<'_, '_> {
         }
     }
 
-    async fn run_alone(&mut self, request: usize, row: &'static Row, command: NodeCommand) -> Flow {
+    async fn run_barrier(&mut self, request: usize, row: &'static Row, command: NodeCommand) -> Flow {
         let args = self.requests.get(request, self.bytes);
         let began = Boottime::now();
         self.session.client.mark_active(began, self.shared.stats.number(row));
@@ -456,7 +456,7 @@ impl Turn<'_, '_> {
         }
         let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
         let mut context = CommandContext { shared, session, reply: &mut reply };
-        let mut running = Box::pin(commands::run_alone(command, args, &mut context));
+        let mut running = Box::pin(commands::run_barrier(command, args, &mut context));
         let flow = tokio::select! {
             biased;
             flow = &mut running => flow,
@@ -483,9 +483,9 @@ impl Turn<'_, '_> {
     }
 
     /// Waits for a leader of the key slot's group. § Nothing behind the request runs meanwhile.
-    async fn park(&mut self, request: usize, key_slot: KeySlot, patience: &mut Patience) -> Parked {
+    async fn park(&mut self, request: usize, key_slot: KeySlot, deadline: &mut Deadline) -> Parked {
         let detour = Detour::of_client(&self.session.client, self.shared);
-        match wait_for_route_with(detour, key_slot, self.bytes.len(), self.shared, patience).await {
+        match wait_for_route_with(detour, key_slot, self.bytes.len(), self.shared, deadline).await {
             // The walk goes on with this request and finds the route itself.
             Routed::Local(_) | Routed::Forward(_) | Routed::Elsewhere(_) => Parked::Routed,
             Routed::Down => {
@@ -515,7 +515,7 @@ fn verdict(step: &Step, failed: bool) -> Option<(&'static Row, Verdict)> {
     let ran = if failed { Verdict::Failed } else { Verdict::Done };
     match &step.task {
         Task::Refused { row, .. } => row.map(|row| (row, Verdict::Rejected)),
-        Task::InPlace { .. } | Task::Keyed { .. } | Task::Forwarded { .. } | Task::AtReplica { .. } => {
+        Task::Inline { .. } | Task::Keyed { .. } | Task::Forwarded { .. } | Task::AtReplica { .. } => {
             Some((step.task.row()?, ran))
         }
     }

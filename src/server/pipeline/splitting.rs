@@ -9,9 +9,9 @@ use crate::clock::Boottime;
 use crate::command::Row;
 use crate::server::client::Flow;
 use crate::server::commands::{self, CommandContext};
-use crate::server::pipeline::request_pipeline::Turn;
+use crate::server::pipeline::request_pipeline::Pipeline;
 
-impl Turn<'_, '_> {
+impl Pipeline<'_, '_> {
     /// As for every command with keys, the time spent waiting does not count as the command's.
     pub(super) async fn run_split(&mut self, request: usize, row: &'static Row) -> Flow {
         let (args, mark) = (self.requests.get(request, self.bytes), self.output.reply.len());

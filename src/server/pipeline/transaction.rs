@@ -22,9 +22,9 @@ use crate::server::dispatch::{Dispatch, dispatch};
 use crate::server::evaluate::{
     Answer, Outcome, Piece, Request, Work, answer_with, answer_without_keys, caller, forward, propose,
 };
-use crate::server::leader::{Detour, Patience, Routed, moved, refusal_at, target_of, wait_for_route_with};
+use crate::server::leader::{Deadline, Detour, Routed, moved, refusal_at, target_of, wait_for_route_with};
 use crate::server::per_group::{await_earlier_messages, is_full_elsewhere};
-use crate::server::pipeline::request_pipeline::Turn;
+use crate::server::pipeline::request_pipeline::Pipeline;
 use crate::slot::KeySlot;
 
 /// The pause before a request is routed again, unless the routes change earlier.
@@ -43,7 +43,7 @@ struct Waiting {
     key_slot: Option<KeySlot>,
 }
 
-impl Turn<'_, '_> {
+impl Pipeline<'_, '_> {
     /// Answers the requests from `first` on, as long as they are scripts or belong to transactions. Returns how many.
     pub(super) async fn run_transactions(&mut self, first: usize, row: &'static Row) -> io::Result<(usize, Flow)> {
         // CLIENT REPLY applies to each request, and CLIENT CACHING to one.
@@ -217,10 +217,10 @@ impl Turn<'_, '_> {
                 commands::fetch_scripts(self.shared, request.commands()).await;
             }
         }
-        let mut patience = Patience::default();
+        let mut deadline = Deadline::default();
         while !waiting.is_empty() {
             let mut changes = self.shared.replication.changes();
-            let answers = match self.evaluate(&mut waiting, &mut patience).await {
+            let answers = match self.evaluate(&mut waiting, &mut deadline).await {
                 Outcome::Answered(answers) => answers,
                 Outcome::Failed(error) => vec![answer_with(self.session, |reply| error.reply(reply))],
                 Outcome::Again => {
@@ -250,7 +250,7 @@ impl Turn<'_, '_> {
     }
 
     /// Routes the first request, and has it evaluated together with those behind it that go to the same group.
-    async fn evaluate(&mut self, waiting: &mut VecDeque<Waiting>, patience: &mut Patience) -> Outcome {
+    async fn evaluate(&mut self, waiting: &mut VecDeque<Waiting>, deadline: &mut Deadline) -> Outcome {
         let first = &mut waiting[0];
         let request = first.request.clone();
         let Some(key_slot) = first.key_slot else {
@@ -267,8 +267,8 @@ impl Turn<'_, '_> {
             };
         };
         let detour = self.session.detour(request.row, key_slot, self.shared);
-        let routed = wait_for_route_with(detour, key_slot, request.bytes, self.shared, patience).await;
-        let (in_time, began) = (!patience.is_over(self.shared), Instant::now());
+        let routed = wait_for_route_with(detour, key_slot, request.bytes, self.shared, deadline).await;
+        let (in_time, began) = (!deadline.is_over(self.shared), Instant::now());
         let requests = waiting.iter().map_while(|waiting| Some((waiting.request.clone(), waiting.key_slot?)));
         let requests = requests.collect::<Vec<_>>().into_iter();
         let outcome = match routed {
@@ -289,9 +289,9 @@ impl Turn<'_, '_> {
             }
         };
         if matches!(outcome, Outcome::Answered(_)) {
-            *patience = Patience::default();
+            *deadline = Deadline::default();
         } else {
-            patience.note_attempt(began);
+            deadline.note_attempt(began);
         }
         outcome
     }
@@ -344,7 +344,7 @@ impl Turn<'_, '_> {
         let (args, mark) = (brief.as_ref().unwrap_or(args).args(), self.output.reply.len());
         let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
         let began = Boottime::now();
-        let flow = Box::pin(commands::run_alone(command, &args, &mut context)).await;
+        let flow = Box::pin(commands::run_barrier(command, &args, &mut context)).await;
         let took = Boottime::now().saturating_since(began);
         if let NodeCommand::Client(command) = command {
             self.session.settle_queued(command, self.shared);

@@ -15,7 +15,7 @@ use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
 use crate::raft::{BlockingRequest, CHANNEL_BYTES_MAX, Channel, Route};
 use crate::server::backup::serve_part;
-use crate::server::batch::{BatchReplies, Pass, Stretch};
+use crate::server::batch::{BatchReplies, Pass, RequestBatch};
 use crate::server::blocking::{QUORUM_CHECK_INTERVAL, Visit, Waiter};
 use crate::server::client::{Session, offload_if_long};
 use crate::server::commands;
@@ -38,7 +38,7 @@ struct RemoteSession<'a> {
     channel: Channel,
     origin: Option<NodeId>,
     session: Session,
-    stretch: Stretch,
+    batch: RequestBatch,
     reply: Reply,
     /// The rest of a long response.
     outgoing: Option<Box<Outgoing>>,
@@ -55,8 +55,15 @@ pub async fn serve(mut channel: Channel, shared: Arc<Shared>) {
     shared.clients.add_stand_in(&session.client);
     let _counted = Counted(&shared, session.client.clone());
     let origin = shared.node_of_client(id);
-    let mut remote =
-        RemoteSession { shared: &shared, channel, origin, session, stretch: Stretch::default(), reply, outgoing: None };
+    let mut remote = RemoteSession {
+        shared: &shared,
+        channel,
+        origin,
+        session,
+        batch: RequestBatch::default(),
+        reply,
+        outgoing: None,
+    };
     let mut commands = Requests::default();
     while let Some((data, head)) = remote.channel.receive().await.and_then(unseal::<CallHead>) {
         if remote.answer(head, &mut commands, data).await.is_none() {
@@ -159,7 +166,7 @@ impl RemoteSession<'_> {
         let mut pass =
             Pass { shared: self.shared, session: &mut self.session, reply: &mut self.reply, requests, bytes };
         let BatchReplies { data, ends, remainder, long } =
-            self.stretch.answer_forwarded(&mut pass, whole_bytes_max).await;
+            self.batch.answer_forwarded(&mut pass, whole_bytes_max).await;
         let written = self.session.written.clone();
         let Some((tails, outgoing)) = long else {
             return self.respond((data, Response::Batch { ends, remainder, written }));

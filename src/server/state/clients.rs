@@ -114,7 +114,7 @@ impl ClientSwitches {
     }
 }
 
-/// Bytes a connection holds, as of its last turn.
+/// Bytes a connection holds, as of its last pipeline.
 #[derive(Debug, Default)]
 pub struct ClientMemory {
     pub query_bytes: AtomicUsize,
@@ -197,7 +197,7 @@ fn now_ms() -> u64 {
 }
 
 impl Client {
-    /// Called once per turn.
+    /// Called once per pipeline.
     pub fn mark_active(&self, now: Boottime, last_command: u32) {
         self.active_ms.store(now.0 / 1_000_000, Ordering::Relaxed);
         self.last_command.store(last_command, Ordering::Relaxed);

@@ -60,9 +60,9 @@ impl Parked<'_> {
     /// When it gets CLUSTERDOWN for being beyond the bound; `None` if it is within.
     ///
     /// § Not at once: a move or a hand-over is at most a pause, however much is written meanwhile. But at once when all have waited for half of their
-    /// `patience`: in an outage, or behind a move that is stuck, what clients send again and again must not pile up.
-    pub fn shed_at(&self, patience: Duration) -> Option<Instant> {
-        self.is_excess.then(|| *self.parking.stalled.lock() + patience / 2)
+    /// `wait_max`: in an outage, or behind a move that is stuck, what clients send again and again must not pile up.
+    pub fn shed_at(&self, wait_max: Duration) -> Option<Instant> {
+        self.is_excess.then(|| *self.parking.stalled.lock() + wait_max / 2)
     }
 
     pub fn note_routed(&self) {

@@ -1,4 +1,4 @@
-//! CLIENT PAUSE: commands wait until the pause ends. Hot path: one relaxed load per turn while nothing is paused.
+//! CLIENT PAUSE: commands wait until the pause ends. Hot path: one relaxed load per pipeline while nothing is paused.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The node's counters as the request path uses them: which number a row has, and what a stretch adds. Hot path.
+//! The node's counters as the request path uses them: which number a row has, and what a batch adds. Hot path.
 //!
 //! The counters themselves are `metrics/commands.rs`.
 

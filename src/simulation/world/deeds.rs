@@ -246,7 +246,7 @@ impl World {
             let (slot, mut bytes) = (answer.clone(), Vec::new());
             put(&mut bytes, words);
             self.machines[node].spawn(async move {
-                let replies = SimulatedConnection::open(shared).turn(&bytes).await;
+                let replies = SimulatedConnection::open(shared).pipeline(&bytes).await;
                 *slot.lock() = Some(replies);
             });
         }
