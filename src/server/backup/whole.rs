@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use tokio::time::Instant;
 
 use crate::clock::Timestamp;
 use crate::cluster::GroupId;
@@ -21,12 +20,12 @@ use crate::command::BackupError;
 use crate::command::rdb_file::{Checksum, Version, file_head, own_fields};
 use crate::server::backup::leader::{Answer, Step};
 use crate::server::backup::part::Part;
+use crate::server::leader::{Deadline, Retry};
 use crate::server::state::Shared;
 use crate::slot::SlotSet;
 
 /// How long elections and moves may keep a backup from beginning.
 const BEGIN_WAIT_MAX: Duration = Duration::from_secs(20);
-const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Backup<'a> {
     shared: &'a Shared,
@@ -76,7 +75,8 @@ impl<'a> Backup<'a> {
 }
 
 async fn take_parts(mut missing: SlotSet, shared: &Shared) -> Result<Vec<Part>, BackupError> {
-    let (mut parts, give_up) = (Vec::new(), Instant::now() + BEGIN_WAIT_MAX);
+    let (mut parts, mut retry) = (Vec::new(), Retry::new(shared));
+    retry.deadline = Deadline::after(BEGIN_WAIT_MAX);
     loop {
         let topology = shared.replication.topology();
         let owners: BTreeSet<GroupId> = missing.iter().map(|slot| topology.group_of(slot)).collect();
@@ -89,10 +89,7 @@ async fn take_parts(mut missing: SlotSet, shared: &Shared) -> Result<Vec<Part>, 
             parts.push(part);
         }
         let Some(slot) = missing.iter().next() else { return Ok(parts) };
-        if Instant::now() >= give_up {
-            return Err(BackupError::NoLeader(topology.group_of(slot).0));
-        }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        retry.pause().await.map_err(|_| BackupError::NoLeader(topology.group_of(slot).0))?;
     }
 }
 

@@ -2,35 +2,30 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::cluster::GroupId;
-use crate::command::{Target, WireError};
+use crate::command::Target;
 use crate::protocol::Replies;
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
 use crate::server::batch::request_batch::{Job, Pass, RequestBatch, Step, Task, Trust, is_of_load};
 use crate::server::client::{ReplyLocation, Session};
-use crate::server::leader::{Deadline, Routed, refusal_at, wait_for_route_with};
+use crate::server::leader::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
 use crate::server::per_group::Merge;
 use crate::server::state::Shared;
-
-/// First wait before a request is routed again while the route has not changed; doubles up to the last.
-const BACKOFF_MIN: Duration = Duration::from_millis(1);
-const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
 impl RequestBatch {
     /// Afterwards every step has its reply, or an unknown outcome. Steps at the end may have been removed, undone.
     pub async fn settle(&mut self, pass: &mut Pass<'_>, deadline: &mut Deadline) {
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::MIN;
         // A refused ReadIndex is a part of the wait. Groups are asked also when the pipeline's deadline is over.
         let mut of_reads = deadline.rest_or_new();
         loop {
             if self.dispel_doubts(pass, &mut of_reads).await {
-                // One that was answered is none of the next one's wait.
+                // A successful ReadIndex does not count against the next one's deadline.
                 of_reads = deadline.rest_or_new();
             } else if !deadline.has_begun() {
                 *deadline = of_reads;
@@ -41,7 +36,7 @@ impl RequestBatch {
             self.finish_jobs(pass).await;
             if (!forwarded.is_empty() && self.await_forwarded(forwarded, pass).await) || has_answers {
                 // A leader may answer a part of a call or chunk, which is progress and no reason to wait.
-                (*deadline, backoff) = (Deadline::default(), Duration::ZERO);
+                (*deadline, backoff) = (Deadline::default(), Backoff::NONE);
             }
             let mut again: Vec<usize> = Vec::new();
             again.extend((0..self.steps.len()).filter(|step| self.steps[*step].location == ReplyLocation::Pending));
@@ -55,13 +50,13 @@ impl RequestBatch {
                 Box::pin(self.gather_tails(pass)).await;
                 deadline.exclude(began);
             }
-            self.route_again(&again, pass, deadline, backoff).await;
+            backoff.pause(&mut pass.shared.replication.changes(), deadline.until(pass.shared)).await;
+            self.route_again(&again, pass, deadline).await;
             if !deadline.is_over(pass.shared) {
                 of_reads = *deadline;
             }
             again.retain(|step| self.is_pending(*step));
             self.execute_all(&again, pass);
-            backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
         }
     }
 
@@ -170,13 +165,7 @@ impl RequestBatch {
     }
 
     /// Gives each of these steps a new route, waiting where there is none yet. A step that now belongs elsewhere is answered.
-    async fn route_again(&mut self, again: &[usize], pass: &mut Pass<'_>, deadline: &mut Deadline, backoff: Duration) {
-        let give_up = deadline.until(pass.shared);
-        if !backoff.is_zero() {
-            let (pause, mut changes) = (give_up.min(Instant::now() + backoff), pass.shared.replication.changes());
-            // Either a change of leadership or the back-off: the route may be the same and yet work now.
-            let _ = tokio::time::timeout_at(pause, changes.changed()).await;
-        }
+    async fn route_again(&mut self, again: &[usize], pass: &mut Pass<'_>, deadline: &mut Deadline) {
         self.close_loads();
         // § All by the same routes; see `Pipeline::collect`.
         loop {
@@ -216,26 +205,29 @@ impl RequestBatch {
         for step in again.iter().filter(|step| self.is_pending(**step)).copied().collect::<Vec<_>>() {
             let Some(target) = self.steps[step].task.target() else { continue };
             let detour = pass.session.detour(target.row, target.key_slot, pass.shared);
-            let routed = wait_for_route_with(detour, target.key_slot, pass.bytes.len(), pass.shared, deadline).await;
+            let found =
+                find_leader(Subject::KeySlot(target.key_slot), detour, pass.bytes.len(), pass.shared, deadline).await;
             let args = pass.requests.get(self.steps[step].request, pass.bytes);
-            let refusal =
-                if let Routed::Local(group) = &routed { refusal_at(group, target, &args, pass.shared) } else { None };
+            let refusal = if let Ok(Leader::Local(group)) = &found {
+                refusal_at(group, target, &args, pass.shared)
+            } else {
+                None
+            };
             if self.cut_for_split(step, target, pass.shared) {
                 return;
             }
-            let error = match routed {
+            let error = match found.and_then(|leader| deadline.check(pass.shared).map(|()| leader)) {
                 _ if let Some(error) = refusal => error,
-                Routed::Local(group) if !deadline.is_over(pass.shared) => {
+                Ok(Leader::Local(group)) => {
                     self.steps[step].task =
                         Task::Keyed { target, load: self.load_of(group, pass.shared, pass.session) };
                     continue;
                 }
-                Routed::Forward(node) if !deadline.is_over(pass.shared) => {
+                Ok(Leader::Remote(node)) => {
                     (self.steps[step].task, self.has_forwarded) = (Task::Forwarded { target, node }, true);
                     continue;
                 }
-                Routed::Local(_) | Routed::Forward(_) | Routed::Down => WireError::ClusterDown,
-                Routed::Elsewhere(error) => {
+                Err(error) => {
                     pass.session.note_redirect();
                     error
                 }

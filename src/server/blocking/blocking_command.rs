@@ -13,15 +13,13 @@ use tokio::time::Instant;
 use crate::command::{AclError, Row, Target, WireError};
 use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::raft::BlockingRequest;
-use crate::server::blocking::waiter::{Ending, Visit, Waiter};
+use crate::server::blocking::waiter::{Ending, Waited, Waiter};
 use crate::server::client::{Output, Session};
-use crate::server::leader::{Deadline, Routed, wait_for_route_with};
+use crate::server::leader::{Attempt, Leader, Retry};
 use crate::server::state::{Shared, Signal, Unblocked};
 
 /// How often a waiter checks that its group still has a quorum.
 pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The pause before a command is routed again, unless the routes change earlier.
-const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// One blocking command of one connection.
 pub struct BlockingCommand<'a, 'o> {
@@ -50,46 +48,39 @@ impl BlockingCommand<'_, '_> {
         let mut request = BlockingRequest { target, args: OwnedArgs::copy(args), database, protocol };
         // Set by the first attempt that finds nothing. The inner `None` means no limit.
         let mut timeout_at: Option<Option<Instant>> = None;
-        let mut deadline = Deadline::default();
+        let mut retry = Retry::new(shared);
         let error = loop {
-            let mut changes = shared.replication.changes();
             let detour = self.session.detour(target.row, target.key_slot, shared);
-            let routed = wait_for_route_with(detour, target.key_slot, args.span(), shared, &mut deadline).await;
+            let leader = retry.next_leader(target.key_slot, detour, args.span()).await;
             if let Err(error) = self.check_permission(target.row, args) {
                 self.session.note_refusal(&error, shared);
                 self.is_denied = true;
                 break error.into();
             }
-            let began = Instant::now();
-            let begun = match &routed {
-                Routed::Elsewhere(error) => {
+            let begun = match &leader {
+                Ok(Leader::Local(group)) => Waiter::begin_here(group, &mut request, shared, self.session).await,
+                Ok(Leader::Remote(node)) => Waiter::begin_at(*node, &mut request, shared, self.session).await,
+                Err(error) => {
                     self.session.note_redirect();
                     break error.clone();
                 }
-                Routed::Local(group) if !deadline.is_over(shared) => {
-                    Waiter::begin_here(group, &mut request, shared, self.session).await
-                }
-                Routed::Forward(node) if !deadline.is_over(shared) => {
-                    Waiter::begin_at(*node, &mut request, shared, self.session).await
-                }
-                Routed::Local(_) | Routed::Forward(_) | Routed::Down => break WireError::ClusterDown,
             };
-            deadline.note_attempt(began);
-            let (visit, interruption) = match begun {
-                Err(visit) => (visit, None),
+            let (attempt, interruption) = match begun {
+                Err(attempt) => (attempt, None),
                 Ok(mut waiter) => {
                     let timeout = Some(Duration::from_millis(waiter.timeout_ms)).filter(|timeout| !timeout.is_zero());
                     let timeout_at = *timeout_at.get_or_insert_with(|| Instant::now().checked_add(timeout?));
                     let (ending, interruption) = self.wait(&mut waiter, timeout_at, target.row, args).await?;
-                    deadline = Deadline::default();
+                    retry.note_progress();
                     (waiter.finish(ending, shared, self.session).await, interruption)
                 }
             };
-            match (visit, interruption) {
-                (Visit::Answered(reply), _) | (Visit::FoundNothing(reply), Some(Interruption::TimedOut)) => {
+            match (attempt, interruption) {
+                (Attempt::Done(Waited::Served(reply)), _)
+                | (Attempt::Done(Waited::InVain(reply)), Some(Interruption::TimedOut)) => {
                     return Ok(Some(reply));
                 }
-                (Visit::Unknown, _) => {
+                (Attempt::Unknown, _) => {
                     shared.stats.node.unknown_outcomes.increment(1);
                     return Ok(None);
                 }
@@ -99,7 +90,6 @@ impl BlockingCommand<'_, '_> {
                 (_, Some(Interruption::TimedOut)) => timeout_at = Some(Some(Instant::now())),
                 (_, Some(Interruption::Rerouted) | None) => (),
             }
-            let _ = tokio::time::timeout(RETRY_PAUSE, changes.changed()).await;
         };
         let mut reply = Reply::new(protocol);
         error.reply(&mut reply);

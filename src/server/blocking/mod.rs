@@ -4,4 +4,4 @@ mod blocking_command;
 mod waiter;
 
 pub use blocking_command::{BlockingCommand, QUORUM_CHECK_INTERVAL};
-pub use waiter::{Visit, Waiter};
+pub use waiter::{Waited, Waiter};

@@ -10,7 +10,9 @@ use crate::protocol::{OwnedArgs, Reply, Requests};
 use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
 use crate::server::batch::compute_reply;
 use crate::server::client::Session;
-use crate::server::leader::{Call, CallWriter, Exchange, Received, Response, Subject, read_commands, refusal_at};
+use crate::server::leader::{
+    Attempt, Call, CallWriter, Exchange, Received, Response, Subject, read_commands, refusal_at,
+};
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
@@ -37,15 +39,11 @@ pub enum Ending {
     Remote(Option<Received>),
 }
 
-/// What one leader has made of the command.
 #[derive(Debug)]
-pub enum Visit {
-    Answered(BytesMut),
-    /// It has waited and taken nothing. This is its reply for a timeout.
-    FoundNothing(BytesMut),
-    /// It has taken nothing, and is to be routed again.
-    NotDone,
-    Unknown,
+pub enum Waited {
+    Served(BytesMut),
+    /// The command has waited and taken nothing. This is its reply for a timeout.
+    InVain(BytesMut),
 }
 
 impl<'g> Waiter<'g> {
@@ -55,18 +53,18 @@ impl<'g> Waiter<'g> {
         request: &mut BlockingRequest,
         shared: &Shared,
         session: &mut Session,
-    ) -> Result<Self, Visit> {
+    ) -> Result<Self, Attempt<Waited>> {
         let (target, leadership) = (request.target, group.leadership());
         let refused = |error: WireError| {
             let mut reply = Reply::new(request.protocol);
             error.reply(&mut reply);
-            Visit::Answered(reply.take())
+            Attempt::Done(Waited::Served(reply.take()))
         };
         refusal_at(group, target, &request.args.args(), shared).map_or(Ok(()), Err).map_err(refused)?;
         shared.replication.slot_requests().note(target.key_slot.slot(), 1);
         let mut waiting = group.begin_waiting(request.clone()).await.map_err(refused)?;
         let Some(timeout_ms) = waiting.timeout_ms else {
-            return Err(visit_of_outcome(waiting.outcome().await, group, shared, session).await);
+            return Err(attempt_of_outcome(waiting.outcome().await, group, shared, session).await);
         };
         *request = waiting.request();
         let place = WaiterPlace::Here { group, leadership, waiting };
@@ -79,22 +77,22 @@ impl<'g> Waiter<'g> {
         request: &mut BlockingRequest,
         shared: &Shared,
         session: &mut Session,
-    ) -> Result<Self, Visit> {
+    ) -> Result<Self, Attempt<Waited>> {
         let (target, command) = (request.target, CallWriter::of([request.args.args()].into_iter()));
         let exchange = Exchange::begin(node, target.code().is_some(), shared, session);
         let mut exchange =
-            exchange.and_then(|exchange| exchange.send(Call::Block, command, session)).ok_or(Visit::NotDone)?;
+            exchange.and_then(|exchange| exchange.send(Call::Block, command, session)).ok_or(Attempt::NotDone)?;
         shared.stats.node.forwarded_requests.increment(1);
         match exchange.receive([Subject::KeySlot(target.key_slot)].into_iter(), shared).await {
             Some((data, Response::Waiting { timeout_ms })) => {
                 // § XREAD's `$` now names an id, so that no entry is missed if the command has to move.
                 let mut commands = Requests::default();
-                read_commands(&data, &mut commands).filter(|()| commands.len() == 1).ok_or(Visit::Unknown)?;
+                read_commands(&data, &mut commands).filter(|()| commands.len() == 1).ok_or(Attempt::Unknown)?;
                 request.args = OwnedArgs::copy(&commands.get(0, &data));
                 let place = WaiterPlace::Remote(exchange);
                 Ok(Self { timeout_ms, place, key_slot: target.key_slot, is_joint: target.is_joint })
             }
-            received => Err(visit_of_response(exchange.end(received, session))),
+            received => Err(attempt_of_response(exchange.end(received, session))),
         }
     }
 
@@ -132,13 +130,13 @@ impl<'g> Waiter<'g> {
         }
     }
 
-    pub async fn finish(self, ending: Ending, shared: &Shared, session: &mut Session) -> Visit {
+    pub async fn finish(self, ending: Ending, shared: &Shared, session: &mut Session) -> Attempt<Waited> {
         match (self.place, ending) {
             (WaiterPlace::Here { group, .. }, Ending::Here(outcome)) => {
-                visit_of_outcome(outcome, group, shared, session).await
+                attempt_of_outcome(outcome, group, shared, session).await
             }
             (WaiterPlace::Remote(exchange), Ending::Remote(received)) => {
-                visit_of_response(exchange.end(received, session))
+                attempt_of_response(exchange.end(received, session))
             }
             (WaiterPlace::Here { .. }, Ending::Remote(_)) | (WaiterPlace::Remote(_), Ending::Here(_)) => {
                 unreachable!("an ending comes from its waiter")
@@ -147,7 +145,12 @@ impl<'g> Waiter<'g> {
     }
 }
 
-async fn visit_of_outcome(outcome: ChunkOutcome, group: &Group, shared: &Shared, session: &mut Session) -> Visit {
+async fn attempt_of_outcome(
+    outcome: ChunkOutcome,
+    group: &Group,
+    shared: &Shared,
+    session: &mut Session,
+) -> Attempt<Waited> {
     match outcome {
         ChunkOutcome::Replied { jobs, .. } if !jobs.is_empty() => {
             let write = |reply: &mut Reply| {
@@ -156,30 +159,30 @@ async fn visit_of_outcome(outcome: ChunkOutcome, group: &Group, shared: &Shared,
             };
             compute_reply(write, shared, session)
                 .await
-                .map_or(Visit::Unknown, |mut reply| Visit::Answered(reply.take()))
+                .map_or(Attempt::Unknown, |mut reply| Attempt::Done(Waited::Served(reply.take())))
         }
         ChunkOutcome::Replied { entry, replies, .. } if !replies.is_empty() => {
             session.note_answer(group.id(), entry);
             let mut bytes = BytesMut::new();
             replies.append_to(&mut bytes, 0..replies.bytes().len());
-            Visit::Answered(bytes)
+            Attempt::Done(Waited::Served(bytes))
         }
-        ChunkOutcome::FoundNothing { timeout_reply } => Visit::FoundNothing(timeout_reply),
-        ChunkOutcome::Replied { .. } | ChunkOutcome::Reroute => Visit::NotDone,
-        ChunkOutcome::Unknown => Visit::Unknown,
+        ChunkOutcome::FoundNothing { timeout_reply } => Attempt::Done(Waited::InVain(timeout_reply)),
+        ChunkOutcome::Replied { .. } | ChunkOutcome::Reroute => Attempt::NotDone,
+        ChunkOutcome::Unknown => Attempt::Unknown,
     }
 }
 
-fn visit_of_response((data, response): Received) -> Visit {
+fn attempt_of_response((data, response): Received) -> Attempt<Waited> {
     match response {
-        Response::Replied { .. } => Visit::Answered(data.into()),
-        Response::FoundNothing => Visit::FoundNothing(data.into()),
-        Response::NotDone => Visit::NotDone,
+        Response::Replied { .. } => Attempt::Done(Waited::Served(data.into())),
+        Response::FoundNothing => Attempt::Done(Waited::InVain(data.into())),
+        Response::NotDone => Attempt::NotDone,
         Response::Unknown
         | Response::Batch { .. }
         | Response::Evaluated { .. }
         | Response::Waiting { .. }
         | Response::Long { .. }
-        | Response::LongBatch { .. } => Visit::Unknown,
+        | Response::LongBatch { .. } => Attempt::Unknown,
     }
 }

@@ -4,29 +4,21 @@
 //! Otherwise the group's keys would be missing from every node's answer.
 
 use std::sync::Arc;
-use std::time::Duration;
-
-use tokio::time::Instant;
 
 use crate::cluster::GroupId;
 use crate::command::WireError;
 use crate::raft::{Group, Route};
-use crate::server::leader::{Deadline, Routed, wait_for_route};
+use crate::server::leader::{Deadline, Detour, Leader, Retry, Subject, find_leader};
 use crate::server::per_group::ReadAllError;
 pub use crate::server::per_group::{read_leading, read_led};
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 
-/// The pause before a read is retried after a group has lost its leader.
-const NO_LEADER_PAUSE: Duration = Duration::from_millis(20);
-
 /// The group that this node leads for a key slot; `None` if another node does. Waits for a leader, within bounds.
 pub async fn route_in_time(key_slot: KeySlot, shared: &Shared) -> Result<Option<Arc<Group>>, WireError> {
-    let deadline = &mut Deadline::default();
-    match wait_for_route(key_slot, 0, shared, deadline).await {
-        Routed::Local(group) => Ok(Some(group)),
-        Routed::Forward(_) | Routed::Elsewhere(_) => Ok(None),
-        Routed::Down => Err(WireError::ClusterDown),
+    match find_leader(Subject::KeySlot(key_slot), Detour::Forward, 0, shared, &mut Deadline::default()).await? {
+        Leader::Local(group) => Ok(Some(group)),
+        Leader::Remote(_) => Ok(None),
     }
 }
 
@@ -55,9 +47,7 @@ pub async fn settled_groups(shared: &Shared, deadline: &mut Deadline) -> Result<
         if groups.iter().all(|group| group.slot_version().is_some()) {
             return Ok(groups);
         }
-        if deadline.is_over(shared) {
-            return Err(WireError::ClusterDown);
-        }
+        deadline.check(shared)?;
         tokio::task::yield_now().await;
     }
 }
@@ -67,18 +57,12 @@ pub async fn read_all<T, F>(shared: &Shared, read: impl Fn(Vec<Arc<Group>>) -> F
 where
     F: Future<Output = Result<T, ReadAllError>>,
 {
-    let deadline = &mut Deadline::default();
+    let mut retry = Retry::new(shared);
     loop {
-        let mut changes = shared.replication.changes();
-        match read(led_groups(shared, deadline).await?).await {
+        match read(led_groups(shared, &mut retry.deadline).await?).await {
             Ok(value) => return Ok(value),
             Err(ReadAllError::Refused(error)) => return Err(error),
-            Err(ReadAllError::NoLeader) if deadline.is_over(shared) => return Err(WireError::ClusterDown),
-            Err(ReadAllError::NoLeader) => {
-                let pause = deadline.until(shared).min(Instant::now() + NO_LEADER_PAUSE);
-                // Retry after a change of routes or after the pause, whichever comes first.
-                let _ = tokio::time::timeout_at(pause, changes.changed()).await;
-            }
+            Err(ReadAllError::NoLeader) => retry.pause().await?,
         }
     }
 }

@@ -1,9 +1,6 @@
 //! WATCH and UNWATCH. A watch lives on the leader of its keys' group; see `raft/group/watching.rs`.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use tokio::time::Instant;
 
 use crate::cluster::NodeId;
 use crate::command::{WireError, table};
@@ -12,14 +9,9 @@ use crate::raft::Group;
 use crate::server::client::{RemoteWatch, Session};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::read_leading;
-use crate::server::leader::{
-    Call, CallWriter, Deadline, Exchange, Response, Routed, Subject, target_of, wait_for_route,
-};
+use crate::server::leader::{Call, CallWriter, Detour, Exchange, Leader, Response, Retry, Subject, target_of};
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
-
-/// Until a group that has lost its leader is asked again.
-const NO_LEADER_PAUSE: Duration = Duration::from_millis(20);
 
 /// § WATCH is a barrier, so the connection's earlier writes are applied and do not break it.
 pub async fn watch(args: &Args<'_>, context: &mut CommandContext<'_>) {
@@ -63,22 +55,15 @@ async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Re
     if keys.is_empty() {
         return Ok(());
     }
-    let mut deadline = Deadline::default();
-    while !deadline.is_over(shared) {
-        let routed = wait_for_route(key_slot, args.span(), shared, &mut deadline).await;
-        let began = Instant::now();
-        let is_watched = match routed {
-            Routed::Local(group) => watch_here(&group, &keys, session).await,
-            Routed::Forward(node) => watch_at(node, &keys, shared, session).await,
-            Routed::Elsewhere(error) => return Err(error),
-            Routed::Down => break,
+    let (mut retry, detour) = (Retry::new(shared), Detour::of_client(&session.client, shared));
+    loop {
+        let is_watched = match retry.next_leader(key_slot, detour, args.span()).await? {
+            Leader::Local(group) => watch_here(&group, &keys, session).await,
+            Leader::Remote(node) => watch_at(node, &keys, shared, session).await,
         };
         if is_watched {
             session.client.watched_keys.add(&keys, session.database);
             return Ok(());
         }
-        deadline.note_attempt(began);
-        tokio::time::sleep(NO_LEADER_PAUSE).await;
     }
-    Err(WireError::ClusterDown)
 }

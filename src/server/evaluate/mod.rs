@@ -15,6 +15,6 @@ mod tally;
 mod whole_keyspace;
 
 pub use forwarded::{WatchLost, decode_requests, encode_answers};
-pub use proposal::{Outcome, answer_with, caller, forward, propose};
+pub use proposal::{answer_with, caller, forward, propose};
 pub use request::{Answer, Piece, Request, Work};
 pub use run::answer_without_keys;

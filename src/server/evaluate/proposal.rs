@@ -7,7 +7,6 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::cluster::NodeId;
-use crate::command::WireError;
 use crate::planted::{self, Bug};
 use crate::protocol::Reply;
 use crate::raft::{ChunkOutcome, Group, Route};
@@ -16,7 +15,7 @@ use crate::server::evaluate::forwarded::{decode_answers, encode_requests};
 use crate::server::evaluate::request::{Answer, Caller, Piece, Request};
 use crate::server::evaluate::run::answer_all;
 use crate::server::evaluate::tally::Tally;
-use crate::server::leader::{Exchange, Response, Subject};
+use crate::server::leader::{Attempt, Exchange, Response, Subject};
 use crate::server::per_group::await_earlier_messages;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
@@ -24,30 +23,20 @@ use crate::slot::KeySlot;
 /// A request, and the key slot that it is routed by.
 pub type Routable = (Arc<Request>, KeySlot);
 
-/// What has become of the first requests.
-#[derive(Debug)]
-pub enum Outcome {
-    /// The requests behind these have not run.
-    Answered(Vec<Answer>),
-    Failed(WireError),
-    Again,
-    /// § The connection is closed without a reply.
-    Unknown,
-}
-
 /// Evaluates the first request on this node's replica, together with those behind it that go to the same group.
+/// There may be fewer answers than requests; the other requests have not run.
 pub async fn propose(
     group: &Arc<Group>,
     mut requests: impl Iterator<Item = Routable>,
     shared: &Arc<Shared>,
     session: &mut Session,
-) -> Outcome {
+) -> Attempt<Vec<Answer>> {
     let is_here = |(_, key_slot): &Routable| matches!(shared.replication.route(*key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group));
     let requests: Arc<[Routable]> = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
     loop {
         let outcome = propose_once(group, requests.clone(), shared, session).await;
         // An evaluation whose reply had no room was discarded.
-        if !matches!(outcome, Outcome::Again) || !session.client.account.reserve_deferred().await {
+        if !matches!(outcome, Attempt::NotDone) || !session.client.account.reserve_deferred().await {
             return outcome;
         }
     }
@@ -58,7 +47,7 @@ async fn propose_once(
     requests: Arc<[Routable]>,
     shared: &Arc<Shared>,
     session: &mut Session,
-) -> Outcome {
+) -> Attempt<Vec<Answer>> {
     if !session.publishers.is_empty() && requests.iter().any(|(request, _)| request.may_publish()) {
         Box::pin(await_earlier_messages(shared.replication.node(), shared, session)).await;
     }
@@ -76,7 +65,8 @@ async fn propose_once(
         Err(error) => {
             shared.replication.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
             let has_risen = group.new_chunk(session.protocol).evaluated_by(0, |_| ()).is_ok();
-            return if has_risen { Outcome::Again } else { Outcome::Failed(error) };
+            let refusal = answer_with(session, |reply| error.reply(reply));
+            return if has_risen { Attempt::NotDone } else { Attempt::Done(vec![refusal]) };
         }
     };
     chunk.follows = session.answered_by(group.id());
@@ -85,10 +75,10 @@ async fn propose_once(
             session.note_answer(group.id(), entry);
             let answers = answers.try_recv().unwrap_or_default();
             session.has_published_here |= answers.iter().any(|answer| answer.has_published);
-            if answers.is_empty() { Outcome::Again } else { Outcome::Answered(answers) }
+            if answers.is_empty() { Attempt::NotDone } else { Attempt::Done(answers) }
         }
-        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Outcome::Again,
-        ChunkOutcome::Unknown => Outcome::Unknown,
+        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Attempt::NotDone,
+        ChunkOutcome::Unknown => Attempt::Unknown,
     }
 }
 
@@ -98,7 +88,7 @@ pub async fn forward(
     mut requests: impl Iterator<Item = Routable>,
     shared: &Arc<Shared>,
     session: &mut Session,
-) -> Outcome {
+) -> Attempt<Vec<Answer>> {
     let goes_along = |(request, key_slot): &Routable| {
         request.watched().is_none() && shared.replication.leader_of(*key_slot) == Some(node)
     };
@@ -107,20 +97,20 @@ pub async fn forward(
         await_earlier_messages(node, shared, session).await;
     }
     let may_write = requests.iter().any(|(request, _)| request.may_write());
-    let Some(exchange) = Exchange::begin(node, may_write, shared, session) else { return Outcome::Again };
+    let Some(exchange) = Exchange::begin(node, may_write, shared, session) else { return Attempt::NotDone };
     // § The watched keys may have changed unseen, unless the leader has kept this very remote session.
     if requests[0].0.watched().is_some_and(|watched| !watched.is_kept_by(exchange.sender()))
         && !planted::is(Bug::WatchOutlivesRemoteSession)
     {
         exchange.keep(session);
-        return Outcome::Answered(vec![answer_with(session, Reply::null_array)]);
+        return Attempt::Done(vec![answer_with(session, Reply::null_array)]);
     }
     let (sent, bytes) = (requests.clone(), requests.iter().map(|(request, _)| request.bytes).sum());
     let encode = move || encode_requests(sent.iter().map(|(request, key_slot)| (&**request, *key_slot)));
-    let Some((call, commands)) = offload_if_long(bytes, encode).await else { return Outcome::Again };
-    let Some(exchange) = exchange.send(call, commands, session) else { return Outcome::Again };
+    let Some((call, commands)) = offload_if_long(bytes, encode).await else { return Attempt::NotDone };
+    let Some(exchange) = exchange.send(call, commands, session) else { return Attempt::NotDone };
     match exchange.complete([Subject::KeySlot(requests[0].1)].into_iter(), shared, session).await {
-        (_, Response::NotDone) => Outcome::Again,
+        (_, Response::NotDone) => Attempt::NotDone,
         (data, Response::Evaluated { .. }) => {
             let (sent, bytes) = (requests.clone(), data.len());
             let decode = move || decode_answers(&data, sent.iter().map(|(request, _)| &**request));
@@ -132,9 +122,9 @@ pub async fn forward(
                     session.publishers.push(group);
                 }
             }
-            answers.map_or(Outcome::Unknown, Outcome::Answered)
+            answers.map_or(Attempt::Unknown, Attempt::Done)
         }
-        (_, _) => Outcome::Unknown,
+        (_, _) => Attempt::Unknown,
     }
 }
 

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cluster::GroupId;
+use crate::command::WireError;
 use crate::raft::Route;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
@@ -25,6 +26,11 @@ pub struct Deadline {
 }
 
 impl Deadline {
+    /// A deadline other than `--park-ms-max`.
+    pub fn after(wait: Duration) -> Self {
+        Self { until: Some(Instant::now() + wait), ..Self::default() }
+    }
+
     /// When to give up.
     pub fn until(&mut self, shared: &Shared) -> Instant {
         *self.until.get_or_insert_with(|| Instant::now() + shared.config.park_time_max())
@@ -34,11 +40,15 @@ impl Deadline {
         self.until(shared) <= Instant::now()
     }
 
+    pub fn check(&mut self, shared: &Shared) -> Result<(), WireError> {
+        if self.is_over(shared) { Err(WireError::ClusterDown) } else { Ok(()) }
+    }
+
     pub fn has_begun(&self) -> bool {
         self.until.is_some()
     }
 
-    /// What is left of this deadline, or a new one if nothing is.
+    /// This deadline, or a new one if it has passed.
     pub fn rest_or_new(self) -> Self {
         Self { until: self.until.filter(|until| Instant::now() < *until), ..self }
     }
@@ -56,7 +66,7 @@ impl Deadline {
         self.until = self.until.map(|until| until + excess);
     }
 
-    /// Waits for a change of routes, on behalf of a request for `group`. False if the deadline ends first.
+    /// Waits for a change of routes, on behalf of a request for `group`. False if the deadline passes first.
     pub async fn await_change(&mut self, group: GroupId, changes: &mut watch::Receiver<u64>, shared: &Shared) -> bool {
         loop {
             let (until, began) = (self.until(shared), Instant::now());

@@ -5,21 +5,25 @@
 //!
 //! | file | holds |
 //! |---|---|
+//! | `retry`, `attempt` | trying until a leader has answered; the outcome of one try |
 //! | `route`, `redirects`, `deadline` | finding the leader; MOVED or forwarding; how long a request may look |
 //! | `admission` | whether a group can take a command now |
 //! | `messages`, `exchange` | the format of calls; sending one, and when to give up on it |
 //! | `outgoing`, `incoming` | a long response, in pieces |
 
 mod admission;
+mod attempt;
 mod deadline;
 mod exchange;
 mod incoming;
 mod messages;
 mod outgoing;
 mod redirects;
+mod retry;
 mod route;
 
 pub use admission::{argument_bytes, refusal_at, refusal_of_flush, target_of};
+pub use attempt::Attempt;
 pub use deadline::{Deadline, route_after_long_work, route_group_after_long_work};
 pub use exchange::{Exchange, Received, Subject, note_written};
 pub use incoming::Incoming;
@@ -28,4 +32,5 @@ pub use messages::{
     unseal,
 };
 pub use outgoing::Outgoing;
-pub use route::{Detour, Routed, moved, wait_for_route, wait_for_route_with};
+pub use retry::{Backoff, Retry};
+pub use route::{Detour, Leader, find_leader, moved};

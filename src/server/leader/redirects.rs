@@ -24,7 +24,7 @@ impl Session {
         if is_for_follower { Detour::Forward } else { Detour::of_client(&self.client, shared) }
     }
 
-    /// Notes that a request is answered with MOVED. That counts until the client has no more requests under way.
+    /// Notes that a request is answered with MOVED or CLUSTERDOWN. That counts until its pipeline is over.
     pub fn note_redirect(&self) {
         self.was_redirected.store(true, Ordering::Relaxed);
     }

@@ -1,26 +1,22 @@
-//! Waiting until a key slot has a route, and the MOVED error for a key slot that another node serves.
+//! Waits until a key slot or a group has a leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::cluster::NodeId;
 use crate::command::WireError;
-use crate::raft::{Group, Route};
+use crate::raft::{Group, Replication, Route};
 use crate::server::leader::deadline::Deadline;
+use crate::server::leader::exchange::Subject;
 use crate::server::state::{Client, Shared};
 use crate::server::stats::LatencyEvent;
 use crate::slot::KeySlot;
 
-/// Where a request that could not be routed goes in the end.
 #[derive(Debug)]
-pub enum Routed {
+pub enum Leader {
     Local(Arc<Group>),
-    /// Another node leads it, and this node forwards.
-    Forward(NodeId),
-    /// Another node leads it, and this node answers MOVED.
-    Elsewhere(WireError),
-    /// No leader was found in time, or too much waits already.
-    Down,
+    /// Another node, to which this one forwards.
+    Remote(NodeId),
 }
 
 /// What becomes of a request for a key slot that another node leads.
@@ -32,58 +28,64 @@ pub enum Detour {
 
 impl Detour {
     pub fn of_client(client: &Client, shared: &Shared) -> Self {
-        if client.switches.never_redirected.load(Ordering::Relaxed) { Self::Forward } else { Self::of_node(shared) }
-    }
-
-    fn of_node(shared: &Shared) -> Self {
-        if shared.config.cluster_enabled { Self::Redirect } else { Self::Forward }
+        let follows_moved = shared.config.cluster_enabled && !client.switches.never_redirected.load(Ordering::Relaxed);
+        if follows_moved { Self::Redirect } else { Self::Forward }
     }
 }
 
-/// Parks a request until its key slot has a route, or its deadline ends.
-pub async fn wait_for_route(key_slot: KeySlot, bytes: usize, shared: &Shared, deadline: &mut Deadline) -> Routed {
-    wait_for_route_with(Detour::of_node(shared), key_slot, bytes, shared, deadline).await
-}
-
-/// Like [`wait_for_route`], for a client whose detour may differ from its node's.
-pub async fn wait_for_route_with(
+/// Parks a request of `bytes` until its subject has a leader. Fails with MOVED if a key slot is to be redirected, and
+/// with CLUSTERDOWN if the deadline passes or too many bytes are parked already.
+pub async fn find_leader(
+    subject: Subject,
     detour: Detour,
-    key_slot: KeySlot,
     bytes: usize,
     shared: &Shared,
     deadline: &mut Deadline,
-) -> Routed {
+) -> Result<Leader, WireError> {
     // Subscribed before the route is looked at, so no change in between is missed.
     let mut changes = shared.replication.changes();
     let mut parked = None;
-    let routed = loop {
-        match shared.replication.route(key_slot) {
-            Route::Local(group) => break Routed::Local(group),
-            Route::Moved(address) if detour == Detour::Redirect => {
-                break Routed::Elsewhere(moved(key_slot, &address));
-            }
-            Route::Moved(_) if let Some(node) = shared.replication.leader_of(key_slot) => break Routed::Forward(node),
-            Route::Down => break Routed::Down,
-            Route::Moved(_) | Route::Park => (),
+    let found = loop {
+        if let Some(found) = leader_now(subject, detour, &shared.replication) {
+            break found;
         }
         let parked = parked.get_or_insert_with(|| shared.parking.enter(bytes, &shared.stats.node));
-        let group = shared.replication.topology().group_of(key_slot.slot());
+        let group = match subject {
+            Subject::KeySlot(key_slot) => shared.replication.topology().group_of(key_slot.slot()),
+            Subject::Group(group) => group,
+        };
         let change = Box::pin(deadline.await_change(group, &mut changes, shared));
         let has_changed = match parked.shed_at(shared.config.park_time_max()) {
             Some(shed) => tokio::time::timeout_at(shed, change).await.unwrap_or(false),
             None => change.await,
         };
         if !has_changed {
-            break Routed::Down;
+            break Err(WireError::ClusterDown);
         }
     };
     if let Some(parked) = parked {
-        if !matches!(routed, Routed::Down) {
+        if !matches!(found, Err(WireError::ClusterDown)) {
             parked.note_routed();
         }
         shared.note_latency(LatencyEvent::Parked, parked.waited_ms());
     }
-    routed
+    found
+}
+
+/// `None` if the request has to wait.
+fn leader_now(subject: Subject, detour: Detour, replication: &Replication) -> Option<Result<Leader, WireError>> {
+    let route = match subject {
+        Subject::KeySlot(key_slot) => replication.route(key_slot),
+        Subject::Group(group) => replication.route_group(group),
+    };
+    Some(match (route, subject) {
+        (Route::Local(group), _) => Ok(Leader::Local(group)),
+        (Route::Moved(to), Subject::KeySlot(key_slot)) if detour == Detour::Redirect => Err(moved(key_slot, &to)),
+        (Route::Moved(_), Subject::KeySlot(key_slot)) => Ok(Leader::Remote(replication.leader_of(key_slot)?)),
+        (Route::Moved(_), Subject::Group(group)) => Ok(Leader::Remote(replication.leader_of_group(group)?)),
+        (Route::Down, _) => Err(WireError::ClusterDown),
+        (Route::Park, _) => return None,
+    })
 }
 
 /// `address` is `host:port`.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -10,12 +11,10 @@ use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Args;
 use crate::raft::{self, Group, NoLeader};
 use crate::server::client::Session;
-use crate::server::leader::refusal_of_flush;
+use crate::server::leader::{Attempt, refusal_of_flush};
 use crate::server::per_group::keyed::{Failure, run_command, submit};
 use crate::server::per_group::progress::progress_of;
-use crate::server::per_group::question::{
-    AtLeader, Covered, DatabaseCounts, Drawn, Question, Task, encode_answer, owned_among,
-};
+use crate::server::per_group::question::{Covered, DatabaseCounts, Drawn, Question, Task, encode_answer, owned_among};
 use crate::server::per_group::reads::{draw_key, read_leading, read_led};
 use crate::server::per_group::slices::read_slots;
 use crate::server::state::Shared;
@@ -27,7 +26,7 @@ pub async fn answer_for_group(
     session: &mut Session,
     group: &Arc<Group>,
     args: &Args<'_>,
-) -> AtLeader {
+) -> Attempt<BytesMut> {
     let is_database = |database: u8| usize::from(database) < DATABASE_COUNT;
     match args.get(0).and_then(|word| postcard::from_bytes(word).ok()) {
         Some(Question::Slots(slots, Task::Count)) => {
@@ -70,12 +69,12 @@ pub async fn answer_for_group(
     }
 }
 
-fn outcome_of(result: Result<impl Serialize, impl Into<Failure>>) -> AtLeader {
+fn outcome_of(result: Result<impl Serialize, impl Into<Failure>>) -> Attempt<BytesMut> {
     match result.map_err(Into::into) {
-        Ok(value) => AtLeader::Done(encode_answer(Ok(value))),
-        Err(Failure::Refused(error)) => AtLeader::Done(encode_answer(Err::<(), _>(error))),
-        Err(Failure::NotDone) => AtLeader::NotDone,
-        Err(Failure::Unknown) => AtLeader::Unknown,
+        Ok(value) => Attempt::Done(encode_answer(Ok(value))),
+        Err(Failure::Refused(error)) => Attempt::Done(encode_answer(Err::<(), _>(error))),
+        Err(Failure::NotDone) => Attempt::NotDone,
+        Err(Failure::Unknown) => Attempt::Unknown,
     }
 }
 

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::{GroupId, NodeId};
 use crate::protocol::OwnedArgs;
 use crate::server::client::Session;
-use crate::server::leader::Deadline;
+use crate::server::leader::{Attempt, Deadline};
 use crate::server::per_group::ask_leader::ask_leader;
-use crate::server::per_group::question::{AtLeader, Question, decode_answer};
+use crate::server::per_group::question::{Question, decode_answer};
 use crate::server::state::Shared;
 
 /// Questions that are asked one after another. A client has one channel to each other node, which carries one call at a
@@ -33,8 +34,8 @@ pub async fn ask_once<T: DeserializeOwned>(
 ) -> Option<T> {
     let (words, deadline) = (question.words(&[]), Deadline::default());
     match tokio::time::timeout(wait, ask_leader(shared, session, group, &words.args(), false, deadline)).await {
-        Ok(AtLeader::Done(reply)) => decode_answer(&reply).ok(),
-        Ok(AtLeader::NotDone | AtLeader::Unknown) | Err(_) => None,
+        Ok(Attempt::Done(reply)) => decode_answer(&reply).ok(),
+        Ok(Attempt::NotDone | Attempt::Unknown) | Err(_) => None,
     }
 }
 
@@ -45,7 +46,7 @@ pub async fn ask_each(
     questions: Vec<(GroupId, OwnedArgs)>,
     is_write: bool,
     deadline: Deadline,
-) -> Vec<(GroupId, AtLeader)> {
+) -> Vec<(GroupId, Attempt<BytesMut>)> {
     if let [(group, words)] = &questions[..] {
         return vec![(*group, ask_leader(shared, session, *group, &words.args(), is_write, deadline).await)];
     }

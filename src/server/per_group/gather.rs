@@ -6,25 +6,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
 use crate::cluster::GroupId;
 use crate::command::WireError;
 use crate::protocol::OwnedArgs;
-use crate::raft::Route;
 use crate::server::client::Session;
-use crate::server::leader::Deadline;
+use crate::server::leader::{Attempt, Detour, Retry, Subject, find_leader};
 use crate::server::per_group::asking::ask_each;
-use crate::server::per_group::question::{AtLeader, Covered, decode_answer};
+use crate::server::per_group::question::{Covered, decode_answer};
 use crate::server::state::Shared;
 use crate::slot::SlotSet;
-
-/// The first pause before the slots that are left are tried again, unless the routes change earlier. It doubles.
-const BACKOFF_MIN: Duration = Duration::from_millis(1);
-const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
 /// Why a write has not covered all its slots.
 #[derive(Debug)]
@@ -82,19 +75,18 @@ async fn gather<T: DeserializeOwned>(
     is_write: bool,
     parts: &mut Vec<Covered<T>>,
 ) -> Result<(), WriteError> {
-    let (mut deadline, mut backoff) = (Deadline::default(), BACKOFF_MIN);
+    let mut retry = Retry::new(shared);
     loop {
-        let (mut changes, before) = (shared.replication.changes(), left);
         // Leaders are awaited first, so that the wait is no part of the attempt.
         for group in by_group(&left, shared).into_keys() {
-            let is_parked = || matches!(shared.replication.route_group(group), Route::Park);
-            while is_parked() && deadline.await_change(group, &mut changes, shared).await {}
+            let _ = find_leader(Subject::Group(group), Detour::Forward, 0, shared, &mut retry.deadline).await;
         }
         let questions = by_group(&left, shared).into_iter().map(|(group, slots)| (group, words(slots))).collect();
-        let (mut refusal, began) = (None, Instant::now());
-        for (group, outcome) in ask_each(shared, session, questions, is_write, deadline).await {
+        let mut refusal = None;
+        retry.begin_attempt();
+        for (group, outcome) in ask_each(shared, session, questions, is_write, retry.deadline).await {
             match outcome {
-                AtLeader::Done(reply) => match decode_answer::<Covered<T>>(&reply) {
+                Attempt::Done(reply) => match decode_answer::<Covered<T>>(&reply) {
                     Ok(part) if part.slots.is_empty() => (),
                     Ok(part) => {
                         if is_write {
@@ -102,28 +94,23 @@ async fn gather<T: DeserializeOwned>(
                         }
                         left = left.without(&part.slots);
                         parts.push(part);
+                        retry.note_progress();
                     }
                     Err(WireError::Misunderstood) if is_write => return Err(WriteError::Unknown),
                     Err(error) => refusal = Some(error),
                 },
-                AtLeader::Unknown if is_write => return Err(WriteError::Unknown),
-                AtLeader::NotDone | AtLeader::Unknown => (),
+                Attempt::Unknown if is_write => return Err(WriteError::Unknown),
+                Attempt::NotDone | Attempt::Unknown => (),
             }
         }
-        deadline.note_attempt(began);
         // § Only after all outcomes have been seen: an unknown one outweighs a refusal.
         if let Some(error) = refusal {
             return Err(WriteError::Refused(error));
         }
         if left.is_empty() {
             return Ok(());
-        } else if left != before {
-            deadline = Deadline::default();
-        } else if deadline.is_over(shared) {
-            return Err(WriteError::Refused(WireError::ClusterDown));
         }
-        let _ = tokio::time::timeout(backoff, changes.changed()).await;
-        backoff = (backoff * 2).min(BACKOFF_MAX);
+        retry.pause().await.map_err(WriteError::Refused)?;
     }
 }
 

@@ -23,6 +23,6 @@ pub use gather::{WriteError, read_slots, write_slots};
 pub use keyed::Merge;
 pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, is_full_elsewhere};
 pub use progress::{Durability, Progress, progress_of};
-pub use question::{AtLeader, Covered, DatabaseCounts, Drawn, Question, Task};
+pub use question::{Covered, DatabaseCounts, Drawn, Question, Task};
 pub use reads::{ReadAllError, draw_key, read_leading, read_led};
 pub use slices::{KeyFilter, SLICE_KEYS, Slice, matching_now, merge, read_part, read_slice};

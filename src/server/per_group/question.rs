@@ -19,17 +19,6 @@ use crate::server::per_group::progress::Durability;
 use crate::server::per_group::slices::KeyFilter;
 use crate::slot::SlotSet;
 
-/// The outcome of one attempt to ask a group's leader.
-#[derive(Debug)]
-pub enum AtLeader {
-    /// One reply.
-    Done(BytesMut),
-    /// It certainly did not happen, and may be tried again.
-    NotDone,
-    /// A write may or may not have happened. The client's connection must be closed.
-    Unknown,
-}
-
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum Question<'a> {
     /// Runs the task on those of the slots that the group owns. The answer is a [`Covered`].

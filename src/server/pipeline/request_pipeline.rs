@@ -20,7 +20,7 @@ use crate::server::blocking::BlockingCommand;
 use crate::server::client::{Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, assemble, bytes_of};
 use crate::server::commands::{self, CommandContext};
 use crate::server::dispatch::Dispatch;
-use crate::server::leader::{Deadline, Detour, Routed, wait_for_route_with};
+use crate::server::leader::{Deadline, Detour, Subject, find_leader};
 use crate::server::state::{ADMITTED_BYTES_MIN, Shared, Signal, Source};
 use crate::server::stats::{LatencyEvent, SlowCommand, Verdict};
 use crate::slot::KeySlot;
@@ -485,10 +485,10 @@ impl Pipeline<'_, '_> {
     /// Waits for a leader of the key slot's group. § Nothing behind the request runs meanwhile.
     async fn park(&mut self, request: usize, key_slot: KeySlot, deadline: &mut Deadline) -> Parked {
         let detour = Detour::of_client(&self.session.client, self.shared);
-        match wait_for_route_with(detour, key_slot, self.bytes.len(), self.shared, deadline).await {
+        match find_leader(Subject::KeySlot(key_slot), detour, self.bytes.len(), self.shared, deadline).await {
             // The walk goes on with this request and finds the route itself.
-            Routed::Local(_) | Routed::Forward(_) | Routed::Elsewhere(_) => Parked::Routed,
-            Routed::Down => {
+            Ok(_) | Err(WireError::Moved { .. }) => Parked::Routed,
+            Err(_) => {
                 let mark = self.output.reply.len();
                 WireError::ClusterDown.reply(&mut self.output.reply);
                 self.shared.stats.count_error(&self.output.reply.buffer()[mark..]);

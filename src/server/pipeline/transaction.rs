@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::time::Instant;
 
 use crate::clock::Boottime;
 use crate::command::{self, Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
@@ -20,15 +19,13 @@ use crate::server::client::{Flow, Queued, ReplyMode, Transaction, offload_if_lon
 use crate::server::commands::{self, CommandContext};
 use crate::server::dispatch::{Dispatch, dispatch};
 use crate::server::evaluate::{
-    Answer, Outcome, Piece, Request, Work, answer_with, answer_without_keys, caller, forward, propose,
+    Answer, Piece, Request, Work, answer_with, answer_without_keys, caller, forward, propose,
 };
-use crate::server::leader::{Deadline, Detour, Routed, moved, refusal_at, target_of, wait_for_route_with};
+use crate::server::leader::{Attempt, Detour, Leader, Retry, moved, refusal_at, target_of};
 use crate::server::per_group::{await_earlier_messages, is_full_elsewhere};
 use crate::server::pipeline::request_pipeline::Pipeline;
 use crate::slot::KeySlot;
 
-/// The pause before a request is routed again, unless the routes change earlier.
-const RETRY_PAUSE: Duration = Duration::from_millis(5);
 /// After queueing so many commands a connection lets other tasks run, since queueing waits for nothing.
 const QUEUED_COUNT_MAX: usize = 256;
 
@@ -43,7 +40,7 @@ struct Waiting {
     key_slot: Option<KeySlot>,
 }
 
-impl Pipeline<'_, '_> {
+impl<'a> Pipeline<'a, '_> {
     /// Answers the requests from `first` on, as long as they are scripts or belong to transactions. Returns how many.
     pub(super) async fn run_transactions(&mut self, first: usize, row: &'static Row) -> io::Result<(usize, Flow)> {
         // CLIENT REPLY applies to each request, and CLIENT CACHING to one.
@@ -217,17 +214,12 @@ impl Pipeline<'_, '_> {
                 commands::fetch_scripts(self.shared, request.commands()).await;
             }
         }
-        let mut deadline = Deadline::default();
+        let mut retry = Retry::new(self.shared);
         while !waiting.is_empty() {
-            let mut changes = self.shared.replication.changes();
-            let answers = match self.evaluate(&mut waiting, &mut deadline).await {
-                Outcome::Answered(answers) => answers,
-                Outcome::Failed(error) => vec![answer_with(self.session, |reply| error.reply(reply))],
-                Outcome::Again => {
-                    let _ = tokio::time::timeout(RETRY_PAUSE, changes.changed()).await;
-                    continue;
-                }
-                Outcome::Unknown => {
+            let answers = match self.evaluate(&mut waiting, &mut retry).await {
+                Attempt::Done(answers) => answers,
+                Attempt::NotDone => continue,
+                Attempt::Unknown => {
                     self.shared.stats.node.unknown_outcomes.increment(1);
                     return Ok(Flow::Close);
                 }
@@ -250,48 +242,46 @@ impl Pipeline<'_, '_> {
     }
 
     /// Routes the first request, and has it evaluated together with those behind it that go to the same group.
-    async fn evaluate(&mut self, waiting: &mut VecDeque<Waiting>, deadline: &mut Deadline) -> Outcome {
+    async fn evaluate(&mut self, waiting: &mut VecDeque<Waiting>, retry: &mut Retry<'a>) -> Attempt<Vec<Answer>> {
         let first = &mut waiting[0];
         let request = first.request.clone();
         let Some(key_slot) = first.key_slot else {
             let caller = caller(self.shared, self.session);
             let answered = compute(&self.shared.scripting, move || answer_without_keys(&request, &caller));
             return match answered.await {
-                Ok(Ok(answer)) => Outcome::Answered(vec![answer]),
+                Ok(Ok(answer)) => Attempt::Done(vec![answer]),
                 Ok(Err(key_slot)) => {
                     first.key_slot = key_slot;
                     self.output.account().reserve_deferred().await;
-                    Outcome::Answered(Vec::new())
+                    Attempt::Done(Vec::new())
                 }
-                Err(_) => Outcome::Unknown,
+                Err(_) => Attempt::Unknown,
             };
         };
         let detour = self.session.detour(request.row, key_slot, self.shared);
-        let routed = wait_for_route_with(detour, key_slot, request.bytes, self.shared, deadline).await;
-        let (in_time, began) = (!deadline.is_over(self.shared), Instant::now());
+        let leader = match retry.next_leader(key_slot, detour, request.bytes).await {
+            Ok(leader) => leader,
+            // The watched keys may have changed at their new leader. The client tries again, and is redirected then.
+            Err(WireError::Moved { .. }) if request.watched().is_some() => {
+                return Attempt::Done(vec![answer_with(self.session, Reply::null_array)]);
+            }
+            Err(error) => {
+                self.session.note_redirect();
+                return Attempt::Done(vec![answer_with(self.session, |reply| error.reply(reply))]);
+            }
+        };
         let requests = waiting.iter().map_while(|waiting| Some((waiting.request.clone(), waiting.key_slot?)));
         let requests = requests.collect::<Vec<_>>().into_iter();
-        let outcome = match routed {
-            Routed::Local(group) if in_time => propose(&group, requests, self.shared, self.session).await,
-            Routed::Forward(node) if in_time => {
+        let outcome = match leader {
+            Leader::Local(group) => propose(&group, requests, self.shared, self.session).await,
+            Leader::Remote(node) => {
                 // A follower forwards a read-only script, but none of the writes behind it.
                 let count = if Detour::of_client(&self.session.client, self.shared) == detour { usize::MAX } else { 1 };
                 forward(node, requests.take(count), self.shared, self.session).await
             }
-            Routed::Local(_) | Routed::Forward(_) | Routed::Down => return Outcome::Failed(WireError::ClusterDown),
-            // The watched keys may have changed at their new leader. The client tries again, and is redirected then.
-            Routed::Elsewhere(_) if request.watched().is_some() => {
-                return Outcome::Answered(vec![answer_with(self.session, Reply::null_array)]);
-            }
-            Routed::Elsewhere(error) => {
-                self.session.note_redirect();
-                return Outcome::Failed(error);
-            }
         };
-        if matches!(outcome, Outcome::Answered(_)) {
-            *deadline = Deadline::default();
-        } else {
-            deadline.note_attempt(began);
+        if matches!(outcome, Attempt::Done(_)) {
+            *retry = Retry::new(self.shared);
         }
         outcome
     }

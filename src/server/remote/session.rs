@@ -16,17 +16,15 @@ use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
 use crate::raft::{BlockingRequest, CHANNEL_BYTES_MAX, Channel, Route};
 use crate::server::backup::serve_part;
 use crate::server::batch::{BatchReplies, Pass, RequestBatch};
-use crate::server::blocking::{QUORUM_CHECK_INTERVAL, Visit, Waiter};
+use crate::server::blocking::{QUORUM_CHECK_INTERVAL, Waited, Waiter};
 use crate::server::client::{Session, offload_if_long};
 use crate::server::commands;
-use crate::server::evaluate::{
-    Answer, Outcome, Request, WatchLost, answer_with, decode_requests, encode_answers, propose,
-};
+use crate::server::evaluate::{Answer, Request, WatchLost, answer_with, decode_requests, encode_answers, propose};
 use crate::server::leader::{
-    Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Response, WHOLE_BYTES_MAX, read_commands,
+    Attempt, Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Response, WHOLE_BYTES_MAX, read_commands,
     route_after_long_work, route_group_after_long_work, seal, target_of, unseal,
 };
-use crate::server::per_group::{AtLeader, answer_for_group};
+use crate::server::per_group::answer_for_group;
 use crate::server::state::{Buffer, Client, LARGE_BYTES_MIN, Shared};
 use crate::slot::KeySlot;
 
@@ -186,20 +184,19 @@ impl RemoteSession<'_> {
             commands::fetch_scripts(shared, request.commands()).await;
         }
         let outcome = match requests {
-            Err(WatchLost) => Outcome::Answered(vec![answer_with(session, Reply::null_array)]),
+            Err(WatchLost) => Attempt::Done(vec![answer_with(session, Reply::null_array)]),
             Ok(requests) => match route_after_long_work(requests.first()?.key_slot?, shared).await {
                 Route::Local(group) => {
                     let routable = |request: Request| request.key_slot.map(|slot| (Arc::new(request), slot));
                     propose(&group, requests.into_iter().filter_map(routable), shared, session).await
                 }
-                Route::Moved(_) | Route::Park | Route::Down => Outcome::Again,
+                Route::Moved(_) | Route::Park | Route::Down => Attempt::NotDone,
             },
         };
         let answers = match outcome {
-            Outcome::Answered(answers) => answers,
-            Outcome::Failed(error) => vec![answer_with(session, |reply| error.reply(reply))],
-            Outcome::Again => return Some(not_done()),
-            Outcome::Unknown => return Some((BytesMut::new(), Response::Unknown)),
+            Attempt::Done(answers) => answers,
+            Attempt::NotDone => return Some(not_done()),
+            Attempt::Unknown => return Some((BytesMut::new(), Response::Unknown)),
         };
         let data = offload_if_long(answers.iter().map(Answer::bytes).sum(), move || encode_answers(&answers)).await?;
         Some((data.into(), Response::Evaluated { written: session.written.clone() }))
@@ -208,9 +205,9 @@ impl RemoteSession<'_> {
     async fn ask_group(&mut self, group: GroupId, args: &Args<'_>) -> Responded {
         let Route::Local(group) = route_group_after_long_work(group, self.shared).await else { return not_done() };
         match answer_for_group(self.shared, &mut self.session, &group, args).await {
-            AtLeader::Done(reply) => self.replied(reply),
-            AtLeader::NotDone => not_done(),
-            AtLeader::Unknown => (BytesMut::new(), Response::Unknown),
+            Attempt::Done(reply) => self.replied(reply),
+            Attempt::NotDone => not_done(),
+            Attempt::Unknown => (BytesMut::new(), Response::Unknown),
         }
     }
 
@@ -240,24 +237,24 @@ impl RemoteSession<'_> {
         let Route::Local(group) = route_after_long_work(target.key_slot, shared).await else { return not_done() };
         let mut request =
             BlockingRequest { target, args: OwnedArgs::copy(args), database: *database, protocol: *protocol };
-        let visit = match Waiter::begin_here(&group, &mut request, shared, &mut self.session).await {
+        let attempt = match Waiter::begin_here(&group, &mut request, shared, &mut self.session).await {
             Ok(waiter) => {
                 let command = CallWriter::of([request.args.args()].into_iter());
                 self.respond((command.into_data(), Response::Waiting { timeout_ms: waiter.timeout_ms }));
                 self.wait(waiter).await
             }
-            Err(visit) => visit,
+            Err(attempt) => attempt,
         };
-        match visit {
-            Visit::Answered(reply) => self.replied(reply),
-            Visit::FoundNothing(timeout_reply) => (timeout_reply, Response::FoundNothing),
-            Visit::NotDone => not_done(),
-            Visit::Unknown => (BytesMut::new(), Response::Unknown),
+        match attempt {
+            Attempt::Done(Waited::Served(reply)) => self.replied(reply),
+            Attempt::Done(Waited::InVain(timeout_reply)) => (timeout_reply, Response::FoundNothing),
+            Attempt::NotDone => not_done(),
+            Attempt::Unknown => (BytesMut::new(), Response::Unknown),
         }
     }
 
     /// Waits until the command has found something, the origin withdraws it or has gone, or this node stops leading.
-    async fn wait(&mut self, mut waiter: Waiter<'_>) -> Visit {
+    async fn wait(&mut self, mut waiter: Waiter<'_>) -> Attempt<Waited> {
         let (shared, mut changes) = (self.shared, self.shared.replication.changes());
         let ending = loop {
             if !waiter.is_home(shared) {
