@@ -12,9 +12,9 @@ use crate::command::{ConfigCommand, WireError};
 use crate::config::{ConfigTable, Storage, Syntax};
 use crate::protocol::{Args, Reply};
 use crate::raft;
-use crate::server::commands::acl::{self, Failure};
+use crate::server::commands::clients::{Failure, acl};
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::info_figures::lookups;
+use crate::server::commands::info::lookups;
 use crate::server::state::Shared;
 use crate::server::stats::Baseline;
 

@@ -10,7 +10,6 @@ use crate::command::WireError;
 use crate::raft::{Group, Route};
 use crate::server::leader::{Deadline, Detour, Leader, Retry, Subject, find_leader};
 use crate::server::per_group::ReadAllError;
-pub use crate::server::per_group::{read_leading, read_led};
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
+use crate::server::commands::clients::client_search;
+use crate::server::commands::info::traffic;
 use crate::server::commands::peer_questions::{Question, encode};
-use crate::server::commands::{client_search, script_sharing, traffic};
+use crate::server::commands::scripts::script_sharing;
 use crate::server::state::Shared;
 
 /// Scripts that are being loaded for peers. A script beyond that is fetched when it is first used here.

@@ -4,11 +4,12 @@ use crate::command::{self, ClusterCommand, NodeCommand, PubsubError, WireError};
 use crate::protocol::Args;
 use crate::server::backup;
 use crate::server::client::Flow;
+use crate::server::commands::clients::{acl, client, connection};
 use crate::server::commands::context::CommandContext;
+use crate::server::commands::info::{self, memory, observe};
 use crate::server::commands::pubsub::{self, Setting};
-use crate::server::commands::{
-    acl, client, cluster, config, connection, function, info, keyspace, memory, observe, scan, script, wait, watch,
-};
+use crate::server::commands::scripts::{function, script};
+use crate::server::commands::{cluster, config, keyspace, scan, wait, watch};
 use crate::server::per_group::await_earlier_messages;
 
 /// Whether `run` answers the command; otherwise `run_barrier` does.

@@ -8,8 +8,8 @@ use crate::protocol::{Args, OwnedArgs};
 use crate::raft::Group;
 use crate::server::client::{RemoteWatch, Session};
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::led::read_leading;
 use crate::server::leader::{Call, CallWriter, Detour, Exchange, Leader, Response, Retry, Subject, target_of};
+use crate::server::per_group::read_leading;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 

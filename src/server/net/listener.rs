@@ -182,7 +182,7 @@ impl Arrival {
 struct AcceptedBy {
     next_runtime: AtomicUsize,
     runtimes: Vec<Handle>,
-    /// Places for `server/commands/node_questions.rs`.
+    /// Places for `server/commands/cluster/node_questions.rs`.
     questioners: Arc<Semaphore>,
     /// Places for [`handshake::refuse`].
     refusals: Arc<Semaphore>,

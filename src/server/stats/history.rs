@@ -1,7 +1,7 @@
 //! The last five minutes of a node's traffic, for the status page's charts.
 //!
 //! Periods begin at the same wall-clock times on every node, so the samples of several nodes can be added up.
-//! `server/commands/traffic.rs` takes the samples.
+//! `server/commands/info/traffic.rs` takes the samples.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -7,7 +7,7 @@ use crate::config::EvictionPolicy;
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Reply;
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::info_figures::{self, Figures};
+use crate::server::commands::info::figures::{self, Figures};
 
 /// Below this there is nothing to diagnose; Redis's number.
 const DATASET_BYTES_MIN: u64 = 5 << 20;
@@ -63,7 +63,7 @@ fn values(figures: &Figures) -> Vec<(&'static str, Value)> {
     let (resident, allocated) = (figures.process.resident_bytes, figures.process.allocated_bytes);
     // All replicas' keys: it is their bytes that are counted.
     let keys: u64 = figures.groups.iter().map(|group| group.keys).sum();
-    let ratio = |part: u64, whole: u64| Value::Ratio(info_figures::ratio(part, whole));
+    let ratio = |part: u64, whole: u64| Value::Ratio(figures::ratio(part, whole));
     let percent = |part: u64, whole: u64| ratio(part.saturating_mul(100), whole);
     vec![
         ("peak.allocated", Value::Count(most)),
@@ -159,7 +159,7 @@ mod tests {
 
     use super::*;
     use crate::protocol::Protocol;
-    use crate::server::commands::info_figures::GroupFigures;
+    use crate::server::commands::info::figures::GroupFigures;
 
     fn figures(keys: u64, bytes: u64) -> Figures {
         let mut group = GroupFigures { leads: true, keys, keyspace_bytes: bytes, ..GroupFigures::default() };

@@ -17,7 +17,7 @@ use crate::script::{Limits, ScriptError, Stop};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::keyspace::is_flush_mode;
 use crate::server::commands::peer_questions::{Question, ask_all};
-use crate::server::commands::{function_reports, script};
+use crate::server::commands::scripts::{function_reports, script};
 use crate::server::state::{RunningFunction, ScriptKind, Shared, to_stored};
 
 /// How long a library's code may take to register its functions; Redis's limit.

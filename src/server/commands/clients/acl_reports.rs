@@ -102,7 +102,7 @@ pub fn log(argument: Option<&[u8]>, shared: &Shared, reply: &mut Reply) -> Resul
 }
 
 /// The user as it works on this node, where `requirepass` takes the place of the default user's `nopass`.
-pub(super) fn shown(name: &[u8], user: &User, shared: &Shared) -> User {
+pub fn shown(name: &[u8], user: &User, shared: &Shared) -> User {
     let mut user = user.clone();
     if name == DEFAULT_USER
         && user.is_nopass

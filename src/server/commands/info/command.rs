@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use crate::command::{WireError, parse_integer};
 use crate::protocol::Args;
+use crate::server::commands::across;
 use crate::server::commands::context::{CommandContext, REDIS_VERSION};
-use crate::server::commands::info_figures::{Figures, Section};
-use crate::server::commands::{across, info_text};
+use crate::server::commands::info::figures::{Figures, Section};
+use crate::server::commands::info::text;
 use crate::server::per_group::awaited_keys_elsewhere;
 
 /// The sections that the words ask for, each once; as in Redis, a word that names none is passed over.
@@ -42,7 +43,7 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
         figures.clients.awaited_keys += all;
         figures.clients.needed_keys += needed;
     }
-    context.reply.verbatim("txt", info_text::render(&sections, &figures).as_bytes());
+    context.reply.verbatim("txt", text::render(&sections, &figures).as_bytes());
 }
 
 /// INFO inside a script, which cannot wait for other nodes.
@@ -50,7 +51,7 @@ pub fn info_at_once(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let sections = wanted(args.behind(1).iter());
     let mut figures = Figures::gather(&sections, context.shared);
     figures.cluster_keys = (!context.shared.config.cluster_enabled).then(|| across::local_key_counts(context.shared));
-    context.reply.verbatim("txt", info_text::render(&sections, &figures).as_bytes());
+    context.reply.verbatim("txt", text::render(&sections, &figures).as_bytes());
 }
 
 /// Agrees with INFO replication: every node is a master, since it can lead one group and follow in another.

@@ -14,7 +14,7 @@ use crate::command::{AclCommand, AclError, WireError};
 use crate::protocol::{Args, Reply};
 use crate::raft::{self, UserFailure};
 use crate::server::client::Flow;
-use crate::server::commands::acl_reports;
+use crate::server::commands::clients::acl_reports;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::peer_questions::{Question, ask};
 use crate::server::state::{Client, Shared};
@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// An error reply.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub enum Failure {
     #[error(transparent)]
     Wire(#[from] WireError),
     #[error(transparent)]
@@ -98,7 +98,7 @@ async fn set_user(args: &Args<'_>, shared: &Shared) -> Result<(), Failure> {
 
 /// § What CONFIG SET requirepass has to do so that the old password stops working. This node's setting is not enough if
 /// the default user has ACL passwords, or if other nodes present themselves as the same server.
-pub(super) async fn replace_default_password(shared: &Shared, password: &str) -> Result<(), Failure> {
+pub async fn replace_default_password(shared: &Shared, password: &str) -> Result<(), Failure> {
     shared.replication.users().await;
     shared.update_users();
     let topology = shared.replication.newest_topology();
@@ -147,7 +147,7 @@ async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
 }
 
 /// Has `write` store the current users, off the async workers, and logs the record that it returns.
-pub(super) async fn save_with(
+pub async fn save_with(
     shared: &Shared,
     write: impl FnOnce(UserFile) -> Result<FileRecord, Failure> + Send + 'static,
 ) -> Result<(), Failure> {

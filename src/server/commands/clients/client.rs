@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::command::{ClientCommand, WireError, parse_integer};
 use crate::protocol::{Args, Protocol};
 use crate::server::client::{Flow, ReplyMode};
-use crate::server::commands::connection::is_client_text;
+use crate::server::commands::clients::connection::is_client_text;
+use crate::server::commands::clients::{client_search, tracking};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::wait::timeout_argument;
-use crate::server::commands::{client_search, tracking};
 use crate::server::state::{ClientFilter, Paused, Unblocked};
 
 pub async fn run(command: ClientCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {

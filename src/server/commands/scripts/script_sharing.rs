@@ -18,7 +18,7 @@ use crate::server::client::Queued;
 use crate::server::commands::peer_questions::{
     ANSWER_WAIT_MAX, PIECE_BYTES_MAX, Question, ScriptStart, ask, ask_all, ask_within, peers,
 };
-use crate::server::commands::script::compile;
+use crate::server::commands::scripts::script::compile;
 use crate::server::state::{FlushStamp, Shared};
 
 /// SHA-1s in one question.

@@ -247,7 +247,7 @@ async fn plan(replication: &Arc<Replication>) -> Result<Vec<u8>, String> {
 }
 
 /// The node that a client names by its id.
-pub(super) fn registered(id: &[u8], topology: &Topology) -> Result<NodeId, WireError> {
+pub fn registered(id: &[u8], topology: &Topology) -> Result<NodeId, WireError> {
     let node = NodeId::parse(id).filter(|node| topology.node(*node).is_some());
     node.ok_or_else(|| WireError::UnknownNode(WireError::echo(id)))
 }

@@ -13,12 +13,13 @@ use crate::command::{ClusterChange, ClusterCommand, WireError, integer_argument}
 use crate::keyspace::{Bucket, Keyspace};
 use crate::protocol::{Args, Reply};
 use crate::raft::{NoLeader, PeerState, Replication};
-use crate::server::commands::cluster_change::{self, registered};
-use crate::server::commands::cluster_replicas::{PortForm, ranges_with_followers};
+use crate::server::commands::cluster::change::{self, registered};
+use crate::server::commands::cluster::node_calls::{self, Trust};
+use crate::server::commands::cluster::replicas::{PortForm, ranges_with_followers};
+use crate::server::commands::cluster::{migrations, slots};
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::led::{read_led, route_in_time};
-use crate::server::commands::node_calls::{self, Trust};
-use crate::server::commands::{cluster_migrations, cluster_slots};
+use crate::server::commands::led::route_in_time;
+use crate::server::per_group::read_led;
 use crate::slot::{KeySlot, Slots};
 use crate::tls::Tls;
 
@@ -117,9 +118,9 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
         ClusterCommand::Countkeysinslot => count_keys(args, context).await,
         ClusterCommand::Getkeysinslot => list_keys(args, context).await,
         ClusterCommand::Failover => failover(args, &replication, reply).await,
-        ClusterCommand::Change(change) => cluster_change::run(change, args, context).await,
-        ClusterCommand::Assign(which) => cluster_slots::run(which, args, context).await,
-        ClusterCommand::Migrate(which) => cluster_migrations::run(which, args, context).await,
+        ClusterCommand::Change(change) => change::run(change, args, context).await,
+        ClusterCommand::Assign(which) => slots::run(which, args, context).await,
+        ClusterCommand::Migrate(which) => migrations::run(which, args, context).await,
         ClusterCommand::Peer => unreachable!("`run` answers it"),
         ClusterCommand::Kvorum => {
             kvorum(args, context).await;
@@ -185,7 +186,7 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
         }
         (question, _) => {
             let words: Vec<&[u8]> = (3..args.len()).map(|index| &args[index]).collect();
-            if cluster_change::operate(question, &words, context).await.is_none() {
+            if change::operate(question, &words, context).await.is_none() {
                 context.reply.error("ERR unknown question");
             }
         }
@@ -210,7 +211,7 @@ async fn read_key_slot<T>(
     let mut tries_left = READ_TRIES_MAX;
     loop {
         let group = match route_in_time(key_slot, context.shared).await? {
-            Some(group) if !cluster_slots::is_announced(key_slot, context) => group,
+            Some(group) if !slots::is_announced(key_slot, context) => group,
             Some(_) | None => return Ok(None),
         };
         tries_left -= 1;
@@ -382,5 +383,5 @@ fn links(peers: &[PeerState], reply: &mut Reply) {
 }
 
 #[cfg(test)]
-#[path = "cluster_tests.rs"]
+#[path = "subcommands_tests.rs"]
 mod tests;

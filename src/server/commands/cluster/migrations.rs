@@ -11,7 +11,7 @@ use crate::cluster::{GroupId, NodeId, Topology};
 use crate::command::{ClusterMigration, WireError, integer_argument};
 use crate::protocol::{Args, Reply};
 use crate::raft::Replication;
-use crate::server::commands::cluster_slots::{BY_OPERATOR, key_slot, ranges};
+use crate::server::commands::cluster::slots::{BY_OPERATOR, key_slot, ranges};
 use crate::server::commands::context::CommandContext;
 use crate::server::state::{KeySlotRange, Migration, MigrationState, Shared};
 use crate::slot::{KeySlot, Slot};

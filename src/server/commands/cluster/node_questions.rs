@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use crate::command::WireError;
 use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
 use crate::raft::{Callee, Origin};
-use crate::server::commands::node_calls::{self, Trust};
+use crate::server::commands::cluster::node_calls::{self, Trust};
 use crate::server::state::Shared;
 use crate::tls::Stream;
 

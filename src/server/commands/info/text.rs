@@ -7,7 +7,7 @@ use std::fmt::{Display, Write};
 use crate::config::Storage;
 use crate::keyspace::DATABASE_COUNT;
 use crate::server::commands::context::REDIS_VERSION;
-use crate::server::commands::info_figures::{Figures, ScriptFigures, Section, ratio};
+use crate::server::commands::info::figures::{Figures, ScriptFigures, Section, ratio};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -419,5 +419,5 @@ fn kvorum(figures: &Figures, text: &mut Text) {
 }
 
 #[cfg(test)]
-#[path = "info_text_tests.rs"]
+#[path = "text_tests.rs"]
 mod tests;

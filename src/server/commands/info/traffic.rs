@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::NodeId;
 use crate::command::{self, Flag};
-use crate::server::commands::info_figures::lookups;
+use crate::server::commands::info::figures::lookups;
 use crate::server::commands::peer_questions::{Question, ask};
 use crate::server::state::Shared;
 use crate::server::stats::TrafficSample;

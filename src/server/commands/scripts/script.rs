@@ -10,7 +10,7 @@ use crate::script::Origin;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::keyspace::is_flush_mode;
 use crate::server::commands::peer_questions::{Question, ask_all};
-use crate::server::commands::script_sharing;
+use crate::server::commands::scripts::script_sharing;
 use crate::server::state::{ScriptKind, Shared};
 
 pub async fn run(command: ScriptCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {

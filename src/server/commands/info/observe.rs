@@ -11,7 +11,7 @@ use crate::protocol::{Args, Reply};
 use crate::raft::{self, Group};
 use crate::server::client::Flow;
 use crate::server::commands::context::CommandContext;
-use crate::server::commands::latency_graph;
+use crate::server::commands::info::latency_graph;
 use crate::server::per_group::digest_elsewhere;
 use crate::server::stats::{LatencyEvent, LatencySeries};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::metrics::{CommandCounts, CommandStats};
-use crate::server::commands::info_figures::GroupFigures;
+use crate::server::commands::info::figures::GroupFigures;
 
 fn text(sections: &[Section], figures: &Figures) -> String {
     render(&sections.iter().copied().collect(), figures)

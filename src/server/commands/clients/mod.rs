@@ -1,0 +1,10 @@
+//! Connections and their users: CLIENT, HELLO, AUTH and ACL.
+
+pub mod acl;
+mod acl_reports;
+pub mod client;
+pub mod client_search;
+pub mod connection;
+mod tracking;
+
+pub use acl::Failure;

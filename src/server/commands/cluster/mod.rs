@@ -1,0 +1,12 @@
+//! CLUSTER, and what nodes ask each other at the client port. `subcommands` finds the function.
+
+mod change;
+mod migrations;
+mod node_calls;
+pub mod node_questions;
+mod replicas;
+mod slots;
+mod subcommands;
+
+pub use node_questions::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX};
+pub use subcommands::run;

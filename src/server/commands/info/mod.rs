@@ -1,0 +1,13 @@
+//! What a node reports of itself: INFO, MEMORY, SLOWLOG, LATENCY, DEBUG, and its traffic.
+
+mod command;
+mod figures;
+mod latency_graph;
+pub mod memory;
+pub mod observe;
+mod text;
+pub mod traffic;
+
+pub use command::{info, info_at_once, lolwut, replica_of, role};
+pub use figures::lookups;
+pub use traffic::{record_traffic, traffic_everywhere};

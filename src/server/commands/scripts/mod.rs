@@ -1,0 +1,8 @@
+//! SCRIPT and FUNCTION. `server/evaluate/` runs the scripts.
+
+pub mod function;
+mod function_reports;
+pub mod script;
+pub mod script_sharing;
+
+pub use script_sharing::fetch_scripts;
