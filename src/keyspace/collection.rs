@@ -7,8 +7,8 @@ use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
+use crate::keyspace::memory::allocated;
 use crate::keyspace::shape::{Encoding, Shape, ValueType};
-use crate::keyspace::size_class::allocated;
 use crate::keyspace::terms::HashSecret;
 use crate::keyspace::tree::Tree;
 use crate::keyspace::types::hash;

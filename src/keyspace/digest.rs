@@ -4,7 +4,7 @@
 
 use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::dice::mix;
-use crate::keyspace::record::Record;
+use crate::keyspace::storage::Record;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{SlotState, Value};
 use crate::slot::KeySlot;

@@ -3,12 +3,10 @@
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::keyspace::access::AccessMark;
-use crate::keyspace::bucket::Bucket;
 use crate::keyspace::collection::Collection;
-use crate::keyspace::record::Record;
-use crate::keyspace::rope::SharedValue;
+use crate::keyspace::memory::AccessMark;
 use crate::keyspace::shape::{Encoding, Shape, ValueType};
+use crate::keyspace::storage::{Bucket, Record, SharedValue};
 use crate::keyspace::terms::{KeyAddress, Time, Value};
 use crate::keyspace::types::list::List;
 

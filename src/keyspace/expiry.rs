@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::keyspace::bucket::Bucket;
 use crate::keyspace::scan::KEY_BYTES_PER_LOCK;
+use crate::keyspace::storage::Bucket;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::SlotState;
 use crate::slot::{KEY_SLOT_COUNT, KeySlot};

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use parking_lot::RwLockWriteGuard;
 
 use crate::clock::Timestamp;
-use crate::keyspace::bucket::Bucket;
 use crate::keyspace::event::Event;
+use crate::keyspace::storage::Bucket;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{Position, SlotState};
 use crate::keyspace::types::hash;

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::keyspace::bucket::{Bucket, Context};
 use crate::keyspace::event::Event;
+use crate::keyspace::storage::{Bucket, Context};
 use crate::keyspace::store::Keyspace;
 
 /// The most memory that untaken changes may hold: about a million events on short keys.

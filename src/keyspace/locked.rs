@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
 use smallvec::SmallVec;
 
-use crate::keyspace::bucket::Bucket;
+use crate::keyspace::storage::Bucket;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{Applied, Position, SlotState};
 use crate::slot::KeySlot;

@@ -6,94 +6,58 @@
 //! | files | hold |
 //! |---|---|
 //! | `store`, `locked` | the keyspace, its counters, and the ways to lock buckets |
-//! | `bucket*`, `databases`, `table`, `record` | how keys lie in memory, from the outside in |
-//! | `rope`, `tree/`, `collection`, `types/` | long strings; the B+tree; collections as storage and as commands see them |
+//! | `storage/` | how keys and strings lie in memory |
+//! | `tree/`, `collection`, `types/` | the B+tree; collections as storage and as commands see them |
 //! | `event`, `journal` | what an op has changed, for WATCH, tracking and notifications |
 //! | `scratch`, `isolation` | the copy on which transactions are evaluated; hiding them while they are applied |
-//! | `export`, `import`, `capture` | snapshots |
-//! | `image` | backups |
-//! | `delta`, `stage` | slot moves |
-//! | `splice`, `restore`, `reader` | what snapshots and moves share |
-//! | `access`, `eviction/` | access marks; picking and removing victims |
-//! | `defragment`, `relocation` | moving allocations together, so that memory can be returned |
-//! | `graveyard`, `field_expiry` | freeing large values, and removing many due fields, in steps |
-//! | `scan`, `expiry`, `digest` | walks over all keys |
+//! | `transfer/` | snapshots, backups and slot moves |
+//! | `memory/`, `eviction/` | access marks, defragmentation and freeing; picking and removing victims |
+//! | `scan`, `expiry`, `field_expiry`, `digest` | walks over all keys, and over due fields |
 
-mod access;
-mod bucket;
-mod bucket_collections;
-mod capture;
 mod collection;
 #[cfg(test)]
 mod collection_tests;
-mod databases;
-mod defragment;
-mod delta;
-#[cfg(test)]
-mod delta_tests;
 mod dice;
 mod digest;
 mod entry;
 mod event;
 mod eviction;
 mod expiry;
-mod export;
 mod field_expiry;
-mod graveyard;
-mod image;
-mod import;
 mod isolation;
 mod journal;
 mod locked;
-mod prefetch;
-mod reader;
-mod record;
-mod relocation;
-mod restore;
-mod rope;
+mod memory;
 mod scan;
 mod scratch;
 mod shape;
-mod size_class;
-mod splice;
-mod stage;
+mod storage;
 mod store;
-mod table;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod tree;
 pub mod types;
 
-#[cfg(test)]
-pub use access::draw_anew;
-pub use access::{MarkSettings, Turnover};
-pub use bucket::Bucket;
-pub use bucket_collections::WrongType;
-pub use capture::SnapshotCapture;
 pub use collection::{Collection, CollectionType, MemberHasher};
-pub use databases::DATABASE_COUNT;
-pub use defragment::DefragmentCursor;
-pub use delta::{Delta, Encoded};
 pub use dice::Dice;
 pub use entry::{AnyValue, Entry, Lookup};
 pub use event::{Event, EventClass};
 pub use eviction::{AccessHint, Eviction, Picker, Policy, Ranking, Victim};
 pub use expiry::DueKey;
-pub use export::BucketExport;
 pub(crate) use field_expiry::{FIELD_REMOVAL_BYTES, FIELDS_PER_STEP};
-pub use image::{Image, ImageKey};
 pub use isolation::Isolation;
 pub use journal::{Change, JOURNAL_BYTES_MAX, Listening};
 pub use locked::{LockedBuckets, ReadBuckets};
-pub use reader::ImportError;
-pub use record::SHARE_BYTES_MIN;
-pub use relocation::Relocation;
-pub use rope::{PIECE_BYTES, Patch, SharedValue};
+#[cfg(test)]
+pub use memory::draw_anew;
+pub use memory::{DefragmentCursor, MarkSettings, Relocation, Turnover};
 pub use scan::ScanCursor;
 pub use scratch::{NotOwned, Scratch};
 pub use shape::{Encoding, ValueType};
+pub use storage::{Bucket, DATABASE_COUNT, PIECE_BYTES, Patch, SHARE_BYTES_MIN, SharedValue, SubTable, WrongType};
 pub use store::{Counters, KeyCounts, Keyspace, WARMED_AT_ONCE};
-pub use table::SubTable;
 pub use terms::{Applied, HashSecret, KeyAddress, Marking, Position, SlotState, Time, Value};
+pub use transfer::{BucketExport, Delta, Encoded, Image, ImageKey, ImportError, SnapshotCapture};
 pub use tree::{Elements, Tree};

@@ -12,9 +12,9 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::keyspace::bucket::Bucket;
 use crate::keyspace::dice::Dice;
 use crate::keyspace::entry::Entry;
+use crate::keyspace::storage::Bucket;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{KeyAddress, SlotState, Time};
 use crate::slot::{KEY_SLOT_COUNT, KeySlot};

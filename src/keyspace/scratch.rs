@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ahash::RandomState;
 
-use crate::keyspace::bucket::{Bucket, Context, TableRef};
 use crate::keyspace::entry::Lookup;
-use crate::keyspace::restore::Restored;
+use crate::keyspace::storage::{Bucket, Context, TableRef};
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{HashSecret, SlotState, Time};
+use crate::keyspace::transfer::Restored;
 use crate::slot::{KeySlot, Slot};
 
 type Keys = HashSet<Box<[u8]>, RandomState>;

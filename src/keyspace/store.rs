@@ -9,9 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 use parking_lot::RwLock;
 
 use crate::clock::Timestamp;
-use crate::keyspace::bucket::{Bucket, Context, Size, WarmStep};
-use crate::keyspace::databases::DATABASE_COUNT;
-use crate::keyspace::prefetch::prefetch;
+use crate::keyspace::storage::{Bucket, Context, DATABASE_COUNT, Size, WarmStep, prefetch};
 use crate::keyspace::terms::{Applied, HashSecret, Position, SlotState};
 use crate::slot::{KeySlot, SLOT_COUNT, Slot};
 

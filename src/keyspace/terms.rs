@@ -6,7 +6,7 @@ use ahash::RandomState;
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::keyspace::rope::SharedValue;
+use crate::keyspace::storage::SharedValue;
 use crate::slot::KeySlot;
 
 /// Where an op stands in the log: index of its entry, then its number in the entry.

@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use crate::clock::Timestamp;
 use crate::keyspace::scan::KEY_BYTES_PER_LOCK;
+use crate::keyspace::storage::{Bucket, Patch};
 use crate::keyspace::{
-    Applied, Bucket, Encoding, Entry, HashSecret, KeyAddress, Keyspace, Lookup, Patch, Position, ScanCursor, SlotState,
-    Time, Value,
+    Applied, Encoding, Entry, HashSecret, KeyAddress, Keyspace, Lookup, Position, ScanCursor, SlotState, Time, Value,
 };
 use crate::slot::{KeySlot, Slot};
 

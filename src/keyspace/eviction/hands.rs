@@ -6,10 +6,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::keyspace::bucket::Bucket;
 use crate::keyspace::eviction::policy::Judge;
+use crate::keyspace::storage::{Bucket, RECORDS_MAX};
 use crate::keyspace::store::Keyspace;
-use crate::keyspace::table::RECORDS_MAX;
 use crate::keyspace::terms::{KeyAddress, SlotState};
 use crate::slot::KEY_SLOT_COUNT;
 

@@ -2,9 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::keyspace::access::{MarkSettings, Turnover};
-use crate::keyspace::bucket::Bucket;
-use crate::keyspace::record::Record;
+use crate::keyspace::memory::{MarkSettings, Turnover};
+use crate::keyspace::storage::{Bucket, Record};
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::KeyAddress;
 

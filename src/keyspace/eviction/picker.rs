@@ -6,9 +6,9 @@ use std::hash::{BuildHasherDefault, Hasher};
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::keyspace::access;
 use crate::keyspace::eviction::hands::{Candidate, Hands, Sampling};
 use crate::keyspace::eviction::policy::{Judge, Policy, Ranking};
+use crate::keyspace::memory::access;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::KeyAddress;
 

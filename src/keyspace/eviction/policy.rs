@@ -1,8 +1,8 @@
 //! The eviction policies: which keys may be evicted, and how they rank.
 
 use crate::clock::Timestamp;
-use crate::keyspace::access::{self, Ages};
-use crate::keyspace::record::Record;
+use crate::keyspace::memory::{Ages, access};
+use crate::keyspace::storage::Record;
 use crate::keyspace::store::Counters;
 
 /// The weighted policies evict one key of so many, whatever `maxmemory-samples` says.

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::clock::Timestamp;
-use crate::keyspace::access;
-use crate::keyspace::bucket::Bucket;
 use crate::keyspace::event::Event;
+use crate::keyspace::memory::access;
+use crate::keyspace::storage::Bucket;
 use crate::planted::{self, Bug};
 
 /// What an eviction op says.

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::clock::Timestamp;
-use crate::keyspace::{Applied, Bucket, HashSecret, Keyspace, Lookup, MarkSettings, Position, SlotState, Time, Value};
+use crate::keyspace::memory::MarkSettings;
+use crate::keyspace::storage::Bucket;
+use crate::keyspace::{Applied, HashSecret, Keyspace, Lookup, Position, SlotState, Time, Value};
 use crate::slot::{KeySlot, Slot};
 
 const NOW: Timestamp = Timestamp(1_000_000);

@@ -9,7 +9,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::keyspace::size_class::{ARC_BYTES, allocated};
+use crate::keyspace::memory::{ARC_BYTES, allocated};
 
 /// With its reference counts, a full leaf takes one allocation of 4 KiB.
 pub const LEAF_BYTES_MAX: usize = 4096 - ARC_BYTES;

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use crate::keyspace::size_class::{ARC_BYTES, allocated};
+use crate::keyspace::memory::{ARC_BYTES, allocated};
 use crate::keyspace::tree::leaf::{Leaf, PACKED_ELEMENT_BYTES_MAX};
 
 /// Handling an element takes about as long as copying this many bytes, beside the element's own.

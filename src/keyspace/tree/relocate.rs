@@ -1,6 +1,6 @@
 //! A tree's part in defragmentation: moving its nodes, a few at a time.
 
-use crate::keyspace::relocation::Relocation;
+use crate::keyspace::memory::Relocation;
 use crate::keyspace::tree::node::{Node, Tree};
 
 impl Tree {

@@ -2,7 +2,7 @@
 //!
 //! Such a group keeps no snapshot. Building one only tells the log how far it may be purged. A follower that needs a
 //! snapshot is sent the state itself, as of the entry that was applied when sending began; writers meanwhile save the
-//! records that they replace (`keyspace/capture.rs`).
+//! records that they replace (`keyspace/transfer/capture.rs`).
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,6 +1,6 @@
 //! Snapshots of a data group: without fork, copy or pause.
 //!
-//! The keyspace is captured bucket by bucket (`keyspace/capture.rs`) and encoded outside the locks. So a bucket may be
+//! The keyspace is captured bucket by bucket (`keyspace/transfer/capture.rs`) and encoded outside the locks. So a bucket may be
 //! newer than the snapshot's index S, and replay skips by position.
 //!
 //! Blocks (see `raft/snapshot/io.rs`): the postcard [`Head`], then the pieces of `keyspace::BucketExport`. Further parts, of a file that was received, have

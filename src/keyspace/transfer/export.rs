@@ -11,14 +11,12 @@
 
 use std::sync::Arc;
 
-use crate::keyspace::bucket::Bucket;
-use crate::keyspace::capture::Origin;
 use crate::keyspace::collection::MemberHasher;
-use crate::keyspace::record::Record;
-use crate::keyspace::splice::Splices;
+use crate::keyspace::storage::{Bucket, Record, SubTable};
 use crate::keyspace::store::Keyspace;
-use crate::keyspace::table::SubTable;
 use crate::keyspace::terms::{Position, SlotState, Value};
+use crate::keyspace::transfer::capture::Origin;
+use crate::keyspace::transfer::splice::Splices;
 use crate::slot::KeySlot;
 
 /// A piece ends with the record that reaches this.
@@ -50,7 +48,7 @@ impl Keyspace {
 }
 
 impl BucketExport {
-    pub(super) fn of(bucket: &Bucket) -> Self {
+    pub(in crate::keyspace) fn of(bucket: &Bucket) -> Self {
         let tables_of = |bucket: &Bucket| bucket.tables.iter().map(|reference| reference.table.clone()).collect();
         Self {
             key_slot: bucket.key_slot,
@@ -66,7 +64,7 @@ impl BucketExport {
     }
 
     /// Some of the records of one database.
-    pub(super) fn of_part(origin: Origin, hasher: MemberHasher, table: Option<Arc<SubTable>>) -> Self {
+    pub(in crate::keyspace) fn of_part(origin: Origin, hasher: MemberHasher, table: Option<Arc<SubTable>>) -> Self {
         let Origin { key_slot, database, position, state } = origin;
         let databases = vec![(database, table.into_iter().collect())];
         Self { key_slot, position, state, hasher, databases, database: 0, table: 0, record: 0, splices: None }
@@ -94,18 +92,18 @@ impl BucketExport {
         self.databases.iter().flat_map(|(_, tables)| tables).map(|table| table.len()).sum()
     }
 
-    pub(super) fn tables_of(&self, database: u8) -> &[Arc<SubTable>] {
+    pub(in crate::keyspace) fn tables_of(&self, database: u8) -> &[Arc<SubTable>] {
         self.databases.iter().find(|(number, _)| *number == database).map_or(&[], |(_, tables)| tables)
     }
 
     /// All records, each with its database.
-    pub(super) fn records(&self) -> impl Iterator<Item = (u8, &Record)> {
+    pub(in crate::keyspace) fn records(&self) -> impl Iterator<Item = (u8, &Record)> {
         self.databases.iter().flat_map(|(number, tables)| {
             tables.iter().flat_map(|table| table.records()).map(move |record| (*number, record))
         })
     }
 
-    pub(super) fn member_hasher(&self) -> MemberHasher {
+    pub(in crate::keyspace) fn member_hasher(&self) -> MemberHasher {
         self.hasher
     }
 
@@ -131,7 +129,7 @@ impl BucketExport {
 }
 
 /// A piece that is being written.
-pub(super) struct Piece<'a> {
+pub(in crate::keyspace) struct Piece<'a> {
     out: &'a mut Vec<u8>,
     /// Where its records begin in `out`, behind their count.
     start: usize,

@@ -1,9 +1,12 @@
 //! A keyspace that takes in every delta of another one holds the same, whatever happens between them.
 
 use crate::clock::Timestamp;
-use crate::keyspace::{
-    BucketExport, Delta, Encoded, HashSecret, Keyspace, Lookup, PIECE_BYTES, Patch, Position, SlotState, Time, Value,
-};
+use crate::keyspace::entry::Lookup;
+use crate::keyspace::storage::{PIECE_BYTES, Patch};
+use crate::keyspace::store::Keyspace;
+use crate::keyspace::terms::{HashSecret, Position, SlotState, Time, Value};
+use crate::keyspace::transfer::delta::{Delta, Encoded};
+use crate::keyspace::transfer::export::BucketExport;
 use crate::random::simulated::Chance;
 use crate::slot::{KeySlot, Slot};
 

@@ -3,8 +3,8 @@
 //! § It changes addresses and nothing else: no position, no counter, no access mark, nothing that is replicated. Keys
 //! that are written during a pass may be visited twice or not at all.
 
-use crate::keyspace::bucket::Bucket;
-use crate::keyspace::relocation::Relocation;
+use crate::keyspace::memory::relocation::Relocation;
+use crate::keyspace::storage::Bucket;
 use crate::keyspace::store::Keyspace;
 
 /// Where a pass goes on.
@@ -20,7 +20,7 @@ pub struct DefragmentCursor {
 
 /// Where a pass goes on within a large collection.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ElementCursor {
+pub(in crate::keyspace) struct ElementCursor {
     pub part: usize,
     pub rank: usize,
 }

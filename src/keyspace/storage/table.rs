@@ -6,8 +6,8 @@
 
 use std::sync::{Arc, Weak};
 
-use crate::keyspace::record::Record;
-use crate::keyspace::size_class::allocated;
+use crate::keyspace::memory::allocated;
+use crate::keyspace::storage::record::Record;
 
 /// § Splitting, copying or scanning one sub-table is the largest step taken under a bucket's lock.
 pub const RECORDS_MAX: usize = 1000;
@@ -16,7 +16,7 @@ pub const MERGE_RECORDS_MAX: usize = RECORDS_MAX / 4;
 /// Writes that a copy remembers. With more, a look at each of its records costs no more than they did.
 const CHANGES_MAX: usize = 32;
 
-const _: () = assert!(RECORDS_MAX * crate::keyspace::record::INLINE_BYTES_MAX <= 256 * 1024);
+const _: () = assert!(RECORDS_MAX * super::record::INLINE_BYTES_MAX <= 256 * 1024);
 
 #[derive(Debug, Clone, Default)]
 pub struct SubTable {
@@ -42,13 +42,13 @@ pub struct HashRange {
 
 impl SubTable {
     /// The records must be in ascending order of hash.
-    pub(super) fn of_records(records: Vec<Record>) -> Self {
+    pub(in crate::keyspace) fn of_records(records: Vec<Record>) -> Self {
         Self { records, changes: None }
     }
 
     /// Copy-on-write: an export may hold it.
     #[inline]
-    pub(super) fn make_mut(table: &mut Arc<Self>) -> &mut Self {
+    pub(in crate::keyspace) fn make_mut(table: &mut Arc<Self>) -> &mut Self {
         if Arc::strong_count(table) > 1 {
             *table = Self::copy(table);
         }
@@ -62,7 +62,7 @@ impl SubTable {
     }
 
     /// Hashes of all records that may differ from those of `older`, in no order and maybe twice; `None` if any may.
-    pub(super) fn changes_since(&self, older: &Arc<Self>) -> Option<&[u32]> {
+    pub(in crate::keyspace) fn changes_since(&self, older: &Arc<Self>) -> Option<&[u32]> {
         let changes = self.changes.as_ref()?;
         (changes.original.as_ptr() == Arc::as_ptr(older)).then_some(&changes.hashes)
     }
@@ -80,11 +80,11 @@ impl SubTable {
     }
 
     /// § The caller changes only addresses, so nothing is noted as changed.
-    pub(super) fn records_to_relocate(&mut self) -> &mut Vec<Record> {
+    pub(in crate::keyspace) fn records_to_relocate(&mut self) -> &mut Vec<Record> {
         &mut self.records
     }
 
-    pub(super) fn into_records(self) -> Vec<Record> {
+    pub(in crate::keyspace) fn into_records(self) -> Vec<Record> {
         self.records
     }
 
@@ -96,13 +96,13 @@ impl SubTable {
         self.records.is_empty()
     }
 
-    pub(super) fn get_mut(&mut self, index: usize) -> &mut Record {
+    pub(in crate::keyspace) fn get_mut(&mut self, index: usize) -> &mut Record {
         self.note_change(index);
         &mut self.records[index]
     }
 
     /// Index of the key's record, or where it belongs.
-    pub(super) fn find(&self, range: HashRange, hash: u32, key: &[u8]) -> Result<usize, usize> {
+    pub(in crate::keyspace) fn find(&self, range: HashRange, hash: u32, key: &[u8]) -> Result<usize, usize> {
         let mut index = self.lower_bound(range, hash);
         while let Some(record) = self.records.get(index)
             && record.hash == hash
@@ -123,12 +123,12 @@ impl SubTable {
     }
 
     /// The records around where the hash should be.
-    pub(super) fn near(&self, range: HashRange, hash: u32) -> &[Record] {
+    pub(in crate::keyspace) fn near(&self, range: HashRange, hash: u32) -> &[Record] {
         &self.records[self.guess(range, hash).saturating_sub(2)..]
     }
 
     /// Index of the first record whose hash is at least `hash`.
-    pub(super) fn lower_bound(&self, range: HashRange, hash: u32) -> usize {
+    pub(in crate::keyspace) fn lower_bound(&self, range: HashRange, hash: u32) -> usize {
         let mut index = self.guess(range, hash);
         while index > 0 && self.records[index - 1].hash >= hash {
             index -= 1;
@@ -139,7 +139,7 @@ impl SubTable {
         index
     }
 
-    pub(super) fn insert(&mut self, index: usize, record: Record) {
+    pub(in crate::keyspace) fn insert(&mut self, index: usize, record: Record) {
         if self.records.len() == self.records.capacity() {
             // As many records as the next size class holds.
             let places = allocated((self.records.len() + 2) * size_of::<Record>()) / size_of::<Record>();
@@ -149,7 +149,7 @@ impl SubTable {
         self.note_change(index);
     }
 
-    pub(super) fn remove(&mut self, index: usize) -> Record {
+    pub(in crate::keyspace) fn remove(&mut self, index: usize) -> Record {
         self.note_change(index);
         let record = self.records.remove(index);
         if self.records.len() < self.records.capacity() / 2 {
@@ -159,7 +159,7 @@ impl SubTable {
     }
 
     /// The upper half of an overfull table, cut between two different hashes; `None` when there is no such place.
-    pub(super) fn split(&mut self) -> Option<Self> {
+    pub(in crate::keyspace) fn split(&mut self) -> Option<Self> {
         let middle = self.records.len() / 2;
         let hash = self.records[middle].hash;
         let mut cut = self.records.partition_point(|record| record.hash < hash);
@@ -176,13 +176,13 @@ impl SubTable {
         Some(Self { records, changes: None })
     }
 
-    pub(super) fn append(&mut self, mut upper: Self) {
+    pub(in crate::keyspace) fn append(&mut self, mut upper: Self) {
         self.records.append(&mut upper.records);
         self.changes = None;
     }
 
     /// Milliseconds of the earliest expiry, `i64::MAX` without any.
-    pub(super) fn next_expiry(&self) -> i64 {
+    pub(in crate::keyspace) fn next_expiry(&self) -> i64 {
         self.records.iter().filter_map(Record::next_expiry).map(|at| at.0).min().unwrap_or(i64::MAX)
     }
 }

@@ -16,12 +16,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 
-use crate::keyspace::bucket::Bucket;
-use crate::keyspace::export::BucketExport;
-use crate::keyspace::record::Record;
+use crate::keyspace::storage::{Bucket, Record, SubTable};
 use crate::keyspace::store::Keyspace;
-use crate::keyspace::table::SubTable;
 use crate::keyspace::terms::{Position, SlotState};
+use crate::keyspace::transfer::export::BucketExport;
 use crate::planted::{self, Bug};
 use crate::slot::KeySlot;
 
@@ -55,7 +53,7 @@ struct Progress {
 
 /// A database of a bucket, as of the position at which its capture began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Origin {
+pub(in crate::keyspace) struct Origin {
     pub key_slot: KeySlot,
     pub database: u8,
     pub position: Position,
@@ -101,7 +99,7 @@ impl Keyspace {
 
 impl Captures {
     /// To be called with the write locks of all the op's buckets, before its first change.
-    pub(super) fn before_joint_change<'a>(&self, buckets: impl Iterator<Item = &'a Bucket> + Clone) {
+    pub(in crate::keyspace) fn before_joint_change<'a>(&self, buckets: impl Iterator<Item = &'a Bucket> + Clone) {
         for progress in self.0.lock().values_mut() {
             if buckets.clone().any(|bucket| progress.has_begun(bucket)) && !planted::is(Bug::JointOpSkipsCapture) {
                 buckets.clone().for_each(|bucket| progress.begin(bucket));
@@ -113,7 +111,7 @@ impl Captures {
 impl Bucket {
     /// § To be called before a record with this hash is inserted, changed or removed.
     #[inline]
-    pub(super) fn before_change(&mut self, hash: impl FnOnce(&Self) -> u32) {
+    pub(in crate::keyspace) fn before_change(&mut self, hash: impl FnOnce(&Self) -> u32) {
         if *self.is_scanned.get_mut() {
             self.save_records(hash(self));
         }
@@ -121,7 +119,7 @@ impl Bucket {
 
     /// § To be called before this database's tables are dropped or swapped.
     #[inline]
-    pub(super) fn before_losing_tables(&mut self) {
+    pub(in crate::keyspace) fn before_losing_tables(&mut self) {
         if *self.is_scanned.get_mut() {
             self.hand_over_tables();
         }

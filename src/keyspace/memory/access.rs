@@ -84,7 +84,7 @@ pub struct Marks {
     evicted_bytes: AtomicU64,
     moments: Mutex<Moments>,
     hints: Mutex<Vec<AccessHint>>,
-    pub(super) ghosts: Ghosts,
+    pub(in crate::keyspace) ghosts: Ghosts,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -196,22 +196,22 @@ impl Marks {
         }
     }
 
-    pub(super) fn take_hints(&self) -> Vec<AccessHint> {
+    pub(in crate::keyspace) fn take_hints(&self) -> Vec<AccessHint> {
         std::mem::take(&mut self.hints.lock())
     }
 
-    pub(super) fn note_evicted(&self, hash: u32, count: u8, bytes: usize) {
+    pub(in crate::keyspace) fn note_evicted(&self, hash: u32, count: u8, bytes: usize) {
         self.evicted_bytes.store(self.evicted_bytes.load(Relaxed) + bytes as u64, Relaxed);
         if self.fresh.load(Relaxed) != TIMED {
             self.ghosts.insert(hash, count);
         }
     }
 
-    pub(super) fn turnover(&self) -> Turnover {
+    pub(in crate::keyspace) fn turnover(&self) -> Turnover {
         Turnover { created_bytes: self.created_bytes.load(Relaxed), evicted_bytes: self.evicted_bytes.load(Relaxed) }
     }
 
-    pub(super) fn set(&self, settings: MarkSettings) {
+    pub(in crate::keyspace) fn set(&self, settings: MarkSettings) {
         let (mut moments, seconds) = (self.moments.lock(), self.seconds.load(Relaxed));
         let MarkSettings { is_weighted, collects_hints, tick } = settings;
         let is_period_over = seconds.saturating_sub(self.hint_period.load(Relaxed)) >= HINT_PERIOD_SECONDS;
@@ -226,12 +226,12 @@ impl Marks {
         self.collects_hints.store(collects_hints, Relaxed);
     }
 
-    pub(super) fn forget_recency(&self) {
+    pub(in crate::keyspace) fn forget_recency(&self) {
         let mut moments = self.moments.lock();
         moments.forgotten = Moment { seconds: self.seconds.load(Relaxed), tick: moments.tick };
     }
 
-    pub(super) fn ages(&self, clock: Timestamp) -> Ages {
+    pub(in crate::keyspace) fn ages(&self, clock: Timestamp) -> Ages {
         let (Moments { tick, switched, forgotten }, seconds) = (*self.moments.lock(), seconds(clock));
         let since = |moment: Moment| {
             (seconds.saturating_sub(moment.seconds), tick.saturating_sub(moment.tick).min(TICK_MASK.into()) as u32)
@@ -277,7 +277,7 @@ impl AccessMark {
         self.0.load(Relaxed)
     }
 
-    pub(super) fn set(&self, bits: u32) {
+    pub(in crate::keyspace) fn set(&self, bits: u32) {
         self.0.store(bits, Relaxed);
     }
 
@@ -315,12 +315,12 @@ impl AccessMark {
 
 impl KeyAddress {
     /// Orders addresses by key slot, database and hash.
-    pub(super) fn packed(self) -> u64 {
+    pub(in crate::keyspace) fn packed(self) -> u64 {
         u64::from(self.key_slot.get()) << 36 | u64::from(self.database) << 32 | u64::from(self.hash)
     }
 
     /// `None` if there is no such key slot.
-    pub(super) fn unpack(packed: u64) -> Option<Self> {
+    pub(in crate::keyspace) fn unpack(packed: u64) -> Option<Self> {
         let key_slot = KeySlot::new(u16::try_from(packed >> 36).ok()?)?;
         Some(Self { key_slot, database: (packed >> 32) as u8 & 0xF, hash: packed as u32 })
     }

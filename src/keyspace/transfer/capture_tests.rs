@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::clock::Timestamp;
-use crate::keyspace::{Applied, Dice, HashSecret, Value};
+use crate::keyspace::dice::Dice;
+use crate::keyspace::terms::{Applied, HashSecret, Value};
 
 const TAGS: [&str; 3] = ["b", "c", "a"];
 const DATABASES: [u8; 3] = [0, 1, 7];

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::*;
 use crate::clock::Timestamp;
-use crate::keyspace::{Applied, HashSecret, Patch, Position, SlotState, Value, ValueType};
+use crate::keyspace::shape::ValueType;
+use crate::keyspace::storage::Patch;
+use crate::keyspace::terms::{Applied, HashSecret, Position, SlotState, Value};
 use crate::slot::KeySlot;
 
 fn keyspace_with(fill: impl FnOnce(&mut Bucket)) -> Keyspace {

@@ -14,14 +14,11 @@ use bytes::Bytes;
 use small_fixed_array::FixedArray;
 
 use crate::clock::Timestamp;
-use crate::keyspace::access::AccessMark;
 use crate::keyspace::collection::{Collection, MemberHasher};
-use crate::keyspace::defragment::ElementCursor;
-use crate::keyspace::prefetch::prefetch;
-use crate::keyspace::relocation::{Relocation, span_of};
-use crate::keyspace::rope::{Patch, Piece, SharedValue};
+use crate::keyspace::memory::{ARC_BYTES, AccessMark, ElementCursor, Relocation, allocated, span_of};
 use crate::keyspace::shape::Shape;
-use crate::keyspace::size_class::{ARC_BYTES, allocated};
+use crate::keyspace::storage::prefetch::prefetch;
+use crate::keyspace::storage::rope::{Patch, Piece, SharedValue};
 use crate::keyspace::terms::Value;
 
 /// § Times the records of a sub-table, this bounds what one copy-on-write copies under a bucket's lock: 256 KiB.
@@ -133,7 +130,7 @@ impl Record {
     }
 
     /// Fetches the key, and the value with it if it is small.
-    pub(super) fn warm(&self) {
+    pub(in crate::keyspace) fn warm(&self) {
         match &self.body {
             Body::Inline { bytes, .. } => prefetch(&**bytes, 2),
             Body::Large(large) => prefetch(&**large, 1),
@@ -332,7 +329,7 @@ impl Record {
     }
 
     /// Moves the record's allocations for defragmentation. False if the next step has to go on with this record.
-    pub(super) fn relocate(&mut self, relocation: &mut Relocation, element: &mut ElementCursor) -> bool {
+    pub(in crate::keyspace) fn relocate(&mut self, relocation: &mut Relocation, element: &mut ElementCursor) -> bool {
         let large = match &mut self.body {
             Body::Inline { bytes, .. } => {
                 relocation.relocate(bytes, |bytes| span_of(&**bytes), |bytes| bytes.clone());

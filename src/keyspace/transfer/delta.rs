@@ -18,14 +18,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::clock::Timestamp;
-use crate::keyspace::databases::DATABASE_COUNT;
-use crate::keyspace::export::{BucketExport, FLAG_PART};
-use crate::keyspace::record::Record;
-use crate::keyspace::rope::{PIECE_BYTES, SharedValue};
 use crate::keyspace::shape::Shape;
-use crate::keyspace::splice::{SPLICE_EXCESS_BYTES_MAX, Splices};
-use crate::keyspace::table::SubTable;
+use crate::keyspace::storage::{DATABASE_COUNT, PIECE_BYTES, Record, SharedValue, SubTable};
 use crate::keyspace::terms::Value;
+use crate::keyspace::transfer::export::{BucketExport, FLAG_PART};
+use crate::keyspace::transfer::splice::{SPLICE_EXCESS_BYTES_MAX, Splices};
 
 pub const FLAG_REMOVED: u8 = 4;
 /// The database lies above the key's length.

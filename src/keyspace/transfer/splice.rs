@@ -14,7 +14,7 @@ use std::cmp::Ordering;
 use std::collections::VecDeque;
 
 use crate::keyspace::collection::{Collection, PARTS_MAX};
-use crate::keyspace::reader::{Cursor, ImportError};
+use crate::keyspace::transfer::reader::{Cursor, ImportError};
 use crate::keyspace::tree::{ChangedRun, Tree};
 
 const EXTENSION: u8 = 128;

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::keyspace::access::AccessMark;
-use crate::keyspace::delta::{DATABASE_SHIFT, FLAG_REMOVED};
-use crate::keyspace::reader::{Cursor, ImportError};
-use crate::keyspace::record::FLAG_EXPIRES;
-use crate::keyspace::restore::{Fields, Restored};
+use crate::keyspace::memory::AccessMark;
+use crate::keyspace::storage::FLAG_EXPIRES;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::Position;
+use crate::keyspace::transfer::delta::{DATABASE_SHIFT, FLAG_REMOVED};
+use crate::keyspace::transfer::reader::{Cursor, ImportError};
+use crate::keyspace::transfer::restore::{Fields, Restored};
 use crate::slot::{KeySlot, Slot};
 
 /// Longest string: Redis's proto-max-bulk-len.

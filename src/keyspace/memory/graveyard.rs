@@ -12,8 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
-use crate::keyspace::record::{Discarded, Record};
-use crate::keyspace::table::SubTable;
+use crate::keyspace::storage::{Discarded, Record, SubTable};
 use crate::keyspace::tree::Tree;
 
 /// A larger tree is freed subtree by subtree.

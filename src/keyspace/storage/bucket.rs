@@ -13,18 +13,17 @@ use ahash::RandomState;
 use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
-use crate::keyspace::access::Marks;
-use crate::keyspace::capture::Captures;
 use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::entry::{Entry, Lookup};
 use crate::keyspace::event::Event;
-use crate::keyspace::graveyard::Graveyard;
 use crate::keyspace::journal::Journal;
-use crate::keyspace::prefetch::{prefetch, prefetch_shared};
-use crate::keyspace::record::{Discarded, Record, Traits};
-use crate::keyspace::rope::Patch;
-use crate::keyspace::table::{HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
+use crate::keyspace::memory::{Graveyard, Marks};
+use crate::keyspace::storage::prefetch::{prefetch, prefetch_shared};
+use crate::keyspace::storage::record::{Discarded, Record, Traits};
+use crate::keyspace::storage::rope::Patch;
+use crate::keyspace::storage::table::{HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
 use crate::keyspace::terms::{HashSecret, Position, SlotState, Time, Value};
+use crate::keyspace::transfer::Captures;
 use crate::slot::KeySlot;
 
 /// What all buckets of a keyspace share. The counts are of this process, and not replicated.
@@ -64,25 +63,25 @@ pub struct TableRef {
 
 #[derive(Debug)]
 pub struct Bucket {
-    pub(super) position: Position,
-    pub(super) state: SlotState,
-    pub(super) key_slot: KeySlot,
-    pub(super) database: u8,
+    pub(in crate::keyspace) position: Position,
+    pub(in crate::keyspace) state: SlotState,
+    pub(in crate::keyspace) key_slot: KeySlot,
+    pub(in crate::keyspace) database: u8,
     /// A snapshot may be reading this database in steps; see `capture.rs`.
-    pub(super) is_scanned: AtomicBool,
+    pub(in crate::keyspace) is_scanned: AtomicBool,
     /// A transaction is being applied to it; see `isolation.rs`.
-    pub(super) is_busy: bool,
+    pub(in crate::keyspace) is_busy: bool,
     /// Most buckets have one, which is then found without another wait for memory.
-    pub(super) tables: SmallVec<[TableRef; 1]>,
-    pub(super) size: Size,
+    pub(in crate::keyspace) tables: SmallVec<[TableRef; 1]>,
+    pub(in crate::keyspace) size: Size,
     /// What the keyspace's counters include of this bucket.
-    pub(super) reported: Size,
+    pub(in crate::keyspace) reported: Size,
     /// Earliest expiry set during this apply.
-    pub(super) earliest_noted: i64,
+    pub(in crate::keyspace) earliest_noted: i64,
     /// The other databases, in ascending order.
     #[expect(clippy::box_collection, reason = "most buckets have none, and there are 16384 buckets")]
-    pub(super) others: Option<Box<Vec<Bucket>>>,
-    pub(super) context: Arc<Context>,
+    pub(in crate::keyspace) others: Option<Box<Vec<Bucket>>>,
+    pub(in crate::keyspace) context: Arc<Context>,
 }
 
 /// In this order.
@@ -95,13 +94,13 @@ pub enum WarmStep {
 
 /// Where a key's record is.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct RecordIndex {
+pub(in crate::keyspace) struct RecordIndex {
     table: usize,
     record: usize,
 }
 
 /// Where a key is, or where it belongs.
-pub(super) type Found = Result<RecordIndex, RecordIndex>;
+pub(in crate::keyspace) type Found = Result<RecordIndex, RecordIndex>;
 
 impl Context {
     pub fn new(secret: HashSecret) -> Self {
@@ -127,7 +126,7 @@ impl Context {
 }
 
 impl Bucket {
-    pub(super) fn new(context: Arc<Context>, key_slot: KeySlot, database: u8) -> Self {
+    pub(in crate::keyspace) fn new(context: Arc<Context>, key_slot: KeySlot, database: u8) -> Self {
         Self {
             position: Position::default(),
             state: SlotState::Absent,
@@ -155,7 +154,7 @@ impl Bucket {
 
     /// Whether clients may read it now. § To be checked under the same lock as the read.
     #[inline]
-    pub(super) fn is_readable(&self) -> bool {
+    pub(in crate::keyspace) fn is_readable(&self) -> bool {
         self.state == SlotState::Owned && !self.is_busy
     }
 
@@ -306,21 +305,21 @@ impl Bucket {
         }
     }
 
-    pub(super) fn hash(&self, key: &[u8]) -> u32 {
+    pub(in crate::keyspace) fn hash(&self, key: &[u8]) -> u32 {
         self.context.hash(key)
     }
 
-    pub(super) fn table_of(&self, hash: u32) -> usize {
+    pub(in crate::keyspace) fn table_of(&self, hash: u32) -> usize {
         self.tables.partition_point(|table| table.first <= hash).saturating_sub(1)
     }
 
-    pub(super) fn range(&self, table: usize) -> HashRange {
+    pub(in crate::keyspace) fn range(&self, table: usize) -> HashRange {
         let last = self.tables.get(table + 1).map_or(u32::MAX, |next| next.first - 1);
         HashRange { first: self.tables[table].first, last }
     }
 
     /// Fetches what `find` will look at next; each step knows where that is once the step before it has come.
-    pub(super) fn warm(&self, hash: u32, step: WarmStep) {
+    pub(in crate::keyspace) fn warm(&self, hash: u32, step: WarmStep) {
         let table = self.table_of(hash);
         let Some(reference) = self.tables.get(table) else { return };
         match step {
@@ -335,7 +334,7 @@ impl Bucket {
         }
     }
 
-    pub(super) fn find(&self, hash: u32, key: &[u8]) -> Found {
+    pub(in crate::keyspace) fn find(&self, hash: u32, key: &[u8]) -> Found {
         let table = self.table_of(hash);
         let Some(reference) = self.tables.get(table) else { return Err(RecordIndex { table, record: 0 }) };
         match reference.table.find(self.range(table), hash, key) {
@@ -345,7 +344,7 @@ impl Bucket {
     }
 
     /// Finds the key for a write. § What is due at `stamp`, the key or some of its elements, is removed first.
-    pub(super) fn find_live(&mut self, hash: u32, key: &[u8], stamp: Timestamp) -> Found {
+    pub(in crate::keyspace) fn find_live(&mut self, hash: u32, key: &[u8], stamp: Timestamp) -> Found {
         self.context.marks.advance_clock(stamp);
         let index = self.find(hash, key)?;
         let record = self.record(index);
@@ -379,7 +378,7 @@ impl Bucket {
         }
     }
 
-    pub(super) fn record(&self, index: RecordIndex) -> &Record {
+    pub(in crate::keyspace) fn record(&self, index: RecordIndex) -> &Record {
         &self.tables[index.table].table.records()[index.record]
     }
 
@@ -391,7 +390,11 @@ impl Bucket {
     }
 
     /// Changes a record, and accounts for its new size and expiry.
-    pub(super) fn change(&mut self, index: RecordIndex, change: impl FnOnce(&mut Record) -> Option<Discarded>) {
+    pub(in crate::keyspace) fn change(
+        &mut self,
+        index: RecordIndex,
+        change: impl FnOnce(&mut Record) -> Option<Discarded>,
+    ) {
         let mut size = self.size;
         let record = self.record_mut(index);
         size.subtract(record);
@@ -405,7 +408,7 @@ impl Bucket {
     }
 
     /// Inserts the record of a key that is being created.
-    pub(super) fn insert_new(&mut self, index: RecordIndex, mut record: Record) {
+    pub(in crate::keyspace) fn insert_new(&mut self, index: RecordIndex, mut record: Record) {
         record.mark = self.context.marks.new_mark(record.hash, record.memory_bytes());
         if self.context.journal.is_on() {
             self.record_event(Event::New, record.key());
@@ -413,7 +416,7 @@ impl Bucket {
         self.insert_at(index, record);
     }
 
-    pub(super) fn insert_at(&mut self, index: RecordIndex, record: Record) {
+    pub(in crate::keyspace) fn insert_at(&mut self, index: RecordIndex, record: Record) {
         self.before_change(|_| record.hash);
         if self.tables.is_empty() {
             self.tables.push(TableRef::new(0, Arc::default()));
@@ -432,7 +435,7 @@ impl Bucket {
         }
     }
 
-    pub(super) fn remove_at(&mut self, index: RecordIndex) {
+    pub(in crate::keyspace) fn remove_at(&mut self, index: RecordIndex) {
         self.before_change(|bucket| bucket.record(index).hash);
         let table = SubTable::make_mut(&mut self.tables[index.table].table);
         let record = table.remove(index.record);
@@ -479,7 +482,7 @@ impl Bucket {
     }
 
     /// Lower bound of the earliest expiry in this database, in milliseconds.
-    pub(super) fn next_expiry(&self) -> i64 {
+    pub(in crate::keyspace) fn next_expiry(&self) -> i64 {
         self.tables.iter().map(|table| table.next_expiry.load(Relaxed)).min().unwrap_or(i64::MAX)
     }
 }

@@ -1,16 +1,14 @@
 //! What a snapshot's record or a move's change does to a bucket. `import.rs` and `stage.rs` read the two formats.
 
 use crate::clock::Timestamp;
-use crate::keyspace::access::AccessMark;
-use crate::keyspace::bucket::{Bucket, Context};
 use crate::keyspace::collection::Collection;
-use crate::keyspace::export::FLAG_PART;
-use crate::keyspace::reader::{Cursor, ImportError};
-use crate::keyspace::record::{FLAG_EXPIRES, Record, Traits};
-use crate::keyspace::rope::{Patch, SharedValue};
+use crate::keyspace::memory::AccessMark;
 use crate::keyspace::shape::Shape;
-use crate::keyspace::splice::Splice;
+use crate::keyspace::storage::{Bucket, Context, FLAG_EXPIRES, Patch, Record, SharedValue, Traits};
 use crate::keyspace::terms::Value;
+use crate::keyspace::transfer::export::FLAG_PART;
+use crate::keyspace::transfer::reader::{Cursor, ImportError};
+use crate::keyspace::transfer::splice::Splice;
 
 /// The fields that both formats have before a key.
 pub struct Fields {

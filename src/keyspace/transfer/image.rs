@@ -6,10 +6,10 @@
 use crate::clock::Timestamp;
 use crate::keyspace::collection::MemberHasher;
 use crate::keyspace::entry::AnyValue;
-use crate::keyspace::export::BucketExport;
-use crate::keyspace::record::Record;
 use crate::keyspace::shape::ValueType;
+use crate::keyspace::storage::Record;
 use crate::keyspace::store::Keyspace;
+use crate::keyspace::transfer::export::BucketExport;
 use crate::slot::{Slot, SlotSet};
 
 #[derive(Debug, Default)]

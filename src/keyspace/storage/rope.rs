@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::keyspace::relocation::Relocation;
+use crate::keyspace::memory::Relocation;
 use crate::keyspace::terms::Value;
 
 /// § Two of them are the most that is copied under a bucket's lock.
@@ -137,7 +137,7 @@ impl SharedValue {
     }
 
     /// Moves the value for defragmentation, unless it has more pieces than may be copied under the lock.
-    pub(super) fn relocate(&mut self, relocation: &mut Relocation) {
+    pub(in crate::keyspace) fn relocate(&mut self, relocation: &mut Relocation) {
         let pieces = match &mut self.0 {
             Form::Whole(bytes) => return relocation.relocate_string(bytes),
             Form::Pieces(pieces) => relocation.relocate_arc(pieces),
@@ -154,7 +154,7 @@ impl SharedValue {
     }
 
     /// Writes the patch, over a gap of zeros if it begins past the end. What it replaced, for the caller to drop outside the lock.
-    pub(super) fn write(&mut self, patch: Patch<'_>) -> Vec<Piece> {
+    pub(in crate::keyspace) fn write(&mut self, patch: Patch<'_>) -> Vec<Piece> {
         if let Form::Whole(bytes) = &self.0 {
             self.0 = Form::Pieces(Arc::new(cut(bytes)));
         }
@@ -163,7 +163,7 @@ impl SharedValue {
     }
 
     /// A copy of `bytes` in which whole pieces of zeros take no memory; `None` if there is no such piece.
-    pub(super) fn sparse(bytes: &[u8]) -> Option<Self> {
+    pub(in crate::keyspace) fn sparse(bytes: &[u8]) -> Option<Self> {
         let piece_of = |piece: &[u8]| {
             if piece == ZEROS { Piece::Slice(Bytes::from_static(&ZEROS)) } else { Piece::Own(Arc::new(piece.to_vec())) }
         };
@@ -218,12 +218,12 @@ impl<'a> Patch<'a> {
     }
 
     /// Writes the patch into a short value that lies in one run.
-    pub(super) fn write_to_short(&self, value: &mut Vec<u8>) {
+    pub(in crate::keyspace) fn write_to_short(&self, value: &mut Vec<u8>) {
         overwrite(value, self.offset, self.bytes);
     }
 
     /// The value of a key that was not there.
-    pub(super) fn into_value(self) -> Value<'a> {
+    pub(in crate::keyspace) fn into_value(self) -> Value<'a> {
         if self.offset == 0 && self.whole.is_empty() {
             return Value::Slice(self.bytes);
         }

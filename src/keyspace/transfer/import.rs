@@ -1,13 +1,13 @@
 //! Reading back the pieces of `export.rs`. Damaged bytes give errors, and then nothing of the piece is stored.
 
-use crate::keyspace::access::AccessMark;
-use crate::keyspace::delta::FLAG_REMOVED;
-use crate::keyspace::export::FLAG_PART;
-use crate::keyspace::reader::{Cursor, ImportError};
-use crate::keyspace::restore::{Fields, Restored};
+use crate::keyspace::memory::AccessMark;
 use crate::keyspace::shape::Shape;
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::Position;
+use crate::keyspace::transfer::delta::FLAG_REMOVED;
+use crate::keyspace::transfer::export::FLAG_PART;
+use crate::keyspace::transfer::reader::{Cursor, ImportError};
+use crate::keyspace::transfer::restore::{Fields, Restored};
 use crate::slot::KeySlot;
 
 impl Keyspace {

@@ -1,0 +1,20 @@
+//! What memory the keys take, and giving it back.
+//!
+//! `access` marks the keys that are used, `defragment` and `relocation` move allocations together, and `graveyard` frees
+//! large values in steps.
+
+pub mod access;
+mod defragment;
+mod graveyard;
+mod relocation;
+mod size_class;
+
+#[cfg(test)]
+pub use access::draw_anew;
+pub use access::{AccessMark, Ages, MarkSettings, Marks, Turnover};
+pub use defragment::DefragmentCursor;
+pub(super) use defragment::ElementCursor;
+pub use graveyard::Graveyard;
+pub use relocation::Relocation;
+pub(super) use relocation::span_of;
+pub use size_class::{ARC_BYTES, allocated};

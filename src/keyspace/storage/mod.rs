@@ -1,0 +1,17 @@
+//! How keys lie in memory. From the outside in: `databases`, `bucket`, `table`, `record`, and `rope` for long strings.
+
+mod bucket;
+mod bucket_collections;
+mod databases;
+mod prefetch;
+mod record;
+mod rope;
+mod table;
+
+pub use bucket::{Bucket, Context, Size, TableRef, WarmStep};
+pub use bucket_collections::WrongType;
+pub use databases::DATABASE_COUNT;
+pub use prefetch::prefetch;
+pub use record::{Discarded, FLAG_EXPIRES, Record, SHARE_BYTES_MIN, Traits};
+pub use rope::{PIECE_BYTES, Patch, SharedValue};
+pub use table::{RECORDS_MAX, SubTable};

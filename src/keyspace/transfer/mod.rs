@@ -1,0 +1,27 @@
+//! Copying keys out of a keyspace and into one.
+//!
+//! | files | hold |
+//! |---|---|
+//! | `export`, `import`, `capture` | snapshots |
+//! | `image` | backups |
+//! | `delta`, `stage` | slot moves |
+//! | `splice`, `restore`, `reader` | what snapshots and moves share |
+
+mod capture;
+mod delta;
+#[cfg(test)]
+mod delta_tests;
+mod export;
+mod image;
+mod import;
+mod reader;
+mod restore;
+mod splice;
+mod stage;
+
+pub use capture::{Captures, SnapshotCapture};
+pub use delta::{Delta, Encoded};
+pub use export::BucketExport;
+pub use image::{Image, ImageKey};
+pub use reader::ImportError;
+pub use restore::Restored;
