@@ -43,7 +43,7 @@ pub fn rdb(input: &[u8]) {
 
 /// Bytes are refused, or read as an RDB file whose end every reader agrees on.
 pub fn rdb_file(input: &[u8]) {
-    crate::command::rdb_file::check_any_bytes(input);
+    crate::rdb::file::check_any_bytes(input);
 }
 
 thread_local! {

@@ -6,7 +6,7 @@
 //!
 //! # What belongs where
 //!
-//! A module imports only from lower layers, which `tests/tidy/layers.rs` checks. Layers 0 to 2 are pure: apart from
+//! A module imports only from lower layers, which `tests/tidy/layers.rs` checks. Layers 0 to 3 are pure: apart from
 //! `clock`, `workers`, `tls` and two timers of `script`, they use no clock, task, socket or file.
 //!
 //! | Layer | Module | Holds |
@@ -52,6 +52,7 @@ mod platform;
 pub mod protocol;
 pub mod raft;
 pub mod random;
+mod rdb;
 pub mod rebalance;
 pub mod script;
 pub mod server;

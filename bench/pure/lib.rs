@@ -1,4 +1,4 @@
-//! Kvorum's layers 0 to 2, by their own files: all that the micro benchmarks call, and nothing that takes minutes to build.
+//! Kvorum's layers 0 to 3, by their own files: all that the micro benchmarks call, and nothing that takes minutes to build.
 
 #![allow(dead_code, reason = "what only higher layers use is built as well")]
 
@@ -19,5 +19,7 @@ mod planted;
 pub mod protocol;
 #[path = "../../src/random.rs"]
 pub mod random;
+#[path = "../../src/rdb/mod.rs"]
+mod rdb;
 #[path = "../../src/slot.rs"]
 pub mod slot;

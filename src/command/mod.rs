@@ -41,16 +41,11 @@ mod spec;
 pub mod table;
 
 pub use errors::{
-    AclError, BackupError, Denial, DenialReason, DumpError, EvalError, FunctionError, GeoError, HashError,
-    HyperLogLogError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, TrackingError,
-    TransactionError, WireError,
+    AclError, BackupError, Denial, DenialReason, EvalError, FunctionError, GeoError, HashError, HyperLogLogError,
+    ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, TrackingError, TransactionError,
+    WireError,
 };
-#[cfg(fuzzing)]
-pub use families::check_rdb_round_trip;
-pub use families::plan_expire_due;
-pub use families::sort_lookup_option;
-pub use families::{dump_libraries, open_libraries, rdb_file};
-pub use families::{eviction_code, plan_eviction};
+pub use families::{dump_libraries, eviction_code, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option};
 pub(crate) use feed::Feed;
 pub(crate) use forecast::{Forecast, amplifies};
 pub(crate) use growth::grows;
@@ -60,19 +55,24 @@ pub use introspection::{command_reply, help_reply};
 pub(crate) use listing::listed_bytes;
 pub(crate) use names::CommandNames;
 pub use outline::Outline;
-pub use parse::glob_matches_ignoring_case;
-pub use parse::{GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, integer_argument, parse_integer};
+pub use parse::{
+    GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, glob_matches_ignoring_case, integer_argument,
+    parse_integer,
+};
 pub use request::Target;
 /// The name of [`Job`] in release 0.1.
-pub use spec::Job as LcsJob;
-pub use spec::{AclCommand, FunctionCommand, KeyFlag, ScriptCommand};
 pub use spec::{
-    Apply, ApplyFn, Category, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots,
-    CommandCommand, ConfigCommand, Db, Flag, Group, Job, KeyRange, LatencyCommand, MemoryCommand, NodeCommand, OpCode,
-    PlanFn, ReadFn, ReadOutcome, Row, Run, ScriptSource, SlowlogCommand, TransactionCommand, ViewFn, Wait, check_reach,
+    AclCommand, Apply, ApplyFn, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration,
+    ClusterSlots, CommandCommand, ConfigCommand, Db, Flag, FunctionCommand, Group, Job as LcsJob, Job, KeyFlag,
+    KeyRange, LatencyCommand, MemoryCommand, NodeCommand, OpCode, PlanFn, PubsubCommand, ReadFn, ReadOutcome, Row, Run,
+    ScriptCommand, ScriptSource, SlowlogCommand, SubscriptionKind, TransactionCommand, ViewFn, Wait, check_reach,
     check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
 };
-pub use spec::{ChannelKind, PubsubCommand, SubscriptionKind};
 
 #[cfg(test)]
 mod transcripts;
+
+pub use crate::rdb::DumpError;
+#[cfg(fuzzing)]
+pub use crate::rdb::check_round_trip as check_rdb_round_trip;
+pub use crate::rdb::file as rdb_file;

@@ -19,19 +19,20 @@ const LAYERS: &[(&str, u32)] = &[
     ("keyspace", 1),
     ("cluster", 1),
     ("tls", 1),
-    ("command", 2),
-    ("script", 2),
-    ("acl", 3),
-    ("raft", 3),
-    ("rebalance", 4),
-    ("admin", 5),
-    ("server", 6),
-    ("simulation", 9),
-    ("fuzzing", 9),
-    ("web", 7),
-    ("node", 8),
-    ("main", 9),
-    ("lib", 9),
+    ("rdb", 2),
+    ("command", 3),
+    ("script", 3),
+    ("acl", 4),
+    ("raft", 4),
+    ("rebalance", 5),
+    ("admin", 6),
+    ("server", 7),
+    ("web", 8),
+    ("node", 9),
+    ("simulation", 10),
+    ("fuzzing", 10),
+    ("main", 10),
+    ("lib", 10),
 ];
 /// The layers inside a folder, from lowest to highest: its sub-folders and its loose files, without `.rs`. Each may
 /// import only from those before it. Test and fuzzing code may import from all of them and needs no entry.
@@ -99,8 +100,8 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
 ];
-/// Layers 0 to 2 know neither tasks nor sockets nor files; these crates would bring them in.
-const PURE_LAYER_MAX: u32 = 2;
+/// Layers 0 to 3 know neither tasks nor sockets nor files; these crates would bring them in.
+const PURE_LAYER_MAX: u32 = 3;
 const IMPURE: &[&str] = &["tokio::", "std::fs", "std::net::Tcp", "std::net::Udp", "hyper::"];
 const IMPURE_EXCEPTIONS: &[&str] = &["platform", "tls", "workers"];
 
@@ -229,7 +230,7 @@ fn the_lower_layers_know_no_tasks_sockets_or_files() {
             }
         }
     }
-    assert_none("Layers 0 to 2 have no async, no sockets and no files.", &offences);
+    assert_none("Layers 0 to 3 have no async, no sockets and no files.", &offences);
 }
 
 #[test]

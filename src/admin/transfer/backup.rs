@@ -10,8 +10,8 @@ use super::download::{Downloaded, SILENCE_MAX, receive_file, request_file};
 use super::error::{TransferError, keys};
 use super::files::{PartialFile, is_backup};
 use crate::admin::access::{Access, AccessFlags};
-use crate::command::rdb_file::Version;
 use crate::config::HostPort;
+use crate::rdb::file::Version;
 
 #[derive(Debug, Args)]
 pub struct BackupFlags {

@@ -8,9 +8,9 @@ use super::target::{Batch, Outcome, Target};
 use crate::clock::Timestamp;
 use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
 use crate::command::op::KEY_BYTES_MAX;
-use crate::command::rdb_file::{Record, StoredKey, shown_key};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Frame;
+use crate::rdb::file::{Record, StoredKey, shown_key};
 
 /// How many kinds of unsupported keys, and how many modules, are named.
 const NAMES_MAX: usize = 32;

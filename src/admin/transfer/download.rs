@@ -11,7 +11,7 @@ use super::error::TransferError;
 use crate::admin::client::ClientError;
 use crate::admin::progress;
 use crate::command::parse_integer;
-use crate::command::rdb_file::{FileError, FileReader, KEY_COUNT_FIELD, Record, Version};
+use crate::rdb::file::{FileError, FileReader, KEY_COUNT_FIELD, Record, Version};
 
 /// How long a server may be silent while it prepares or sends its file.
 pub const SILENCE_MAX: Duration = Duration::from_secs(300);

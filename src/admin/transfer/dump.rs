@@ -8,8 +8,8 @@ use std::path::Path;
 use super::error::TransferError;
 use super::files::temporary_file;
 use crate::admin::progress;
-use crate::command::rdb_file::{FileError, FileReader, Record, StoredKey, is_own_file};
 use crate::keyspace::AnyValue;
+use crate::rdb::file::{FileError, FileReader, Record, StoredKey, is_own_file};
 
 /// `redis-cli --rdb -` leaves the end mark of the transfer behind the file.
 const END_MARK_BYTES: usize = 40;

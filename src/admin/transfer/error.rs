@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use indicatif::HumanCount;
 
 use crate::admin::client::ClientError;
-use crate::command::rdb_file::{FileError, shown_key};
 use crate::config::HostPort;
+use crate::rdb::file::{FileError, shown_key};
 use crate::tls::TlsError;
 
 const INSTEAD_OF_AOF: &str =

@@ -7,7 +7,6 @@
 use super::check::Existing;
 use super::error::TransferError;
 use super::target::{Batch, Outcome, Target};
-use crate::command::rdb_file::{StoredKey, payload_of};
 use crate::keyspace::types::hash::Hash;
 use crate::keyspace::types::list::List;
 use crate::keyspace::types::set::Set;
@@ -16,6 +15,7 @@ use crate::keyspace::types::zset::SortedSet;
 use crate::keyspace::{AnyValue, Collection, ValueType};
 use crate::protocol::Frame;
 use crate::random;
+use crate::rdb::file::{StoredKey, payload_of};
 use crate::slot::KeySlot;
 
 const PIECE_BYTES_MAX: usize = 512 << 10;

@@ -8,9 +8,9 @@ use super::error::TransferError;
 use super::large::{Loaded, load_large};
 use super::target::{Batch, Outcome, Target};
 use crate::cluster::LIBRARY_COUNT_MAX;
-use crate::command::rdb_file::Record;
 use crate::command::{dump_libraries, open_libraries};
 use crate::protocol::{FRAME_BYTES_MAX, Frame};
+use crate::rdb::file::Record;
 
 /// A larger value is sent in pieces, because one RESTORE would hold up the other writes of its group.
 const RESTORE_BYTES_MAX: u64 = 2 << 20;

@@ -14,8 +14,8 @@ use crate::admin::progress;
 use crate::clock::Timestamp;
 use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
 use crate::command::open_libraries;
-use crate::command::rdb_file::{Checksum, Version, dumped_key, file_head};
 use crate::protocol::{Frame, encode_command};
+use crate::rdb::file::{Checksum, Version, dumped_key, file_head};
 
 /// The source buffers the values of one page.
 const PAGE_KEY_COUNT: &[u8] = b"100";

@@ -6,10 +6,11 @@ use crate::cluster::NodeId;
 use crate::command::errors::acl::AclError;
 use crate::command::errors::tracking::TrackingError;
 use crate::command::errors::{
-    DumpError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError,
-    SortError, SortedSetError, StreamError, TransactionError,
+    EvalError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError, SortError,
+    SortedSetError, StreamError, TransactionError,
 };
 use crate::protocol::{Args, Reply, byte_char};
+use crate::rdb::DumpError;
 use crate::slot::KeySlot;
 
 /// An error reply.

@@ -2,7 +2,6 @@
 
 mod acl;
 mod backup;
-mod dump;
 mod function;
 mod general;
 mod geo;
@@ -19,7 +18,6 @@ mod zset;
 
 pub use acl::{AclError, Denial, DenialReason};
 pub use backup::BackupError;
-pub use dump::DumpError;
 pub use function::FunctionError;
 pub use general::WireError;
 pub use geo::GeoError;

@@ -18,9 +18,7 @@ mod zset;
 use crate::command::spec::{Applier, Duration, Family, OpCode};
 
 pub use bitmap::bitfield_offsets;
-#[cfg(fuzzing)]
-pub use dump::check_rdb_round_trip;
-pub use dump::{dump_libraries, open_libraries, rdb_file, restored_bytes_min};
+pub use dump::{dump_libraries, open_libraries, restored_bytes_min};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
 pub use geo::found_bytes;
 pub use sort::lookup_option as sort_lookup_option;

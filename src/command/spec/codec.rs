@@ -23,6 +23,7 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::stored_value;
 use crate::keyspace::{Bucket, Entry, Event, Patch, Value};
+pub use crate::protocol::STRING_BYTES_MAX;
 use crate::protocol::{ArgRange, Args, Reply};
 use crate::slot::{KEY_SLOT_COUNT, KeySlot};
 
@@ -30,9 +31,6 @@ use crate::slot::{KEY_SLOT_COUNT, KeySlot};
 pub const HEADER_BYTES: usize = 8;
 /// Longest key. Redis allows 512 MB; a record of a key and a value must fit one block of a snapshot.
 pub const KEY_BYTES_MAX: usize = 16 << 20;
-/// Longest string, Redis's default `proto-max-bulk-len`. It is a constant rather than the setting, because apply must
-/// give the same result on every replica.
-pub const STRING_BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// What all arguments of one command may come to: the longest value, the longest key and some options. Redis has no such limit; an op
 /// must fit one message to a follower.
 pub const ARGUMENT_BYTES_MAX: usize = 544 << 20;

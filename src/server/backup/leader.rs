@@ -8,9 +8,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::cluster::GroupId;
-use crate::command::rdb_file::{KeyWriter, version_needed};
 use crate::keyspace::Image;
 use crate::raft::{Channel, blocking};
+use crate::rdb::file::{KeyWriter, version_needed};
 use crate::server::leader::{seal, unseal};
 use crate::server::state::Shared;
 use crate::slot::SlotSet;

@@ -17,7 +17,7 @@ use futures_util::future::{join_all, try_join_all};
 use crate::clock::Timestamp;
 use crate::cluster::GroupId;
 use crate::command::BackupError;
-use crate::command::rdb_file::{Checksum, Version, file_head, own_fields};
+use crate::rdb::file::{Checksum, Version, file_head, own_fields};
 use crate::server::backup::leader::{Answer, Step};
 use crate::server::backup::part::Part;
 use crate::server::leader::{Deadline, Retry};

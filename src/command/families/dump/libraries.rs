@@ -4,9 +4,8 @@
 //! (0xF5 | a library's source, as an RDB string)... | the trailer of `payload.rs`
 //! ```
 
-use crate::command::errors::{DumpError, FunctionError, WireError};
-use crate::command::families::dump::payload::{check_trailer, with_trailer};
-use crate::command::families::dump::rdb::{Input, Output, Version};
+use crate::command::errors::{FunctionError, WireError};
+use crate::rdb::{DumpError, Input, Output, Version, check_trailer, with_trailer};
 
 const LIBRARY: u8 = 0xF5;
 /// Written by release candidates of Redis 7.0.

@@ -1,19 +1,15 @@
-//! The two commands, and the trailer that makes a payload of a value.
-//!
-//! ```text
-//! value (see rdb/) | RDB version u16 | CRC-64 of all that u64          little-endian
-//! ```
+//! DUMP and RESTORE.
 
 use std::time::Duration;
 
 use crate::clock::Timestamp;
-use crate::command::errors::{DumpError, WireError};
-use crate::command::families::dump::rdb::{self, Input, Version};
+use crate::command::errors::WireError;
 use crate::command::parse::{Argv, integer_argument};
 use crate::command::spec::{Db, DbMut, Expiry, commands, reply_or_error};
 use crate::keyspace::types::list::List;
 use crate::keyspace::{AnyValue, Collection, Event, MemberHasher};
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
+use crate::rdb::{self, DumpError, Input, Version, check_trailer, stated_version, with_trailer};
 
 commands! { [Keyspace]
     "dump"     2 [Readonly]      key(1, Read) tips(Varies) read(dump);
@@ -121,27 +117,6 @@ impl Options {
 fn seal(value: AnyValue) -> Result<Vec<u8>, WireError> {
     let (body, version) = rdb::write_value(value, REPLY_BYTES_MAX).ok_or(WireError::ReplyTooLarge)?;
     Ok(with_trailer(body, version))
-}
-
-pub(super) fn with_trailer(mut body: Vec<u8>, Version(version): Version) -> Vec<u8> {
-    body.extend(version.to_le_bytes());
-    body.extend(rdb::crc64(&body).to_le_bytes());
-    body
-}
-
-fn stated_version(payload: &[u8]) -> Option<Version> {
-    payload.last_chunk::<10>().map(|[low, high, ..]| Version(u16::from_le_bytes([*low, *high])))
-}
-
-/// What comes before the trailer, and its version.
-pub(super) fn check_trailer(payload: &[u8]) -> Result<(&[u8], Version), DumpError> {
-    let (summed, checksum) = payload.split_last_chunk().ok_or(DumpError::Trailer)?;
-    let (body, version) = summed.split_last_chunk().ok_or(DumpError::Trailer)?;
-    let version = Version(u16::from_le_bytes(*version));
-    if !(version.is_known() || version.is_later()) || rdb::crc64(summed) != u64::from_le_bytes(*checksum) {
-        return Err(DumpError::Trailer);
-    }
-    Ok((body, version))
 }
 
 /// The payload's value, without the hash fields that are due at `now`.

@@ -5,9 +5,9 @@
 use std::io::{ErrorKind, Read};
 
 use super::format::{FileError, VALUE_BYTES_MAX};
-use crate::command::families::dump::rdb::crc::extend_crc64;
-use crate::command::families::dump::rdb::input::Input;
-use crate::command::families::dump::rdb::kinds::{self, Version};
+use crate::rdb::crc::extend_crc64;
+use crate::rdb::input::Input;
+use crate::rdb::kinds::{self, Version};
 
 const READ_BYTES_MAX: u64 = 64 << 10;
 const MODULE_NAME_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";

@@ -16,10 +16,11 @@ use std::io::Read;
 
 use super::cursor::Cursor;
 use super::format::{FileError, VALUE_BYTES_MAX};
-use crate::command::errors::DumpError;
-use crate::command::families::dump::rdb::input::{Input, require};
-use crate::command::families::dump::rdb::packed::{Items, Packing};
-use crate::command::families::dump::rdb::{Output, kinds};
+use crate::rdb::error::DumpError;
+use crate::rdb::input::{Input, require};
+use crate::rdb::kinds;
+use crate::rdb::output::Output;
+use crate::rdb::packed::{Items, Packing};
 
 const TEMPLATES_BYTES_MAX: usize = 256 << 20;
 /// What a template counts for beside its names.

@@ -3,11 +3,12 @@
 use super::cursor::Cursor;
 use super::format::{self, KEY_COUNT_FIELD, MAGIC_BYTES, WRITER_FIELD};
 use crate::clock::Timestamp;
-use crate::command::families::dump::payload::{check_trailer, with_trailer};
-use crate::command::families::dump::rdb::crc::extend_crc64;
-use crate::command::families::dump::rdb::write::append_value;
-use crate::command::families::dump::rdb::{Output, Version, kinds, write_value};
 use crate::keyspace::{AnyValue, ImageKey, ValueType};
+use crate::rdb::crc::extend_crc64;
+use crate::rdb::kinds::{self, Version};
+use crate::rdb::output::Output;
+use crate::rdb::trailer::{check_trailer, with_trailer};
+use crate::rdb::write::{append_value, write_value};
 
 /// Writes a run of keys. Memory use does not depend on the number of keys or of their elements.
 pub struct KeyWriter {

@@ -7,16 +7,16 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::command::errors::DumpError;
-use crate::command::families::dump::rdb::input::{Input, require};
-use crate::command::families::dump::rdb::kinds::{self, Version};
-use crate::command::families::dump::rdb::packed::{Items, Packing};
-use crate::command::families::dump::rdb::read_stream::read_stream;
 use crate::keyspace::types::hash::{Field, Hash};
 use crate::keyspace::types::list::{End, List};
 use crate::keyspace::types::set::Set;
 use crate::keyspace::types::zset::SortedSet;
 use crate::keyspace::{AnyValue, Collection, CollectionType, MemberHasher};
+use crate::rdb::error::DumpError;
+use crate::rdb::input::{Input, require};
+use crate::rdb::kinds::{self, Version};
+use crate::rdb::packed::{Items, Packing};
+use crate::rdb::read_stream::read_stream;
 
 /// How a node of a list holds its elements.
 const NODE_PLAIN: u64 = 1;

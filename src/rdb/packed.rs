@@ -11,9 +11,9 @@
 //! ```
 //! A count of 0xFFFF stands for that many or more. Sizes and offsets that only serve to walk backwards are skipped.
 
-use crate::command::errors::DumpError;
-use crate::command::families::dump::rdb::input::{Input, require};
-use crate::command::parse::{IntegerText, parse_integer};
+use crate::protocol::{IntegerText, parse_integer};
+use crate::rdb::error::DumpError;
+use crate::rdb::input::{Input, require};
 
 const END: u8 = 0xFF;
 const LISTPACK_HEADER_BYTES: usize = 6;

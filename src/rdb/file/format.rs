@@ -17,7 +17,7 @@
 
 use std::io;
 
-use crate::command::errors::DumpError;
+use crate::rdb::error::DumpError;
 
 /// Higher bytes begin other records than keys.
 pub const TYPE_MAX: u8 = 0x7F;

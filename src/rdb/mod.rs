@@ -6,13 +6,14 @@
 //! | `read`, `read_stream`, `write` | values |
 //! | `input`, `output` | lengths, strings and times |
 //! | `packed` | listpacks, ziplists and intsets |
-//! | `file/` | whole files |
+//! | `trailer`, `file/` | the payloads of DUMP; whole files |
 //! | `lzf`, `crc` | decompression and the checksum |
 //!
 //! § Reading runs at apply on a client's bytes. It never panics, and allocates only for bytes that it has read, never
 //! by a size that the input announces.
 
 mod crc;
+mod error;
 pub mod file;
 #[cfg(any(test, fuzzing))]
 mod fuzzing;
@@ -25,13 +26,15 @@ mod read;
 mod read_stream;
 #[cfg(test)]
 mod tests;
+mod trailer;
 mod write;
 
-pub use crc::crc64;
+pub use error::DumpError;
 #[cfg(fuzzing)]
 pub use fuzzing::check_round_trip;
 pub use input::Input;
 pub use kinds::Version;
 pub use output::Output;
 pub use read::read_value;
+pub use trailer::{check_trailer, stated_version, with_trailer};
 pub use write::write_value;

@@ -10,15 +10,15 @@
 use std::ops::Range;
 
 use crate::clock::Timestamp;
-use crate::command::families::dump::rdb::kinds::{self, Version};
-use crate::command::families::dump::rdb::output::Output;
-use crate::command::families::dump::rdb::packed::Listpack;
 use crate::keyspace::types::hash::Hash;
 use crate::keyspace::types::list::List;
 use crate::keyspace::types::set::Set;
 use crate::keyspace::types::stream::{ConsumerGroup, Stream, StreamEntry, StreamId};
 use crate::keyspace::types::zset::SortedSet;
 use crate::keyspace::{AnyValue, ValueType};
+use crate::rdb::kinds::{self, Version};
+use crate::rdb::output::Output;
+use crate::rdb::packed::Listpack;
 
 /// Redis's default limits on a node of a stream.
 const NODE_ENTRIES_MAX: usize = 100;

@@ -14,12 +14,12 @@
 use std::collections::BTreeMap;
 
 use crate::clock::Timestamp;
-use crate::command::errors::DumpError;
-use crate::command::families::dump::rdb::input::{Input, require};
-use crate::command::families::dump::rdb::kinds;
-use crate::command::families::dump::rdb::packed::{Item, Items, Packing};
-use crate::command::families::dump::rdb::read::repeat;
 use crate::keyspace::types::stream::{ConsumerGroup, ConsumerNumber, Figures, Pending, Stream, StreamId};
+use crate::rdb::error::DumpError;
+use crate::rdb::input::{Input, require};
+use crate::rdb::kinds;
+use crate::rdb::packed::{Item, Items, Packing};
+use crate::rdb::read::repeat;
 
 /// The pending entries of a group whose owners have not been read yet, with their delivery times and counts.
 type Unowned = BTreeMap<StreamId, (Timestamp, i64)>;

@@ -2,9 +2,10 @@
 //! exchanges large values with a running server.
 
 use super::fuzzing::check_round_trip;
+use super::crc::crc64;
 use super::*;
-use crate::command::errors::DumpError;
 use crate::keyspace::{Dice, HashSecret, MemberHasher};
+use crate::rdb::error::DumpError;
 
 /// DUMP's replies without their trailers, from Redis 7.4 unless named otherwise.
 const RECORDED: &[(&str, &str)] = &[

@@ -1,7 +1,7 @@
 //! Writes RDB's lengths and strings, as `input.rs` draws them. Strings are written as they are, without compression.
 
 use crate::clock::Timestamp;
-use crate::command::families::dump::rdb::kinds::Version;
+use crate::rdb::kinds::Version;
 
 /// A streaming output hands its bytes on when it has this many.
 const PIECE_BYTES: usize = 256 << 10;

@@ -6,11 +6,11 @@ use super::cursor::{Cursor, Part};
 use super::format::{self, FileError, MAGIC_BYTES, VALUE_BYTES_MAX};
 use super::hashes::Templates;
 use crate::clock::Timestamp;
-use crate::command::families::dump::payload::with_trailer;
-use crate::command::families::dump::rdb::kinds::{self, Version};
-use crate::command::families::dump::rdb::read::read_possibly_empty;
-use crate::command::families::dump::rdb::{Input, read_value};
 use crate::keyspace::{AnyValue, HashSecret, MemberHasher};
+use crate::rdb::input::Input;
+use crate::rdb::kinds::{self, Version};
+use crate::rdb::read::{read_possibly_empty, read_value};
+use crate::rdb::trailer::with_trailer;
 
 /// A list with one empty ziplist is the largest form of an empty collection.
 const EMPTY_BODY_BYTES_MAX: u64 = 14;

@@ -9,10 +9,9 @@
 
 use std::borrow::Cow;
 
-use crate::command::errors::DumpError;
-use crate::command::families::dump::rdb::lzf;
-use crate::command::parse::IntegerText;
-use crate::command::spec::STRING_BYTES_MAX;
+use crate::protocol::{IntegerText, STRING_BYTES_MAX};
+use crate::rdb::error::DumpError;
+use crate::rdb::lzf;
 
 /// What an element counts for beside its bytes.
 const ELEMENT_BYTES: u64 = 16;
