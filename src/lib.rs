@@ -19,15 +19,20 @@
 //! | 1 | [`keyspace`] | one group's keys and values in memory |
 //! | 1 | [`cluster`] | the topology, the rules for changing it, routing |
 //! | 1 | [`tls`] | certificates and encrypted connections |
-//! | 2 | [`command`] | the command table, each command's function, the op codec, error replies |
-//! | 2 | [`script`] | Lua: the sandbox, the `redis` API, the script cache |
-//! | 3 | [`acl`] | ACL rules and files, and the check of a request against them |
-//! | 3 | [`raft`] | groups, log, snapshots, leases, transport; the only user of openraft |
-//! | 4 | [`rebalance`] | deciding where replicas, leaders and slots belong, and moving them there |
-//! | 5 | [`admin`] | the command line and the HTTP port |
+//! | 2 | `rdb` | Redis's format for values and for whole files |
+//! | 3 | [`command`] | the command table, each command's function, the op codec, error replies |
+//! | 3 | [`script`] | Lua: the sandbox, the `redis` API, the script cache |
+//! | 4 | [`acl`] | ACL rules and files, and the check of a request against them |
+//! | 4 | [`raft`] | groups, log, snapshots, leases, transport; the only user of openraft |
+//! | 4 | `daemon` | logging, signals and service managers |
+//! | 5 | [`rebalance`] | deciding where replicas, leaders and slots belong, and moving them there |
+//! | 5 | `files` | configuration files, and records of what a node was started with |
 //! | 6 | [`server`] | client connections, pipelines, the commands that a node answers itself |
-//! | 7 | `web` | the status page and the HTTP API |
+//! | 6 | `client` | the connection of the operator's commands to a server |
+//! | 7 | `web` | the HTTP port: probes, metrics, the status page and the API |
+//! | 7 | `transfer` | imports and backups |
 //! | 8 | [`node`] | wiring the layers together; starting and stopping them in order |
+//! | 9 | [`admin`] | the command line |
 //! | 9 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
 //!
 //! `docs/internals/architecture.md` has the glossary, the life of a SET, the long-lived tasks and the file formats.
@@ -38,10 +43,13 @@
 
 pub mod acl;
 pub mod admin;
+mod client;
 pub mod clock;
 pub mod cluster;
 pub mod command;
 pub mod config;
+mod daemon;
+mod files;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 pub mod keyspace;
@@ -60,5 +68,6 @@ pub mod server;
 mod simulation;
 pub mod slot;
 pub mod tls;
+mod transfer;
 mod web;
 pub mod workers;

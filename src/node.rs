@@ -7,11 +7,11 @@ mod assembly;
 mod bind_file;
 mod certificates;
 mod cluster_flags;
+mod error;
 mod file_modes;
 mod first_load;
 mod meeting;
 mod open_files;
-mod pages;
 mod password;
 mod redis_files;
 mod resident;
@@ -30,9 +30,9 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 use self::serving::Serving;
-use crate::admin::{self, Health, NodeError};
 use crate::cluster::{GroupCount, NodeId, Topology, WantedSettings};
 use crate::config::{Config, ConfigTable, LoadedConfig, Storage};
+use crate::daemon::{LogControl, Service, init_node_logging, watch_shutdown};
 use crate::metrics::Rendered;
 use crate::platform;
 use crate::raft::power_loss::{self, LOG_DIRECTORY, Resolution};
@@ -42,12 +42,13 @@ use crate::raft::{
 };
 use crate::rebalance;
 use crate::server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
+use crate::web::{Health, keep_metrics, responder, serve_pages, tell_waits, watch_health};
 use crate::workers::Workers;
 
 pub use assembly::{Ground, formation_config, start_replication};
 use assembly::{fsync_of, host_towards, warn_of_loopback};
 use cluster_flags::ClusterFlags;
-use pages::{keep_metrics, serve_pages, tell_waits, watch_health};
+pub use error::NodeError;
 
 /// Reasons to stop that wait to be heard.
 const FAILURES_MAX: usize = 16;
@@ -67,7 +68,7 @@ pub extern "C" fn prepare_memory() {
 
 /// Runs a node until it is told to stop, or must.
 pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
-    let logs = admin::init_node_logging(&loaded.config)?;
+    let logs = init_node_logging(&loaded.config)?;
     abort_on_panic();
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     surroundings::settle(&mut loaded)?;
@@ -105,7 +106,7 @@ fn abort_on_panic() {
 
 async fn serve(
     loaded: LoadedConfig,
-    logs: admin::LogControl,
+    logs: LogControl,
     rendered: Rendered,
     workers: &Workers,
 ) -> Result<End, NodeError> {
@@ -114,14 +115,14 @@ async fn serve(
     let parameters = Arc::new(parameters_of(&mut config)?);
     let (health, health_seen) = watch::channel(Health { ready: false, reason: "starting".to_owned() });
     let (stop, stopped) = watch::channel(false);
-    let mut signal = Box::pin(admin::watch_shutdown(config.exit_with_parent)?);
+    let mut signal = Box::pin(watch_shutdown(config.exit_with_parent)?);
     let mut from_start = JoinSet::new();
     let tls = certificates::start(&config, &mut from_start)?;
 
     check_ports(&config)?;
     let user_file = users::read_given(&config)?;
     let node = Arc::new(OnceLock::new());
-    let responder = pages::responder(node.clone(), rendered.clone(), health_seen, workers);
+    let responder = responder(node.clone(), rendered.clone(), health_seen, workers);
     serve_pages(&config, &tls, &responder, &stopped, &mut from_start)?;
 
     let Some(opened) = open_unless_stopped(&config, &mut signal).await? else { return Ok(End::Stop) };
@@ -181,11 +182,11 @@ async fn serve(
 }
 
 /// The steps that need the data directory locked, and come before the node talks to any other.
-async fn begin_service(loaded: &LoadedConfig, record: &raft::NodeRecord) -> Result<admin::Service, NodeError> {
+async fn begin_service(loaded: &LoadedConfig, record: &raft::NodeRecord) -> Result<Service, NodeError> {
     let config = &loaded.config;
     password::check(loaded, record).await?;
     loaded.names_bind.then(|| bind_file::keep(config)).transpose()?;
-    let mut service = admin::Service::begin(config);
+    let mut service = Service::begin(config);
     // The node may have to wait for others, which a script starts only after this start has returned.
     if config.names_peers() {
         service.report_started();
@@ -209,7 +210,7 @@ fn start_reporting(
     shared: &Arc<Shared>,
     health: watch::Sender<Health>,
     rendered: Rendered,
-    logs: admin::LogControl,
+    logs: LogControl,
 ) {
     background.spawn(watch_health(shared.replication.clone(), health, shared.stop_requested.subscribe()));
     background.spawn(keep_metrics(rendered, shared.clone()));
@@ -506,7 +507,7 @@ fn check_settings(config: &Config, formation: &FormationConfig, topology: &Topol
     Ok(())
 }
 
-async fn follow_log_level(parameters: Arc<ConfigTable>, logs: admin::LogControl) {
+async fn follow_log_level(parameters: Arc<ConfigTable>, logs: LogControl) {
     let mut level = parameters.tunables().log_level;
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -11,19 +11,21 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
-use super::access::{Access, AccessError, AccessFlags};
 use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
-use super::settings::{arguments_as_text, load_settings, settings_without_flags};
-use super::transfer::{self, BackupFlags, ImportFlags};
-use super::{client, local, moving, service, status};
+use super::{local, moving};
+use crate::admin::cluster_status::cluster_status;
+use crate::client::{Access, AccessError, AccessFlags, check_health};
 use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo};
+use crate::daemon::start_in_background;
+use crate::files::{arguments_as_text, load_settings, settings_without_flags};
+use crate::node::NodeError;
 use crate::raft::power_loss;
+use crate::transfer::{self, BackupFlags, ImportFlags};
 
 const HEALTH_TIME_MAX: Duration = Duration::from_secs(3);
 const WRONG_USAGE: u8 = 2;
 
-pub type NodeError = Box<dyn Error + Send + Sync>;
 /// Runs a node until it is stopped; `main` supplies it, because the node is made of layers above this one.
 pub type RunNode = fn(LoadedConfig) -> Result<(), NodeError>;
 
@@ -313,9 +315,7 @@ pub fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
             Err(error) => wrong_usage(&error),
         },
         Command::Health(flags) => match health_target(flags) {
-            Ok((node, access)) => {
-                told(client::check_health(&node, &access, HEALTH_TIME_MAX).map(|()| "ok\n".to_string()))
-            }
+            Ok((node, access)) => told(check_health(&node, &access, HEALTH_TIME_MAX).map(|()| "ok\n".to_string())),
             Err(error) => wrong_usage(&error),
         },
     }
@@ -338,7 +338,7 @@ fn print_completions(shell: clap_complete::Shell) -> ExitCode {
     // Into memory first, because the generator panics if it cannot write.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "kvorum", &mut script);
-    super::progress::say(String::from_utf8_lossy(&script).trim_end());
+    crate::client::say(String::from_utf8_lossy(&script).trim_end());
     ExitCode::SUCCESS
 }
 
@@ -350,7 +350,7 @@ fn wrong_usage(error: &dyn Display) -> ExitCode {
 fn run_cluster(command: ClusterCommand, access: &Access) -> Result<String, String> {
     let members = |flags: NodeFlags| Members::new(flags.node, access.clone());
     match command {
-        ClusterCommand::Status(StatusFlags { node, json }) => status::cluster_status(&node.node, access, json),
+        ClusterCommand::Status(StatusFlags { node, json }) => cluster_status(&node.node, access, json),
         ClusterCommand::Events(StatusFlags { node, json }) => operate::events(&members(node), json),
         ClusterCommand::AddNode(AddNodeFlags { node, address }) => operate::add_node(members(node), &address),
         ClusterCommand::RemoveNode(RemoveNodeFlags { node, leaving, cancel: true, .. }) => {
@@ -411,7 +411,7 @@ fn run_server(flags: &[String], run_node: RunNode) -> ExitCode {
         Err(ConfigError::Flags(error)) => error.exit(),
         Err(error) => return wrong_usage(&error),
     };
-    match service::start_in_background(&loaded.config, flags) {
+    match start_in_background(&loaded.config, flags) {
         Ok(None) => (),
         Ok(Some(status)) => return status,
         Err(error) => return told(Err(format!("cannot start the node in the background: {error}"))),

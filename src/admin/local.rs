@@ -16,13 +16,12 @@ use tokio::process::{Child, ChildStderr, Command};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::access::{Access, AccessError, AccessFlags};
 use super::cli::LocalFlags;
-use super::client::check_health;
 use super::local_directory::{self, DirectoryError, Wanted, node_directory_name};
-use super::settings::load_settings;
-use super::signals::{shutdown_signal, stopped};
+use crate::client::{Access, AccessError, AccessFlags, check_health};
 use crate::config::{Config, ConfigError, HostPort, TlsAuthClients};
+use crate::daemon::{shutdown_signal, stopped};
+use crate::files::load_settings;
 use crate::tls::IdentityFiles;
 
 const READY_TIME_MAX: Duration = Duration::from_secs(30);

@@ -3,13 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::access::Access;
-use super::client::NodeClient;
-use super::progress;
-use super::status::troubles;
+use crate::client::{Access, NodeClient, progress};
 use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress};
 use crate::config::HostPort;
 use crate::slot::{Slot, Slots};
+use crate::web::troubles;
 
 const REPLY_TIME_MAX: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -204,7 +202,7 @@ impl Journey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::status::example;
+    use crate::web::example;
 
     #[test]
     fn the_bar_advances_before_the_first_slot_is_there() {

@@ -8,14 +8,12 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::access::Access;
-use super::client::{ClientError, NodeClient};
-use super::progress::{self, say};
-use super::status::{PAUSED, group_count_text, held, hindrance};
+use crate::client::{Access, ClientError, NodeClient, progress, say};
 use crate::clock::Timestamp;
 use crate::cluster::{Address, ClusterStatus, Event, GroupCount, NodeState, NodeStatus};
 use crate::config::HostPort;
 use crate::rebalance::{Plan, REST_MAX};
+use crate::web::{PAUSED, group_count_text, held, hindrance};
 
 /// A proposal may have to wait for an election.
 const REPLY_TIME_MAX: Duration = Duration::from_secs(15);
@@ -419,8 +417,8 @@ fn utc(at: Timestamp) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::status::example;
     use crate::rebalance::PlannedStep;
+    use crate::web::example;
 
     #[test]
     fn times_are_written_as_dates() {

@@ -12,10 +12,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::admin::NodeError;
 use crate::cluster::{Address, GroupId, Intent, NodeId, NodeInfo, Purpose, Settings, Topology, WantedSettings};
 use crate::config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storage};
 use crate::keyspace::HashSecret;
+use crate::node::NodeError;
 use crate::raft::{
     self, Coordinator, Disk, FormationConfig, Fsync, MemoryAccounts, NodeFile, NodeLog, PeerInbox, Reads, ReplicaSeed,
     Replication, Room, SnapshotTurns, Space, Start, Timers, Transport, TransportConfig, Wire, promise,

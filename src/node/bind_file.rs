@@ -4,8 +4,8 @@
 use std::io;
 use std::net::IpAddr;
 
-use crate::admin::NodeError;
 use crate::config::Config;
+use crate::node::NodeError;
 use crate::raft::replace_file;
 
 const FILE_NAME: &str = "bind";

@@ -5,9 +5,10 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::{JoinSet, spawn_blocking};
 
-use crate::admin::{self, NodeError};
 use crate::config::Config;
+use crate::daemon::ignore_hangups;
 use crate::metrics::NodeMetrics;
+use crate::node::NodeError;
 use crate::tls::Tls;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,7 +20,7 @@ pub fn start(config: &Config, tasks: &mut JoinSet<()>) -> Result<Tls, NodeError>
         publish_expiries(&tls);
         tasks.spawn(keep_current(tls.clone(), signal(SignalKind::hangup())?));
     } else {
-        tasks.spawn(admin::ignore_hangups()?);
+        tasks.spawn(ignore_hangups()?);
     }
     Ok(tls)
 }

@@ -5,7 +5,7 @@
 //! | is in a cluster below feature level 2 | are its own |
 //! | founds the cluster | set what has no value yet |
 //! | joins the cluster | set nothing |
-//! | is restarted | set what differs from its record (`admin/flag_record.rs`) |
+//! | is restarted | set what differs from its record (`files/flag_record.rs`) |
 
 use std::io;
 use std::path::PathBuf;
@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
-use crate::admin::FlagRecord;
 use crate::cluster::{CONFIG_LEVEL, ConfigSource, ConfigValues, Topology};
 use crate::config::{ConfigTable, LoadedConfig};
+use crate::files::FlagRecord;
 use crate::raft::{self, NodeFile, Replication};
 use crate::random;
 

@@ -16,11 +16,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::redis_files::RedisFiles;
-use crate::admin::{self, Health, HttpPeer, NodeError};
 use crate::config::{ByteSize, Config, ConfigTable, LoadedConfig, MemoryLimit, Storage};
+use crate::node::NodeError;
 use crate::raft::power_loss::LOG_DIRECTORY;
 use crate::raft::{self, EarlyPort, FormationConfig, Membership, NodeFile, NodeLog, NodeRecord, OpenPort};
-use crate::server::{GatewayConnection, Shared};
+use crate::server::{GatewayConnection, GatewayPeer, Shared};
+use crate::transfer::import_in_process;
+use crate::web::Health;
 
 pub const MARKER_FILE: &str = "first-load";
 
@@ -105,7 +107,7 @@ async fn load(path: PathBuf, shared: &Shared) -> Result<String, NodeError> {
         watching.spawn(raft::watch_space(space, config.data_dir.clone(), config.disk_free_min.0));
     }
     raft::blocking(move || {
-        let report = admin::import_in_process(&path, &config, connect)?;
+        let report = import_in_process(&path, &config, connect)?;
         sync_log(&config.data_dir.join(LOG_DIRECTORY))?;
         remove_marker(&config.data_dir)?;
         Ok(report)
@@ -121,7 +123,7 @@ fn private_server(shared: &Shared) -> impl FnMut() -> io::Result<UnixStream> + u
     let server = Arc::new(Shared::new(shared.replication.clone(), config, None, parameters));
     let (runtime, address, mut serving) = (Handle::current(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), None);
     move || {
-        let peer = HttpPeer { remote: address, local: address };
+        let peer = GatewayPeer { remote: address, local: address };
         let connection = GatewayConnection::open(server.clone(), peer, &runtime).map_err(io::Error::other)?;
         serving.replace(connection.task);
         let socket = connection.socket.into_std()?;

@@ -1,10 +1,11 @@
-//! Checks at startup that a member has not lost its password. `admin/password_record.rs` keeps the record.
+//! Checks at startup that a member has not lost its password. `files/password_record.rs` keeps the record.
 
 use futures_util::future::join_all;
 
-use crate::admin::{self, NodeError};
 use crate::cluster::{FIRST_LEVEL, Topology};
 use crate::config::LoadedConfig;
+use crate::files::{forget_password, had_password, record_password};
+use crate::node::NodeError;
 use crate::raft::{self, Membership, NodeRecord};
 
 const ADVICE: &str = "was started without one: set --requirepass or KVORUM_REQUIREPASS. To remove the password on \
@@ -15,7 +16,7 @@ const ADVICE: &str = "was started without one: set --requirepass or KVORUM_REQUI
 pub async fn check(loaded: &LoadedConfig, record: &NodeRecord) -> Result<(), NodeError> {
     let directory = &loaded.config.data_dir;
     if !loaded.config.requirepass.0.is_empty() {
-        return match admin::record_password(directory) {
+        return match record_password(directory) {
             // A node with a full disk must still start, to serve reads and to free space.
             Err(error) if raft::is_full(&error) => {
                 tracing::warn!(%error, "cannot record that this node has a password; a restart without it will not be refused");
@@ -24,7 +25,7 @@ pub async fn check(loaded: &LoadedConfig, record: &NodeRecord) -> Result<(), Nod
             recorded => Ok(recorded?),
         };
     }
-    let had_password = admin::had_password(directory)?;
+    let had_password = had_password(directory)?;
     if let Some(topology) = topology_with_peers(record).filter(|_| !loaded.removes_password) {
         if had_password {
             return Err(format!("this node is a member of a cluster and had a password, but {ADVICE}").into());
@@ -36,7 +37,7 @@ pub async fn check(loaded: &LoadedConfig, record: &NodeRecord) -> Result<(), Nod
     }
     if had_password {
         tracing::warn!("this node had a password and now runs without one");
-        admin::forget_password(directory)?;
+        forget_password(directory)?;
     }
     Ok(())
 }

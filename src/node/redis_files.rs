@@ -4,8 +4,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::admin::{NodeError, is_backup};
 use crate::config::LoadedConfig;
+use crate::files::is_backup;
+use crate::node::NodeError;
 
 pub struct RedisFiles {
     dump: Option<PathBuf>,

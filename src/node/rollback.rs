@@ -4,9 +4,9 @@
 
 use std::io;
 
-use crate::admin::NodeError;
 use crate::cluster::NodeId;
 use crate::config::Config;
+use crate::node::NodeError;
 use crate::raft::{NodeFile, NodeLog, Recovered, Replication, Transport, power_loss};
 
 /// The directory is marked, and the process has to start again.

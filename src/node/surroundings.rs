@@ -6,8 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use rustix::io::Errno;
 
 use super::bind_file;
-use crate::admin::NodeError;
 use crate::config::{Config, LoadedConfig};
+use crate::node::NodeError;
 use crate::platform;
 use crate::raft::NodeFile;
 

@@ -12,10 +12,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use crate::acl::{DEFAULT_USER, FileError, GivenUsers, UserFile, is_command};
-use crate::admin::{NodeError, PasswordHistory};
 use crate::cluster::{FileRecord, StoredUsers, UserEdits};
 use crate::command::CommandNames;
 use crate::config::Config;
+use crate::files::PasswordHistory;
+use crate::node::NodeError;
 use crate::raft::{self, UserFailure};
 use crate::server::Shared;
 

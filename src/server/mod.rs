@@ -42,7 +42,7 @@ pub use commands::{REDIS_VERSION, answer_peers};
 pub(crate) use commands::{record_traffic, traffic_everywhere};
 #[cfg(test)]
 pub use net::SimulatedConnection;
-pub(crate) use net::{GatewayConnection, GatewayError};
+pub(crate) use net::{GatewayConnection, GatewayError, GatewayPeer};
 pub use net::{Listener, serve_again};
 pub use pubsub::{end_moved_subscriptions, relay_messages};
 pub use remote::serve_peers;

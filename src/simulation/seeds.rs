@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::admin;
 use crate::config::Config;
+use crate::daemon::init_logging;
 use crate::planted::{Bug, plant};
 use crate::simulation::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
 use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
@@ -129,7 +129,7 @@ fn no_seed_breaks_an_invariant() {
     if let Some(seed) = seed_asked_for() {
         if std::env::var_os(QUIET).is_none() {
             let Config { log_level, log_format, .. } = Config::default();
-            admin::init_logging(log_level, log_format);
+            init_logging(log_level, log_format);
         }
         let script = std::env::var("KVORUM_SIMULATION_SCRIPT").unwrap_or_default();
         let report = check(seed, scenario_of(seed, &script));

@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 
-use crate::admin::{HttpResponse, http_response};
+use crate::web::http::{HttpResponse, http_response};
 
 /// § The page loads nothing from elsewhere and runs no inline code. Trusted Types forbid its scripts to parse text as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \

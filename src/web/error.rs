@@ -4,7 +4,7 @@ use hyper::StatusCode;
 use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde_json::json;
 
-use crate::admin::{HttpResponse, http_response};
+use crate::web::http::{HttpResponse, http_response};
 
 /// § Every variant but `OutcomeUnknown` promises that nothing was written.
 #[derive(Debug, thiserror::Error)]

@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::error::ApiError;
-use crate::admin::HttpBody;
 use crate::server::GatewayConnection;
+use crate::web::http::HttpBody;
 
 /// How long the server may take to accept more of a command, or to reply.
 const WAIT_MAX: Duration = Duration::from_secs(30);

@@ -19,9 +19,9 @@ use super::error::ApiError;
 use super::key_client::{Answer, KeyClient};
 use super::key_request::{Action, KeyRequest};
 use super::origin;
-use crate::admin::{HTTP_CONNECTIONS_MAX, HttpPeer, HttpResponse, http_response};
 use crate::metrics::NodeMetrics;
-use crate::server::{GatewayConnection, GatewayError, Shared};
+use crate::server::{GatewayConnection, GatewayError, GatewayPeer, Shared};
+use crate::web::http::{HTTP_CONNECTIONS_MAX, HttpResponse, http_response};
 
 /// § Requests that wait for a leader must leave connections free for the health probes.
 const REQUESTS_AT_ONCE: usize = HTTP_CONNECTIONS_MAX - 8;
@@ -45,7 +45,7 @@ impl Keys {
     pub async fn respond(
         &self,
         request: Request<Incoming>,
-        peer: HttpPeer,
+        peer: GatewayPeer,
         shared: &Arc<Shared>,
     ) -> Result<HttpResponse, ApiError> {
         if !shared.config.http_keys.is_yes() {
@@ -86,7 +86,7 @@ impl Keys {
     async fn connect(
         &self,
         request: &KeyRequest<'_>,
-        peer: HttpPeer,
+        peer: GatewayPeer,
         shared: &Arc<Shared>,
     ) -> Result<KeyClient, ApiError> {
         // The server would refuse the command too, but only after the body has been read.

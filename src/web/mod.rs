@@ -1,7 +1,10 @@
-//! The status page and the HTTP API. `admin/http.rs` accepts the connections and answers the basic probes.
+//! The HTTP port: probes, metrics, the status page and the API.
 //!
 //! | file | what it holds |
 //! |---|---|
+//! | `http` | accepting connections |
+//! | `http_pages`, `node_pages` | probes and metrics, and the tasks that keep them current |
+//! | `status_table` | the status as text |
 //! | `routes` | which path leads where |
 //! | `assets`, `page/` | the status page's files, which are included in the binary as they are |
 //! | `reports`, `verdict` | the cluster's state as JSON, and its health in one sentence |
@@ -11,12 +14,20 @@
 
 mod assets;
 mod error;
+mod http;
+mod http_pages;
 mod key_client;
 mod key_request;
 mod keys;
+mod node_pages;
 mod origin;
 mod reports;
 mod routes;
+mod status_table;
 mod verdict;
 
-pub use routes::Routes;
+pub use http_pages::{Health, HttpPages, serve_http};
+pub use node_pages::{keep_metrics, responder, serve_pages, tell_waits, watch_health};
+#[cfg(test)]
+pub use status_table::example;
+pub use status_table::{PAUSED, group_count_text, held, hindrance, table, troubles};

@@ -12,8 +12,9 @@ use super::error::ApiError;
 use super::key_request::KEYS_PATH;
 use super::keys::Keys;
 use super::reports::Reports;
-use crate::admin::{HttpPages, HttpPeer, HttpResponse, http_response};
-use crate::server::Shared;
+use crate::server::{GatewayPeer, Shared};
+use crate::web::http::{HttpResponse, http_response};
+use crate::web::http_pages::HttpPages;
 
 /// For so many election timeouts a replica that is behind waits for a leader, before its node is ready without one.
 const LEADER_WAIT_ELECTIONS: u32 = 5;
@@ -32,7 +33,7 @@ impl Routes {
         Self { pages, node, reports: Reports::default(), keys: Keys::new(runtimes) }
     }
 
-    pub async fn respond(self: Arc<Self>, request: Request<Incoming>, peer: HttpPeer) -> HttpResponse {
+    pub async fn respond(self: Arc<Self>, request: Request<Incoming>, peer: GatewayPeer) -> HttpResponse {
         match request.uri().path() {
             path if path.starts_with("/api/") => self.api(request, peer).await.unwrap_or_else(ApiError::into_response),
             _ if !is_read(&request) => self.pages.respond(&request).await,
@@ -51,7 +52,7 @@ impl Routes {
         }
     }
 
-    async fn api(&self, request: Request<Incoming>, peer: HttpPeer) -> Result<HttpResponse, ApiError> {
+    async fn api(&self, request: Request<Incoming>, peer: GatewayPeer) -> Result<HttpResponse, ApiError> {
         let shared = self.shared().map_err(ApiError::Unavailable)?;
         if request.uri().path().starts_with(KEYS_PATH) {
             return self.keys.respond(request, peer, &shared).await;

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::admin::{PartialFile, is_backup};
 use crate::command::{BackupError, WireError};
+use crate::files::{PartialFile, is_backup};
 use crate::protocol::{Args, Reply};
 use crate::raft::blocking;
 use crate::server::backup::whole::Backup;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::acl::UserFile;
-use crate::admin::{self, PasswordHistory};
 use crate::cluster::{CONFIG_LEVEL, Topology};
 use crate::command::{ConfigCommand, WireError};
 use crate::config::{ConfigTable, Storage, Syntax};
+use crate::files::{FlagRecord, PasswordHistory, forget_password, record_password, rewrite_settings};
 use crate::protocol::{Args, Reply};
 use crate::raft;
 use crate::server::commands::clients::{Failure, acl};
@@ -163,8 +163,8 @@ async fn update_password_record(shared: Arc<Shared>) {
     let updated = raft::blocking(move || {
         let _one_at_a_time = shared.rewriting.lock();
         let (config, password) = (&shared.config, shared.parameters.tunables().requirepass.clone());
-        let Some(password) = password else { return admin::forget_password(&config.data_dir) };
-        admin::record_password(&config.data_dir)?;
+        let Some(password) = password else { return forget_password(&config.data_dir) };
+        record_password(&config.data_dir)?;
         PasswordHistory::update(&config.data_dir, &config.requirepass, |history| history.note_set(&password))
     });
     if let Err(error) = updated.await.flatten() {
@@ -196,8 +196,8 @@ async fn rewrite(shared: Arc<Shared>) -> Result<(), Failure> {
 fn write_file(shared: &Shared, path: &Path, users: Option<&[u8]>) -> std::io::Result<()> {
     let (_one_at_a_time, config) = (shared.rewriting.lock(), &shared.config);
     let password = shared.parameters.tunables().requirepass.clone().unwrap_or_default();
-    let written = admin::rewrite_settings(&shared.parameters, path, users)?;
-    admin::FlagRecord::note_rewrite(&config.data_dir, written)?;
+    let written = rewrite_settings(&shared.parameters, path, users)?;
+    FlagRecord::note_rewrite(&config.data_dir, written)?;
     // § Otherwise the next start would take its unchanged password for a new one, and bring it back.
     if config.overrides_password {
         return Ok(());

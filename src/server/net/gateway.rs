@@ -4,6 +4,7 @@
 //! `maxclients` and every size limit therefore apply as on the client port.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +13,6 @@ use tokio::net::UnixStream;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::admin::HttpPeer;
 use crate::server::client::Accepted;
 use crate::server::net::connection;
 use crate::server::state::Shared;
@@ -37,7 +37,7 @@ pub enum GatewayError {
 
 impl GatewayConnection {
     /// The commands run on `runtime`.
-    pub fn open(shared: Arc<Shared>, peer: HttpPeer, runtime: &Handle) -> Result<Self, GatewayError> {
+    pub fn open(shared: Arc<Shared>, peer: GatewayPeer, runtime: &Handle) -> Result<Self, GatewayError> {
         let password_needed = shared.has_password();
         if !password_needed && !shared.is_open_to(peer.remote.ip()) {
             return Err(GatewayError::Protected);
@@ -58,4 +58,11 @@ impl GatewayConnection {
         task.spawn_on(connection::serve_registered(Accepted::Unix(served), registered, password_needed), runtime);
         Ok(Self { socket, task })
     }
+}
+
+/// The two ends of a request's connection.
+#[derive(Debug, Clone, Copy)]
+pub struct GatewayPeer {
+    pub remote: SocketAddr,
+    pub local: SocketAddr,
 }

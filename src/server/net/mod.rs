@@ -13,7 +13,7 @@ mod listener;
 mod simulated;
 mod size_limits;
 
-pub use gateway::{GatewayConnection, GatewayError};
+pub use gateway::{GatewayConnection, GatewayError, GatewayPeer};
 pub use listener::{Listener, serve_again};
 #[cfg(test)]
 pub use simulated::SimulatedConnection;

@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use tokio::sync::SemaphorePermit;
 
 use crate::acl::{DEFAULT_USER, FileError, RuleError, User, UserFile, check_name};
-use crate::admin;
 use crate::cluster::{CONFIG_LEVEL, FileRecord, StoredUsers, UserEdits};
 use crate::command::{AclCommand, AclError, WireError};
+use crate::files::replace_contents;
 use crate::protocol::{Args, Reply};
 use crate::raft::{self, UserFailure};
 use crate::server::client::Flow;
@@ -140,7 +140,7 @@ async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
     let (path, writer) = (shared.config.aclfile.clone().ok_or(AclError::NoFile)?, shared.clone());
     let write = move |file: UserFile| {
         let _one_at_a_time = writer.rewriting.lock();
-        admin::replace_contents(&path, &file.text())?;
+        replace_contents(&path, &file.text())?;
         Ok(file.record())
     };
     save_with(shared, write).await

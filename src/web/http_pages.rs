@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use super::http::{HttpResponder, HttpResponse, http_response, serve_requests};
 use crate::cluster::ClusterStatus;
 use crate::tls::Tls;
+use crate::web::status_table::table;
 
 /// Whether the node serves its share of the cluster, and if not, why.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +62,7 @@ impl HttpPages {
             "/" => {
                 let health = self.health.borrow().clone();
                 let table = match (self.status)() {
-                    Some(status) => super::status::table(&status.await),
+                    Some(status) => table(&status.await),
                     None => String::new(),
                 };
                 http_response(StatusCode::OK, "text/html; charset=utf-8", status_page(&health, &table))
@@ -124,7 +125,7 @@ mod tests {
         let pages = HttpPages {
             health: health_seen,
             metrics: Box::new(|| "kvorum_keys 1\n".to_string()),
-            status: Box::new(|| Some(Box::pin(std::future::ready(crate::admin::status::example())))),
+            status: Box::new(|| Some(Box::pin(std::future::ready(crate::web::status_table::example())))),
         };
         let server = tokio::spawn(serve_http(listener, Arc::new(pages), stop_seen));
 

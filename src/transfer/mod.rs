@@ -10,15 +10,13 @@
 //! | `url`, `source`, `survey` | getting dumps from a running Redis or Redis Cluster |
 //! | `download`, `scan` | the two ways to copy one server: SYNC, or SCAN and DUMP |
 //! | `target` | sending commands to a cluster through redirections and failovers |
-//! | `connection`, `files`, `error` | pipelined connections, private files, and what can go wrong |
+//! | `error` | what can go wrong |
 
 mod backup;
 mod check;
-mod connection;
 mod download;
 mod dump;
 mod error;
-mod files;
 mod import;
 mod in_process;
 mod large;
@@ -30,6 +28,6 @@ mod target;
 mod url;
 
 pub use backup::{BackupFlags, backup};
-pub use files::{PartialFile, is_backup};
+pub use error::TransferError;
 pub use import::{ImportFlags, import};
 pub use in_process::import_in_process;

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::error::TransferError;
-use super::files::temporary_file;
-use crate::admin::progress;
+use crate::client::progress;
+use crate::files::temporary_file;
 use crate::keyspace::AnyValue;
 use crate::rdb::file::{FileError, FileReader, Record, StoredKey, is_own_file};
 

@@ -6,10 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::connection::{Connection, encoded};
 use super::error::TransferError;
-use crate::admin::access::Access;
-use crate::admin::client::ClientError;
+use crate::client::{Access, ClientError, Connection, encoded};
 use crate::clock::Timestamp;
 use crate::command::{FunctionError, parse_integer};
 use crate::config::HostPort;

@@ -10,6 +10,7 @@ use std::process::{Command, ExitCode, Stdio};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::config::{Config, Supervised};
+use crate::daemon::logging::open_log_file;
 
 /// In the environment of a node that runs in the background. Its standard output is a pipe to the waiting command.
 const IN_BACKGROUND: &str = "_KVORUM_IN_BACKGROUND";
@@ -25,7 +26,7 @@ pub struct Service {
 
 /// With `daemonize yes`, runs the node in a new process, and returns the exit status for this one once the node has
 /// started or failed. `None` if this process is to run the node.
-pub(super) fn start_in_background(config: &Config, flags: &[String]) -> io::Result<Option<ExitCode>> {
+pub fn start_in_background(config: &Config, flags: &[String]) -> io::Result<Option<ExitCode>> {
     if is_in_background() {
         // Leaves the terminal's session. This fails, harmlessly, in a node that has restarted itself.
         let _ = rustix::process::setsid();
@@ -80,7 +81,7 @@ impl Service {
     /// Gives up the caller's standard streams, or a script that captures them would wait for the node to end.
     fn detach(&self) -> io::Result<()> {
         let nowhere = File::options().write(true).open("/dev/null")?;
-        match self.logfile.as_deref().and_then(|path| super::logging::open_log_file(path).ok()) {
+        match self.logfile.as_deref().and_then(|path| open_log_file(path).ok()) {
             // For the message of a panic.
             Some(log) => rustix::stdio::dup2_stderr(log)?,
             None => {

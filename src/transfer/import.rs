@@ -11,7 +11,7 @@ use super::load::{Tally, load_keys, load_libraries};
 use super::source::{SourceFlags, fetch_dumps};
 use super::target::Target;
 use super::url::SourceUrl;
-use crate::admin::access::{Access, AccessFlags};
+use crate::client::{Access, AccessFlags};
 use crate::config::HostPort;
 
 #[derive(Debug, Args)]

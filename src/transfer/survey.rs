@@ -3,9 +3,7 @@
 //! INFO tells both, but hosted services and ACL rules forbid it or leave sections out. § What INFO does not say is asked
 //! in another way, and never assumed: a wrong guess would leave keys behind.
 
-use super::connection::Connection;
-use crate::admin::client::ClientError;
-use crate::admin::progress;
+use crate::client::{ClientError, Connection, progress};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Frame;
 

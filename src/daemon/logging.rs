@@ -39,7 +39,7 @@ pub(crate) fn init_node_logging(config: &Config) -> Result<LogControl, String> {
     Ok(init_with_writer(config.log_level, config.log_format, BoxMakeWriter::new(open)))
 }
 
-pub(super) fn open_log_file(path: &Path) -> io::Result<File> {
+pub fn open_log_file(path: &Path) -> io::Result<File> {
     File::options().create(true).append(true).open(path)
 }
 

@@ -20,7 +20,7 @@ const PASSWORD_BYTES_MAX: u64 = 16 << 10;
 const FILES: Files<'static> = Files { read: &read_config_file, read_secret: &read_secret_file, list: &list_directory };
 
 /// The arguments as text, program name first.
-pub(super) fn arguments_as_text(arguments: Vec<OsString>) -> Result<Vec<String>, String> {
+pub fn arguments_as_text(arguments: Vec<OsString>) -> Result<Vec<String>, String> {
     let mut words: Vec<String> = Vec::new();
     for argument in arguments {
         let text = argument.to_string_lossy();
@@ -39,7 +39,7 @@ pub(super) fn arguments_as_text(arguments: Vec<OsString>) -> Result<Vec<String>,
 }
 
 /// The settings of a node that is started with these flags.
-pub(super) fn load_settings(flags: &[String]) -> Result<LoadedConfig, ConfigError> {
+pub fn load_settings(flags: &[String]) -> Result<LoadedConfig, ConfigError> {
     check_variables(is_setting_variable)?;
     let mut loaded = load_with(flags, &variable, FILES)?;
     let set = std::env::vars_os().filter(|(_, value)| !value.is_empty());
@@ -48,18 +48,18 @@ pub(super) fn load_settings(flags: &[String]) -> Result<LoadedConfig, ConfigErro
 }
 
 /// The settings of a node that runs with this process's environment, as far as they are known without its flags.
-pub(super) fn settings_without_flags() -> Result<LoadedConfig, ConfigError> {
+pub fn settings_without_flags() -> Result<LoadedConfig, ConfigError> {
     check_variables(is_setting_variable)?;
     load_unchecked(&[], &variable, FILES)
 }
 
 /// The settings that some of the environment's variables give. A mistake in the others does not matter.
-pub(super) fn settings_from_variables(is_used: impl Fn(&str) -> bool) -> Result<Config, ConfigError> {
+pub fn settings_from_variables(is_used: impl Fn(&str) -> bool) -> Result<Config, ConfigError> {
     check_variables(&is_used)?;
     Ok(load_unchecked(&[], &|name| variable(name).filter(|_| is_used(name)), FILES)?.config)
 }
 
-pub(super) fn read_password(path: &Path) -> Result<Secret, ConfigError> {
+pub fn read_password(path: &Path) -> Result<Secret, ConfigError> {
     password_in(path, &read_secret_file)
 }
 

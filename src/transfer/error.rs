@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use indicatif::HumanCount;
 
-use crate::admin::client::ClientError;
+use crate::client::ClientError;
 use crate::config::HostPort;
 use crate::rdb::file::{FileError, shown_key};
 use crate::tls::TlsError;

@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::HumanBytes;
 
-use super::connection::Connection;
 use super::download::{Downloaded, SILENCE_MAX, receive_file, request_file};
 use super::error::{TransferError, keys};
-use super::files::{PartialFile, is_backup};
-use crate::admin::access::{Access, AccessFlags};
+use crate::client::{Access, AccessFlags, Connection};
 use crate::config::HostPort;
+use crate::files::{PartialFile, is_backup};
 use crate::rdb::file::Version;
 
 #[derive(Debug, Args)]

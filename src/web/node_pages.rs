@@ -7,21 +7,22 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::admin::{self, Health, HttpPages, HttpResponder, NodeError};
 use crate::config::{Config, TCP_BACKLOG};
 use crate::metrics::Rendered;
 use crate::platform;
 use crate::raft::Replication;
 use crate::server::Shared;
 use crate::tls::Tls;
-use crate::web::Routes;
+use crate::web::http::{HttpResponder, serve_requests};
+use crate::web::http_pages::{Health, HttpPages};
+use crate::web::routes::Routes;
 use crate::workers::Workers;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What the node waits for until it belongs to a cluster. Never returns.
-pub(super) async fn tell_waits(mut waits: watch::Receiver<String>, health: &watch::Sender<Health>) {
+pub async fn tell_waits(mut waits: watch::Receiver<String>, health: &watch::Sender<Health>) {
     loop {
         let reason = format!("forming or joining the cluster: {}", *waits.borrow_and_update());
         health.send_replace(Health { ready: false, reason });
@@ -32,7 +33,7 @@ pub(super) async fn tell_waits(mut waits: watch::Receiver<String>, health: &watc
 }
 
 /// The routes of the HTTP port. `node` is set once the node serves clients.
-pub(super) fn responder(
+pub fn responder(
     node: Arc<OnceLock<Weak<Shared>>>,
     rendered: Rendered,
     health: watch::Receiver<Health>,
@@ -59,26 +60,26 @@ pub(super) fn responder(
 }
 
 /// Opens the HTTP port. This comes first, so that probes are answered while the node replays its log or waits for others.
-pub(super) fn serve_pages(
+pub fn serve_pages(
     config: &Config,
     tls: &Tls,
     responder: &HttpResponder,
     stopped: &watch::Receiver<bool>,
     serving: &mut JoinSet<()>,
-) -> Result<(), NodeError> {
+) -> Result<(), String> {
     let Some(port) = config.http_port() else { return Ok(()) };
     for address in config.listen_addresses(port) {
         let listener = platform::listen(address, TCP_BACKLOG)
             .and_then(tokio::net::TcpListener::from_std)
             .map_err(|error| format!("cannot listen on {address} (http-port): {error}"))?;
-        serving.spawn(admin::serve_requests(listener, tls.clone(), responder.clone(), stopped.clone()));
+        serving.spawn(serve_requests(listener, tls.clone(), responder.clone(), stopped.clone()));
     }
     Ok(())
 }
 
 /// Ready: this node knows a current leader for every group, and its own replicas have started and caught up. One that stops still serves who
 /// is connected, but load balancers are to send nobody else.
-pub(super) async fn watch_health(
+pub async fn watch_health(
     replication: Arc<Replication>,
     health: watch::Sender<Health>,
     mut stopping: watch::Receiver<bool>,
@@ -97,7 +98,7 @@ pub(super) async fn watch_health(
 }
 
 /// Samples what is a state rather than an event, and keeps the histograms' memory bounded.
-pub(super) async fn keep_metrics(rendered: Rendered, shared: Arc<Shared>) {
+pub async fn keep_metrics(rendered: Rendered, shared: Arc<Shared>) {
     let mut collected = Instant::now();
     loop {
         tokio::time::sleep(SAMPLE_INTERVAL).await;

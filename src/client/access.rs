@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::settings::{read_password, settings_from_variables};
 use crate::config::{Config, ConfigError, Secret};
+use crate::files::{read_password, settings_from_variables};
 use crate::tls::{Connector, IdentityFiles, TlsError};
 
 const HEADING: &str = "Connection";

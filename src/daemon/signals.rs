@@ -47,7 +47,7 @@ pub fn ignore_hangups() -> io::Result<impl Future<Output = ()>> {
 }
 
 /// Resolves when the value is true or nobody is left to say so.
-pub(super) async fn stopped(stop: &mut watch::Receiver<bool>) {
+pub async fn stopped(stop: &mut watch::Receiver<bool>) {
     // The guard it returns must not live on into the caller's await points.
     let _ = stop.wait_for(|stopped| *stopped).await;
 }

@@ -6,18 +6,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::connection::Connection;
 use super::download::{SILENCE_MAX, receive_file, request_file};
 use super::dump::Dump;
 use super::error::TransferError;
-use super::files::temporary_file;
 use super::scan::scan_to_file;
 use super::survey::{SourceKind, is_moving_slots, source_kind};
 use super::url::SourceUrl;
-use crate::admin::access::Access;
-use crate::admin::client::ClientError;
-use crate::admin::progress;
+use crate::client::{Access, ClientError, Connection, progress};
 use crate::config::{HostPort, Secret};
+use crate::files::temporary_file;
 use crate::protocol::Frame;
 use crate::slot::KeySlot;
 use crate::tls::{Connector, IdentityFiles};

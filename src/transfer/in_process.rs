@@ -5,13 +5,12 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use super::check::{Existing, check};
-use super::connection::Connection;
 use super::dump::Dump;
 use super::error::TransferError;
 use super::import::report;
 use super::load::{Tally, load_keys, load_libraries};
 use super::target::Target;
-use crate::admin::client::ClientError;
+use crate::client::{ClientError, Connection};
 use crate::config::{Config, HostPort};
 
 /// Loads the file into the empty node that `connect` opens blocking sockets to. Blocks, and returns a line for the log.

@@ -5,12 +5,10 @@
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
-use super::connection::Connection;
 use super::dump::Dump;
 use super::error::{TransferError, keys};
 use super::survey::databases;
-use crate::admin::client::ClientError;
-use crate::admin::progress;
+use crate::client::{ClientError, Connection, progress};
 use crate::clock::Timestamp;
 use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
 use crate::command::open_libraries;

@@ -3,12 +3,12 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::time::Duration;
 
-use super::error::TransferError;
-use crate::admin::access::Access;
-use crate::admin::client::{ClientError, NodeClient};
+use crate::client::access::Access;
+use crate::client::node_client::{ClientError, NodeClient};
 use crate::command::parse_integer;
 use crate::config::HostPort;
 use crate::protocol::{FRAME_BYTES_MAX, Frame, LINE_BYTES_MAX, decode_frame, encode_command};
+use crate::transfer::TransferError;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 const BUFFER_BYTES: usize = 256 << 10;

@@ -4,7 +4,6 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,8 +22,9 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::signals::stopped;
+use crate::daemon::stopped;
 use crate::metrics::NodeMetrics;
+use crate::server::GatewayPeer;
 use crate::tls::Tls;
 
 /// Connections served at a time. A further one takes the place of an idle one.
@@ -47,14 +47,7 @@ const HEADERS: [(&str, &str); 4] = [
 
 pub type HttpBody = UnsyncBoxBody<Bytes, io::Error>;
 pub type HttpResponse = Response<HttpBody>;
-pub type HttpResponder = Arc<dyn Fn(Request<Incoming>, HttpPeer) -> BoxFuture<'static, HttpResponse> + Send + Sync>;
-
-/// The two ends of a request's connection.
-#[derive(Debug, Clone, Copy)]
-pub struct HttpPeer {
-    pub remote: SocketAddr,
-    pub local: SocketAddr,
-}
+pub type HttpResponder = Arc<dyn Fn(Request<Incoming>, GatewayPeer) -> BoxFuture<'static, HttpResponse> + Send + Sync>;
 
 /// Since when a connection has been waiting for its client; `None` while a response is being computed.
 type IdleSince = Arc<Mutex<Option<Instant>>>;
@@ -152,7 +145,7 @@ async fn serve_connection(
         let (responder, idle_since) = (responder.clone(), idle_since.clone());
         async move {
             *idle_since.lock() = None;
-            let response = responder(request, HttpPeer { remote, local }).await;
+            let response = responder(request, GatewayPeer { remote, local }).await;
             *idle_since.lock() = Some(Instant::now());
             Ok::<_, Infallible>(response)
         }

@@ -1,31 +1,14 @@
-//! `kvorum cluster status`: the cluster as one node sees it, for a tired person or, with --json, for a program.
+//! The cluster's status as text, for `kvorum cluster status` and for curl.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use comfy_table::{Table, presets};
 
-use super::access::Access;
-use super::client::NodeClient;
 use crate::cluster::{
     ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, ReplicaStatus,
 };
-use crate::config::{HostPort, Storage};
-
-const REPLY_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// The text to print.
-pub fn cluster_status(node: &HostPort, access: &Access, json: bool) -> Result<String, String> {
-    let mut client = NodeClient::connect(node, access, REPLY_TIME_MAX).map_err(|error| error.to_string())?;
-    let reply = client.request(&["CLUSTER", "KVORUM", "STATUS"]).map_err(|error| error.to_string())?;
-    let status: ClusterStatus =
-        serde_json::from_str(&reply).map_err(|error| format!("{node} is not a Kvorum of this version: {error}"))?;
-    if json {
-        return Ok(serde_json::to_string_pretty(&status).expect("a status has only string keys"));
-    }
-    Ok(table(&status))
-}
+use crate::config::Storage;
 
 /// First what is wrong, then the nodes, then the groups.
 pub fn table(status: &ClusterStatus) -> String {
@@ -348,7 +331,7 @@ fn columns(titles: &[&str], rows: Vec<Vec<String>>) -> String {
 }
 
 #[cfg(test)]
-pub(super) fn example() -> ClusterStatus {
+pub fn example() -> ClusterStatus {
     use crate::cluster::{MoveStatus, NodeStatus, ReplicaStatus};
     let id = |number: u32| format!("{number:040x}");
     let node = |number: u32, state| NodeStatus {

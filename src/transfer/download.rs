@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use indicatif::HumanBytes;
 
-use super::connection::{Connection, encoded};
 use super::error::TransferError;
-use crate::admin::client::ClientError;
-use crate::admin::progress;
+use crate::client::{ClientError, Connection, encoded, progress};
 use crate::command::parse_integer;
 use crate::rdb::file::{FileError, FileReader, KEY_COUNT_FIELD, Record, Version};
 

@@ -1,0 +1,19 @@
+//! The small files of a node and its tools.
+//!
+//! `settings` reads the configuration, and `config_file` rewrites it. `flag_record`, `password_record` and
+//! `password_history` remember what a node was started with. `backup_file` writes a file privately, and whole or not at all.
+
+mod backup_file;
+mod config_file;
+mod flag_record;
+mod password_history;
+mod password_record;
+mod settings;
+
+pub use backup_file::{PartialFile, is_backup, temporary_file};
+pub use config_file::rewrite_config_file;
+pub(crate) use config_file::{replace_contents, rewrite_settings};
+pub use flag_record::FlagRecord;
+pub use password_history::PasswordHistory;
+pub use password_record::{forget_password, had_password, record_password};
+pub use settings::{arguments_as_text, load_settings, read_password, settings_from_variables, settings_without_flags};
