@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::client::{Access, NodeClient};
+use crate::client::{Access, Connection};
 use crate::cluster::ClusterStatus;
 use crate::config::HostPort;
 use crate::web::table;
@@ -11,7 +11,7 @@ const REPLY_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The text to print.
 pub fn cluster_status(node: &HostPort, access: &Access, json: bool) -> Result<String, String> {
-    let mut client = NodeClient::connect(node, access, REPLY_TIME_MAX).map_err(|error| error.to_string())?;
+    let mut client = Connection::open(node, access, REPLY_TIME_MAX).map_err(|error| error.to_string())?;
     let reply = client.request(&["CLUSTER", "KVORUM", "STATUS"]).map_err(|error| error.to_string())?;
     let status: ClusterStatus =
         serde_json::from_str(&reply).map_err(|error| format!("{node} is not a Kvorum of this version: {error}"))?;

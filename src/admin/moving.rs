@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use crate::client::{Access, NodeClient, progress};
+use crate::client::{Access, Connection, progress};
 use crate::cluster::{ClusterStatus, GroupStatus, MoveProgress};
 use crate::config::HostPort;
 use crate::slot::{Slot, Slots};
@@ -112,7 +112,7 @@ fn numbers(slots: &str) -> Result<BTreeSet<u16>, String> {
 }
 
 fn request(node: &HostPort, access: &Access, words: &[&str]) -> Result<String, String> {
-    let mut client = NodeClient::connect(node, access, REPLY_TIME_MAX).map_err(|error| error.to_string())?;
+    let mut client = Connection::open(node, access, REPLY_TIME_MAX).map_err(|error| error.to_string())?;
     client.request(words).map_err(|error| error.to_string())
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use crate::client::{Access, ClientError, NodeClient, progress, say};
+use crate::client::{Access, ClientError, Connection, progress, say};
 use crate::clock::Timestamp;
 use crate::cluster::{Address, ClusterStatus, Event, GroupCount, NodeState, NodeStatus};
 use crate::config::HostPort;
@@ -83,7 +83,7 @@ impl Members {
     fn wait_for_epoch(&self, epoch: u64) {
         let began = Instant::now();
         let is_behind = |address: &HostPort| {
-            let client = NodeClient::connect(address, &self.access, SPREAD_TIME_MAX);
+            let client = Connection::open(address, &self.access, SPREAD_TIME_MAX);
             let text = client.and_then(|mut client| client.request(&["CLUSTER", "KVORUM", "STATUS"]));
             text.is_ok_and(|text| parse::<ClusterStatus>(address, &text).is_ok_and(|status| status.epoch < epoch))
         };
@@ -96,7 +96,7 @@ impl Members {
 }
 
 fn ask_at(address: &HostPort, access: &Access, words: &[&str]) -> Result<String, ClientError> {
-    let mut client = NodeClient::connect(address, access, REPLY_TIME_MAX)?;
+    let mut client = Connection::open(address, access, REPLY_TIME_MAX)?;
     client.request(&[&["CLUSTER", "KVORUM"], words].concat())
 }
 

@@ -1,19 +1,35 @@
-//! A blocking connection for pipelines of binary commands, to Kvorum or to Redis.
+//! A blocking RESP2 connection to Kvorum or to Redis. Every wait and every reply is bounded.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use crate::client::access::Access;
-use crate::client::node_client::{ClientError, NodeClient};
 use crate::command::parse_integer;
 use crate::config::HostPort;
 use crate::protocol::{FRAME_BYTES_MAX, Frame, LINE_BYTES_MAX, decode_frame, encode_command};
-use crate::transfer::TransferError;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 const BUFFER_BYTES: usize = 256 << 10;
 /// A reply that is one string, such as DUMP's. Other replies are limited to [`FRAME_BYTES_MAX`].
 const STRING_BYTES_MAX: u64 = 8 << 30;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    #[error("cannot resolve {0}")]
+    Unresolved(HostPort),
+    #[error("{address}: {source}")]
+    Io { address: HostPort, source: std::io::Error },
+    #[error("{address} closed the connection")]
+    Closed { address: HostPort },
+    #[error("{address} sent something that is not a Redis reply")]
+    Malformed { address: HostPort },
+    #[error("--node {0} is not a Kvorum node")]
+    NotKvorum(HostPort),
+    /// The node's own error reply.
+    #[error("{address} answered: {message}")]
+    Refused { address: HostPort, message: String },
+}
 
 pub trait Duplex: Read + Write {}
 
@@ -26,13 +42,31 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// `wait_max` bounds each read and write.
+    /// Connects and, if there is a user or a password, authenticates. `wait_max` bounds each read and write.
     pub fn open(address: &HostPort, access: &Access, wait_max: Duration) -> Result<Self, ClientError> {
-        let stream = NodeClient::connect(address, access, CONNECT_WAIT_MAX)?.into_stream();
-        let socket = stream.socket();
-        let set = socket.set_read_timeout(Some(wait_max)).and_then(|()| socket.set_write_timeout(Some(wait_max)));
-        set.map_err(|source| ClientError::Io { address: address.clone(), source })?;
-        Ok(Self::over(Box::new(stream), address))
+        let (io, opening_max) =
+            (|source| ClientError::Io { address: address.clone(), source }, wait_max.min(CONNECT_WAIT_MAX));
+        let mut socket = Err(ClientError::Unresolved(address.clone()));
+        for resolved in (address.host.as_str(), address.port).to_socket_addrs().map_err(io)? {
+            socket = socket.or_else(|_| TcpStream::connect_timeout(&resolved, opening_max).map_err(io));
+        }
+        let socket = socket?;
+        let limit_waits = |wait| socket.set_read_timeout(Some(wait)).and(socket.set_write_timeout(Some(wait)));
+        limit_waits(opening_max).and(socket.set_nodelay(true)).map_err(io)?;
+        let stream = socket.try_clone().and_then(|socket| access.tls.secure(&address.host, socket)).map_err(io)?;
+        let mut connection = Self::over(Box::new(stream), address);
+        connection.authenticate(access)?;
+        limit_waits(wait_max).map_err(io)?;
+        Ok(connection)
+    }
+
+    fn authenticate(&mut self, access: &Access) -> Result<(), ClientError> {
+        match (access.user.as_deref(), access.password.as_ref().map(|password| password.0.as_str())) {
+            (None, None) => Ok(()),
+            (None, Some(password)) => self.request(&["AUTH", password]).map(drop),
+            // A user with `nopass` accepts any password.
+            (Some(user), password) => self.request(&["AUTH", user, password.unwrap_or_default()]).map(drop),
+        }
     }
 
     /// `address` names the other side in errors.
@@ -42,10 +76,10 @@ impl Connection {
 
     /// § During a migration the old Redis often listens at the default address, and must not be taken for the cluster.
     /// A user who may not run INFO is taken at their word.
-    pub fn require_kvorum(&mut self) -> Result<(), TransferError> {
+    pub fn require_kvorum(&mut self) -> Result<(), ClientError> {
         match self.try_call(&[b"INFO", b"server"])? {
             Some(Frame::Bulk(info)) if !String::from_utf8_lossy(&info).contains("\nkvorum_version:") => {
-                Err(TransferError::NotKvorum(self.address.clone()))
+                Err(ClientError::NotKvorum(self.address.clone()))
             }
             Some(_) | None => Ok(()),
         }
@@ -73,10 +107,14 @@ impl Connection {
         }
     }
 
-    /// For commands that reply with text, such as INFO.
-    pub fn call_for_text(&mut self, words: &[&[u8]]) -> Result<String, ClientError> {
-        let Frame::Bulk(text) = self.call(words)? else { return Err(self.malformed()) };
-        Ok(String::from_utf8_lossy(&text).into_owned())
+    /// For commands whose words and reply are text, such as INFO.
+    pub fn request(&mut self, words: &[&str]) -> Result<String, ClientError> {
+        match self.call(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())? {
+            Frame::Simple(text) | Frame::Bulk(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
+            Frame::Integer(number) => Ok(number.to_string()),
+            Frame::Null => Ok(String::new()),
+            Frame::Error(_) | Frame::Array(_) => Err(self.malformed()),
+        }
     }
 
     pub fn send(&mut self, commands: &[u8]) -> Result<(), ClientError> {

@@ -2,10 +2,10 @@
 
 mod access;
 mod connection;
-mod node_client;
+mod health;
 pub mod progress;
 
 pub use access::{Access, AccessError, AccessFlags};
-pub use connection::{Connection, encoded};
-pub use node_client::{ClientError, NodeClient, check_health};
+pub use connection::{ClientError, Connection, encoded};
+pub use health::check_health;
 pub use progress::say;

@@ -35,8 +35,6 @@ pub enum TransferError {
     Compressed(String),
     #[error("{name}: the key {}: {source}", shown_key(.key))]
     Value { name: String, key: Vec<u8>, source: FileError },
-    #[error("--node {0} is not a Kvorum node")]
-    NotKvorum(HostPort),
     #[error("{0} is a replica that has lost its primary, so keys may be missing or outdated")]
     DetachedReplica(HostPort),
     #[error("{} exists and is not a Kvorum backup; move it away or choose another name", .0.display())]

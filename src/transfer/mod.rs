@@ -28,6 +28,5 @@ mod target;
 mod url;
 
 pub use backup::{BackupFlags, backup};
-pub use error::TransferError;
 pub use import::{ImportFlags, import};
 pub use in_process::import_in_process;

@@ -35,7 +35,7 @@ pub fn source_kind(connection: &mut Connection) -> Result<SourceKind, ClientErro
 
 /// Whether this node of a cluster takes part in a move of slots. Valkey's atomic moves show in its dump instead.
 pub fn is_moving_slots(connection: &mut Connection) -> Result<bool, ClientError> {
-    let nodes = connection.call_for_text(&[b"CLUSTER", b"NODES"])?;
+    let nodes = connection.request(&["CLUSTER", "NODES"])?;
     let is_active = |line: &str| {
         let figure = line.strip_prefix("cluster_slot_migration_active_").and_then(|rest| rest.split_once(':'));
         matches!(figure, Some(("tasks" | "trim_running", count)) if count != "0")

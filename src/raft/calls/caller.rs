@@ -2,8 +2,6 @@
 
 use std::io;
 
-use redis_protocol::resp2::decode::decode;
-use redis_protocol::resp2::types::OwnedFrame;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::callee::WRONG_KEY;
@@ -11,12 +9,10 @@ use super::seal::{Answer, Direction, KeyPair, Proof};
 use crate::cluster::{Address, KEY_LEVEL, KeyState};
 use crate::command::WireError;
 use crate::config::Secret;
-use crate::protocol::{Protocol, Reply};
+use crate::protocol::{Frame, decode_frame, encode_command};
 use crate::raft::level::known_level;
 use crate::tls::{Stream, Tls};
 
-/// A topology of a thousand nodes fits many times over.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// How release 0.1 answers `CLUSTER PEER` if it may have a password, and if it certainly has none.
 const REPLIES_OF_0_1: [&str; 2] = ["ERR unknown subcommand", "NOAUTH"];
 const REPLIES_WITHOUT_PASSWORD: [&str; 3] = ["LOADING", "CLUSTERDOWN", "DENIED"];
@@ -127,28 +123,24 @@ impl Connection {
 
     /// The reply's string, or the text of its error.
     async fn request(&mut self, words: &[&[u8]]) -> io::Result<Result<Vec<u8>, String>> {
-        let mut request = Reply::new(Protocol::Resp2);
-        request.array(words.len());
-        words.iter().for_each(|word| request.bulk(word));
-        self.0.write_all(request.buffer()).await?;
-        self.0.flush().await?;
-        let unexpected = || Err(io::Error::other("an unexpected kind of reply"));
         let mut buffer = Vec::new();
-        while buffer.len() <= ANSWER_BYTES_MAX {
-            if self.0.read_buf(&mut buffer).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            // The decoder would follow nested arrays to any depth.
-            if buffer.starts_with(b"*") {
-                return unexpected();
-            }
-            match decode(&buffer).map_err(io::Error::other)?.map(|(frame, _)| frame) {
-                Some(OwnedFrame::BulkString(bytes) | OwnedFrame::SimpleString(bytes)) => return Ok(Ok(bytes)),
-                Some(OwnedFrame::Error(text)) => return Ok(Err(text)),
-                Some(OwnedFrame::Integer(_) | OwnedFrame::Array(_) | OwnedFrame::Null) => return unexpected(),
+        encode_command(words, &mut buffer);
+        self.0.write_all(&buffer).await?;
+        self.0.flush().await?;
+        buffer.clear();
+        // An array is refused at its first byte, before its items take memory.
+        while self.0.read_buf(&mut buffer).await? > 0 && !buffer.starts_with(b"*") {
+            match decode_frame(&buffer).map_err(io::Error::other)?.map(|(frame, _)| frame) {
+                Some(Frame::Bulk(bytes) | Frame::Simple(bytes)) => return Ok(Ok(bytes)),
+                Some(Frame::Error(text)) => return Ok(Err(text)),
+                Some(Frame::Integer(_) | Frame::Array(_) | Frame::Null) => break,
                 None => (),
             }
         }
-        Err(io::Error::other("an answer is too large"))
+        Err(if buffer.is_empty() {
+            io::ErrorKind::UnexpectedEof.into()
+        } else {
+            io::Error::other("an unexpected reply")
+        })
     }
 }
