@@ -17,7 +17,7 @@ use crate::keyspace::{Keyspace, Time};
 use crate::planted::{self, Bug};
 use crate::raft::group::handle::Group;
 use crate::raft::group::read_rounds::{Confirmation, Ended, Staleness};
-use crate::raft::transport::{ASK_READ_INDEX, Transport};
+use crate::raft::transport::{Ask, Transport};
 use crate::raft::types::LogId;
 
 /// § Leaders of release 0.1 tell followers of commits that they have not applied. At this level none of them is left.
@@ -41,7 +41,7 @@ pub async fn run_read_rounds(group: Arc<Group>, transport: Transport, ended: wat
     group.read_rounds.run(ended, group.read_index_wait, catch_up).await;
 }
 
-/// The leader's answer to [`ASK_READ_INDEX`].
+/// The leader's answer to [`Ask::ReadIndex`].
 pub async fn answer_read_index(body: &[u8], find: impl FnOnce(GroupId) -> Option<Arc<Group>>) -> Vec<u8> {
     let answer = async {
         let (group, follower): (GroupId, ReplicaId) = postcard::from_bytes(body).ok()?;
@@ -95,7 +95,8 @@ impl Group {
         let question = postcard::to_stdvec(&(self.id(), self.replica())).expect("numbers encode");
         self.state.metrics.replica_read_rounds.increment(1);
         // The round's own time limit comes first.
-        let answer = transport.ask(self.leader_node()?, ASK_READ_INDEX, &question, 2 * self.read_index_wait).await;
+        let answer =
+            transport.ask(self.leader_node()?, Ask::ReadIndex as u8, &question, 2 * self.read_index_wait).await;
         postcard::from_bytes(&answer.ok()?).ok()?
     }
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues, GroupId, MetaOp, NodeId};
 use crate::raft::replication::handle::Replication;
-use crate::raft::transport::ASK_CONFIG;
+use crate::raft::transport::Ask;
 use crate::random;
 
 /// How often the background task looks for new connections.
@@ -169,7 +169,7 @@ impl Replication {
         tokio::join!(self.exchange_with_new(&mut told), self.wait_until_stored());
     }
 
-    /// The answer to [`ASK_CONFIG`].
+    /// The answer to [`Ask::Config`].
     pub(super) async fn answer_config(&self, body: &[u8]) -> Option<ClusterConfig> {
         self.learn_config(postcard::from_bytes(body).ok().flatten());
         self.wait_until_stored().await;
@@ -220,7 +220,7 @@ impl Replication {
             return false;
         }
         let body = postcard::to_stdvec(&self.config.0.lock().known).expect("numbers and texts encode");
-        let Ok(answer) = self.ask(node, ASK_CONFIG, &body, ANSWER_WAIT_MAX).await else { return false };
+        let Ok(answer) = self.ask(node, Ask::Config, &body, ANSWER_WAIT_MAX).await else { return false };
         self.learn_config(postcard::from_bytes(&answer).ok().flatten());
         true
     }

@@ -36,7 +36,7 @@ use crate::raft::replication::server_questions::ServerQuestions;
 use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::replication::stalls::GroupProgress;
 use crate::raft::state_machine::{Held, Observer, ObserverCell};
-use crate::raft::transport::{Channel, PeerState, Records, Transport};
+use crate::raft::transport::{Ask, Channel, PeerState, Records, Transport};
 use crate::slot::{KeySlot, Slot};
 use crate::tls::Tls;
 
@@ -176,11 +176,11 @@ impl Replication {
     pub(super) async fn ask(
         &self,
         node: NodeId,
-        kind: u8,
+        kind: Ask,
         body: &[u8],
         wait_max: Duration,
     ) -> Result<bytes::Bytes, crate::raft::transport::CallError> {
-        self.transport.ask(node, kind, body, wait_max).await
+        self.transport.ask(node, kind as u8, body, wait_max).await
     }
 
     /// See [`Transport::publish`].

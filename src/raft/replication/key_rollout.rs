@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use crate::cluster::{ClusterKey, KeyRollout, KeyState, MetaOp, NodeId, Topology};
 use crate::raft::replication::handle::Replication;
-use crate::raft::transport::ASK_HAS_KEY;
+use crate::raft::transport::Ask;
 use crate::random;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -46,7 +46,7 @@ impl Replication {
         if node == self.node {
             return self.key_state().key().is_some();
         }
-        let answer = self.ask(node, ASK_HAS_KEY, &[], ANSWER_WAIT_MAX).await;
+        let answer = self.ask(node, Ask::HasKey, &[], ANSWER_WAIT_MAX).await;
         answer.is_ok_and(|answer| postcard::from_bytes::<Result<bool, String>>(&answer) == Ok(Ok(true)))
     }
 }

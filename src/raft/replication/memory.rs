@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 
 use crate::cluster::{NodeId, NodeMemory};
 use crate::raft::replication::handle::Replication;
-use crate::raft::transport::ASK_MEMORY;
+use crate::raft::transport::Ask;
 
 /// A node that does not answer in this time is shown without its memory.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ impl Replication {
     /// The memory of this node and of each peer that answers.
     pub(super) async fn memory_everywhere(&self) -> BTreeMap<NodeId, NodeMemory> {
         let ask = async |node: NodeId| {
-            let answer = self.ask(node, ASK_MEMORY, &[], ANSWER_WAIT_MAX).await.ok()?;
+            let answer = self.ask(node, Ask::Memory, &[], ANSWER_WAIT_MAX).await.ok()?;
             Some((node, postcard::from_bytes(&answer).ok()?))
         };
         let peers = self.reachable().into_iter();

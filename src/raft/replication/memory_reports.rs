@@ -19,7 +19,7 @@ use crate::command::OpCode;
 use crate::keyspace::{AccessHint, Picker};
 use crate::raft::memory::Report;
 use crate::raft::replication::handle::Replication;
-use crate::raft::transport::ASK_MEMORY_REPORT;
+use crate::raft::transport::Ask;
 
 const INTERVAL: Duration = Duration::from_millis(50);
 /// While a node is pressed, reports follow each other this closely.
@@ -106,7 +106,7 @@ fn send(replication: &Arc<Replication>, outboxes: &mut BTreeMap<NodeId, Outbox>)
         outbox.sent = Some(Instant::now());
         outbox
             .unanswered
-            .spawn(async move { drop(replication.ask(peer, ASK_MEMORY_REPORT, &body, ANSWER_WAIT_MAX).await) });
+            .spawn(async move { drop(replication.ask(peer, Ask::MemoryReport, &body, ANSWER_WAIT_MAX).await) });
     }
 }
 

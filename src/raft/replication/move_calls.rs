@@ -22,7 +22,7 @@ use crate::clock::{Boottime, STAMP_LEAD_MS_MAX, Timestamp};
 use crate::cluster::{GroupId, MetaOp, Move, MoveId, MoveState, Topology};
 use crate::raft::replication::handle::Replication;
 use crate::raft::state_machine::{Held, MoveOp};
-use crate::raft::transport::{ASK_BYTES_MAX, ASK_MOVE, ASK_MOVE_PART};
+use crate::raft::transport::{ASK_BYTES_MAX, Ask};
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// A part of a page and what the question says of it fit one message.
@@ -248,14 +248,14 @@ impl Replication {
         let (ahead, rest) = page.split_at(page.len().saturating_sub(PART_BYTES).next_multiple_of(PART_BYTES));
         for (number, part) in ahead.chunks(PART_BYTES).enumerate() {
             let body = question(&(group, slot, number * PART_BYTES), part);
-            let answer = self.ask(leader.node, ASK_MOVE_PART, &body, wait_max).await;
+            let answer = self.ask(leader.node, Ask::MovePart, &body, wait_max).await;
             let answer = answer.map_err(|error| unanswered(error.to_string()))?;
             let taken: Result<(), String> =
                 postcard::from_bytes(&answer).map_err(|error| unanswered(error.to_string()))?;
             taken.map_err(|error| CallMoveError::Refused { group, error })?;
         }
         let body = question(&(group, slot, step, ahead.len()), rest);
-        let answer = self.ask(leader.node, ASK_MOVE, &body, wait_max).await;
+        let answer = self.ask(leader.node, Ask::Move, &body, wait_max).await;
         let answer = answer.map_err(|error| unanswered(error.to_string()))?;
         let answer: Result<MoveAnswer, Refusal> =
             postcard::from_bytes(&answer).map_err(|error| unanswered(error.to_string()))?;

@@ -17,11 +17,7 @@ use crate::raft::group::{ProposeError, answer_read_index};
 use crate::raft::replication::addresses::{check_reachable, check_same_side};
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::proposal_parts;
-use crate::raft::transport::{
-    ASK_ACKNOWLEDGED, ASK_BYTES_MAX, ASK_COMMIT, ASK_CONFIG, ASK_HAS_KEY, ASK_JOIN, ASK_LED_GROUPS, ASK_MEMORY,
-    ASK_MEMORY_REPORT, ASK_MOVE, ASK_MOVE_PART, ASK_PROPOSE, ASK_PROPOSE_PART, ASK_READ_INDEX, ASK_ROLLED_BACK,
-    ASK_SERVER, ASK_SLOT_LOADS, ASK_SLOT_RATES, ASK_SURVEY, ASK_TRANSFER, AskReply, PeerState, Receiver,
-};
+use crate::raft::transport::{ASK_BYTES_MAX, Ask, AskReply, PeerState, Receiver};
 use crate::random;
 
 /// Beyond it questions are dropped, and asked again.
@@ -80,45 +76,48 @@ pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc
     // Moves have places of their own: their many steps must not keep out what decides about them.
     let (mut steps, mut reads, mut others) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
     while let Some(question) = questions.recv().await {
-        if question.kind == ASK_SERVER {
+        let Some(kind) = Ask::of_number(question.kind) else {
+            question.reply.send(&encode(&Err::<(), String>(format!("unknown question {}", question.kind))));
+            continue;
+        };
+        if kind == Ask::Server {
             replication.server_questions.offer(question);
             continue;
         }
-        let (answering, count_max) = match question.kind {
-            ASK_MOVE | ASK_MOVE_PART => (&mut steps, ANSWERED_AT_ONCE),
-            ASK_READ_INDEX => (&mut reads, READ_INDEXES_AT_ONCE),
+        let (answering, count_max) = match kind {
+            Ask::Move | Ask::MovePart => (&mut steps, ANSWERED_AT_ONCE),
+            Ask::ReadIndex => (&mut reads, READ_INDEXES_AT_ONCE),
             _ => (&mut others, ANSWERED_AT_ONCE),
         };
         while answering.try_join_next().is_some() {}
         if answering.len() < count_max {
             let replication = replication.clone();
-            answering
-                .spawn(async move { question.reply.send(&answer(&replication, question.kind, &question.body).await) });
+            answering.spawn(async move { question.reply.send(&answer(&replication, kind, &question.body).await) });
         }
     }
 }
 
-async fn answer(replication: &Arc<Replication>, kind: u8, body: &Bytes) -> Vec<u8> {
+async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<u8> {
     match kind {
-        ASK_TRANSFER => encode(&transfer_to(replication, body).await),
-        ASK_PROPOSE => encode(&propose_for(replication, body).await),
-        ASK_PROPOSE_PART => encode(&propose_part_for(replication, body).await),
-        ASK_COMMIT => encode(&commit_for(replication, body).await),
-        ASK_JOIN => encode(&join_for(replication, body).await),
-        ASK_ROLLED_BACK => encode(&replication.hear_of_rollback(body)),
-        ASK_ACKNOWLEDGED => encode(&replication.acknowledged(body)),
-        ASK_HAS_KEY => encode(&Ok::<_, String>(replication.key_state().key().is_some())),
-        ASK_SURVEY => encode(&replication.replica_reports()),
-        ASK_CONFIG => encode(&replication.answer_config(body).await),
-        ASK_MEMORY => encode(&replication.memory()),
-        ASK_LED_GROUPS => replication.encoded_led_groups().await,
-        ASK_MOVE => replication.answer_move(body).await,
-        ASK_MOVE_PART => encode(&replication.take_part(body)),
-        ASK_MEMORY_REPORT => replication.hear_memory(body).await,
-        ASK_READ_INDEX => answer_read_index(body, |group| replication.group(group)).await,
-        ASK_SLOT_LOADS => replication.encoded_slot_loads().await,
-        ASK_SLOT_RATES => replication.encoded_slot_rates(),
-        other => encode(&Err::<(), String>(format!("unknown question {other}"))),
+        Ask::Transfer => encode(&transfer_to(replication, body).await),
+        Ask::Propose => encode(&propose_for(replication, body).await),
+        Ask::ProposePart => encode(&propose_part_for(replication, body).await),
+        Ask::Commit => encode(&commit_for(replication, body).await),
+        Ask::Join => encode(&join_for(replication, body).await),
+        Ask::RolledBack => encode(&replication.hear_of_rollback(body)),
+        Ask::Acknowledged => encode(&replication.acknowledged(body)),
+        Ask::HasKey => encode(&Ok::<_, String>(replication.key_state().key().is_some())),
+        Ask::Survey => encode(&replication.replica_reports()),
+        Ask::Config => encode(&replication.answer_config(body).await),
+        Ask::Memory => encode(&replication.memory()),
+        Ask::LedGroups => replication.encoded_led_groups().await,
+        Ask::Move => replication.answer_move(body).await,
+        Ask::MovePart => encode(&replication.take_part(body)),
+        Ask::MemoryReport => replication.hear_memory(body).await,
+        Ask::ReadIndex => answer_read_index(body, |group| replication.group(group)).await,
+        Ask::SlotLoads => replication.encoded_slot_loads().await,
+        Ask::SlotRates => replication.encoded_slot_rates(),
+        Ask::Server => unreachable!("the server layer answers it"),
     }
 }
 
@@ -226,15 +225,15 @@ impl Replication {
         }
         let op = op.encode();
         if op.len() <= ASK_BYTES_MAX {
-            return self.ask_meta_leader(leader.node, ASK_PROPOSE, &op).await;
+            return self.ask_meta_leader(leader.node, Ask::Propose, &op).await;
         }
         for part in proposal_parts::split(random::draw_u64(), &op) {
-            self.ask_meta_leader(leader.node, ASK_PROPOSE_PART, &part).await?;
+            self.ask_meta_leader(leader.node, Ask::ProposePart, &part).await?;
         }
         Ok(())
     }
 
-    async fn ask_meta_leader(&self, leader: NodeId, kind: u8, body: &[u8]) -> Result<(), NotProposed> {
+    async fn ask_meta_leader(&self, leader: NodeId, kind: Ask, body: &[u8]) -> Result<(), NotProposed> {
         let asked = self.ask(leader, kind, body, TRANSFER_WAIT_MAX);
         let unanswered = |error| NotProposed::Later(format!("the leader of the meta group does not answer: {error}"));
         let answer = tokio::select! {
@@ -257,7 +256,7 @@ impl Replication {
         for group in self.groups().iter().filter(|group| !group.leads()) {
             let leader = hints.leader(group.id()).ok_or_else(|| format!("group {} has no leader now", group.id()))?;
             let body = postcard::to_stdvec(&(group.id(), group.replica())).expect("two numbers encode");
-            let answer = self.ask(leader.node, ASK_TRANSFER, &body, TRANSFER_WAIT_MAX).await;
+            let answer = self.ask(leader.node, Ask::Transfer, &body, TRANSFER_WAIT_MAX).await;
             let answer =
                 answer.map_err(|error| format!("the leader of group {} does not answer: {error}", group.id()))?;
             postcard::from_bytes::<Result<(), String>>(&answer).map_err(|error| error.to_string())??;
@@ -327,7 +326,7 @@ impl Replication {
         let leader = self.hints().leader(GroupId::META).filter(|leader| leader.node != self.node());
         let Some(leader) = leader else { return Err("the meta group has no leader now".to_owned()) };
         let body = encode(&(op, newcomer));
-        let answer = self.ask(leader.node, ASK_JOIN, &body, JOIN_WAIT_MAX).await;
+        let answer = self.ask(leader.node, Ask::Join, &body, JOIN_WAIT_MAX).await;
         let unanswered =
             |error: &dyn std::fmt::Display| format!("the leader of the meta group does not answer: {error}");
         let answer = answer.map_err(|error| unanswered(&error))?;
@@ -371,7 +370,7 @@ impl Replication {
         match self.hints().leader(group) {
             Some(leader) if leader.node == self.node() => commit_for(self, &body).await.is_ok(),
             Some(leader) => {
-                let answer = self.ask(leader.node, ASK_COMMIT, &body, TRANSFER_WAIT_MAX).await;
+                let answer = self.ask(leader.node, Ask::Commit, &body, TRANSFER_WAIT_MAX).await;
                 answer.is_ok_and(|answer| matches!(postcard::from_bytes::<Result<(), String>>(&answer), Ok(Ok(()))))
             }
             None => false,

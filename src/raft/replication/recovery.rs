@@ -19,7 +19,7 @@ use crate::config::Storage;
 use crate::planted::{self, Bug};
 use crate::raft::group::Group;
 use crate::raft::replication::handle::Replication;
-use crate::raft::transport::ASK_SURVEY;
+use crate::raft::transport::Ask;
 use crate::raft::types::LogId;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -115,7 +115,7 @@ impl Replication {
             if node == self.node {
                 return self.replica_reports();
             }
-            let answer = self.ask(node, ASK_SURVEY, &[], ANSWER_WAIT_MAX).await;
+            let answer = self.ask(node, Ask::Survey, &[], ANSWER_WAIT_MAX).await;
             answer.ok().and_then(|answer| postcard::from_bytes(&answer).ok()).unwrap_or_default()
         };
         join_all(self.newest_topology().nodes().keys().copied().map(ask)).await.into_iter().flatten().collect()

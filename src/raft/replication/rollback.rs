@@ -27,7 +27,7 @@ use crate::raft::group::membership;
 use crate::raft::lease::Acks;
 use crate::raft::log::NodeLog;
 use crate::raft::replication::handle::Replication;
-use crate::raft::transport::{ASK_ACKNOWLEDGED, ASK_ROLLED_BACK};
+use crate::raft::transport::Ask;
 use crate::raft::types::{LeaderId, TypeConfig};
 
 const TELL_INTERVAL: Duration = Duration::from_millis(100);
@@ -92,7 +92,7 @@ impl Replication {
         let own: Vec<(GroupId, ReplicaId)> = topology.replicas_on(self.node).collect();
         let body = postcard::to_stdvec(&own).expect("numbers encode");
         let peers = topology.nodes().keys().filter(|node| **node != self.node);
-        let answers = join_all(peers.map(|node| self.ask(*node, ASK_ACKNOWLEDGED, &body, ANSWER_WAIT_MAX))).await;
+        let answers = join_all(peers.map(|node| self.ask(*node, Ask::Acknowledged, &body, ANSWER_WAIT_MAX))).await;
         let decode = |answer: bytes::Bytes| postcard::from_bytes::<Vec<Acknowledged>>(&answer).unwrap_or_default();
         let all = answers.into_iter().flatten().flat_map(decode);
         all.filter(|acked| own.contains(&(acked.group, acked.replica))).any(|acked| {
@@ -162,7 +162,7 @@ impl Replication {
 
     async fn tell(&self, node: NodeId, group: GroupId, replica: ReplicaId) -> Option<Answer> {
         let body = postcard::to_stdvec(&(group, replica)).expect("two numbers encode");
-        postcard::from_bytes(&self.ask(node, ASK_ROLLED_BACK, &body, ANSWER_WAIT_MAX).await.ok()?).ok()
+        postcard::from_bytes(&self.ask(node, Ask::RolledBack, &body, ANSWER_WAIT_MAX).await.ok()?).ok()
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::cluster::NodeId;
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::peers::Question;
-use crate::raft::transport::{ASK_SERVER, PeerState};
+use crate::raft::transport::{Ask, PeerState};
 
 /// Questions that wait for this node's server layer. Further ones get no answer.
 const INBOX_MAX: usize = 1024;
@@ -57,7 +57,7 @@ impl Replication {
     pub async fn ask_server(&self, node: NodeId, body: &[u8], wait_max: Duration) -> Option<Bytes> {
         let asking = async {
             let _place = self.server_questions.places.acquire().await.ok()?;
-            self.ask(node, ASK_SERVER, body, wait_max).await.ok()
+            self.ask(node, Ask::Server, body, wait_max).await.ok()
         };
         tokio::time::timeout(wait_max, asking).await.ok()?
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{GroupId, NodeId};
 use crate::raft::replication::handle::Replication;
-use crate::raft::transport::{ASK_SLOT_LOADS, ASK_SLOT_RATES};
+use crate::raft::transport::Ask;
 use crate::slot::{SLOT_COUNT, Slot};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ impl Replication {
             return self.slot_requests().rates.lock().clone();
         }
         let leader = self.hints().leader(GroupId::META)?;
-        let answer = self.ask(leader.node, ASK_SLOT_RATES, &[], ANSWER_WAIT_MAX).await.ok()?;
+        let answer = self.ask(leader.node, Ask::SlotRates, &[], ANSWER_WAIT_MAX).await.ok()?;
         let rates: Vec<f64> = postcard::from_bytes::<Option<_>>(&answer).ok()??;
         let sound = rates.len() == SLOT_COUNT && rates.iter().all(|rate| rate.is_finite() && *rate >= 0.0);
         sound.then_some(rates)
@@ -95,7 +95,7 @@ impl Replication {
     }
 
     async fn ask_slot_loads(&self, node: NodeId) -> Option<BTreeMap<Slot, SlotLoad>> {
-        let answer = self.ask(node, ASK_SLOT_LOADS, &[], ANSWER_WAIT_MAX).await.ok()?;
+        let answer = self.ask(node, Ask::SlotLoads, &[], ANSWER_WAIT_MAX).await.ok()?;
         let loads: BTreeMap<Slot, SlotLoad> = postcard::from_bytes(&answer).ok()?;
         loads.keys().all(|slot| slot.index() < SLOT_COUNT).then_some(loads)
     }

@@ -14,7 +14,7 @@ use crate::cluster::{
 use crate::raft::group::{Group, MembershipStatus, membership};
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::stalls::Stall;
-use crate::raft::transport::{ASK_BYTES_MAX, ASK_LED_GROUPS};
+use crate::raft::transport::{ASK_BYTES_MAX, Ask};
 
 /// A leader that does not answer by then is shown without its figures.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -140,7 +140,7 @@ impl Replication {
     }
 
     async fn ask_led_groups(&self, node: NodeId) -> BTreeMap<GroupId, LedGroup> {
-        match self.ask(node, ASK_LED_GROUPS, &[], ANSWER_WAIT_MAX).await {
+        match self.ask(node, Ask::LedGroups, &[], ANSWER_WAIT_MAX).await {
             Ok(answer) => decode_led(&answer),
             Err(_) => BTreeMap::new(),
         }

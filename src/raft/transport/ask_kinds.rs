@@ -5,13 +5,22 @@ use crate::cluster::LATEST_LEVEL;
 
 macro_rules! ask_kinds {
     ($($(#[$doc:meta])* $name:ident = $number:literal, level $level:literal;)*) => {
-        $($(#[$doc])* pub const $name: u8 = $number;)*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Ask {
+            $($(#[$doc])* $name = $number,)*
+        }
 
-        /// A kind that is not listed is sent to no older release.
-        pub(super) fn level_of_ask(kind: u8) -> u16 {
-            match kind {
-                $($name => $level,)*
-                _ => LATEST_LEVEL,
+        impl Ask {
+            pub fn of_number(number: u8) -> Option<Self> {
+                [$(Self::$name),*].into_iter().find(|kind| *kind as u8 == number)
+            }
+
+            /// A number that is not listed is sent to no older release.
+            pub(super) fn level_of(number: u8) -> u16 {
+                match Self::of_number(number) {
+                    $(Some(Self::$name) => $level,)*
+                    None => LATEST_LEVEL,
+                }
             }
         }
     };
@@ -19,41 +28,41 @@ macro_rules! ask_kinds {
 
 ask_kinds! {
     /// The body is postcard of (group, replica): hand leadership of the group to the replica.
-    ASK_TRANSFER = 1, level 1;
+    Transfer = 1, level 1;
     /// The body is a meta op: propose it.
-    ASK_PROPOSE = 2, level 1;
+    Propose = 2, level 1;
     /// The body is empty: what is known of the groups led there?
-    ASK_LED_GROUPS = 3, level 1;
+    LedGroups = 3, level 1;
     /// A step of a move; see `move_calls.rs`.
-    ASK_MOVE = 4, level 1;
+    Move = 4, level 1;
     /// The body is empty: what does each slot led there cost?
-    ASK_SLOT_LOADS = 5, level 1;
+    SlotLoads = 5, level 1;
     /// The beginning of a page that is too long for its step; see `move_calls.rs`.
-    ASK_MOVE_PART = 6, level 1;
+    MovePart = 6, level 1;
     /// The body is postcard of a group that is led there: commit an entry in it.
-    ASK_COMMIT = 7, level 1;
+    Commit = 7, level 1;
     /// The body is empty: how often is each slot asked for, as the scheduler there has seen it?
-    ASK_SLOT_RATES = 8, level 1;
+    SlotRates = 8, level 1;
     /// The body is postcard of a join's meta op, encoded, and what the newcomer is: admit it.
-    ASK_JOIN = 9, level 1;
+    Join = 9, level 1;
     /// The body is postcard of (group, replica): that replica has lost acknowledged entries; see `rollback.rs`.
-    ASK_ROLLED_BACK = 10, level 2;
+    RolledBack = 10, level 2;
     /// The body is postcard of a list of (group, replica): what have those replicas acknowledged to leaders there?
-    ASK_ACKNOWLEDGED = 11, level 2;
+    Acknowledged = 11, level 2;
     /// The body is empty: is the cluster key on disk there?
-    ASK_HAS_KEY = 12, level 2;
+    HasKey = 12, level 2;
     /// The body is empty: what do the data replicas there hold? See `recovery.rs`.
-    ASK_SURVEY = 13, level 2;
+    Survey = 13, level 2;
     /// The body and the answer are postcard of the cluster-wide parameters that each side knows; see `cluster_config.rs`.
-    ASK_CONFIG = 20, level 2;
+    Config = 20, level 2;
     /// The body is empty: how much memory does the data there take?
-    ASK_MEMORY = 21, level 2;
-    /// The body is a part of a meta op that is too long for [`ASK_PROPOSE`]; see `proposal_parts.rs`.
-    ASK_PROPOSE_PART = 27, level 2;
+    Memory = 21, level 2;
+    /// The body is a part of a meta op that is too long for [`Ask::Propose`]; see `proposal_parts.rs`.
+    ProposePart = 27, level 2;
     /// The body is a report of memory use with access hints; see `memory_reports.rs`.
-    ASK_MEMORY_REPORT = 30, level 2;
+    MemoryReport = 30, level 2;
     /// The body is postcard of (group, asking replica), the answer of an optional `ReadIndex`; see `group/replica_reads.rs`.
-    ASK_READ_INDEX = 43, level 2;
+    ReadIndex = 43, level 2;
     /// The body is for the server layer; see `server_questions.rs`.
-    ASK_SERVER = 51, level 2;
+    Server = 51, level 2;
 }

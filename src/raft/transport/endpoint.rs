@@ -15,7 +15,7 @@ use siphasher::sip::SipHasher13;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::ask_kinds::level_of_ask;
+use super::ask_kinds::Ask;
 use super::channels::Channel;
 use super::errors::{CallError, LinkError};
 use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind};
@@ -364,7 +364,7 @@ impl Transport {
         question.put_u8(kind);
         question.put_slice(body);
         let link =
-            self.shared.link(node).filter(|link| link.carries(level_of_ask(kind))).ok_or(CallError::NotConnected)?;
+            self.shared.link(node).filter(|link| link.carries(Ask::level_of(kind))).ok_or(CallError::NotConnected)?;
         let reply = link.request(Header::of_node(Kind::Ask, 0), question.freeze().into())?;
         tokio::time::timeout(wait_max, reply).await.unwrap_or(Err(CallError::TimedOut))
     }

@@ -51,7 +51,7 @@ mod tasks;
 mod throttle;
 mod wire;
 
-pub(crate) use ask_kinds::*;
+pub(crate) use ask_kinds::Ask;
 pub use channels::{CHANNEL_BYTES_MAX, Channel, ChannelSender};
 #[cfg(test)]
 pub use copies::{Copied, WrittenFrames};
