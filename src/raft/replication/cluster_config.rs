@@ -151,7 +151,10 @@ impl Replication {
         // § A leader without a quorum would keep the change in its log and commit it later. An entry without effect
         // goes first, so that the usual failure changes nothing for certain.
         let probe = self.config_change(ConfigSource::Founding, ConfigValues::new());
-        self.propose_anywhere(&MetaOp::Configure(probe)).await
+        self.propose_anywhere(&MetaOp::Configure(probe)).await?;
+        // Just after the rise to level 2 there are no cluster-wide parameters yet whose version could be exchanged.
+        wait_until(CHANGE_WAIT_MAX, || self.newest_topology().config().is_some()).await;
+        Ok(())
     }
 
     /// True if a peer has lately told of a version that this node's replica of the meta group has not applied.
@@ -162,13 +165,6 @@ impl Replication {
             && in_force.known_since.is_some_and(|since| since.elapsed() < CHANGE_WAIT_MAX)
     }
 
-    /// Tells all connected peers the newest version, and waits until they and this node have stored it.
-    pub(super) async fn spread_config(&self) {
-        self.learn_config(None);
-        let mut told = BTreeSet::new();
-        tokio::join!(self.exchange_with_new(&mut told), self.wait_until_stored());
-    }
-
     /// The answer to [`Ask::Config`].
     pub(super) async fn answer_config(&self, body: &[u8]) -> Option<ClusterConfig> {
         self.learn_config(postcard::from_bytes(body).ok().flatten());
@@ -177,12 +173,19 @@ impl Replication {
     }
 
     async fn commit_config(&self, change: &ConfigChange) -> Result<(), String> {
-        self.propose_anywhere(&MetaOp::Configure(change.clone())).await?;
+        let is_in_force = || self.config.0.lock().known.as_ref().is_some_and(|known| known.includes(change));
+        self.commit_change(&MetaOp::Configure(change.clone()), || is_in_force().then_some(())).await
+    }
+
+    /// Changes cluster-wide state: settings, users or libraries. Logs `op`, waits until `outcome` sees it on this node,
+    /// and has all connected nodes store it. After an error the change may or may not happen.
+    pub(super) async fn commit_change<T>(&self, op: &MetaOp, outcome: impl Fn() -> Option<T>) -> Result<T, String> {
+        self.propose_anywhere(op).await?;
         let deadline = Instant::now() + CHANGE_WAIT_MAX;
-        loop {
+        let outcome = loop {
             self.learn_config(None);
-            if self.config.0.lock().known.as_ref().is_some_and(|known| known.includes(change)) {
-                break;
+            if let Some(outcome) = outcome() {
+                break outcome;
             }
             if Instant::now() > deadline {
                 return Err("it is logged, but has not reached this node".to_owned());
@@ -192,9 +195,12 @@ impl Replication {
                 self.exchange_config(leader.node).await;
             }
             tokio::time::sleep(POLL).await;
-        }
-        self.spread_config().await;
-        Ok(())
+        };
+        // Also after a refusal: a client that is told that a library exists goes on to call it on any node.
+        self.learn_config(None);
+        let mut told = BTreeSet::new();
+        tokio::join!(self.exchange_with_new(&mut told), self.wait_until_stored());
+        Ok(outcome)
     }
 
     /// § A restarted node serves before it has replayed the meta group's log, so a change has to be in the node file

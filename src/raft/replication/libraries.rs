@@ -58,23 +58,9 @@ impl Replication {
             };
         }
         self.check_meta_quorum().await.map_err(LibraryFailure::NoQuorum)?;
-        // Just after the rise to level 2 there are no cluster-wide parameters yet whose version could be exchanged.
-        wait_until(CHANGE_WAIT_MAX, || self.newest_topology().config().is_some()).await;
         let request = random::draw_u64();
         let op = MetaOp::ChangeLibraries(LibraryChange { request, node: self.node, edit, repeat });
-        self.propose_anywhere(&op).await.map_err(LibraryFailure::Unknown)?;
-        let mut topologies = self.newest_topologies();
-        let mut result = None;
-        let applied = topologies.wait_for(|topology| {
-            result = topology.as_ref().and_then(|topology| topology.libraries().result_of(request));
-            result.is_some()
-        });
-        // `result` tells whether the time ran out.
-        drop(tokio::time::timeout(CHANGE_WAIT_MAX, applied).await);
-        let result =
-            result.ok_or_else(|| LibraryFailure::Unknown("it is logged, but has not reached this node".into()))?;
-        // Also after a refusal: a client that is told that a library exists goes on to call it on any node.
-        self.spread_config().await;
-        result.map_err(LibraryFailure::Refused)
+        let outcome = || self.newest_topology().libraries().result_of(request);
+        self.commit_change(&op, outcome).await.map_err(LibraryFailure::Unknown)?.map_err(LibraryFailure::Refused)
     }
 }

@@ -47,30 +47,18 @@ impl Replication {
             return Err(UserFailure::Level.into());
         }
         self.check_meta_quorum().await.map_err(UserFailure::NoQuorum)?;
-        // Just after the rise to level 2 there are no cluster-wide parameters yet whose version could be exchanged.
-        wait_until(CHANGE_WAIT_MAX, || self.newest_topology().config().is_some()).await;
         for _ in 0..ATTEMPTS_MAX {
             let before = self.users().await;
             let (edits, file) = (plan(&before)?, file.clone().map(|record| (self.node, record)));
-            let change = UserChange { request: random::draw_u64(), version: before.version(), edits, file };
-            let outcome = self.commit_users(change).await.map_err(UserFailure::Unknown)?;
-            match outcome {
-                UserOutcome::Applied => {
-                    self.spread_config().await;
-                    return Ok(before);
-                }
+            let request = random::draw_u64();
+            let op = MetaOp::ChangeUsers(UserChange { request, version: before.version(), edits, file });
+            let outcome = || self.newest_topology().users().outcome_of(request);
+            match self.commit_change(&op, outcome).await.map_err(UserFailure::Unknown)? {
+                UserOutcome::Applied => return Ok(before),
                 UserOutcome::TooLarge => return Err(UserFailure::TooLarge.into()),
                 UserOutcome::Outdated => (),
             }
         }
         Err(UserFailure::Busy.into())
-    }
-
-    async fn commit_users(&self, change: UserChange) -> Result<UserOutcome, String> {
-        let request = change.request;
-        self.propose_anywhere(&MetaOp::ChangeUsers(change)).await?;
-        let outcome = || self.newest_topology().users().outcome_of(request);
-        wait_until(CHANGE_WAIT_MAX, || outcome().is_some()).await;
-        outcome().ok_or_else(|| "it is logged, but has not reached this node".to_owned())
     }
 }
