@@ -25,29 +25,36 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
-/// Like [`blocking`], for work that allocates data which outlives it. The thread has ended when this returns.
+/// Like [`blocking_interleaved`], for work that allocates data which outlives it. The thread has ended when this returns.
 ///
 /// The allocator offers the gaps in a page only to the thread that owns it, until that thread ends. A pooled thread
 /// lives as long as the node is busy, so a worker that replaced such data would need memory for it a second time.
-pub async fn blocking_on_new_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+pub async fn blocking_on_new_thread<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> io::Result<T> {
     #[cfg(test)]
     if crate::clock::simulated::clocks().is_some() {
-        return blocking(work).await;
+        return blocking_interleaved(work).await;
     }
     let run = || {
-        let thread = std::thread::Builder::new().name("kvorum-load".to_owned()).spawn(work)?;
+        let thread = std::thread::Builder::new().name("kvorum-load".to_owned()).spawn(|| run_unpaused(work))?;
         Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     };
     blocking(run).await?
 }
 
-/// Like [`blocking`], for work that reads what others change meanwhile. The work may await only [`interleave`].
+/// Like [`blocking`], for work that reads what others change meanwhile. The work may await only [`interleave`]
+/// and [`pause`].
 pub async fn blocking_interleaved<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> io::Result<T> {
     #[cfg(test)]
     if crate::clock::simulated::clocks().is_some() {
         return Ok(blocking(|| work).await?.await);
     }
-    blocking(|| work.now_or_never().expect("only a simulation pauses blocking work")).await
+    blocking(|| run_unpaused(work)).await
+}
+
+pub fn run_unpaused<T>(work: impl Future<Output = T>) -> T {
+    work.now_or_never().expect("only a simulation pauses blocking work")
 }
 
 /// Marks a point in blocking work at which other threads may run. A simulation has no other threads, so it sometimes
@@ -55,6 +62,14 @@ pub async fn blocking_interleaved<T: Send + 'static>(work: impl Future<Output = 
 pub async fn interleave() {
     #[cfg(test)]
     if IS_INTERLEAVING.get() && crate::random::draw_u64().is_multiple_of(1024) {
+        pause().await;
+    }
+}
+
+/// Like [`interleave`], but every simulation pauses here.
+pub async fn pause() {
+    #[cfg(test)]
+    if crate::clock::simulated::clocks().is_some() {
         tokio::time::sleep(std::time::Duration::from_millis(crate::random::draw_u64() % 16)).await;
     }
 }
@@ -85,7 +100,7 @@ mod tests {
     async fn a_new_thread_has_ended_when_its_result_arrives() {
         let witness = Arc::new(());
         let kept = witness.clone();
-        blocking_on_new_thread(move || KEPT.set(Some(kept))).await.expect("it does not panic");
+        blocking_on_new_thread(async move { KEPT.set(Some(kept)) }).await.expect("it does not panic");
         assert_eq!(Arc::strong_count(&witness), 1);
     }
 }

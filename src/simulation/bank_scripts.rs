@@ -13,7 +13,7 @@ use crate::raft::{set_interleaving, set_probe};
 use crate::simulation::bank::{Bank, CLIENT_ROLES, ClientKind, Role, view_of};
 use crate::simulation::bank_clients::{BankClient, answers_of};
 use crate::simulation::faults::{self, FAULT_MS_MAX};
-use crate::simulation::scenario::Scenario;
+use crate::simulation::scenario::{ByLength, Scenario};
 use crate::simulation::scripts::{LEADER_WAIT_MS_MAX, others};
 use crate::simulation::world::World;
 use crate::slot::{KeySlot, Slot};
@@ -34,7 +34,7 @@ pub const RETURNING_WATCH: Scenario =
 
 pub const TAG: &str = "{bank}";
 /// Without tokio's seed, as in a plain `cargo test`, a short run has to do.
-const FAULTS_MS: u64 = if cfg!(tokio_unstable) { 20_000 } else { 8_000 };
+const FAULTS_MS: ByLength = ByLength { short: 8_000, long: 20_000 };
 const FAULT_GAP_MS_MAX: u64 = 3000;
 const MOVE_GAP_MS: u64 = 400;
 /// The mean pause between a client's requests.
@@ -97,7 +97,7 @@ fn load(world: &mut World, bank: &mut Bank) -> Result<(), String> {
         }
         Ok::<(), String>(())
     };
-    let (until_ms, mut next_fault_ms, mut last_fault_ms) = (world.now_ms + FAULTS_MS, world.now_ms + 1000, 0);
+    let (until_ms, mut next_fault_ms, mut last_fault_ms) = (world.now_ms + FAULTS_MS.get(), world.now_ms + 1000, 0);
     while world.now_ms < until_ms {
         if world.now_ms == next_fault_ms {
             faults::begin(world);

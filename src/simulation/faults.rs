@@ -2,6 +2,7 @@
 
 use crate::config::Storage;
 use crate::raft::Fsync;
+use crate::simulation::scenario::ByLength;
 use crate::simulation::world::{Later, World};
 
 /// No fault that [`begin`] draws lasts longer.
@@ -11,7 +12,7 @@ const GAP_MS_MAX: u64 = 2500;
 /// Half of what lies between the starts of two moves of slots, on average.
 const MOVE_GAP_MS: u64 = 150;
 /// Without tokio's seed, as in a plain `cargo test`, a short run has to do.
-const MS: u64 = if cfg!(tokio_unstable) { 20_000 } else { 5_000 };
+const MS: ByLength = ByLength { short: 5_000, long: 20_000 };
 
 /// One fault after the other, and some beside each other.
 pub fn drawn(world: &mut World) -> Result<(), String> {
@@ -19,7 +20,7 @@ pub fn drawn(world: &mut World) -> Result<(), String> {
     if world.chance.below(3) > 0 {
         world.network.repeat_requests();
     }
-    while world.now_ms < MS {
+    while world.now_ms < MS.get() {
         if next_ms <= world.now_ms {
             next_ms = world.now_ms + 300 + world.chance.below(GAP_MS_MAX);
             begin(world);

@@ -2,7 +2,7 @@
 //! until they are given up. Groups and slots come and go with them.
 
 use crate::cluster::GroupId;
-use crate::simulation::scenario::Scenario;
+use crate::simulation::scenario::{ByLength, Scenario};
 use crate::simulation::world::{Later, World};
 
 /// Three nodes, two more to come and go.
@@ -10,12 +10,12 @@ pub const GROWTH: Scenario =
     Scenario { name: "growth", disturb: growth, spares: 2, node_down_after: 4, ..Scenario::drawn() };
 
 /// Without tokio's seed, as in a plain `cargo test`, a short run has to do.
-const ROUNDS: u64 = if cfg!(tokio_unstable) { 5 } else { 2 };
+const ROUNDS: ByLength = ByLength { short: 2, long: 5 };
 const SETTLE_MS_MAX: u64 = 60_000;
 
 fn growth(world: &mut World) -> Result<(), String> {
     world.network.repeat_requests();
-    for round in 0..ROUNDS {
+    for round in 0..ROUNDS.get() {
         world.pass(500)?;
         change(world, round);
         let faults = world.chance.below(3);

@@ -1,6 +1,6 @@
 //! Whole nodes in one process, on a simulated network, disk and clock, driven by one seed.
 //!
-//! Every node is the real wiring of `node.rs` (transport, groups, meta group, proposer, parking, routing, turns) on a runtime of its own whose
+//! Every node is the real wiring of `node.rs` (transport, groups, meta group, proposer, parking, routing, pipelines) on a runtime of its own whose
 //! clock stands still; `World` steps them a millisecond at a time, in one thread. A run is of a `Scenario`: faults as they are drawn, or a script.
 //! Own seams rather than a simulation library: the disk of log and snapshots and the clocks were seams already, streams needed one trait
 //! (`raft/transport/wire.rs`). What is compiled differently under test: clocks, random numbers, where blocking work runs, and what planted
@@ -28,12 +28,12 @@ mod move_scripts;
 mod network;
 mod node;
 mod plain_scripts;
-#[cfg(tokio_unstable)]
 mod planted_bugs;
 mod queue_calls;
 mod queue_clients;
 mod queues;
 mod quiet;
+mod replay;
 mod replica_reads;
 mod scenario;
 mod scripts;

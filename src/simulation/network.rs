@@ -234,7 +234,10 @@ impl Network {
 
 impl State {
     fn send(&mut self, id: PipeId, bytes: Vec<u8>) {
-        let delay = 1 + self.chance.below(self.delay_ms_max);
+        // § A close draws no number. A killed node's tasks are dropped in an order that depends on tokio's task ids,
+        // which count on through all runs of the process.
+        let chance = if bytes.is_empty() { &mut Chance(self.now_ms ^ id) } else { &mut self.chance };
+        let delay = 1 + chance.below(self.delay_ms_max);
         let due = self.now_ms + delay;
         if let Some(pipe) = self.pipes.get_mut(&id) {
             let copies = pipe.frames.write(&bytes);

@@ -11,15 +11,14 @@ use crate::simulation::member_scripts::MEMBER_CRASHES;
 use crate::simulation::move_scripts::MOVE_CRASHES;
 use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH};
 use crate::simulation::replica_reads::REPLICA_READS;
-use crate::simulation::scenario::Scenario;
+use crate::simulation::scenario::{Scenario, is_long};
 use crate::simulation::scripts::{
     DEAF_TRANSFERS, EVERY_SECOND, FIGURE_EIGHT, LASTING_LEADERS, LONE_LEADER, LOSS_OF_ALL, LOST_LEASE, LOST_SENDER,
     PAUSED_READS, READ_INDEX, SLOW_CLOCK, SOLE_VOTERS, WIPE,
 };
-use crate::simulation::seeds::{alone, is_fixed, print_report, report_of, seed_asked_for, text_of};
 use crate::simulation::silent_leader::SILENT_LEADER;
-use crate::simulation::total::{add, print};
-use crate::simulation::world::{Report, run};
+use crate::simulation::total::{check, print};
+use crate::simulation::world::run;
 
 const SEEDS_MAX: u64 = 40;
 
@@ -129,65 +128,37 @@ const BUGS: &[Row] = &[
     row(Bug::ForgottenWithReplicas, MEMBER_CRASHES, 1, &[NO_HOME]),
 ];
 
-/// Before what a run broke, for the process that has started it.
-const BROKEN: &str = "broken ";
-/// Whether the named bug is planted in the process that `KVORUM_SIMULATION_SEED` is given to.
-const PLANTED: &str = "KVORUM_SIMULATION_PLANTED";
+/// A short run plants only this bug, which shows quickly.
+const QUICK_BUG: &str = "ReadOvertakesWrite";
 
 #[test]
 fn every_planted_bug_is_found() {
-    if let Some(seed) = seed_asked_for() {
-        return run_alone(seed);
-    }
+    let named = std::env::var("KVORUM_SIMULATION_BUG").ok().or_else(|| (!is_long()).then(|| QUICK_BUG.to_owned()));
+    let chosen = BUGS.iter().filter(|row| named.as_ref().is_none_or(|named| *named == format!("{:?}", row.bug)));
     let (mut missed, mut clean) = (Vec::new(), BTreeSet::new());
-    for row @ Row { bug, beside, scenario, first, .. } in chosen() {
+    for row @ Row { bug, beside, scenario, first, .. } in chosen {
         let mut seeds = (*first..=SEEDS_MAX).chain(1..*first);
         match seeds.find(|seed| is_found(row, *seed)) {
-            // § Only what the bug's absence mends is found by its presence.
-            Some(seed) if beside.is_some() || (clean.insert((scenario.name, seed)) && !is_fixed(seed, *scenario)) => {
-                let mended = outcome(row, seed, false);
-                add(&mended.unwrap_or_else(|error| {
-                    panic!("without {bug:?} as well: {error}\nagain: KVORUM_SIMULATION_SEED={seed} tests/simulate --bug {bug:?}")
-                }));
+            // § An error shows the bug only if the same seed passes without it.
+            Some(seed) if clean.insert((scenario.name, seed, beside.is_some())) => {
+                plant(*beside);
+                check(seed, *scenario);
             }
             Some(_) => (),
             None => missed.push(bug),
         }
     }
+    plant(None);
     print();
     assert!(missed.is_empty(), "not found within {SEEDS_MAX} seeds: {missed:?}");
+    assert!(!clean.is_empty(), "no bug is named {named:?}");
 }
 
 fn is_found(row: &Row, seed: u64) -> bool {
-    let Err(error) = outcome(row, seed, true) else { return false };
+    plant(Some(row.bug));
+    let Err(error) = run(seed, row.scenario) else { return false };
     let is_found = row.found.iter().any(|text| error.contains(text));
     let verdict = if is_found { "found" } else { "an error of another kind" };
     println!("{:?}: {verdict}: {}", row.bug, error.chars().take(200).collect::<String>());
     is_found
-}
-
-/// Of the row's scenario from this seed, with the bug or without. In a process of its own, so that the row's first seed goes the same way each time.
-fn outcome(row: &Row, seed: u64, planted: bool) -> Result<Report, String> {
-    let mut alone = alone("planted_bugs::every_planted_bug_is_found", seed);
-    alone.env("KVORUM_SIMULATION_BUG", format!("{:?}", row.bug)).env(PLANTED, u8::from(planted).to_string());
-    let output = alone.output().expect("runs");
-    report_of(&output).ok_or_else(|| {
-        let text = text_of(&output);
-        text.lines().find_map(|line| line.strip_prefix(BROKEN)).unwrap_or(&text).to_owned()
-    })
-}
-
-fn run_alone(seed: u64) {
-    let Row { bug, beside, scenario, .. } = chosen().next().expect("a bug of the list is named");
-    let is_planted = std::env::var(PLANTED).is_ok_and(|text| text == "1");
-    plant(if is_planted { Some(*bug) } else { *beside });
-    match run(seed, *scenario) {
-        Ok(report) => print_report(&report),
-        Err(error) => println!("\n{BROKEN}{}", error.replace('\n', " ")),
-    }
-}
-
-fn chosen() -> impl Iterator<Item = &'static Row> {
-    let named = std::env::var("KVORUM_SIMULATION_BUG").ok();
-    BUGS.iter().filter(move |row| named.as_ref().is_none_or(|named| *named == format!("{:?}", row.bug)))
 }

@@ -7,7 +7,7 @@ use crate::server::SimulatedConnection;
 use crate::simulation::client::{put, take};
 use crate::simulation::faults;
 use crate::simulation::history::{Call, Outcome};
-use crate::simulation::scenario::Scenario;
+use crate::simulation::scenario::{ByLength, Scenario};
 use crate::simulation::world::{Answer, World};
 
 pub const REPLICA_READS: Scenario = Scenario { name: "replica-reads", disturb: run, ..Scenario::drawn() };
@@ -17,7 +17,7 @@ pub const STALE_REPLICA_READS: Scenario =
     Scenario { name: "stale-replica-reads", replica_staleness_ms: 100, ..REPLICA_READS };
 
 /// Without tokio's seed, as in a plain `cargo test`, a short run has to do.
-const RUN_MS: u64 = if cfg!(tokio_unstable) { 10_000 } else { 5_000 };
+const RUN_MS: ByLength = ByLength { short: 5_000, long: 10_000 };
 /// No fault begins before this, so that some reads are certain to be answered by followers.
 const CALM_MS: u64 = 2000;
 const FAULT_GAP_MS_MAX: u64 = 4000;
@@ -36,7 +36,7 @@ struct Read {
 
 fn run(world: &mut World) -> Result<(), String> {
     let mut readers: Vec<Option<Read>> = (0..world.machines.len() * READERS_PER_NODE).map(|_| None).collect();
-    let (mut fault_ms, end_ms, mut at_followers) = (world.now_ms + CALM_MS, world.now_ms + RUN_MS, 0);
+    let (mut fault_ms, end_ms, mut at_followers) = (world.now_ms + CALM_MS, world.now_ms + RUN_MS.get(), 0);
     while world.now_ms < end_ms {
         if fault_ms <= world.now_ms {
             fault_ms = world.now_ms + 300 + world.chance.below(FAULT_GAP_MS_MAX);

@@ -37,6 +37,22 @@ pub struct Scenario {
 /// Of what seeds draw, when no script is named.
 pub const DRAWN: &str = "drawn";
 
+/// An amount that depends on the length of the run: `cargo test` is short, and `tests/simulate` is long.
+pub struct ByLength {
+    pub short: u64,
+    pub long: u64,
+}
+
+impl ByLength {
+    pub fn get(&self) -> u64 {
+        if is_long() { self.long } else { self.short }
+    }
+}
+
+pub fn is_long() -> bool {
+    std::env::var_os("KVORUM_SIMULATION_LONG").is_some_and(|value| value == "1")
+}
+
 impl Scenario {
     /// Three nodes and any faults.
     pub const fn drawn() -> Self {

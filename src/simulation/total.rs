@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Formatter};
 
 use parking_lot::Mutex;
 
-use crate::simulation::scenario::{DRAWN, Scenario};
+use crate::simulation::scenario::{DRAWN, Scenario, is_long};
 use crate::simulation::world::{Report, run};
 
 static ALL: Mutex<Total> = Mutex::new(Total::none());
@@ -41,25 +41,10 @@ pub fn check(seed: u64, scenario: Scenario) -> Report {
             all.violations += 1;
             drop(all);
             let script = if scenario.name == DRAWN { "" } else { scenario.name };
-            panic!("{error}\nagain: tests/simulate --seed {seed} {script}");
+            let length = if is_long() { "" } else { "KVORUM_SIMULATION_LONG=0 " };
+            panic!("{error}\nagain: {length}tests/simulate --seed {seed} {script}");
         }
     }
-}
-
-/// A run of another process.
-#[cfg(tokio_unstable)]
-pub fn add(report: &Report) {
-    let mut all = ALL.lock();
-    all.seeds += 1;
-    all.add(report);
-}
-
-/// Of a run of another process.
-#[cfg(tokio_unstable)]
-pub fn add_violation() {
-    let mut all = ALL.lock();
-    all.seeds += 1;
-    all.violations += 1;
 }
 
 /// All of this process so far: what the last test to end prints is the sum.

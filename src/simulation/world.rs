@@ -7,7 +7,7 @@ mod sight;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::panic::catch_unwind;
+use std::panic::{UnwindSafe, catch_unwind};
 use std::sync::Once;
 
 use crate::keyspace::draw_anew;
@@ -34,6 +34,8 @@ const GROUP_KEYS: usize = 8;
 
 pub struct World {
     pub now_ms: u64,
+    /// Steps fail from here on, so that no run is endless.
+    end_ms: u64,
     pub chance: Chance,
     pub network: Network,
     pub machines: Vec<Machine>,
@@ -58,7 +60,7 @@ pub enum Later {
     Mend,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     pub steps: u64,
     pub done: usize,
@@ -73,6 +75,9 @@ pub struct Report {
     pub sent_crc32: u32,
     pub faults: BTreeMap<String, u64>,
 }
+
+const RUN_MS_MAX: u64 = 3_600_000;
+const TIME_IS_UP: &str = "the run has used up its time";
 
 thread_local! {
     static PANICKED: RefCell<Option<String>> = const { RefCell::new(None) };
@@ -92,13 +97,34 @@ fn note_panics() {
 
 /// One run: what the scenario does to the cluster, then nothing until all is well. Err is what did not hold.
 pub fn run(number: u64, scenario: Scenario) -> Result<Report, String> {
+    with_world(number, scenario, World::live)
+}
+
+/// A checksum of all that the nodes send each other in the first `ms` of a run.
+pub fn trace_of_beginning(number: u64, scenario: Scenario, ms: u64) -> Result<u32, String> {
+    with_world(number, scenario, |mut world| {
+        let network = world.network.clone();
+        world.end_ms = ms;
+        world.live().err().filter(|error| !error.contains(TIME_IS_UP)).map_or(Ok(network.sent_crc32()), Err)
+    })
+}
+
+fn with_world<T>(
+    number: u64,
+    scenario: Scenario,
+    live: impl FnOnce(World) -> Result<T, String> + UnwindSafe,
+) -> Result<T, String> {
     note_panics();
     PANICKED.set(None);
     seed(Some(number));
     draw_anew();
     // A node that cannot start panics here, and not in a task.
-    let lived = catch_unwind(|| World::new(number, scenario).live());
+    let lived = catch_unwind(|| live(World::new(number, scenario)));
     let outcome = lived.unwrap_or_else(|_| Err(PANICKED.take().unwrap_or_default()));
+    // A script that has failed leaves its switches on.
+    crate::clock::simulated::pause_behind_leases(0);
+    crate::raft::set_interleaving(false);
+    crate::raft::set_probe(None);
     seed(None);
     crate::clock::simulated::set(None);
     outcome.map_err(|error| format!("seed {number}: {error}"))
@@ -112,6 +138,7 @@ impl World {
         let machines: Vec<Machine> = (0..scenario.nodes + scenario.spares).map(machine).collect();
         Self {
             now_ms: 0,
+            end_ms: RUN_MS_MAX,
             chance: Chance(number),
             network,
             machines,
@@ -165,6 +192,9 @@ impl World {
 
     /// `begin`: whether clients make new calls.
     pub fn step(&mut self, begin: bool) -> Result<(), String> {
+        if self.now_ms >= self.end_ms {
+            return Err(TIME_IS_UP.to_owned());
+        }
         self.now_ms += 1;
         let due: Vec<usize> = (0..self.later.len()).rev().filter(|at| self.later[*at].0 <= self.now_ms).collect();
         for at in due {

@@ -115,7 +115,7 @@ impl ReplicaSeed {
         let gate = self.memory.catch_up.join(&state);
         let (loading, opening) = (state.clone(), log.clone());
         let (disk, turns) = (self.disk.clone(), self.snapshot_turns.clone());
-        let open = move || SnapshotStore::open(disk, directory, turns, &loading, &opening);
+        let open = async move { SnapshotStore::open(disk, directory, turns, &loading, &opening) };
         let snapshots = Some(blocking_on_new_thread(open).await??);
         Ok(GroupMachine { state, log, snapshots, gate })
     }

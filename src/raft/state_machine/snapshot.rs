@@ -19,7 +19,9 @@ use crate::clock::Timestamp;
 use crate::keyspace::{Bucket, Keyspace, SlotState};
 use crate::planted::{self, Bug};
 use crate::platform;
-use crate::raft::blocking::{blocking, blocking_interleaved, blocking_on_new_thread, interleave, rest};
+use crate::raft::blocking::{
+    blocking, blocking_interleaved, blocking_on_new_thread, interleave, pause, rest, run_unpaused,
+};
 use crate::raft::disk::{JOIN_ANEW, is_full};
 use crate::raft::log::{Disk, GroupLog, entries_of};
 use crate::raft::snapshot::{
@@ -166,9 +168,9 @@ pub(super) async fn replace_state(
     })
     .await?;
     platform::collect_empty_pages();
-    let load_it = move || {
+    let load_it = async move {
         platform::release_free_memory();
-        load_from(open()?, &loaded.keyspace)?.restore(&loaded)
+        load_from(open()?, &loaded.keyspace, pause).await?.restore(&loaded)
     };
     blocking_on_new_thread(load_it).await?
 }
@@ -232,17 +234,23 @@ impl Loaded {
 }
 
 pub(in crate::raft) fn load(disk: &dyn Disk, path: &Path, keyspace: &Keyspace) -> io::Result<Loaded> {
-    load_from(SnapshotReader::open(disk, path)?, keyspace)
+    run_unpaused(load_from(SnapshotReader::open(disk, path)?, keyspace, || async {}))
 }
 
-fn load_from(mut reader: SnapshotReader, keyspace: &Keyspace) -> io::Result<Loaded> {
+/// `pause` lets a simulation run other tasks, which then meet a keyspace that is partly loaded.
+async fn load_from<F: Future>(mut reader: SnapshotReader, keyspace: &Keyspace, pause: fn() -> F) -> io::Result<Loaded> {
     let mut block = Vec::new();
     if !reader.next(&mut block)? {
         return Err(reader.damaged("it has no header"));
     }
     let head: Head = postcard::from_bytes(&block).map_err(|_| reader.damaged("its header does not decode"))?;
+    let mut block_count = 0_u64;
     while reader.next(&mut block)? {
         keyspace.import(&block).map_err(|error| reader.damaged(&error.to_string()))?;
+        block_count += 1;
+        if block_count.is_power_of_two() {
+            pause().await;
+        }
     }
     Ok(Loaded { head, reader })
 }

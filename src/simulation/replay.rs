@@ -1,0 +1,40 @@
+//! A seed gives the same run each time, whatever the process has run before. Only so can a failure be looked at again.
+
+use crate::simulation::scenario::{Scenario, is_long};
+use crate::simulation::scripts::SCRIPTS;
+use crate::simulation::total::check;
+use crate::simulation::world::trace_of_beginning;
+use crate::simulation::{
+    bank_scripts, collection_scripts, eviction_scripts, growth, memory_scripts, move_scripts, replica_reads,
+};
+
+/// Long enough for the founding and the first faults.
+const BEGINNING_MS: u64 = 4000;
+
+/// One script of each kind.
+const KINDS: [Scenario; 8] = [
+    Scenario::drawn(),
+    bank_scripts::PLAIN_MOVING_BANK,
+    collection_scripts::JOINT_COLLECTIONS,
+    eviction_scripts::EVICTIONS,
+    growth::GROWTH,
+    memory_scripts::MEMORY_RESETS,
+    move_scripts::MOVE_CRASHES,
+    replica_reads::REPLICA_READS,
+];
+
+/// A long run takes every script from beginning to end.
+#[test]
+fn no_script_breaks_an_invariant_or_goes_two_ways_from_one_seed() {
+    if !cfg!(tokio_unstable) {
+        return println!("SKIPPED: RUSTFLAGS lacks `--cfg tokio_unstable`, so tokio's choices are not seeded");
+    }
+    let trace = |script: Scenario| match is_long() {
+        true => check(1, script).sent_crc32,
+        false => trace_of_beginning(1, script, BEGINNING_MS).unwrap(),
+    };
+    for script in if is_long() { &SCRIPTS[..] } else { &KINDS } {
+        println!("replaying {}", script.name);
+        assert_eq!(trace(*script), trace(*script), "{}", script.name);
+    }
+}
