@@ -108,8 +108,6 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("cluster-announce-client-port cluster-announce-client-tls-port", refused_unless("0", ONE_ADDRESS)),
     ("client-default-resp", refused_unless("2", "connections start in RESP2; have clients send HELLO 3")),
     ("import-mode", refused_unless("no", "Kvorum cannot suspend expiry and eviction; remove this")),
-    // Without effect while TLS is off; `Config::check_tls` refuses it otherwise.
-    ("tls-ca-cert-dir", Rule::NoEffect),
     // Without effect: TLS covers all ports or none, sessions are not resumed, and changed files are always reloaded.
     (
         "tls-cluster tls-replication tls-session-caching tls-session-cache-size tls-session-cache-timeout

@@ -190,15 +190,20 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let coordinator = Coordinator::start(start).await?;
     let replication = coordinator.replication();
     known.get_or_init(|| Arc::downgrade(&replication));
-    let mut tasks = JoinSet::new();
+    let mut tasks = start_upkeep(config, &replication);
     tasks.spawn(raft::answer_questions(replication.clone(), questions_received));
+    tasks.spawn(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
+    Ok((coordinator, replication, transport, tasks))
+}
+
+fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
     tasks.spawn(replication.clone().replace_lost_replicas());
     if !config.is_socket_only() {
         tasks.spawn(raft::announce_address(replication.clone()));
     }
     tasks.spawn(raft::report_memory(replication.clone()));
-    tasks.spawn(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
-    Ok((coordinator, replication, transport, tasks))
+    tasks
 }
 
 /// Whether a node is a member: by the newest topology once the replication layer exists, and until then by `formed`.

@@ -1,8 +1,8 @@
 //! The codec on values that real servers have written, on older encodings and on damaged bytes. tests/differential
 //! exchanges large values with a running server.
 
-use super::fuzzing::check_round_trip;
 use super::crc::crc64;
+use super::fuzzing::check_round_trip;
 use super::*;
 use crate::keyspace::{Dice, HashSecret, MemberHasher};
 use crate::rdb::error::DumpError;
