@@ -1,6 +1,6 @@
 //! Which function answers which command, and when: in place or alone. Hot path: PING.
 
-use crate::command::{self, ClusterCommand, NodeCommand, PubsubError, WireError};
+use crate::command::{self, ChannelKind, ClusterCommand, NodeCommand, PubsubError, WireError};
 use crate::protocol::Args;
 use crate::server::backup;
 use crate::server::client::Flow;
@@ -14,121 +14,37 @@ use crate::server::per_group::await_earlier_messages;
 
 /// Whether `run` answers the command; otherwise `run_barrier` does.
 pub fn runs_inline(command: NodeCommand) -> bool {
-    match command {
-        NodeCommand::Ping
-        | NodeCommand::Echo
-        | NodeCommand::Time
-        | NodeCommand::Lastsave
-        | NodeCommand::Asking
-        | NodeCommand::Migrate
-        | NodeCommand::Lolwut
-        | NodeCommand::ModuleList
-        | NodeCommand::ModuleChange
-        | NodeCommand::Replicaof
-        | NodeCommand::Failover
-        | NodeCommand::Publish(_)
-        | NodeCommand::Help => true,
-        // AUTH, HELLO, RESET, SELECT, READONLY and CLIENT REPLY change how the requests behind them are treated.
-        NodeCommand::Auth
-        | NodeCommand::Hello
-        | NodeCommand::Reset
-        | NodeCommand::Select
-        | NodeCommand::Readonly
-        | NodeCommand::Readwrite
-        | NodeCommand::Quit
-        | NodeCommand::Transaction(_)
-        | NodeCommand::Watch
-        | NodeCommand::Unwatch
-        | NodeCommand::Eval(_)
-        | NodeCommand::Acl(_)
-        | NodeCommand::Client(_) => false,
-        NodeCommand::Keys
-        | NodeCommand::Scan
-        | NodeCommand::Randomkey
-        | NodeCommand::Dbsize
-        | NodeCommand::Flushall
-        | NodeCommand::Flushdb
-        | NodeCommand::Info
-        | NodeCommand::Role
-        | NodeCommand::Wait
-        | NodeCommand::Debug
-        | NodeCommand::Shutdown
-        | NodeCommand::Save
-        | NodeCommand::Bgsave
-        | NodeCommand::Replconf
-        | NodeCommand::Sync
-        | NodeCommand::Monitor
-        | NodeCommand::Pubsub(_)
-        | NodeCommand::Function(_)
-        | NodeCommand::Script(_)
-        | NodeCommand::Config(_)
-        | NodeCommand::Memory(_)
-        | NodeCommand::Command(_)
-        | NodeCommand::Slowlog(_)
-        | NodeCommand::Latency(_)
-        | NodeCommand::Cluster(_) => false,
-    }
+    inline_function(command).is_some()
 }
 
-/// Answers a command that runs in place.
+/// Answers a command that runs inline.
 pub fn run(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
-    match command {
-        NodeCommand::Ping => connection::ping(args, context),
-        NodeCommand::Echo => context.reply.bulk(&args[1]),
-        NodeCommand::Time => connection::time(context),
-        NodeCommand::Lastsave => connection::last_save(context),
-        NodeCommand::Asking if !context.shared.config.cluster_enabled => {
-            WireError::ClusterDisabled.reply(context.reply)
-        }
-        // Slots move in one step here, so there is never a half-moved one to ask for.
-        NodeCommand::Asking => context.reply.ok(),
-        NodeCommand::Migrate => WireError::MigrateNotNeeded.reply(context.reply),
-        NodeCommand::Lolwut => info::lolwut(args, context),
-        NodeCommand::ModuleList => context.reply.array(0),
-        NodeCommand::ModuleChange => WireError::NoModules.reply(context.reply),
-        NodeCommand::Replicaof => info::replica_of(args, context),
-        NodeCommand::Failover => WireError::UseClusterFailover.reply(context.reply),
-        NodeCommand::Publish(kind) => pubsub::publish(kind, args, context),
-        NodeCommand::Help => command::help_reply(args, context.reply),
-        NodeCommand::Auth
-        | NodeCommand::Hello
-        | NodeCommand::Reset
-        | NodeCommand::Select
-        | NodeCommand::Readonly
-        | NodeCommand::Readwrite
-        | NodeCommand::Quit
-        | NodeCommand::Transaction(_)
-        | NodeCommand::Watch
-        | NodeCommand::Unwatch
-        | NodeCommand::Eval(_)
-        | NodeCommand::Acl(_)
-        | NodeCommand::Client(_)
-        | NodeCommand::Keys
-        | NodeCommand::Scan
-        | NodeCommand::Randomkey
-        | NodeCommand::Dbsize
-        | NodeCommand::Flushall
-        | NodeCommand::Flushdb
-        | NodeCommand::Info
-        | NodeCommand::Role
-        | NodeCommand::Wait
-        | NodeCommand::Debug
-        | NodeCommand::Shutdown
-        | NodeCommand::Save
-        | NodeCommand::Bgsave
-        | NodeCommand::Replconf
-        | NodeCommand::Sync
-        | NodeCommand::Monitor
-        | NodeCommand::Pubsub(_)
-        | NodeCommand::Function(_)
-        | NodeCommand::Script(_)
-        | NodeCommand::Config(_)
-        | NodeCommand::Memory(_)
-        | NodeCommand::Command(_)
-        | NodeCommand::Slowlog(_)
-        | NodeCommand::Latency(_)
-        | NodeCommand::Cluster(_) => unreachable!("runs_inline sends these to run_barrier"),
-    }
+    inline_function(command).expect("barriers go to run_barrier")(args, context);
+}
+
+fn inline_function(command: NodeCommand) -> Option<fn(&Args<'_>, &mut CommandContext<'_>)> {
+    Some(match command {
+        NodeCommand::Ping => connection::ping,
+        NodeCommand::Echo => |args, context| context.reply.bulk(&args[1]),
+        NodeCommand::Time => |_, context| connection::time(context),
+        NodeCommand::Lastsave => |_, context| connection::last_save(context),
+        NodeCommand::Asking => |_, context| match context.shared.config.cluster_enabled {
+            // Slots move in one step here, so there is never a half-moved one to ask for.
+            true => context.reply.ok(),
+            false => WireError::ClusterDisabled.reply(context.reply),
+        },
+        NodeCommand::Migrate => |_, context| WireError::MigrateNotNeeded.reply(context.reply),
+        NodeCommand::Lolwut => info::lolwut,
+        NodeCommand::ModuleList => |_, context| context.reply.array(0),
+        NodeCommand::ModuleChange => |_, context| WireError::NoModules.reply(context.reply),
+        NodeCommand::Replicaof => info::replica_of,
+        NodeCommand::Failover => |_, context| WireError::UseClusterFailover.reply(context.reply),
+        NodeCommand::Publish(ChannelKind::Shard) => |args, context| pubsub::publish(ChannelKind::Shard, args, context),
+        NodeCommand::Publish(ChannelKind::Plain) => |args, context| pubsub::publish(ChannelKind::Plain, args, context),
+        NodeCommand::Help => |args, context| command::help_reply(args, context.reply),
+        // Any command may be a barrier, and `run_barrier` lists them all.
+        _ => return None,
+    })
 }
 
 /// [`run_barrier`] for a command outside a transaction. Only there are subscriptions confirmed by pushes, and is MONITOR allowed.
