@@ -477,24 +477,15 @@ fn printable(bytes: &[u8], length_max: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::ArgRange;
+    use crate::protocol::OwnedArgs;
 
     fn unknown(words: &[&[u8]]) -> String {
         unknown_error(words).to_string()
     }
 
     fn unknown_error(words: &[&[u8]]) -> WireError {
-        let bytes = words.concat();
-        let mut start = 0;
-        let ranges: Vec<ArgRange> = words
-            .iter()
-            .map(|word| {
-                let range = ArgRange { start, end: start + word.len() as u32 };
-                start = range.end;
-                range
-            })
-            .collect();
-        WireError::unknown_command(&Args::new(&bytes, &ranges))
+        let words = OwnedArgs::from_words(words);
+        WireError::unknown_command(&words.args())
     }
 
     #[test]

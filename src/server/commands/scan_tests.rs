@@ -3,21 +3,12 @@
 use futures_util::FutureExt;
 
 use super::*;
-use crate::protocol::{ArgRange, Protocol};
+use crate::protocol::{OwnedArgs, Protocol};
 use crate::server::per_group::merge;
 
 /// A request made of words without spaces.
 fn with_args<T>(text: &str, check: impl FnOnce(&Args<'_>) -> T) -> T {
-    let mut start = 0;
-    let ranges: Vec<ArgRange> = text
-        .split(' ')
-        .map(|word| {
-            let range = ArgRange { start, end: start + word.len() as u32 };
-            start = range.end + 1;
-            range
-        })
-        .collect();
-    check(&Args::new(text.as_bytes(), &ranges))
+    check(&OwnedArgs::from_words(&text.split(' ').collect::<Vec<_>>()).args())
 }
 
 fn refused(text: &str) -> WireError {

@@ -116,21 +116,12 @@ fn cut_word(word: &[u8]) -> Box<[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::ArgRange;
+    use crate::protocol::OwnedArgs;
 
     fn push(log: &SlowLog, words: &[&[u8]], count_max: usize) {
-        let bytes = words.concat();
-        let mut start = 0;
-        let ranges: Vec<ArgRange> = words
-            .iter()
-            .map(|word| {
-                let range = ArgRange { start, end: start + word.len() as u32 };
-                start = range.end;
-                range
-            })
-            .collect();
+        let words = OwnedArgs::from_words(words);
         let addr = SocketAddr::from(([127, 0, 0, 1], 1));
-        log.push(SlowCommand { args: Args::new(&bytes, &ranges), usec: 5, addr, name: Box::default() }, count_max);
+        log.push(SlowCommand { args: words.args(), usec: 5, addr, name: Box::default() }, count_max);
     }
 
     #[test]

@@ -268,21 +268,12 @@ fn parse_unblock(args: &Args<'_>) -> Result<(i64, Unblocked), WireError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::ArgRange;
+    use crate::protocol::OwnedArgs;
     use crate::server::commands::fixture::args;
 
     fn filter(words: &[&str]) -> Result<ClientFilter, String> {
-        let bytes = words.concat().into_bytes();
-        let mut start = 0;
-        let ranges: Vec<ArgRange> = words
-            .iter()
-            .map(|word| {
-                let range = ArgRange { start, end: start + word.len() as u32 };
-                start = range.end;
-                range
-            })
-            .collect();
-        kill_filter(&Args::new(&bytes, &ranges), 7).map(|(filter, _)| filter).map_err(|error| error.to_string())
+        let words = OwnedArgs::from_words(words);
+        kill_filter(&words.args(), 7).map(|(filter, _)| filter).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -190,20 +190,11 @@ fn describe_server(shared: &Shared, session: &Session, reply: &mut Reply) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::ArgRange;
+    use crate::protocol::OwnedArgs;
 
     fn parse(words: &[&'static str]) -> Result<String, String> {
-        let bytes = words.concat().into_bytes();
-        let mut start = 0;
-        let ranges: Vec<ArgRange> = words
-            .iter()
-            .map(|word| {
-                let range = ArgRange { start, end: start + word.len() as u32 };
-                start = range.end;
-                range
-            })
-            .collect();
-        match Hello::parse(&Args::new(&bytes, &ranges)) {
+        let words = OwnedArgs::from_words(words);
+        match Hello::parse(&words.args()) {
             Ok(hello) => Ok(format!(
                 "{:?} {} {}",
                 hello.protocol,
