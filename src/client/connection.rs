@@ -109,7 +109,13 @@ impl Connection {
 
     /// For commands whose words and reply are text, such as INFO.
     pub fn request(&mut self, words: &[&str]) -> Result<String, ClientError> {
-        match self.call(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())? {
+        let reply = self.call(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
+        // That error repeats the arguments, which may hold a password.
+        if matches!(&reply, Err(ClientError::Refused { message, .. }) if message.starts_with("ERR unknown command")) {
+            let advice = "this tool needs it, so no rename-command may hide it";
+            return Err(self.refused(&format!("ERR unknown command '{}'; {advice}", words[0])));
+        }
+        match reply? {
             Frame::Simple(text) | Frame::Bulk(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
             Frame::Integer(number) => Ok(number.to_string()),
             Frame::Null => Ok(String::new()),

@@ -68,6 +68,7 @@ mod tests {
         let error = check(&["-NOAUTH Authentication required.\r\n"], None).unwrap_err();
         assert!(error.ends_with("answered: NOAUTH Authentication required."), "{error}");
         assert!(check(&["?\r\n"], None).unwrap_err().ends_with("not a Redis reply"));
+        assert!(!check(&["-ERR unknown command 'AUTH' 'secret'\r\n"], Some("secret")).unwrap_err().contains("secret"));
         assert!(check(&[], None).unwrap_err().contains("127.0.0.1"));
     }
 }
