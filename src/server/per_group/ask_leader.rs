@@ -23,7 +23,7 @@ pub async fn ask_leader(
     mut deadline: Deadline,
 ) -> Attempt<BytesMut> {
     let subject = Subject::Group(group);
-    let node = match find_leader(subject, Detour::Forward, args.span(), shared, &mut deadline).await {
+    let node = match find_leader(subject, Detour::Forward, 0, shared, &mut deadline).await {
         Ok(Leader::Local(group)) => return answer_for_group(shared, session, &group, args).await,
         Ok(Leader::Remote(node)) => node,
         Err(_) => return Attempt::NotDone,

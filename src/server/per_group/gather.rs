@@ -81,9 +81,9 @@ async fn gather<T: DeserializeOwned>(
         for group in by_group(&left, shared).into_keys() {
             let _ = find_leader(Subject::Group(group), Detour::Forward, 0, shared, &mut retry.deadline).await;
         }
-        let questions = by_group(&left, shared).into_iter().map(|(group, slots)| (group, words(slots))).collect();
-        let mut refusal = None;
         retry.begin_attempt();
+        let questions = by_group(&left, shared).into_iter().map(|(group, slots)| (group, words(slots))).collect();
+        let (mut refusal, before) = (None, left);
         for (group, outcome) in ask_each(shared, session, questions, is_write, retry.deadline).await {
             match outcome {
                 Attempt::Done(reply) => match decode_answer::<Covered<T>>(&reply) {
@@ -94,7 +94,6 @@ async fn gather<T: DeserializeOwned>(
                         }
                         left = left.without(&part.slots);
                         parts.push(part);
-                        retry.note_progress();
                     }
                     Err(WireError::Misunderstood) if is_write => return Err(WriteError::Unknown),
                     Err(error) => refusal = Some(error),
@@ -110,7 +109,10 @@ async fn gather<T: DeserializeOwned>(
         if left.is_empty() {
             return Ok(());
         }
-        retry.pause().await.map_err(WriteError::Refused)?;
+        match left == before {
+            true => retry.pause().await.map_err(WriteError::Refused)?,
+            false => retry = Retry::new(shared),
+        }
     }
 }
 
