@@ -111,6 +111,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// How many bytes `step` takes at the cursor's offset; `None` if it fails. The cursor's pattern follows the step.
+    #[inline]
     fn take(&mut self, step: Step<'a>, cursor: Cursor<'a>) -> mlua::Result<Option<usize>> {
         let (behind, ahead) = self.text.split_at(cursor.offset);
         Ok(match step {
@@ -178,11 +179,13 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
+    #[inline]
     fn is_at(&mut self, class: Class<'_>, offset: usize) -> mlua::Result<bool> {
         self.spend(class.cost())?;
         Ok(self.text.get(offset).is_some_and(|byte| class.contains(*byte)))
     }
 
+    #[inline]
     fn spend(&mut self, work: usize) -> mlua::Result<()> {
         self.work += work;
         if self.work < POLL_WORK { Ok(()) } else { self.bridge.spend(std::mem::take(&mut self.work)) }

@@ -27,24 +27,19 @@ pub enum PatternError {
 
 #[derive(Debug, Clone, Copy)]
 pub enum Step<'a> {
+    /// A class without a quantifier.
     One(Class<'a>),
     /// `*`, `+` and `?`.
-    Greedy {
-        class: Class<'a>,
-        count_min: usize,
-        count_max: usize,
-    },
+    Greedy { class: Class<'a>, count_min: usize, count_max: usize },
     /// `-`
     Lazy(Class<'a>),
     /// `%bxy`
-    Balanced {
-        open: u8,
-        close: u8,
-    },
+    Balanced { open: u8, close: u8 },
     /// `%f[set]`
     Frontier(Class<'a>),
     /// `%1` to `%9`, counted from 0.
     Backreference(usize),
+    /// The start or the end of a capture.
     Parenthesis(Parenthesis),
     /// `$` at the end of the pattern.
     EndOfText,
@@ -79,6 +74,7 @@ impl From<PatternError> for mlua::Error {
 }
 
 /// The first step of `pattern`, and the rest. `None` at the end.
+#[inline]
 pub fn split_step(pattern: &[u8]) -> Result<Option<(Step<'_>, &[u8])>, PatternError> {
     Ok(Some(match pattern {
         [] => return Ok(None),
@@ -124,19 +120,18 @@ fn split_set(pattern: &[u8]) -> Result<(Class<'_>, &[u8]), PatternError> {
 }
 
 impl Class<'_> {
+    #[inline]
     pub fn contains(self, byte: u8) -> bool {
         match self {
             Self::Any => true,
             Self::Literal(literal) => byte == literal,
-            Self::Escaped(letter) => match ranges_named(letter.to_ascii_lowercase()) {
-                Some(members) => is_member(members, byte) == letter.is_ascii_lowercase(),
-                None => byte == letter,
-            },
+            Self::Escaped(letter) => is_in_escaped(letter, byte),
             Self::Set { members, is_negated } => is_member(members, byte) != is_negated,
         }
     }
 
     /// The work that [`Self::contains`] takes at most.
+    #[inline]
     pub fn cost(self) -> usize {
         match self {
             Self::Any | Self::Literal(_) | Self::Escaped(_) => 1,
@@ -145,21 +140,22 @@ impl Class<'_> {
     }
 }
 
-/// The manual's classes in the C locale, written as sets.
-fn ranges_named(letter: u8) -> Option<&'static [u8]> {
-    Some(match letter {
-        b'a' => b"a-zA-Z",
-        b'c' => b"\0-\x1f\x7f",
-        b'd' => b"0-9",
-        b'l' => b"a-z",
-        b'p' => b"!-/:-@[-`{-~",
-        b's' => b" \t-\r",
-        b'u' => b"A-Z",
-        b'w' => b"a-zA-Z0-9",
-        b'x' => b"0-9a-fA-F",
-        b'z' => b"\0",
-        _ => return None,
-    })
+/// The manual's classes in the C locale. A capital letter means the complement, and any other byte means itself.
+fn is_in_escaped(letter: u8, byte: u8) -> bool {
+    let is_inside = match letter.to_ascii_lowercase() {
+        b'a' => byte.is_ascii_alphabetic(),
+        b'c' => byte.is_ascii_control(),
+        b'd' => byte.is_ascii_digit(),
+        b'l' => byte.is_ascii_lowercase(),
+        b'p' => byte.is_ascii_punctuation(),
+        b's' => matches!(byte, b' ' | b'\t'..=b'\r'),
+        b'u' => byte.is_ascii_uppercase(),
+        b'w' => byte.is_ascii_alphanumeric(),
+        b'x' => byte.is_ascii_hexdigit(),
+        b'z' => byte == 0,
+        _ => return byte == letter,
+    };
+    is_inside == letter.is_ascii_lowercase()
 }
 
 fn is_member(mut members: &[u8], byte: u8) -> bool {
@@ -168,7 +164,7 @@ fn is_member(mut members: &[u8], byte: u8) -> bool {
             [] => return false,
             // Left over from a range that ends in an escape, as in `[a-%%]`. Lua lets it escape the closing bracket.
             [b'%'] => return byte == b']',
-            [b'%', escaped, rest @ ..] => (Class::Escaped(*escaped).contains(byte), rest),
+            [b'%', escaped, rest @ ..] => (is_in_escaped(*escaped, byte), rest),
             [low, b'-', high, rest @ ..] => ((*low..=*high).contains(&byte), rest),
             [literal, rest @ ..] => (byte == *literal, rest),
         };
