@@ -92,8 +92,6 @@ impl Config {
         } else if self.tls_port != 0 && self.tls_port != self.port {
             Err("tls-port: a node has one client port, with or without TLS; set port to 0, and use unixsocket for \
                  local clients without TLS")
-        } else if self.parameter("tls-ca-cert-dir").is_some_and(|directory| !directory.is_empty()) {
-            Err("tls-ca-cert-dir: put the certificates into one file, and name it in tls-ca-cert-file")
         } else if self.tls_cert_file.is_none() || self.tls_key_file.is_none() {
             Err("tls: give tls-cert-file and tls-key-file")
         } else if self.tls_client_cert_file.is_some() != self.tls_client_key_file.is_some() {

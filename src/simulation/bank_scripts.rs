@@ -33,7 +33,6 @@ pub const RETURNING_WATCH: Scenario =
     Scenario { name: "returning-watch", disturb: returning_watch, ..Scenario::drawn() };
 
 pub const TAG: &str = "{bank}";
-/// Without tokio's seed, as in a plain `cargo test`, a short run has to do.
 const FAULTS_MS: ByLength = ByLength { short: 8_000, long: 20_000 };
 const FAULT_GAP_MS_MAX: u64 = 3000;
 const MOVE_GAP_MS: u64 = 400;

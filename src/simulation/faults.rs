@@ -11,7 +11,6 @@ pub const FAULT_MS_MAX: u64 = 7100;
 const GAP_MS_MAX: u64 = 2500;
 /// Half of what lies between the starts of two moves of slots, on average.
 const MOVE_GAP_MS: u64 = 150;
-/// Without tokio's seed, as in a plain `cargo test`, a short run has to do.
 const MS: ByLength = ByLength { short: 5_000, long: 20_000 };
 
 /// One fault after the other, and some beside each other.

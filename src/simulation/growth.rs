@@ -9,7 +9,6 @@ use crate::simulation::world::{Later, World};
 pub const GROWTH: Scenario =
     Scenario { name: "growth", disturb: growth, spares: 2, node_down_after: 4, ..Scenario::drawn() };
 
-/// Without tokio's seed, as in a plain `cargo test`, a short run has to do.
 const ROUNDS: ByLength = ByLength { short: 2, long: 5 };
 const SETTLE_MS_MAX: u64 = 60_000;
 

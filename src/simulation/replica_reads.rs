@@ -16,7 +16,6 @@ pub const UNLEASED_REPLICA_READS: Scenario =
 pub const STALE_REPLICA_READS: Scenario =
     Scenario { name: "stale-replica-reads", replica_staleness_ms: 100, ..REPLICA_READS };
 
-/// Without tokio's seed, as in a plain `cargo test`, a short run has to do.
 const RUN_MS: ByLength = ByLength { short: 5_000, long: 10_000 };
 /// No fault begins before this, so that some reads are certain to be answered by followers.
 const CALM_MS: u64 = 2000;

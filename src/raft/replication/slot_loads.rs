@@ -1,6 +1,6 @@
 //! What each slot costs: what slots are evened out by.
 //!
-//! Requests are sampled: a stretch of requests counts as so many for the slot of one of them, which costs one addition and is right on average.
+//! Requests are sampled: a batch of requests counts as so many for the slot of one of them, which costs one addition and is right on average.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

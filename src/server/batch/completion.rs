@@ -183,7 +183,7 @@ impl RequestBatch {
     /// § It is not cut if a later write has happened, which the split command would overtake. The step gets CROSSSLOT then.
     fn cut_for_split(&mut self, step: usize, target: Target, shared: &Shared) -> bool {
         let is_joint = target.is_joint && !shared.config.cluster_enabled && Merge::of(target.row).is_some();
-        // PUBLISH never follows a command with keys in one batch, and other commands that run in place change nothing.
+        // PUBLISH never follows a command with keys in one batch, and other commands that run inline change nothing.
         let can_be_repeated = |step: &Step| {
             step.location == ReplyLocation::Pending
                 || step.changes_nothing()

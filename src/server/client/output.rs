@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_replies_of_a_stretch_are_made_as_the_client_reads_them() {
+    async fn large_replies_of_a_batch_are_made_as_the_client_reads_them() {
         const VALUE_BYTES: usize = 4 << 20;
         const READS: usize = 60;
         let (mut server, mut client) = connect().await;

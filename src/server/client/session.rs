@@ -26,7 +26,7 @@ pub enum ReplyMode {
     Off,
     /// The next command gets no reply.
     SkipNext,
-    /// The one that runs gets none: only seen by commands that run alone.
+    /// The one that runs gets none: only seen by barriers.
     SkipThis,
 }
 

@@ -1,4 +1,4 @@
-//! Which function answers which command, and when: in place or alone. Hot path: PING.
+//! Which function answers which command, and when: inline or as a barrier. Hot path: PING.
 
 use crate::command::{self, ChannelKind, ClusterCommand, NodeCommand, PubsubError, WireError};
 use crate::protocol::Args;
