@@ -153,9 +153,9 @@ async fn serve(
         replication.catch_up_config().await;
     }
     users::StartingUsers { file: user_file, is_restart }.start(&shared, &mut background).await?;
-    let loading = first_load.run_unless_stopped(&shared, &formation, open_port, &health, &mut signal);
-    let Some(open_port) = loading.await? else { return Ok(End::Stop) };
+    first_load.announce(&shared);
     let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;
+    let Some(()) = first_load.run_unless_stopped(&shared, &health, &mut signal).await? else { return Ok(End::Stop) };
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
     start_reporting(&mut background, &shared, health, rendered, logs);

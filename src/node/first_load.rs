@@ -1,7 +1,8 @@
 //! A new node without peers loads Redis's dump before it serves anybody. `redis_files.rs` finds the file.
 //!
-//! § The load is whole or nothing. An empty marker file is durable before the cluster is founded, and is removed when
-//! all keys are durable. No client is served in between, so a start that finds the marker can discard everything and
+//! § The load is whole or nothing. A marker file with the node's id is durable before the cluster is founded, and is
+//! removed when all keys are durable. Clients can neither read nor change anything in between,
+//! so a start that finds the marker can discard everything and
 //! be a first start again. A member without the marker never loads, however empty it is.
 
 use std::fs::{self, File};
@@ -10,6 +11,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -19,7 +21,7 @@ use super::redis_files::RedisFiles;
 use crate::config::{ByteSize, Config, ConfigTable, LoadedConfig, MemoryLimit, Storage};
 use crate::node::NodeError;
 use crate::raft::power_loss::LOG_DIRECTORY;
-use crate::raft::{self, EarlyPort, FormationConfig, Membership, NodeFile, NodeLog, NodeRecord, OpenPort};
+use crate::raft::{self, Membership, NodeFile, NodeLog, NodeRecord};
 use crate::server::{GatewayConnection, GatewayPeer, Shared};
 use crate::transfer::import_in_process;
 use crate::web::Health;
@@ -36,6 +38,12 @@ pub fn discard_unfinished(directory: &Path) -> Result<(), NodeError> {
     let Some(_lock) = marker.exists().then(|| NodeLog::lock(&log)).transpose()?.filter(|_| marker.exists()) else {
         return Ok(());
     };
+    // § Files that were restored into the directory since then hold acknowledged writes.
+    let loader = fs::read(&marker)?;
+    if NodeFile::read(directory)?.is_some_and(|record| record.node.to_string().as_bytes() != loader) {
+        let advice = "mixes an unfinished load with the files of another node; restore those into an empty directory";
+        return Err(format!("{} {advice}", directory.display()).into());
+    }
     tracing::warn!("the last start did not finish loading Redis's dump; this node begins again as a new one");
     NodeLog::erase(&log)?;
     remove_snapshots(&directory.join("groups"))?;
@@ -55,7 +63,7 @@ impl FirstLoad {
             Membership::Empty if config.names_peers() => files.warn_of_skipping(),
             Membership::Empty => {
                 if let Some(dump) = files.into_dump()? {
-                    raft::replace_file(&config.data_dir.join(MARKER_FILE), &[])?;
+                    raft::replace_file(&config.data_dir.join(MARKER_FILE), &[record.node.to_string().as_bytes()])?;
                     return Ok(Self(Some(dump)));
                 }
             }
@@ -63,20 +71,19 @@ impl FirstLoad {
         Ok(Self(None))
     }
 
-    /// Call it before clients are served. Returns the port for the server, or `None` if the node is told to stop first.
+    /// § Call it before clients are accepted. They get LOADING until the load has ended.
+    pub fn announce(&self, shared: &Shared) {
+        shared.is_loading.store(self.0.is_some(), Ordering::Release);
+    }
+
+    /// `None` if the node is told to stop first.
     pub async fn run_unless_stopped(
         self,
         shared: &Shared,
-        formation: &FormationConfig,
-        open_port: OpenPort,
         health: &watch::Sender<Health>,
         signal: impl Future<Output = &'static str>,
-    ) -> Result<Option<OpenPort>, NodeError> {
-        let Some(path) = self.0 else { return Ok(Some(open_port)) };
-        drop(open_port);
-        let (cluster, addresses) =
-            (shared.replication.topology().cluster_id(), shared.config.listen_addresses(shared.config.port));
-        let port = EarlyPort::open_for_loading(formation, cluster, &addresses)?;
+    ) -> Result<Option<()>, NodeError> {
+        let Some(path) = self.0 else { return Ok(Some(())) };
         tracing::info!(file = %path.display(), "loading Redis's dump");
         health.send_replace(Health { ready: false, reason: "loading Redis's dump".to_owned() });
         let report = tokio::select! {
@@ -95,7 +102,8 @@ impl FirstLoad {
         })?;
         tracing::info!("{report} The file is not read again; move it away before the first SAVE");
         warn_of_losses(shared);
-        Ok(Some(port.stop().await))
+        shared.is_loading.store(false, Ordering::Release);
+        Ok(Some(()))
     }
 }
 

@@ -44,7 +44,7 @@ pub use blocking::blocking;
 #[cfg(test)]
 pub use blocking::set_interleaving;
 pub(crate) use bootstrap::formation::{demands_password, form_keeping_port};
-pub(crate) use bootstrap::{EarlyClient, EarlyPort, OpenPort};
+pub(crate) use bootstrap::{EarlyClient, OpenPort};
 pub use bootstrap::{FormationConfig, FormationError, Formed, Newcomer, form, power_loss};
 pub use calls::Callee;
 pub(crate) use calls::{Answer, Call, Origin, Proof};

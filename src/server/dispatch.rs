@@ -3,10 +3,12 @@
 //! Nothing runs here. The outcome is a closed enum; `request_pipeline.rs` acts on it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::cluster::NodeId;
 use crate::command::{
-    self, Category, Flag, NodeCommand, Row, Run, ScriptSource, Target, TransactionCommand, WireError,
+    self, Category, ClusterCommand, ConfigCommand, Flag, NodeCommand, Row, Run, ScriptSource, Target,
+    TransactionCommand, WireError,
 };
 use crate::protocol::Args;
 use crate::raft::{Group, Route};
@@ -83,6 +85,9 @@ pub fn dispatch(args: &Args<'_>, shared: &Shared, session: &Session, paused: Opt
     if let Err(error) = session.permissions.check(row, args) {
         return Dispatch::Refused { row: Some(row), error: error.into() };
     }
+    if shared.is_loading.load(Ordering::Acquire) && !runs_while_loading(row) {
+        return Dispatch::Refused { row: Some(row), error: WireError::Loading };
+    }
     if session.client.is_listener()
         && let Some(error) = commands::refusal_to_listener(row, session)
     {
@@ -97,6 +102,15 @@ pub fn dispatch(args: &Args<'_>, shared: &Shared, session: &Session, paused: Opt
         return hold_back(row, args, shared, session);
     }
     dispatch_row(row, args, shared, session)
+}
+
+/// What clients send to set up a connection. § Nothing that is stored, because a load that fails is discarded.
+#[cold]
+fn runs_while_loading(row: &Row) -> bool {
+    use NodeCommand::{Auth, Client, Cluster, Command, Config, Hello, Info, Quit, Reset, Select, Transaction};
+    let Run::Node(command) = row.run else { return false };
+    matches!(command, Auth | Client(_) | Command(_) | Hello | Info | Quit | Reset | Select | Transaction(_))
+        || matches!(command, Config(ConfigCommand::Get) | Cluster(ClusterCommand::Peer))
 }
 
 fn dispatch_in_transaction(

@@ -49,7 +49,7 @@ fn early_connections_are_served_later_with_the_login_that_they_had() {
     let [mut member, mut stranger, mut greeter, mut selector] = [(); 4].map(|()| connect_first(&cluster.nodes[0]));
     check(&mut member, "AUTH secret", &["OK"]);
     assert!(is_loading(&mut member, &["PING"]));
-    assert!(stranger.call(&["AUTH", "guess"]).unwrap().text().starts_with("WRONGPASS"));
+    assert!(is_loading(&mut stranger, &["AUTH", "perhaps of an ACL user"]));
     assert!(is_loading(&mut greeter, &["HELLO", "3", "AUTH", "default", "secret"]));
     assert!(is_loading(&mut greeter, &["CLIENT", "SETNAME", "app"]));
     check(&mut selector, "AUTH secret", &["OK"]);

@@ -138,3 +138,35 @@ fn a_node_that_has_run_before_or_has_peers_loads_nothing() {
         }
     }
 }
+
+#[test]
+fn clients_can_log_in_during_the_load_and_info_tells_them_when_it_is_over() {
+    let mut cluster = prepare("requirepass overridden\nuser default on >right ~* +@all", &rdb(&records(50_000)));
+    let node = &mut cluster.nodes[0];
+    node.start();
+    let mut client = node.connect();
+    let mut say = |words: &[&str]| client.call(words).unwrap().text();
+    assert!(say(&["AUTH", "overridden"]).starts_with("WRONGPASS"));
+    assert!(say(&["HELLO", "2", "AUTH", "default", "right"]).contains("proto 2"));
+    assert_eq!(say(&["SELECT", "0"]), "OK");
+    eventually(WAIT, || node.log(), || say(&["INFO"]).contains("\nloading:0"));
+    assert_eq!(say(&["DBSIZE"]), "50000");
+}
+
+#[test]
+fn the_marker_of_another_nodes_load_erases_nothing() {
+    let (mut failed, mut other) = (prepare("", b"REDIS0011"), prepare("", &rdb(b"")));
+    let [stale, marker] = [&failed, &other].map(|cluster| cluster.directory().join("kvorum-data/first-load"));
+    failed.nodes[0].start();
+    assert_eq!(failed.nodes[0].wait(WAIT), Some(1));
+    let node = &mut other.nodes[0];
+    start(node);
+    assert_eq!(node.ask(&["SET", "k", "v"]).text(), "OK");
+    node.kill();
+    fs::copy(stale, &marker).unwrap();
+    node.start();
+    assert!(node.wait(WAIT) == Some(1) && node.log().contains("into an empty directory"), "{}", node.log());
+    fs::remove_file(marker).unwrap();
+    start(node);
+    assert_eq!(node.ask(&["GET", "k"]).text(), "v");
+}

@@ -70,11 +70,11 @@ impl EarlyAnswers {
                 call.answer(&answer, reply);
             }
             [b"AUTH", _] | [b"AUTH", _, _]
-                if let Some(password) = password.filter(|_| args.len() == 2 || &args[1] == b"default") =>
+                if password.is_some_and(|password| password.is(&args[args.len() - 1]))
+                    && (args.len() == 2 || &args[1] == b"default") =>
             {
-                let is_right = password.is(&args[args.len() - 1]);
-                visitor.has_logged_in |= is_right;
-                if is_right { reply.ok() } else { WireError::WrongPass.reply(reply) }
+                visitor.has_logged_in = true;
+                reply.ok();
             }
             // ACL users are not known yet, and a client that is told NOAUTH or WRONGPASS does not try again.
             [b"AUTH", ..] | [b"HELLO", _, b"AUTH", ..] | [b"HELLO", _, _, _, b"AUTH"] => {

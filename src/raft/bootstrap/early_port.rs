@@ -14,11 +14,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::cluster::{ClusterId, Probe};
 use crate::config::TCP_BACKLOG;
 use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
 use crate::raft::bootstrap::early_answers::{EarlyAnswers, Visitor};
-use crate::raft::bootstrap::settings::FormationConfig;
 use crate::raft::calls::Origin;
 use crate::tls::Stream;
 
@@ -61,17 +59,6 @@ impl EarlyPort {
             tasks.spawn(accept(listener, answers.clone(), running.subscribe()));
         }
         Ok(Self { running, tasks })
-    }
-
-    /// For a member of `cluster` that is loading data. Clients match on the text.
-    pub(crate) fn open_for_loading(
-        config: &FormationConfig,
-        cluster: ClusterId,
-        addresses: &[SocketAddr],
-    ) -> io::Result<Self> {
-        let others = Box::new(|| "LOADING Redis is loading the dataset in memory".to_owned());
-        let answers = EarlyAnswers { config: config.clone(), probe: (Probe::Member { cluster }, None).into(), others };
-        Self::open(&Arc::new(answers), addresses)
     }
 
     pub(crate) async fn stop(self) -> OpenPort {

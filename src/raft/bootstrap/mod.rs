@@ -11,7 +11,7 @@ mod join_requirements;
 pub mod power_loss;
 mod settings;
 
-pub(crate) use early_port::{EarlyClient, EarlyPort, OpenPort};
+pub(crate) use early_port::{EarlyClient, OpenPort};
 pub use formation::{FormationError, Formed, Newcomer, form};
 pub(super) use formation::{JoinFailure, Reporter};
 pub use join_requirements::{ASK_TERMS, Terms, check_terms};

@@ -57,6 +57,8 @@ pub struct Shared {
     pub clients: Clients,
     pub users: Users,
     pub(crate) command_names: CommandNames,
+    /// Redis's dump is being loaded; see `node/first_load.rs`.
+    pub(crate) is_loading: AtomicBool,
     pub acl_log: AclLog,
     pub tracker: Tracker,
     pub pubsub: Subscriptions,
@@ -143,6 +145,7 @@ impl Shared {
             config_file,
             rewriting: Mutex::default(),
             users: Users::default(),
+            is_loading: AtomicBool::new(false),
             acl_log: AclLog::default(),
             stats: Stats::default(),
             rates: Rates::default(),

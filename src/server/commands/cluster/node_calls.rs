@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::cluster::{Address, KEY_LEVEL, MetaOp};
+use crate::command::WireError;
 use crate::protocol::{Args, Reply};
 use crate::raft::{Answer, Call, Callee, Newcomer, Origin, Proof, Replication, check_name};
 use crate::server::commands::context::CommandContext;
@@ -100,6 +101,9 @@ fn is_join(words: &[&[u8]]) -> bool {
 async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result<Vec<u8>, String>> {
     if let Trust::Denied(text) = trust {
         return Some(Err(text.to_owned()));
+    }
+    if shared.is_loading.load(Ordering::Acquire) {
+        return Some(Err(WireError::Loading.to_string()));
     }
     let (replication, (question, rest)) = (&shared.replication, words.split_first()?);
     let outcome = match (question.to_ascii_uppercase().as_slice(), rest) {

@@ -92,6 +92,7 @@ impl Section {
 pub struct Figures {
     /// The node runs with `--cluster-enabled no`.
     pub is_plain: bool,
+    pub is_loading: bool,
     pub server: ServerFigures,
     pub clients: ClientFigures,
     pub pubsub: SubscriptionFigures,
@@ -238,6 +239,7 @@ impl Figures {
         let (requests, bytes, wait_ms_max) = shared.parking.figures();
         let parameter = |name| shared.parameters.get(name).into_iter().map(|(_, value)| value).next();
         Self {
+            is_loading: shared.is_loading.load(Ordering::Acquire),
             is_plain: !shared.config.cluster_enabled,
             server: server(shared, parameter("hz").unwrap_or_default()),
             clients: clients(shared),

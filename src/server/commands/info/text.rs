@@ -21,7 +21,6 @@ const MEMORY_REST: &[(&str, &str)] = &[
     ("mem_clients_slaves", "0"),
 ];
 const PERSISTENCE_HEAD: &[(&str, &str)] = &[
-    ("loading", "0"),
     ("async_loading", "0"),
     ("current_cow_peak", "0"),
     ("current_cow_size", "0"),
@@ -267,6 +266,7 @@ fn script_memory(scripts: &ScriptFigures, text: &mut Text) {
 }
 
 fn persistence(figures: &Figures, text: &mut Text) {
+    text.field("loading", u8::from(figures.is_loading));
     text.fields(PERSISTENCE_HEAD);
     let saves = figures.saves;
     text.field("rdb_bgsave_in_progress", u8::from(saves.running_seconds.is_some()));
