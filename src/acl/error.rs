@@ -78,4 +78,9 @@ pub enum FileError {
          line, such as `user default on nopass ~* &* +@all` for no password"
     )]
     DefaultUserLost,
+    #[error(
+        "requirepass has changed, but the `user default` line overrides it and still has the old password; change that \
+         line too, or remove it"
+    )]
+    OldPasswordInLine,
 }

@@ -17,8 +17,20 @@ pub(crate) struct GivenUsers<'a> {
 }
 
 impl GivenUsers<'_> {
-    pub fn names_default(&self) -> bool {
-        self.file.users.contains_key(DEFAULT_USER)
+    pub fn has_in_default_line(&self, hash: &[u8]) -> bool {
+        self.default_line().is_some_and(|user| user.hashes().any(|listed| listed == hash))
+    }
+
+    /// For a changed `requirepass`. § The default user's line overrides it, as in Redis, and must not keep an old value
+    /// valid in place of the new one.
+    pub fn check_default_line(&self, is_old: impl Fn(&[u8]) -> bool) -> Result<(), FileError> {
+        let password = self.config.requirepass.0.as_bytes();
+        let line = self.default_line().filter(|user| user.is_on && !password.is_empty() && !user.accepts(password));
+        if line.is_some_and(|user| user.hashes().any(is_old)) { Err(FileError::OldPasswordInLine) } else { Ok(()) }
+    }
+
+    fn default_line(&self) -> Option<User> {
+        User::from_rules(self.file.users.get(DEFAULT_USER)?).ok()
     }
 
     /// What the file changes. Nothing, if the node has loaded or saved the same file last.

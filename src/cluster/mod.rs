@@ -67,4 +67,5 @@ pub use topology::{
     Topology, TopologyError,
 };
 pub use users::{FileRecord, StoredUser, StoredUsers, USERS_BYTES_MAX, UserChange, UserEdits, UserOutcome, UserRules};
+pub(crate) use users::{REPLACED_PASSWORDS, REPLACED_PASSWORDS_LEVEL};
 pub use view::{Absent, ClusterShard, ClusterView, Leaderless, PeerTraffic, SlotRange};

@@ -17,6 +17,12 @@ pub const USERS_BYTES_MAX: usize = 1 << 20;
 /// How many of the latest requests are remembered with their outcomes.
 const OUTCOMES_KEPT: usize = 256;
 
+/// The entry that holds the hashes of the passwords which CONFIG SET requirepass has replaced, newest first. It is not a
+/// user, and no user can have a name with a space.
+pub(crate) const REPLACED_PASSWORDS: &[u8] = b"replaced passwords";
+/// Release 0.2 would take that entry for a user.
+pub(crate) const REPLACED_PASSWORDS_LEVEL: u16 = 3;
+
 /// New rules by user name. `None` deletes the user.
 pub type UserEdits = BTreeMap<Vec<u8>, Option<UserRules>>;
 
@@ -82,11 +88,16 @@ impl StoredUsers {
     }
 
     pub fn get(&self, name: &[u8]) -> Option<&StoredUser> {
-        self.by_name.get(name)
+        self.by_name.get(name).filter(|_| name != REPLACED_PASSWORDS)
+    }
+
+    /// `None` until CONFIG SET requirepass has changed the default user.
+    pub(crate) fn replaced_passwords(&self) -> Option<&[Vec<u8>]> {
+        self.by_name.get(REPLACED_PASSWORDS).map(|entry| &entry.rules.0[..])
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &StoredUser)> {
-        self.by_name.iter().map(|(name, user)| (&name[..], user))
+        self.by_name.iter().map(|(name, user)| (&name[..], user)).filter(|(name, _)| *name != REPLACED_PASSWORDS)
     }
 
     pub fn file_of(&self, node: NodeId) -> Option<&FileRecord> {

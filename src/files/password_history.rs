@@ -96,6 +96,7 @@ impl PasswordHistory {
     }
 }
 
-fn acl_hash(password: &Secret) -> Vec<u8> {
+/// The hash as an ACL user holds it.
+pub fn acl_hash(password: &Secret) -> Vec<u8> {
     hex(&Sha256::digest(&password.0))
 }

@@ -78,9 +78,7 @@ impl StartingUsers {
 
 impl Change {
     fn edits(&self, stored: &StoredUsers) -> Result<UserEdits, FileError> {
-        // Release 0.2 kept the users of a node that no longer had any file, and an upgrade must not delete them.
-        let is_upgrade = self.given.file.is_none() && self.history.is_none();
-        if is_upgrade || (!self.given.is_restart && stored.version() > 0) {
+        if !self.given.is_restart && stored.version() > 0 {
             return Ok(UserEdits::new());
         }
         let (config, no_users) = (&self.shared.config, UserFile::default());
@@ -91,10 +89,9 @@ impl Change {
             && !history.is_configured(&config.requirepass)
             && !edits.contains_key(DEFAULT_USER)
         {
-            // As in Redis, a line for the default user overrides the `requirepass` beside it.
-            let is_old =
-                |hash: &[u8]| history.was_set(hash) || (history.was_configured(hash) && !given.names_default());
-            edits.extend(given.password_edits(stored, is_old));
+            let is_old = |hash: &[u8]| history.was_set(hash) || history.was_configured(hash);
+            given.check_default_line(is_old)?;
+            edits.extend(given.password_edits(stored, |hash| is_old(hash) && !given.has_in_default_line(hash)));
         }
         Ok(edits)
     }

@@ -43,7 +43,11 @@ fn requirepass_replaces_the_password_of_a_user_line_for_good() {
     restart(&mut node);
     only("second", &node, &[("AUTH made sesame", "WRONGPASS"), ("AUTH old sesame", "WRONGPASS")]);
     edit(&file, "requirepass second", "requirepass third");
-    restart(&mut node);
+    node.kill();
+    check_refused(&mut node, "still has the old password");
+    edit(&file, "user default", "# user default");
+    node.start();
+    wait_ready(&node);
     only("third", &node, &[]);
 }
 
@@ -74,6 +78,8 @@ fn the_last_user_lines_can_be_removed() {
     let (mut node, file) = start(directory.path(), &lines);
     only("first", &node, &[("AUTH app sesame", "OK")]);
     edit(&file, &lines, "user default on nopass ~* &* +@all");
+    // As in a directory of release 0.2.
+    fs::remove_file(directory.path().join("kvorum-data/last-passwords")).unwrap();
     restart(&mut node);
     check(&mut node.connect(), &[("PING", "PONG"), ("AUTH app sesame", "WRONGPASS")]);
 }
@@ -124,6 +130,13 @@ fn three_nodes_that_are_one_server_change_their_password_together() {
     cluster.nodes.iter().for_each(|node| only("second", node, &[]));
     restart(&mut cluster.nodes[0]);
     only("second", &cluster.nodes[0], &[]);
+    for member in cluster.nodes.iter().map(|node| node.address().to_string()).collect::<Vec<_>>() {
+        let joiner = cluster.add(&["--requirepass", "first", "--join", &member]);
+        check_refused(&mut cluster.nodes.remove(joiner), "has replaced this password");
+    }
+    let client = &mut cluster.nodes[1].connect();
+    check(client, &[("AUTH second ; ACL USERS", "OK ; default")]);
+    assert!(client.call(&["CONFIG", "SET", "requirepass", ""]).unwrap().text().contains("would go back"));
     cluster.nodes[0].replace_flag("--requirepass", "third");
     restart(&mut cluster.nodes[0]);
     cluster.nodes.iter().for_each(|node| only("third", node, &[]));
@@ -131,4 +144,15 @@ fn three_nodes_that_are_one_server_change_their_password_together() {
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     let cases = [("AUTH third", "OK"), ("CONFIG SET requirepass first", "ERR"), ("AUTH first", "WRONGPASS")];
     check(&mut cluster.nodes[0].connect(), &cases);
+}
+
+#[test]
+fn a_rewritten_file_does_not_leave_a_restricted_default_user_without_its_password() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut node, file) = start(directory.path(), "requirepass first");
+    only("first", &node, &[("ACL SETUSER default -flushall ; CONFIG REWRITE", "OK ; OK")]);
+    let text = fs::read_to_string(file).unwrap();
+    assert!(text.contains("user default") && !text.contains("nopass"), "{text}");
+    restart(&mut node);
+    only("first", &node, &[("FLUSHALL", "NOPERM")]);
 }

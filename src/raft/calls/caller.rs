@@ -113,8 +113,8 @@ impl Connection {
             if self.request(&[b"CLUSTER", b"KVORUM"]).await?.is_err_and(|text| text.contains("'cluster|kvorum'")) {
                 return Ok(false);
             }
-            // A starting node refuses QUIT, which Redis always accepts.
-            Ok(self.request(&[b"QUIT"]).await?.is_ok())
+            // A starting node refuses QUIT, which Redis accepts unless it was renamed.
+            Ok(self.request(&[b"QUIT"]).await?.err().is_none_or(|text| text.starts_with("ERR unknown command")))
         };
         // A server that has closed the connection stays unidentified, so it gets no password.
         let would_get_password = REPLIES_OF_0_1.iter().any(|start| refusal.starts_with(start));

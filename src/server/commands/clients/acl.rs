@@ -1,5 +1,6 @@
 //! ACL: the subcommands that change the cluster's users. Those that only read are in `acl_reports.rs`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,9 +9,12 @@ use futures_util::future::join_all;
 use tokio::sync::SemaphorePermit;
 
 use crate::acl::{DEFAULT_USER, FileError, RuleError, User, UserFile, check_name};
-use crate::cluster::{CONFIG_LEVEL, FileRecord, StoredUsers, UserEdits};
+use crate::cluster::{
+    CONFIG_LEVEL, FileRecord, REPLACED_PASSWORDS, REPLACED_PASSWORDS_LEVEL, StoredUsers, UserEdits, UserRules,
+};
 use crate::command::{AclCommand, AclError, WireError};
-use crate::files::replace_contents;
+use crate::config::Secret;
+use crate::files::{acl_hash, replace_contents};
 use crate::protocol::{Args, Reply};
 use crate::raft::{self, UserFailure};
 use crate::server::client::Flow;
@@ -21,6 +25,8 @@ use crate::server::state::{Client, Shared};
 
 /// How long a change waits behind this node's other changes.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How many replaced values of `requirepass` the cluster remembers.
+const REPLACED_COUNT_MAX: usize = 256;
 const POLL: Duration = Duration::from_millis(10);
 
 /// An error reply.
@@ -38,6 +44,11 @@ pub enum Failure {
     Disk(#[from] std::io::Error),
     #[error("ERR {0}")]
     Cluster(#[from] UserFailure),
+    #[error(
+        "ERR the other nodes would go back to their own requirepass; to have no password, run ACL SETUSER default nopass, \
+         and then this command on every node"
+    )]
+    OthersKeepPassword,
 }
 
 /// A client that takes away its own access gets its reply before it is disconnected.
@@ -105,14 +116,30 @@ pub async fn replace_default_password(shared: &Shared, password: &str) -> Result
     let has_acl_passwords = shared.users.get(DEFAULT_USER).is_some_and(|account| !account.user.is_nopass);
     let is_one_of_many =
         !shared.config.cluster_enabled && topology.nodes().len() > 1 && topology.level() >= CONFIG_LEVEL;
+    let was_set_for_all = has_acl_passwords && topology.users().replaced_passwords().is_some();
+    if password.is_empty() && was_set_for_all && topology.nodes().len() > 1 {
+        return Err(Failure::OthersKeepPassword);
+    }
+    let own = shared.parameters.tunables().requirepass.as_ref().map(acl_hash);
     let is_needed = match password {
         // A tool that writes back the empty value which it has read must not open the cluster.
-        "" => has_acl_passwords && shared.parameters.tunables().requirepass.is_some(),
+        "" => has_acl_passwords && own.is_some(),
         _ => has_acl_passwords || is_one_of_many,
     };
     let plan = |stored: &StoredUsers| {
         let user = stored.get(DEFAULT_USER).map_or(Ok(User::unrestricted()), |user| User::from_rules(&user.rules))?;
-        Ok([(DEFAULT_USER.to_vec(), Some(user.with_only_password(password.as_bytes()).rules()))].into())
+        let mut edits = UserEdits::new();
+        // § Other nodes still have the old value, and so has this one after a restart. It must admit no node there.
+        if topology.level() >= REPLACED_PASSWORDS_LEVEL {
+            let earlier = stored.replaced_passwords().unwrap_or_default().iter().cloned();
+            // The new password is not among them, also if it was replaced once.
+            let mut seen = BTreeSet::from([acl_hash(&Secret(password.to_owned()))]);
+            let replaced = own.iter().cloned().chain(user.hashes().map(Vec::from)).chain(earlier);
+            let replaced = replaced.filter(|hash| seen.insert(hash.clone())).take(REPLACED_COUNT_MAX);
+            edits.insert(REPLACED_PASSWORDS.to_vec(), Some(UserRules(replaced.collect())));
+        }
+        edits.insert(DEFAULT_USER.to_vec(), Some(user.with_only_password(password.as_bytes()).rules()));
+        Ok(edits)
     };
     if is_needed { change(shared, None, plan).await.map(drop) } else { Ok(()) }
 }
@@ -157,7 +184,14 @@ pub async fn save_with(
     // change first proves that there is a quorum, and that this node's users are current.
     record(None).await?;
     shared.update_users();
-    let file = UserFile::of_users(shared.users.all().iter().map(|(name, account)| (&name[..], &account.user)))?;
+    // § Redis lets a `nopass` line override `requirepass`, so a changed default user is written with that password.
+    let as_written = |name: &[u8], user: &User| match *user == User::unrestricted() {
+        true => user.clone(),
+        false => acl_reports::shown(name, user, shared),
+    };
+    let accounts = shared.users.all();
+    let users: Vec<_> = accounts.iter().map(|(name, account)| (&name[..], as_written(name, &account.user))).collect();
+    let file = UserFile::of_users(users.iter().map(|(name, user)| (*name, user)))?;
     let written = raft::blocking(move || write(file)).await??;
     record(Some(written)).await?;
     Ok(())

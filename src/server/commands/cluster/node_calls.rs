@@ -5,8 +5,11 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::acl::DEFAULT_USER;
 use crate::cluster::{Address, KEY_LEVEL, MetaOp};
 use crate::command::WireError;
+use crate::config::Secret;
+use crate::files::acl_hash;
 use crate::protocol::{Args, Reply};
 use crate::raft::{Answer, Call, Callee, Newcomer, Origin, Proof, Replication, check_name};
 use crate::server::commands::context::CommandContext;
@@ -16,6 +19,8 @@ const PROTECTED: &str = "DENIED without a password, protected mode lets no node 
                          the same --requirepass, or --protected-mode no";
 const RESTRICTED: &str = "NOPERM joining needs a secret that restricted clients do not have: give all nodes the same \
                           --requirepass, and the default user another password or all permissions";
+const REPLACED: &str = "WRONGPASS CONFIG SET requirepass has replaced this password, so it admits no node: give all nodes the \
+                        new one";
 
 /// What a caller may ask.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,10 +53,17 @@ impl Trust {
             Proof::Password if shared.users.is_default_restricted_with(password.0.as_bytes()) => {
                 Self::Denied(RESTRICTED)
             }
+            Proof::Password if is_replaced(&password, shared) => Self::Denied(REPLACED),
             Proof::Key | Proof::Password => Self::Full,
             Proof::None => Self::without_proof(origin, shared),
         }
     }
+}
+
+fn is_replaced(password: &Secret, shared: &Shared) -> bool {
+    let topology = shared.replication.newest_topology();
+    topology.users().replaced_passwords().unwrap_or_default().contains(&acl_hash(password))
+        && !shared.users.get(DEFAULT_USER).is_some_and(|account| account.user.accepts(password.0.as_bytes()))
 }
 
 /// `CLUSTER PEER` on a client's connection.
