@@ -120,7 +120,8 @@ fn clients_that_stall_in_large_requests_do_not_block_others() {
 
 /// Runs the requests while a follower is down, and then restarts all nodes. No node may pass `bytes_max` meanwhile.
 fn check_peak_through_restart(requests: impl Iterator<Item = Vec<String>>, bytes_max: u64) {
-    let mut cluster = Cluster::start(3, &["--threads", "2", "--groups", "1"]);
+    // Without the limit, the peak would depend on how quickly this test reads its replies.
+    let mut cluster = Cluster::start(3, &["--threads", "2", "--groups", "1", "--client-output-limit", "8mb"]);
     let leader = cluster.leader_of("key");
     let empty = status_bytes(&cluster.nodes[leader], "VmHWM:");
     let check = |node: &Node, when: &str| {
