@@ -22,12 +22,12 @@ from compare_programs import Program, build_kvorum, find, identify
 from compare_results import Results, latency_table, throughput_table
 from compare_servers import NODES_MAX, Servers, start
 from compare_suites import Load
-from compare_tools import Figures, KvorumLoad, RedisBenchmark, RunError
+from compare_tools import BullMq, Figures, KvorumLoad, RedisBenchmark, RunError
 from systems import load_binary
 
 ATTEMPTS_MAX = 3
 
-Tool = RedisBenchmark | KvorumLoad
+Tool = RedisBenchmark | KvorumLoad | BullMq
 T = TypeVar("T")
 
 
@@ -35,9 +35,11 @@ def choose_tool(options: argparse.Namespace) -> tuple[Tool, str]:
     """The load generator and its version."""
     if options.tool == "redis-benchmark":
         program = find("redis-benchmark", options.redis_benchmark)
-        return RedisBenchmark(program.path, options.clients, options.seconds), program.version
+        return RedisBenchmark(program.path, options.seconds), program.version
+    if options.tool == "bullmq":
+        return BullMq(options.seconds), "BullMQ"
     binary = load_binary()  # type: ignore[no-untyped-call]
-    return KvorumLoad(binary, options.clients, options.seconds, options.key_bytes, options.rate), "kvorum-load"
+    return KvorumLoad(binary, options.seconds, options.key_bytes, options.rate), "kvorum-load"
 
 
 def choose_programs(options: argparse.Namespace) -> dict[str, Program]:
@@ -53,12 +55,17 @@ def choose_programs(options: argparse.Namespace) -> dict[str, Program]:
 
 def run_once(tool: Tool, servers: Servers, load: Load) -> Figures:
     """The processor time includes the work that the servers put off until after the load."""
-    counters, cpu_seconds = servers.counters(), servers.cpu_seconds()
+    if not load.needs_keys:
+        servers.flush()
+        servers.settle()
+    counters, cpu_seconds = servers.counters(load.counted), servers.cpu_seconds()
     figures = tool.run(servers, load)
     servers.settle()
     cpu_seconds = servers.cpu_seconds() - cpu_seconds
-    counters = servers.counters() - counters
-    requests = counters.pop("requests", 0)
+    counters = servers.counters(load.counted) - counters
+    requests = counters.pop("requests", 0) or figures.get("requests", 0)
+    if not load.needs_keys:
+        del counters["keyspace_misses"]
     # redis-benchmark counts an error reply as a finished request, and a GET that misses is cheaper than one that hits.
     if counters:
         raise RunError(", ".join(f"{name} rose by {count}" for name, count in counters.items()))
@@ -82,7 +89,9 @@ def attempt(action: Callable[[], T], servers: Servers, what: str, results: Resul
 def measure(options: argparse.Namespace, tool: Tool, running: list[Servers], results: Results) -> None:
     filled_bytes = None
     for load in options.loads:
-        if load.value_bytes != filled_bytes:
+        if not load.needs_keys or isinstance(tool, BullMq):
+            filled_bytes = None
+        elif load.value_bytes != filled_bytes:
             filled_bytes = load.value_bytes
             for servers in running:
                 attempt(partial(tool.fill, servers, load), servers, "setting the keys", results)

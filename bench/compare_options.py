@@ -6,7 +6,7 @@ from dataclasses import asdict, replace
 
 from compare_programs import WANTED
 from compare_servers import KEY_SLOTS
-from compare_suites import SUITES, SYSTEMS, System, parse_load
+from compare_suites import COMMANDS, SUITES, SYSTEMS, System, parse_load
 
 
 def positive(text: str) -> int:
@@ -29,8 +29,8 @@ def make_parser() -> argparse.ArgumentParser:
         add(f"--{name}", metavar="BINARY", help="[found on PATH]")
     add("--systems", metavar="NAME,...", help=", ".join(SYSTEMS))
     add("--baseline", metavar="NAME", help="the system that ratios refer to [the suite's if it runs, else the first]")
-    add("--loads", metavar="COMMAND:PIPELINE[:SIZE],...", help="for example set:16,get:1,mixed:1,set:1:10kb")
-    add("--tool", choices=["redis-benchmark", "kvorum-load"], help="the load generator")
+    add("--loads", metavar="COMMAND:PIPELINE[:SIZE][@CLIENTS],...", help="for example set:16,set:1:10kb,script:1@1")
+    add("--tool", choices=COMMANDS, help="the load generator")
     add("--rounds", type=positive, default=5, help="[5]")
     add("--seconds", type=float, help="the length of one run")
     add("--clients", type=positive, default=50, help="[50]")
@@ -56,7 +56,8 @@ def parse() -> argparse.Namespace:
         for name, default in asdict(suite).items():
             if getattr(options, name) is None:
                 setattr(options, name, default)
-        options.loads = [parse_load(text, options.size, options.keys) for text in options.loads.split(",")]
+        texts = options.loads.split(",")
+        options.loads = [parse_load(text, options.size, options.keys, options.clients) for text in texts]
         check(options)
     except ValueError as error:
         parser.error(str(error))
@@ -75,7 +76,8 @@ def select_systems(options: argparse.Namespace, default: str) -> dict[str, Syste
         if not name or not words or any(name in (known, system.title) for known, system in systems.items()):
             raise ValueError(f"--also {text!r} must be a new name, '=', and a binary or flags or both")
         binary = None if words[0].startswith("-") else words.pop(0)
-        systems[name] = System(name, "kvorum", 1 if options.suite == "single" else 3, tuple(words), binary)
+        nodes = SYSTEMS[SUITES[options.suite].systems.split(",")[0]].nodes
+        systems[name] = System(name, "kvorum", nodes, tuple(words), binary)
     if not systems:
         raise ValueError("no system is selected")
     flags = tuple(shlex.split(options.kvorum_flags))
@@ -92,10 +94,16 @@ def check(options: argparse.Namespace) -> None:
         raise ValueError("--seconds must be at least 0.25")
     if options.rate and options.plot:
         raise ValueError("--plot draws throughput, which is fixed in this run")
-    if options.tool != "redis-benchmark":
+    for load in options.loads:
+        if load.command not in COMMANDS[options.tool]:
+            raise ValueError(f"--tool {options.tool} has no {load.command!r}, only {', '.join(COMMANDS[options.tool])}")
+    if options.tool == "kvorum-load":
         return
-    if options.rate or any(load.command == "mixed" for load in options.loads):
-        raise ValueError("a fixed rate or a mixed load needs --tool kvorum-load")
-    is_cluster = any(system.nodes > 1 for system in options.systems.values())
-    if is_cluster and any(load.keys < KEY_SLOTS for load in options.loads):
+    if options.rate or any(system.after_pipeline for system in options.systems.values()):
+        raise ValueError("a fixed rate or WAITAOF needs --tool kvorum-load")
+    if all(system.nodes == 1 for system in options.systems.values()):
+        return
+    if options.tool == "bullmq":
+        raise ValueError("the BullMQ load is for systems of one node")
+    if any(load.keys < KEY_SLOTS for load in options.loads):
         raise ValueError(f"large values, or fewer than {KEY_SLOTS} keys in a cluster, need --tool kvorum-load")

@@ -34,10 +34,10 @@ def connect(port: int) -> socket.socket:
     return socket.create_connection(("127.0.0.1", port), timeout=60)
 
 
-def ask(port: int, command: str) -> str:
-    """For commands whose reply is a string. An error reply raises ConnectionError."""
+def ask(port: int, command: str, *more: str) -> str:
+    """For commands whose reply is a string. `more` are words with spaces. An error reply raises ConnectionError."""
     with connect(port) as connection, connection.makefile("rb") as replies:
-        connection.sendall(encode(*command.encode().split()))
+        connection.sendall(encode(*command.encode().split(), *map(str.encode, more)))
         line = replies.readline()
         if line.startswith(b"$"):
             return replies.read(int(line[1:])).decode()
@@ -74,18 +74,22 @@ class Servers:
                 total += sum(map(int, stat.read().rsplit(")", 1)[1].split()[13:15])) / os.sysconf("SC_CLK_TCK")
         return total
 
-    def counters(self) -> Counter[str]:
-        """The SETs and GETs of clients as "requests". Every other counter is a fault that spoils a run."""
+    def counters(self, counted: tuple[str, ...]) -> Counter[str]:
+        """The clients' `counted` commands as "requests". Every other counter is a fault that spoils a run."""
         counters: Counter[str] = Counter()
         for fields in map(info, self.ports):
             for name, value in fields.items():
-                if name in ("cmdstat_set", "cmdstat_get") and fields["role"] == "master":
+                if name.removeprefix("cmdstat_") in counted and fields["role"] == "master":
                     counters["requests"] += subfield(value, "calls")
                 elif name.startswith("errorstat_"):
                     counters[name] += subfield(value, "count")
                 elif name in ("keyspace_misses", "sync_full"):
                     counters[name] += int(value)
         return counters
+
+    def flush(self) -> None:
+        for port in self.key_slots() if self.system.nodes > 1 else self.ports:
+            ask(port, "FLUSHALL")
 
     def key_slots(self) -> dict[int, list[int]]:
         """The key slots of each port that serves any."""

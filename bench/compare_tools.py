@@ -1,4 +1,4 @@
-"""The two load generators of compare.py. Each can set the keys that it will use, and run a load for a given time."""
+"""The load generators of compare.py. Each runs a load for a given time, and two can first set the keys for it."""
 
 import binascii
 import functools
@@ -13,7 +13,8 @@ import subprocess
 import time
 from dataclasses import dataclass
 
-from compare_servers import KEY_SLOTS, Servers, connect, encode
+from compare_programs import ROOT
+from compare_servers import KEY_SLOTS, Servers, ask, connect, encode
 from compare_suites import Load
 
 # A run's figures by name: "rps", and latencies in milliseconds like "set_p99".
@@ -22,6 +23,17 @@ Figures = dict[str, float]
 FILL_BATCH_BYTES = 256 << 10
 PROGRESS_SECONDS = 0.25
 STALL_SECONDS_MAX = 60
+# The different members of a collection, and the different keys of each kind that the script uses.
+RANDOM_NUMBERS = 100_000
+# Six calls on three keys.
+SCRIPT = """
+redis.call('SET', KEYS[1], ARGV[1])
+redis.call('GET', KEYS[1])
+redis.call('HSET', KEYS[2], 'f', ARGV[1])
+redis.call('HGET', KEYS[2], 'f')
+redis.call('INCR', KEYS[3])
+return redis.call('PEXPIRE', KEYS[3], 60000)
+"""
 
 
 class RunError(Exception):
@@ -42,7 +54,6 @@ def hash_tags() -> dict[int, bytes]:
 @dataclass(frozen=True)
 class RedisBenchmark:
     binary: str
-    clients: int
     seconds: float
 
     @staticmethod
@@ -71,10 +82,15 @@ class RedisBenchmark:
         redis-benchmark has no time limit, and its summary counts up to 250 ms of waiting after the last reply. The
         "overall" rate of a progress line is exact: the replies so far, divided by the time so far.
         """
-        command = [self.binary, "-h", "127.0.0.1", "-p", str(servers.ports[0]), "-t", load.command]
-        command += ["-n", "2000000000", "-P", str(load.pipeline), "-c", str(self.clients)]
-        command += ["-d", str(load.value_bytes), "-r", str(self.key_numbers(servers, load))]
+        command = [self.binary, "-h", "127.0.0.1", "-p", str(servers.ports[0]), "-n", "2000000000"]
+        command += ["-P", str(load.pipeline), "-c", str(load.clients), "-d", str(load.value_bytes)]
+        command += ["-r", str(self.key_numbers(servers, load) if load.needs_keys else RANDOM_NUMBERS)]
         command += ["--cluster"] if servers.system.nodes > 1 else []
+        if load.command == "script":
+            [sha] = {ask(port, "SCRIPT LOAD", SCRIPT) for port in servers.ports}
+            command += ["EVALSHA", sha, "3", *(f"{{tag}}{kind}:__rand_int__" for kind in "shc"), "x" * load.value_bytes]
+        else:
+            command += ["-t", load.command]
         output = b""
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
             assert process.stdout
@@ -93,15 +109,14 @@ class RedisBenchmark:
 @dataclass(frozen=True)
 class KvorumLoad:
     binary: str
-    clients: int
     seconds: float
     key_bytes: int
     rate: int
 
-    def call(self, servers: Servers, load: Load, flags: str) -> str:
+    def call(self, servers: Servers, load: Load, flags: str, *more: str) -> str:
         flags += f" --port {servers.ports[0]} --keys {load.keys}"
         flags += f" --key-bytes {self.key_bytes} --value-bytes {load.value_bytes}"
-        done = subprocess.run([self.binary, *flags.split()], capture_output=True, text=True)
+        done = subprocess.run([self.binary, *flags.split(), *more], capture_output=True, text=True)
         if done.returncode:
             raise RunError(done.stderr.partition("\n")[0])
         return done.stdout
@@ -111,13 +126,30 @@ class KvorumLoad:
         self.call(servers, load, f"--fill yes --clients 12 --pipeline {pipeline}")
 
     def run(self, servers: Servers, load: Load) -> Figures:
-        flags = f"--clients {self.clients} --seconds {self.seconds} --rate {self.rate} --pipeline {load.pipeline}"
+        flags = f"--clients {load.clients} --seconds {self.seconds} --rate {self.rate} --pipeline {load.pipeline}"
         flags += f" --sets {int(load.command != 'get')} --gets {int(load.command != 'set')}"
-        report = json.loads(self.call(servers, load, flags))
+        after = ["--after-pipeline", servers.system.after_pipeline] if servers.system.after_pipeline else []
+        report = json.loads(self.call(servers, load, flags, *after))
         figures = {"rps": report["rps"]}
         for kind in ("set", "get", "late"):
             if report[kind]["count"]:
                 figures |= {f"{kind}_{rank}": report[kind][rank] for rank in ("p50", "p99", "p999")}
         if report["failed"]:
             raise RunError(f"{report['failed']} requests failed: {report['failure']}")
+        return figures
+
+
+@dataclass(frozen=True)
+class BullMq:
+    """Needs node, and `npm ci --prefix tests/applications`. A job counts as one request."""
+
+    seconds: float
+
+    def run(self, servers: Servers, load: Load) -> Figures:
+        program = os.path.join(ROOT, "tests", "applications", "bullmq_load.js")
+        words = [str(word) for word in (servers.ports[0], load.command, load.pipeline, self.seconds)]
+        done = subprocess.run(["node", program, *words], capture_output=True, text=True)
+        if done.returncode:
+            raise RunError(" ".join(done.stderr.split())[:300])
+        figures: Figures = json.loads(done.stdout)
         return figures

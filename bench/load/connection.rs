@@ -8,6 +8,8 @@ use std::net::TcpStream;
 pub enum Command {
     Set,
     Get,
+    /// The command of `--after-pipeline`.
+    Other,
 }
 
 #[derive(Clone, PartialEq, Debug)]

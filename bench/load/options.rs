@@ -16,6 +16,7 @@ pub const USAGE: &str = "usage: kvorum-load [--FLAG VALUE]...
   --key-bytes SIZE      [16]
   --value-bytes SIZE    [64]
   --seconds SECONDS     [2]
+  --after-pipeline WORDS  a command that ends each pipeline and does not count as a request, such as 'WAITAOF 1 1 0'
   --fill yes            instead of all that: each key is set once
   --command WORDS       instead of SETs and GETs: the clients repeat this command, on the given node only, without a
                         pipeline or a rate; several such flags make one request, which is sent in one write
@@ -36,6 +37,7 @@ pub struct Options {
     pub value_bytes: usize,
     pub duration: Duration,
     pub is_fill: bool,
+    pub after_pipeline: Vec<String>,
     pub commands: Vec<Vec<String>>,
     pub subscribers: usize,
 }
@@ -60,6 +62,7 @@ impl Options {
             value_bytes: 64,
             duration: Duration::from_secs(2),
             is_fill: false,
+            after_pipeline: Vec::new(),
             commands: Vec::new(),
             subscribers: 0,
         };
@@ -82,6 +85,7 @@ impl Options {
                         Duration::try_from_secs_f64(seconds).map_err(|_| format!("--seconds cannot be {value}"))?;
                 }
                 "--fill" => options.is_fill = value == "yes",
+                "--after-pipeline" => options.after_pipeline = value.split(' ').map(str::to_owned).collect(),
                 "--command" => options.commands.push(value.split(' ').map(str::to_owned).collect()),
                 "--subscribers" => options.subscribers = number(&flag, &value)?,
                 _ => return Err(format!("{flag} is no flag")),
@@ -102,6 +106,9 @@ impl Options {
         }
         if !self.commands.is_empty() && (self.pipeline > 1 || self.rate > 0.0 || self.is_fill) {
             return Err("--command cannot be combined with --pipeline, --rate or --fill".to_owned());
+        }
+        if !self.after_pipeline.is_empty() && (self.rate > 0.0 || self.is_fill || !self.commands.is_empty()) {
+            return Err("--after-pipeline cannot be combined with --rate, --fill or --command".to_owned());
         }
         let is_publish = |words: &[String]| words.len() == 3 && words[0].eq_ignore_ascii_case("publish");
         if self.subscribers > 0 && !matches!(&self.commands[..], [words] if is_publish(words)) {

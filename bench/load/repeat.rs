@@ -98,7 +98,7 @@ fn subscribe(subscribers: &[Client], publish: &[String]) -> io::Result<usize> {
     Ok(encode(&[&["message".to_owned()], &publish[1..]].concat()).len())
 }
 
-fn encode(words: &[impl AsRef<str>]) -> Vec<u8> {
+pub fn encode(words: &[impl AsRef<str>]) -> Vec<u8> {
     let bulks = words.iter().map(|word| format!("${}\r\n{}\r\n", word.as_ref().len(), word.as_ref()));
     format!("*{}\r\n{}", words.len(), bulks.collect::<String>()).into_bytes()
 }

@@ -11,6 +11,7 @@ use crate::cluster::{Keys, append_key, owners};
 use crate::connection::{Command, Connection, Outcome, Waiting};
 use crate::histogram::Histogram;
 use crate::options::Options;
+use crate::repeat::encode;
 
 /// Requests of an open loop that may be without a reply: beyond, the servers do not keep up, and memory is not to grow.
 const OUTSTANDING_MAX: usize = 500_000;
@@ -195,6 +196,11 @@ impl Run {
             for _ in 0..self.options.pipeline {
                 self.queue(index, since);
             }
+            let (words, connection) = (&self.options.after_pipeline, &mut self.connections[index]);
+            if !words.is_empty() && !connection.waiting.is_empty() {
+                connection.out.extend_from_slice(&encode(words));
+                connection.waiting.push_back(Waiting { command: Command::Other, since });
+            }
         }
         self.flush(index)
     }
@@ -297,6 +303,7 @@ impl Run {
         let counts = &mut self.counts;
         let received = self.connections[index].receive(buffer, |request, outcome| {
             match outcome {
+                Outcome::Done if request.command == Command::Other => return,
                 Outcome::Done => {}
                 Outcome::Missing => counts.missing += 1,
                 Outcome::Moved => return counts.moved += 1,
