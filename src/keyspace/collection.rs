@@ -10,7 +10,7 @@ use crate::clock::Timestamp;
 use crate::keyspace::memory::allocated;
 use crate::keyspace::shape::{Encoding, Shape, ValueType};
 use crate::keyspace::terms::HashSecret;
-use crate::keyspace::tree::Tree;
+use crate::keyspace::tree::{Leaf, Tree};
 use crate::keyspace::types::hash;
 
 /// The most trees of one collection.
@@ -88,12 +88,18 @@ impl Collection {
         self.parts.get(number).unwrap_or(&EMPTY)
     }
 
+    #[inline]
     pub fn part_mut(&mut self, number: usize) -> &mut Tree {
         if number >= self.parts.len() {
-            assert!(number < PARTS_MAX, "part {number}");
-            self.parts.resize(number + 1, Tree::EMPTY);
+            self.add_parts(number + 1);
         }
         &mut self.parts[number]
+    }
+
+    #[cold]
+    fn add_parts(&mut self, count: usize) {
+        assert!(count <= PARTS_MAX, "{count} parts");
+        self.parts.resize(count, Tree::EMPTY);
     }
 
     pub fn is_empty(&self) -> bool {
@@ -138,16 +144,14 @@ impl Collection {
         self.parts.into_iter()
     }
 
-    /// The bytes to store inside a record, if the collection is one leaf.
-    pub(super) fn packed(&self) -> Option<&[u8]> {
+    /// The leaf to store as a record's body, if the collection is no more than that.
+    pub(super) fn sole_leaf(&self) -> Option<&Leaf> {
         let (first, others) = self.parts.split_first()?;
-        first.packed().filter(|_| others.iter().all(Tree::is_empty))
+        first.sole_leaf().filter(|_| others.iter().all(Tree::is_empty))
     }
 
-    pub(super) fn from_packed(shape: Shape, hasher: MemberHasher, packed: &[u8]) -> Self {
-        let mut collection = Self::of_shape(shape, hasher);
-        collection.parts.push(Tree::from_packed(packed));
-        collection
+    pub(super) fn of_leaf(shape: Shape, hasher: MemberHasher, leaf: Leaf) -> Self {
+        Self { shape, hasher, parts: SmallVec::from_buf_and_len([Tree::of_leaf(leaf), Tree::EMPTY], 1) }
     }
 
     /// Moves the content out, and leaves an empty collection.

@@ -129,6 +129,62 @@ fn a_later_pass_over_a_large_collection_costs_what_changed() {
 }
 
 #[test]
+fn a_small_collection_is_changed_in_place_and_its_copies_stay_as_they_were() {
+    let (mut replica, mut dice) = (Replica::owning(&[key_slot()]), Dice::new(1));
+    let keys = [b"{t}a".to_vec(), b"{t}b".to_vec(), [&b"{t}"[..], &[b'c'; 3000]].concat()];
+    let mut models: [(Vec<Vec<u8>>, Option<Timestamp>); 3] = Default::default();
+    let mut in_place_count = 0;
+    for step in 0..5000 {
+        let (at, other) = (dice.below(3), dice.below(3));
+        let (key, rank) = (&keys[at], dice.below(models[at].0.len() + 1));
+        let element = vec![step as u8; [0, 7, 40, 200][dice.below(4)]];
+        match dice.below(40) {
+            0 if !models[at].0.is_empty() => {
+                replica.write(|bucket| {
+                    let value = bucket.live(key, Timestamp(0)).unwrap().any_value();
+                    bucket.insert_any(&keys[other], value, None);
+                });
+                models[other] = (models[at].0.clone(), None);
+            }
+            1..4 if !models[at].0.is_empty() => {
+                models[at].1 = (dice.below(3) > 0).then_some(Timestamp(step + 1));
+                replica.write(|bucket| assert!(bucket.set_expire(key, models[at].1)));
+            }
+            4..10 if rank < models[at].0.len() => {
+                replica.edit_list(0, key, |list| list.part_mut(0).replace(rank, &element));
+                models[at].0[rank] = element;
+            }
+            10..26 if rank < models[at].0.len() => {
+                replica.edit_list(0, key, |list| list.part_mut(0).remove(rank..rank + 1));
+                models[at].0.remove(rank);
+                models[at].1 = models[at].1.filter(|_| !models[at].0.is_empty());
+            }
+            _ => {
+                let key_address = |replica: &Replica| {
+                    replica.keyspace.read(key_slot(), |bucket| match bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))) {
+                        Lookup::Hit(entry) if (400..3000).contains(&entry.memory_bytes()) => Some(entry.key().as_ptr()),
+                        Lookup::Hit(_) | Lookup::Miss | Lookup::Due => None,
+                    })
+                };
+                let before = key_address(&replica);
+                replica.edit_list(0, key, |list| list.part_mut(0).insert(rank, &element));
+                in_place_count += usize::from(before.is_some() && before == key_address(&replica));
+                models[at].0.insert(rank, element);
+            }
+        }
+        for (key, model) in keys.iter().zip(&models) {
+            replica.write(|bucket| {
+                let found = bucket.live(key, Timestamp(0)).map(|entry| {
+                    (entry.collection().unwrap().part(0).iter().map(<[u8]>::to_vec).collect(), entry.expire_at())
+                });
+                assert_eq!(found.unwrap_or_default(), *model, "step {step}");
+            });
+        }
+    }
+    assert!(in_place_count > 200, "{in_place_count}");
+}
+
+#[test]
 fn a_large_collection_is_freed_in_steps() {
     let mut replica = Replica::owning(&[key_slot()]);
     replica.edit_list(0, b"{t}", |list| *list.part_mut(0) = std::iter::repeat_n([7; 2000], 5000).collect());

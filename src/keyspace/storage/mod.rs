@@ -1,5 +1,6 @@
 //! How keys lie in memory. From the outside in: `databases`, `bucket`, `table`, `record`, and `rope` for long strings.
 
+mod body;
 mod bucket;
 mod bucket_collections;
 mod databases;
@@ -8,10 +9,11 @@ mod record;
 mod rope;
 mod table;
 
+pub use body::{FLAG_EXPIRES, SHARE_BYTES_MIN, Traits};
 pub use bucket::{Bucket, Context, Size, TableRef, WarmStep};
 pub use bucket_collections::WrongType;
 pub use databases::DATABASE_COUNT;
 pub use prefetch::prefetch;
-pub use record::{Discarded, FLAG_EXPIRES, Record, SHARE_BYTES_MIN, Traits};
+pub use record::{Discarded, Record};
 pub use rope::{PIECE_BYTES, Patch, SharedValue};
 pub use table::{RECORDS_MAX, SubTable};

@@ -1,42 +1,24 @@
-//! How one key, its value and its expiry lie in memory. Hot path.
+//! A record: one key with its value, its expiry and its access mark. Hot path.
 //!
-//! A record takes 20 bytes in its sub-table. Its body has one of three forms, by size:
-//! ```text
-//! Inline   up to 255 bytes   key | value | expire_at i64, if flagged        flags and key length are in the record
-//! Packed   up to 4 KiB       flags u8 | key length u16 | the same           shared, so copying a sub-table stays cheap
-//! Big      key and value apart: a string as `rope.rs` says, or a collection's trees
-//! ```
-//! The value of an inline or packed record is a string's bytes or a small collection's only leaf.
-
-use std::sync::Arc;
+//! A record takes 20 bytes in its sub-table. `body.rs` draws what it points to.
 
 use bytes::Bytes;
 use small_fixed_array::FixedArray;
+use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
 use crate::keyspace::collection::{Collection, MemberHasher};
-use crate::keyspace::memory::{ARC_BYTES, AccessMark, ElementCursor, Relocation, allocated, span_of};
+use crate::keyspace::memory::{AccessMark, ElementCursor, Relocation, allocated, span_of};
 use crate::keyspace::shape::Shape;
+use crate::keyspace::storage::body::{Big, Body, Content, FLAG_EXPIRES, Large, PACKED_BYTES_MAX, Traits, View};
 use crate::keyspace::storage::prefetch::prefetch;
 use crate::keyspace::storage::rope::{Patch, Piece, SharedValue};
 use crate::keyspace::terms::Value;
 
-/// § Times the records of a sub-table, this bounds what one copy-on-write copies under a bucket's lock: 256 KiB.
-pub const INLINE_BYTES_MAX: usize = u8::MAX as usize;
-/// Above this a value has its own allocation.
-pub const PACKED_BYTES_MAX: usize = 4096;
-/// A shorter `Value::Shared` is copied: as a slice of a log entry it would pin the whole entry.
-pub const SHARE_BYTES_MIN: usize = 32 * 1024;
-
-/// Bits of a record's flags, in memory and in snapshots. The upper four bits hold the [`Shape`].
-pub const FLAG_EXPIRES: u8 = 1;
-pub const FLAG_EDITED: u8 = 2;
-const PACKED_HEADER_BYTES: usize = 3;
-const EXPIRY_BYTES: usize = 8;
+/// Room for a typical element, which a write to an inline collection may add to its copy.
+const WRITE_SPARE_BYTES: usize = 96;
 /// A record's place in its sub-table, with its share of the spare places there.
 const PLACE_BYTES: usize = size_of::<Record>() + 3;
-/// The reference counts that `Bytes` allocates for a big record's key and string.
-const COUNTS_BYTES: usize = 64;
 
 const _: () = assert!(size_of::<Record>() == 20);
 
@@ -49,45 +31,6 @@ pub struct Record {
     pub mark: AccessMark,
 }
 
-#[derive(Debug, Clone)]
-enum Body {
-    Inline {
-        bytes: FixedArray<u8, u8>,
-        key_bytes: u8,
-        flags: u8,
-    },
-    /// An array of one. Unlike a `Box` it needs no alignment, which would make every record 24 bytes.
-    Large(FixedArray<Large, u8>),
-}
-
-#[derive(Debug, Clone)]
-enum Large {
-    Packed(Arc<[u8]>),
-    Big(Box<Big>),
-}
-
-#[derive(Debug, Clone)]
-struct Big {
-    key: Bytes,
-    content: Content,
-    traits: Traits,
-}
-
-#[derive(Debug, Clone)]
-enum Content {
-    String(SharedValue),
-    Collection(Box<Collection>),
-}
-
-/// What a record says about its value.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Traits {
-    pub expire_at: Option<Timestamp>,
-    /// The string was edited in place, which Redis shows as encoding `raw`.
-    pub edited: bool,
-    pub shape: Shape,
-}
-
 /// What was taken out of the keyspace, for the graveyard.
 #[derive(Debug)]
 pub struct Discarded(Parts);
@@ -96,20 +39,6 @@ pub struct Discarded(Parts);
 enum Parts {
     Body(Body),
     Pieces(Vec<Piece>),
-}
-
-/// The two ways to read a body.
-enum View<'a> {
-    Flat(Flat<'a>),
-    Big(&'a Big),
-}
-
-/// An inline or packed body.
-#[derive(Clone, Copy)]
-struct Flat<'a> {
-    bytes: &'a [u8],
-    key_bytes: usize,
-    flags: u8,
 }
 
 impl Record {
@@ -167,10 +96,8 @@ impl Record {
     /// A clone of the collection; `None` for a string.
     pub fn collection(&self, hasher: MemberHasher) -> Option<Collection> {
         match self.body.view() {
-            View::Flat(flat) => {
-                let shape = Shape::of_flags(flat.flags);
-                (shape != Shape::STRING).then(|| Collection::from_packed(shape, hasher, flat.value()))
-            }
+            View::Flat(flat) if Shape::of_flags(flat.flags) == Shape::STRING => None,
+            View::Flat(flat) => Some(Collection::of_leaf(Shape::of_flags(flat.flags), hasher, self.body.leaf(0))),
             View::Big(big) => big.collection().cloned(),
         }
     }
@@ -246,7 +173,7 @@ impl Record {
         if (*flags ^ traits.flags()) & FLAG_EXPIRES != 0 || rest.len() != value.len() + expiry_bytes {
             return false;
         }
-        let (old, expiry) = rest.split_at_mut(value.len());
+        let (expiry, old) = rest.split_at_mut(expiry_bytes);
         old.copy_from_slice(value);
         if let Some(expire_at) = traits.expire_at {
             expiry.copy_from_slice(&expire_at.0.to_le_bytes());
@@ -267,22 +194,29 @@ impl Record {
 
     /// Lets `change` turn the collection into its next version. False if that is empty. Panics on a string.
     pub fn update_collection(&mut self, hasher: MemberHasher, change: impl FnOnce(Collection) -> Collection) -> bool {
-        let changed = match self.body.big_mut() {
-            Some(Big { content: Content::Collection(collection), traits, .. }) => {
-                // Moved out, not cloned: trees that nobody else holds are changed in place.
-                **collection = change(collection.take());
-                traits.shape = collection.shape();
-                // A collection that has shrunk goes back into the record, but not at the size at which it would leave.
-                if collection.packed().is_none_or(|packed| packed.len() > PACKED_BYTES_MAX / 2) {
-                    return !collection.is_empty();
-                }
-                collection.take()
+        if let Some(Big { content: Content::Collection(collection), traits, .. }) = self.body.big_mut() {
+            // Moved out, not cloned: trees that nobody else holds are changed in place.
+            **collection = change(collection.take());
+            traits.shape = collection.shape();
+            let is_left = !collection.is_empty();
+            // A collection that has shrunk goes back into the record, but not at the size at which it would leave.
+            if collection.sole_leaf().is_some_and(|leaf| leaf.packed().len() <= PACKED_BYTES_MAX / 2) {
+                let (shrunk, expire_at) = (collection.take(), traits.expire_at);
+                self.body = Body::of_collection(self.key(), shrunk, expire_at);
             }
-            Some(_) | None => change(self.collection(hasher).expect("the caller has checked the type")),
-        };
-        let (is_left, traits) = (!changed.is_empty(), Traits { shape: changed.shape(), ..self.traits() });
-        if !changed.packed().is_some_and(|packed| self.overwrite(&Value::Slice(packed), traits)) {
-            self.body = Body::of_collection(self.key(), changed, traits.expire_at);
+            return is_left;
+        }
+        let traits = self.traits();
+        assert_ne!(traits.shape, Shape::STRING, "the caller has checked the type");
+        let (key, leaf) = (SmallVec::<[u8; 128]>::from_slice(self.key()), self.body.leaf(WRITE_SPARE_BYTES));
+        if matches!(self.body, Body::Large(_)) {
+            // The leaf is the packed body, and can be changed in place only if the record lets go of it.
+            self.body = Body::Inline { bytes: FixedArray::new(), key_bytes: 0, flags: 0 };
+        }
+        let changed = change(Collection::of_leaf(traits.shape, hasher, leaf));
+        let (is_left, traits) = (!changed.is_empty(), Traits { shape: changed.shape(), ..traits });
+        if !changed.sole_leaf().is_some_and(|leaf| self.overwrite(&Value::Slice(leaf.packed()), traits)) {
+            self.body = Body::of_collection(&key, changed, traits.expire_at);
         }
         is_left
     }
@@ -292,9 +226,14 @@ impl Record {
     }
 
     fn set_traits(&mut self, traits: Traits) {
-        match self.body.big_mut() {
-            Some(big) => big.traits = traits,
-            None => self.body = Body::new(self.key(), self.value(), traits),
+        if let Some(big) = self.body.big_mut() {
+            big.traits = traits;
+        } else if let Some(at) = traits.expire_at.filter(|_| traits.flags() == self.traits().flags())
+            && let Some(field) = self.body.expiry_mut()
+        {
+            field.copy_from_slice(&at.0.to_le_bytes());
+        } else {
+            self.body = Body::new(self.key(), self.value(), traits);
         }
     }
 
@@ -371,21 +310,6 @@ impl Record {
     }
 }
 
-impl Traits {
-    pub fn of_flags(flags: u8, expire_at: Option<Timestamp>) -> Self {
-        Self { expire_at, edited: flags & FLAG_EDITED != 0, shape: Shape::of_flags(flags) }
-    }
-
-    pub fn flags(self) -> u8 {
-        let expires = if self.expire_at.is_some() { FLAG_EXPIRES } else { 0 };
-        self.shape.flags() | expires | if self.edited { FLAG_EDITED } else { 0 }
-    }
-
-    fn expiry_bytes(self) -> usize {
-        if self.expire_at.is_some() { EXPIRY_BYTES } else { 0 }
-    }
-}
-
 impl Discarded {
     pub fn is_slow_to_free(&self) -> bool {
         match &self.0 {
@@ -404,131 +328,10 @@ impl Discarded {
     }
 }
 
-impl Body {
-    #[inline]
-    fn view(&self) -> View<'_> {
-        match self {
-            Self::Inline { bytes, key_bytes, flags } => {
-                View::Flat(Flat { bytes, key_bytes: usize::from(*key_bytes), flags: *flags })
-            }
-            Self::Large(large) => large[0].view(),
-        }
-    }
-
-    fn big_mut(&mut self) -> Option<&mut Big> {
-        let Self::Large(large) = self else { return None };
-        match &mut large[0] {
-            Large::Big(big) => Some(big),
-            Large::Packed(_) => None,
-        }
-    }
-
-    /// `value` is a string, or the leaf of a small collection.
-    fn new(key: &[u8], value: Value<'_>, traits: Traits) -> Self {
-        Self::flat(key, &value, traits).unwrap_or_else(|| Self::big(Bytes::copy_from_slice(key), value, traits))
-    }
-
-    fn of_collection(key: &[u8], collection: Collection, expire_at: Option<Timestamp>) -> Self {
-        let traits = Traits { expire_at, edited: false, shape: collection.shape() };
-        collection.packed().and_then(|packed| Self::flat(key, &Value::Slice(packed), traits)).unwrap_or_else(|| {
-            let (key, content) = (Bytes::copy_from_slice(key), Content::Collection(Box::new(collection)));
-            Self::Large([Large::Big(Box::new(Big { key, content, traits }))].into())
-        })
-    }
-
-    fn big(key: Bytes, value: Value<'_>, traits: Traits) -> Self {
-        let string = match (value.as_slice(), &value) {
-            (Some(bytes), Value::Shared(_)) if bytes.len() < SHARE_BYTES_MIN => Bytes::copy_from_slice(bytes).into(),
-            (_, _) => value.into_shared(),
-        };
-        Self::Large([Large::Big(Box::new(Big { key, content: Content::String(string), traits }))].into())
-    }
-
-    /// `None` if it would be too large. Room for an expiry is always counted, so setting one never changes the answer.
-    fn flat(key: &[u8], value: &Value<'_>, traits: Traits) -> Option<Self> {
-        let value = value.as_slice()?;
-        if PACKED_HEADER_BYTES + key.len() + value.len() + EXPIRY_BYTES > PACKED_BYTES_MAX {
-            return None;
-        }
-        let (length, flags) = (key.len() + value.len() + traits.expiry_bytes(), traits.flags());
-        let is_inline = length <= INLINE_BYTES_MAX;
-        let mut bytes = Vec::with_capacity(length + if is_inline { 0 } else { PACKED_HEADER_BYTES });
-        if !is_inline {
-            bytes.push(flags);
-            bytes.extend_from_slice(&(key.len() as u16).to_le_bytes());
-        }
-        bytes.extend_from_slice(key);
-        bytes.extend_from_slice(value);
-        if let Some(expire_at) = traits.expire_at {
-            bytes.extend_from_slice(&expire_at.0.to_le_bytes());
-        }
-        Some(if is_inline {
-            Self::Inline { bytes: FixedArray::from_vec_trunc(bytes), key_bytes: key.len() as u8, flags }
-        } else {
-            Self::Large([Large::Packed(bytes.into())].into())
-        })
-    }
-}
-
-impl Large {
-    fn view(&self) -> View<'_> {
-        match self {
-            Self::Packed(bytes) => {
-                let key_bytes = usize::from(u16::from_le_bytes([bytes[1], bytes[2]]));
-                View::Flat(Flat { bytes: &bytes[PACKED_HEADER_BYTES..], key_bytes, flags: bytes[0] })
-            }
-            Self::Big(big) => View::Big(big),
-        }
-    }
-
-    fn memory_bytes(&self) -> usize {
-        match self {
-            Self::Packed(bytes) => allocated(ARC_BYTES + bytes.len()),
-            Self::Big(big) => {
-                let content_bytes = match &big.content {
-                    Content::String(string) => allocated(string.memory_bytes()),
-                    Content::Collection(collection) => collection.memory_bytes(),
-                };
-                allocated(size_of::<Big>()) + COUNTS_BYTES + allocated(big.key.len()) + content_bytes
-            }
-        }
-    }
-}
-
-impl Big {
-    fn collection(&self) -> Option<&Collection> {
-        match &self.content {
-            Content::Collection(collection) => Some(collection),
-            Content::String(_) => None,
-        }
-    }
-
-    fn next_expiry(&self) -> Option<Timestamp> {
-        self.collection().and_then(Collection::next_expiry).into_iter().chain(self.traits.expire_at).min()
-    }
-}
-
-impl<'a> Flat<'a> {
-    fn key(self) -> &'a [u8] {
-        &self.bytes[..self.key_bytes]
-    }
-
-    fn value(self) -> &'a [u8] {
-        let expiry_bytes = if self.flags & FLAG_EXPIRES != 0 { EXPIRY_BYTES } else { 0 };
-        &self.bytes[self.key_bytes..self.bytes.len() - expiry_bytes]
-    }
-
-    fn expire_at(self) -> Option<Timestamp> {
-        if self.flags & FLAG_EXPIRES == 0 {
-            return None;
-        }
-        self.bytes.last_chunk().map(|field| Timestamp(i64::from_le_bytes(*field)))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::keyspace::storage::body::{EXPIRY_BYTES, INLINE_BYTES_MAX};
 
     fn record(value: &[u8], expire_at: Option<i64>) -> Record {
         Record::new(7, AccessMark::default(), b"key", Value::Slice(value), traits(expire_at, false))

@@ -16,7 +16,7 @@ pub const MERGE_RECORDS_MAX: usize = RECORDS_MAX / 4;
 /// Writes that a copy remembers. With more, a look at each of its records costs no more than they did.
 const CHANGES_MAX: usize = 32;
 
-const _: () = assert!(RECORDS_MAX * super::record::INLINE_BYTES_MAX <= 256 * 1024);
+const _: () = assert!(RECORDS_MAX * super::body::INLINE_BYTES_MAX <= 256 * 1024);
 
 #[derive(Debug, Clone, Default)]
 pub struct SubTable {

@@ -1,58 +1,87 @@
 //! A leaf: short elements packed into one allocation. Hot path.
 //!
 //! ```text
-//! count u16 | end of each element u16 ... | elements | spare room
+//! length of the head u16 | head | count u16 | end of each element u16 ... | elements | spare room
 //! ```
-//! Integers are little-endian, and ends count from the first element. Without its spare room this is also how a small
-//! collection lies in its key's record. The layout is never stored or sent.
+//! Integers are little-endian, and ends count from the first element. The layout is never stored or sent.
+//!
+//! The head is usually empty. The only leaf of a small collection carries its record's key there, so that one allocation
+//! is both the record's body and the leaf, and a write changes it in place (`storage/record.rs`). A head means nothing
+//! to the tree, which may drop it at any write.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::keyspace::memory::{ARC_BYTES, allocated};
+use crate::keyspace::storage::prefetch;
 
-/// With its reference counts, a full leaf takes one allocation of 4 KiB.
-pub const LEAF_BYTES_MAX: usize = 4096 - ARC_BYTES;
+/// Without the head. With its reference counts, a full leaf takes one allocation of 4 KiB.
+pub const LEAF_BYTES_MAX: usize = 4096 - ARC_BYTES - FIELD_BYTES;
 /// A longer element gets a node of its own. Either half of a split leaf has room for a shorter one.
 pub const PACKED_ELEMENT_BYTES_MAX: usize = 1024;
 const FIELD_BYTES: usize = 2;
+/// A search fetches this many elements on either side of its guess at once.
+const GUESS_MARGIN: usize = 4;
 
 #[derive(Debug, Clone)]
-pub struct Leaf(pub(super) Arc<[u8]>);
+pub struct Leaf(pub(in crate::keyspace) Arc<[u8]>);
+
+/// A leaf's elements, for reading.
+#[derive(Debug, Clone, Copy)]
+pub struct Packed<'a> {
+    ends: &'a [[u8; FIELD_BYTES]],
+    /// With the spare room behind them.
+    elements: &'a [u8],
+}
 
 impl Leaf {
     pub fn of(element: &[u8]) -> Self {
-        let mut leaf = Self::with_room(&[0; FIELD_BYTES], 2 * FIELD_BYTES + element.len());
+        let mut leaf = Self::with_room(&[], &[0; FIELD_BYTES], 2 * FIELD_BYTES + element.len());
         leaf.insert(0, element);
         leaf
     }
 
-    /// A copy of what [`Self::packed`] returned.
-    pub fn from_packed(packed: &[u8]) -> Self {
-        Self::with_room(packed, packed.len())
+    /// A copy of what [`Self::packed`] returned, which can grow by `spare_bytes` without being copied again.
+    pub fn from_packed(packed: &[u8], spare_bytes: usize) -> Self {
+        Self::with_room(&[], packed, packed.len() + spare_bytes)
     }
 
-    fn with_room(packed: &[u8], room: usize) -> Self {
-        let mut block: Arc<[u8]> = std::iter::repeat_n(0, allocated(ARC_BYTES + room) - ARC_BYTES).collect();
-        Arc::get_mut(&mut block).expect("the block is new")[..packed.len()].copy_from_slice(packed);
+    fn with_room(head: &[u8], packed: &[u8], room: usize) -> Self {
+        let start = FIELD_BYTES + head.len();
+        let mut block: Arc<[u8]> = std::iter::repeat_n(0, allocated(ARC_BYTES + start + room) - ARC_BYTES).collect();
+        let bytes = Arc::get_mut(&mut block).expect("the block is new");
+        set_field(bytes, 0, head.len());
+        bytes[FIELD_BYTES..start].copy_from_slice(head);
+        bytes[start..][..packed.len()].copy_from_slice(packed);
         Self(block)
     }
 
-    /// The leaf without its spare room.
+    pub fn head(&self) -> &[u8] {
+        &self.0[FIELD_BYTES..][..field(&self.0, 0)]
+    }
+
+    /// The leaf without its head and its spare room.
+    #[inline]
     pub fn packed(&self) -> &[u8] {
-        &self.0[..self.start_of(self.len())]
+        Packed::trim(self.body())
+    }
+
+    #[inline]
+    pub fn elements(&self) -> Packed<'_> {
+        Packed::new(self.body())
     }
 
     pub fn len(&self) -> usize {
-        field(&self.0, 0)
+        field(self.body(), 0)
     }
 
+    #[inline]
     pub fn get(&self, index: usize) -> &[u8] {
-        &self.0[self.start_of(index)..self.start_of(index + 1)]
+        self.elements().get(index)
     }
 
     pub fn memory_bytes(&self) -> usize {
-        ARC_BYTES + self.0.len()
+        allocated(ARC_BYTES + self.0.len())
     }
 
     pub fn address(&self) -> usize {
@@ -63,52 +92,58 @@ impl Leaf {
         self.packed().len() + FIELD_BYTES + element.len() <= LEAF_BYTES_MAX
     }
 
-    /// The index of the first element for which `is_before` is false.
-    pub fn partition_point(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            if is_before(self.get(middle)) { low = middle + 1 } else { high = middle }
-        }
-        low
-    }
-
     pub fn insert(&mut self, index: usize, element: &[u8]) {
-        let (count, at, used) = (self.len(), self.start_of(index), self.packed().len());
-        let (end_field, end) = (FIELD_BYTES * (1 + index), self.offset_of(index) + element.len());
-        let block = self.block_for(used + FIELD_BYTES + element.len());
-        block.copy_within(at..used, at + FIELD_BYTES + element.len());
-        block.copy_within(end_field..at, end_field + FIELD_BYTES);
-        block[at + FIELD_BYTES..][..element.len()].copy_from_slice(element);
-        set_field(block, 0, count + 1);
-        set_field(block, 1 + index, end);
-        shift_ends(block, index + 1..count + 1, element.len() as u16);
+        let old = self.elements();
+        let (count, at, used) = (old.len(), old.start_of(index), old.bytes());
+        let (end_field, end) = (FIELD_BYTES * (1 + index), old.offset_of(index) + element.len());
+        let body = self.body_for(used + FIELD_BYTES + element.len());
+        body.copy_within(at..used, at + FIELD_BYTES + element.len());
+        body.copy_within(end_field..at, end_field + FIELD_BYTES);
+        body[at + FIELD_BYTES..][..element.len()].copy_from_slice(element);
+        set_field(body, 0, count + 1);
+        set_field(body, 1 + index, end);
+        shift_ends(body, index + 1..count + 1, element.len() as u16);
     }
 
     pub fn remove(&mut self, range: Range<usize>) {
-        let (count, used) = (self.len(), self.packed().len());
-        let (from, to, fields) = (self.start_of(range.start), self.start_of(range.end), FIELD_BYTES * range.len());
-        let block = self.block_for(used);
-        block.copy_within(FIELD_BYTES * (1 + range.end)..from, FIELD_BYTES * (1 + range.start));
-        block.copy_within(to..used, from - fields);
-        set_field(block, 0, count - range.len());
-        shift_ends(block, range.start..count - range.len(), ((to - from) as u16).wrapping_neg());
+        let old = self.elements();
+        let (count, used) = (old.len(), old.bytes());
+        let (from, to, fields) = (old.start_of(range.start), old.start_of(range.end), FIELD_BYTES * range.len());
+        let body = self.body_for(used);
+        body.copy_within(FIELD_BYTES * (1 + range.end)..from, FIELD_BYTES * (1 + range.start));
+        body.copy_within(to..used, from - fields);
+        set_field(body, 0, count - range.len());
+        shift_ends(body, range.start..count - range.len(), ((to - from) as u16).wrapping_neg());
         // Give back the room of a leaf that has shrunk by a third.
-        if 3 * self.packed().len() < 2 * self.0.len() && self.0.len() > 128 {
-            *self = Self::from_packed(self.packed());
+        let (head, packed) = (self.head(), self.packed());
+        if 3 * (head.len() + packed.len()) < 2 * self.0.len() && self.0.len() > 128 {
+            *self = Self::with_room(head, packed, packed.len());
         }
     }
 
-    /// Overwrites an element with one of the same length.
-    pub fn overwrite(&mut self, index: usize, element: &[u8]) {
-        let (range, used) = (self.start_of(index)..self.start_of(index + 1), self.packed().len());
-        self.block_for(used)[range].copy_from_slice(element);
+    /// Replaces an element with one of any length. False if the leaf has no room for that.
+    pub fn replace(&mut self, index: usize, element: &[u8]) -> bool {
+        let old = self.elements();
+        let (count, from, to, used) = (old.len(), old.start_of(index), old.start_of(index + 1), old.bytes());
+        let (end, needed) = (from + element.len(), used - (to - from) + element.len());
+        // A leaf that shrinks much goes through `remove`, which gives its room back.
+        if element.len() > PACKED_ELEMENT_BYTES_MAX || needed > LEAF_BYTES_MAX || (end < to && 3 * needed < 2 * self.0.len()) {
+            return false;
+        }
+        let body = self.body_for(needed.max(used));
+        if end != to {
+            body.copy_within(to..used, end);
+            shift_ends(body, index..count, (end as u16).wrapping_sub(to as u16));
+        }
+        body[from..end].copy_from_slice(element);
+        true
     }
 
     /// Moves the elements of the upper half of the bytes into a new leaf.
     pub fn split(&mut self) -> Self {
-        let (count, mut upper) = (self.len(), self.clone());
-        let weight = |index: usize| self.offset_of(index) + FIELD_BYTES * index;
+        let (elements, mut upper) = (self.elements(), Self::from_packed(self.packed(), 0));
+        let weight = |index: usize| elements.offset_of(index) + FIELD_BYTES * index;
+        let count = elements.len();
         let cut = (1..count).find(|index| 2 * weight(*index) >= weight(count)).unwrap_or(count - 1);
         upper.remove(0..cut);
         self.remove(cut..count);
@@ -116,36 +151,109 @@ impl Leaf {
     }
 
     pub fn append(&mut self, upper: &Self) {
-        let (count, added, used, offset) = (self.len(), upper.len(), self.packed().len(), self.offset_of(self.len()));
+        let (old, added) = (self.elements(), upper.len());
+        let (count, first, used, offset) = (old.len(), old.start_of(0), old.bytes(), old.offset_of(old.len()));
         let (ends, elements) = upper.packed()[FIELD_BYTES..].split_at(FIELD_BYTES * added);
-        let first = self.start_of(0);
-        let block = self.block_for(used + ends.len() + elements.len());
-        block.copy_within(first..used, first + ends.len());
-        block[first..][..ends.len()].copy_from_slice(ends);
-        block[used + ends.len()..][..elements.len()].copy_from_slice(elements);
-        set_field(block, 0, count + added);
-        shift_ends(block, count..count + added, offset as u16);
+        let body = self.body_for(used + ends.len() + elements.len());
+        body.copy_within(first..used, first + ends.len());
+        body[first..][..ends.len()].copy_from_slice(ends);
+        body[used + ends.len()..][..elements.len()].copy_from_slice(elements);
+        set_field(body, 0, count + added);
+        shift_ends(body, count..count + added, offset as u16);
     }
 
-    /// Where the element begins, counted from the first element.
-    fn offset_of(&self, index: usize) -> usize {
-        if index == 0 { 0 } else { field(&self.0, index) }
+    /// Everything behind the head.
+    #[inline]
+    fn body(&self) -> &[u8] {
+        &self.0[FIELD_BYTES + field(&self.0, 0)..]
     }
 
-    /// Where the element begins in the block.
-    fn start_of(&self, index: usize) -> usize {
-        FIELD_BYTES * (1 + self.len()) + self.offset_of(index)
-    }
-
-    /// The block, copied first if it is shared or shorter than `bytes`.
-    fn block_for(&mut self, bytes: usize) -> &mut [u8] {
-        if self.0.len() < bytes || Arc::strong_count(&self.0) > 1 {
-            *self = Self::with_room(self.packed(), bytes);
+    /// The same for writing, copied first if the block is shared or has no room for `bytes`.
+    #[inline]
+    fn body_for(&mut self, bytes: usize) -> &mut [u8] {
+        if self.body().len() < bytes || Arc::strong_count(&self.0) > 1 {
+            let head = Some(self.head()).filter(|head| head.len() + bytes <= LEAF_BYTES_MAX);
+            *self = Self::with_room(head.unwrap_or_default(), self.packed(), bytes);
         }
-        Arc::get_mut(&mut self.0).expect("nobody else holds the block")
+        let start = FIELD_BYTES + field(&self.0, 0);
+        &mut Arc::get_mut(&mut self.0).expect("nobody else holds the block")[start..]
     }
 }
 
+impl<'a> Packed<'a> {
+    #[inline]
+    fn new(body: &'a [u8]) -> Self {
+        let (ends, elements) = body[FIELD_BYTES..].split_at(FIELD_BYTES * field(body, 0));
+        Self { ends: ends.as_chunks().0, elements }
+    }
+
+    /// What lies behind a leaf's head, without the spare room.
+    #[inline]
+    pub fn trim(body: &'a [u8]) -> &'a [u8] {
+        &body[..Self::new(body).bytes()]
+    }
+
+    pub fn len(self) -> usize {
+        self.ends.len()
+    }
+
+    #[inline]
+    pub fn get(self, index: usize) -> &'a [u8] {
+        &self.elements[self.offset_of(index)..self.offset_of(index + 1)]
+    }
+
+    pub fn iter(self) -> impl Iterator<Item = &'a [u8]> {
+        self.ends.iter().scan(0, move |start, end| {
+            let end = usize::from(u16::from_le_bytes(*end));
+            Some(&self.elements[std::mem::replace(start, end)..end])
+        })
+    }
+
+    /// The index of the first element for which `is_before` is false. A good `guess` makes that quicker.
+    #[inline]
+    pub fn partition_point(self, guess: Option<usize>, is_before: impl Fn(&[u8]) -> bool) -> usize {
+        let (mut low, mut high) = (0, self.len());
+        if let Some(mut at) = guess {
+            // A large table is not in the cache, and each step of a search would wait for memory.
+            for near in at.saturating_sub(GUESS_MARGIN)..high.min(at + GUESS_MARGIN + 1) {
+                prefetch(&self.elements[self.offset_of(near)..], 0);
+            }
+            let mut step = 1;
+            while (low..high).contains(&at) {
+                if is_before(self.get(at)) {
+                    (low, at) = (at + 1, at + step);
+                } else {
+                    (high, at) = (at, at.wrapping_sub(step));
+                }
+                step *= 2;
+            }
+        }
+        while low < high {
+            let middle = low.midpoint(high);
+            if is_before(self.get(middle)) { low = middle + 1 } else { high = middle }
+        }
+        low
+    }
+
+    /// Where the element begins, counted from the first element.
+    #[inline]
+    fn offset_of(self, index: usize) -> usize {
+        if index == 0 { 0 } else { usize::from(u16::from_le_bytes(self.ends[index - 1])) }
+    }
+
+    /// Where the element begins, counted from the end of the head.
+    #[inline]
+    fn start_of(self, index: usize) -> usize {
+        FIELD_BYTES * (1 + self.len()) + self.offset_of(index)
+    }
+
+    #[inline]
+    fn bytes(self) -> usize {
+        self.start_of(self.len())
+    }
+}
+
+#[inline]
 fn field(block: &[u8], number: usize) -> usize {
     usize::from(u16::from_le_bytes([block[FIELD_BYTES * number], block[FIELD_BYTES * number + 1]]))
 }

@@ -11,10 +11,13 @@ mod iter;
 mod leaf;
 mod node;
 mod relocate;
+mod search;
 #[cfg(test)]
 mod tests;
 mod write;
 
 pub use diff::ChangedRun;
 pub use iter::Elements;
+pub(in crate::keyspace) use leaf::{Leaf, Packed};
 pub use node::Tree;
+pub(crate) use search::Path;

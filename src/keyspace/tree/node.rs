@@ -1,6 +1,5 @@
-//! The nodes of a tree, and reading it by rank and by key. Hot path. `write.rs` changes it.
+//! The nodes of a tree, and reading it by rank. Hot path. `search.rs` finds keys, and `write.rs` changes the tree.
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 use crate::keyspace::memory::{ARC_BYTES, allocated};
@@ -65,56 +64,6 @@ impl Tree {
         self.get(self.len.checked_sub(1)?)
     }
 
-    /// In a tree in bytewise order: the rank of the first element that is not below `key`.
-    pub fn lower_bound(&self, key: &[u8]) -> usize {
-        self.search(key).0
-    }
-
-    /// In a tree in bytewise order: the first element that starts with `prefix` and its rank, or else the rank at which
-    /// such an element belongs.
-    pub fn find(&self, prefix: &[u8]) -> Result<(usize, &[u8]), usize> {
-        let (rank, element) = self.search(prefix);
-        match element.or_else(|| self.get(rank)) {
-            Some(element) if element.starts_with(prefix) => Ok((rank, element)),
-            Some(_) | None => Err(rank),
-        }
-    }
-
-    /// The rank of the first element for which `is_before` is false. It must be false for all later elements too.
-    pub fn partition_point(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
-        self.descend(|child| child.first().is_some_and(&is_before), &is_before).0
-    }
-
-    fn search(&self, key: &[u8]) -> (usize, Option<&[u8]>) {
-        let key_prefix = prefix_of(key);
-        let starts_before = |child: &Self| match child.first.cmp(&key_prefix) {
-            Ordering::Less => true,
-            Ordering::Greater => false,
-            Ordering::Equal => child.first().is_some_and(|first| first < key),
-        };
-        self.descend(starts_before, |element| element < key)
-    }
-
-    /// The partition point, and the element there unless that is in the next leaf.
-    fn descend(
-        &self,
-        starts_before: impl Fn(&Self) -> bool,
-        is_before: impl Fn(&[u8]) -> bool,
-    ) -> (usize, Option<&[u8]>) {
-        let (mut tree, mut rank) = (self, 0);
-        while let Node::Inner(children) = &tree.node {
-            let index = children[1..].partition_point(&starts_before);
-            rank += children[..index].iter().map(|child| child.len).sum::<usize>();
-            tree = &children[index];
-        }
-        let index = match &tree.node {
-            Node::Leaf(leaf) => leaf.partition_point(is_before),
-            Node::Single(element) => usize::from(is_before(element)),
-            Node::Empty | Node::Inner(_) => 0,
-        };
-        (rank + index, (index < tree.len).then(|| tree.element(index)))
-    }
-
     /// The leaf or single element that holds `rank`, and the rank at which it starts.
     pub(super) fn leaf_at(&self, rank: usize) -> (&Self, usize) {
         let (mut tree, mut within) = (self, rank);
@@ -134,16 +83,16 @@ impl Tree {
         }
     }
 
-    /// The tree's bytes if it is one leaf, for storing it inside a record.
-    pub(in crate::keyspace) fn packed(&self) -> Option<&[u8]> {
+    /// The tree's only leaf, for storing it as a record's body.
+    pub(in crate::keyspace) fn sole_leaf(&self) -> Option<&Leaf> {
         match &self.node {
-            Node::Leaf(leaf) => Some(leaf.packed()),
+            Node::Leaf(leaf) => Some(leaf),
             Node::Empty | Node::Single(_) | Node::Inner(_) => None,
         }
     }
 
-    pub(in crate::keyspace) fn from_packed(packed: &[u8]) -> Self {
-        Self::of_node(Node::Leaf(Leaf::from_packed(packed)))
+    pub(in crate::keyspace) fn of_leaf(leaf: Leaf) -> Self {
+        Self::of_node(Node::Leaf(leaf))
     }
 
     /// Whether the two are the same memory, and therefore equal.
@@ -217,13 +166,10 @@ pub(super) fn child_at(children: &[Tree], len: usize, rank: usize) -> (usize, us
 }
 
 /// A number that orders as the first eight bytes do.
-fn prefix_of(element: &[u8]) -> u64 {
-    element.first_chunk().copied().map_or_else(
-        || {
-            let mut padded = [0; 8];
-            padded[..element.len()].copy_from_slice(element);
-            u64::from_be_bytes(padded)
-        },
-        u64::from_be_bytes,
-    )
+#[inline]
+pub(super) fn prefix_of(element: &[u8]) -> u64 {
+    match element.first_chunk() {
+        Some(first) => u64::from_be_bytes(*first),
+        None => element.iter().zip((0..8).rev()).map(|(byte, place)| u64::from(*byte) << (8 * place)).sum(),
+    }
 }

@@ -5,9 +5,13 @@ use std::sync::Arc;
 
 use crate::keyspace::tree::leaf::{LEAF_BYTES_MAX, PACKED_ELEMENT_BYTES_MAX};
 use crate::keyspace::tree::node::{Node, Tree, child_at};
+use crate::keyspace::tree::search::Path;
 
 /// The most children of an inner node.
 pub(super) const CHILDREN_MAX: usize = 32;
+
+/// Two neighbouring leaves are merged if they hold at most this much together.
+const MERGED_BYTES_MAX: usize = LEAF_BYTES_MAX / 4 * 3;
 
 /// Where in the whole tree an element is inserted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,12 +25,25 @@ impl Tree {
     /// Panics if `rank` is above the length.
     pub fn insert(&mut self, rank: usize, element: &[u8]) {
         assert!(rank <= self.len, "rank {rank} of {}", self.len);
-        let site = if rank == 0 || rank == self.len { Site::Edge } else { Site::Middle };
-        let mut siblings = self.insert_below(rank, element, site);
-        if !siblings.is_empty() {
-            siblings.insert(0, std::mem::take(self));
-            *self = Self::of_node(Node::Inner(Arc::new(siblings)));
+        self.insert_at(&self.path_to(rank), element);
+    }
+
+    pub(crate) fn insert_at(&mut self, path: &Path, element: &[u8]) {
+        let is_done = self.edit(path.turns(), &mut |lowest| match lowest {
+            Node::Leaf(leaf) if element.len() <= PACKED_ELEMENT_BYTES_MAX && leaf.has_room_for(element) => {
+                leaf.insert(path.index, element);
+                true
+            }
+            Node::Empty | Node::Leaf(_) | Node::Single(_) | Node::Inner(_) => false,
+        });
+        if !is_done {
+            self.insert_and_split(self.rank_of(path), element);
         }
+    }
+
+    /// Inserts into a tree in bytewise order.
+    pub(crate) fn insert_sorted(&mut self, element: &[u8]) {
+        self.insert_at(&self.search(element).0, element);
     }
 
     pub fn push(&mut self, element: &[u8]) {
@@ -36,26 +53,49 @@ impl Tree {
     /// Removes a range in O(log n), apart from freeing it. Panics if it reaches beyond the length.
     pub fn remove(&mut self, range: Range<usize>) {
         assert!(range.end <= self.len, "ranks {range:?} of {}", self.len);
-        if range.is_empty() {
-            return;
+        match range.len() {
+            0 => (),
+            1 => self.remove_at(&self.path_to(range.start)),
+            _ => self.remove_and_merge(range),
         }
-        self.remove_below(range);
-        while let Node::Inner(children) = &self.node
-            && let [only] = &children[..]
-        {
-            *self = only.clone();
+    }
+
+    /// `path` must lead to an element.
+    pub(crate) fn remove_at(&mut self, path: &Path) {
+        // Of two leaves that can be merged, one holds at most half of the bound.
+        let kept_bytes_min = if path.turns().is_empty() { 0 } else { MERGED_BYTES_MAX / 2 };
+        let is_done = self.edit(path.turns(), &mut |lowest| match lowest {
+            Node::Leaf(leaf) if leaf.len() > 1 && leaf.packed().len() - leaf.get(path.index).len() > kept_bytes_min => {
+                leaf.remove(path.index..path.index + 1);
+                true
+            }
+            Node::Empty | Node::Leaf(_) | Node::Single(_) | Node::Inner(_) => false,
+        });
+        if !is_done {
+            let rank = self.rank_of(path);
+            self.remove_and_merge(rank..rank + 1);
         }
     }
 
     /// Panics if there is no element at `rank`.
     pub fn replace(&mut self, rank: usize, element: &[u8]) {
-        if self.get(rank).expect("the rank is within the tree").len() == element.len() {
-            self.edit(rank, &mut |lowest, index| match lowest {
-                Node::Leaf(leaf) => leaf.overwrite(index, element),
-                other => *other = Node::Single(Arc::new(element.to_vec())),
-            });
-        } else {
-            self.remove(rank..rank + 1);
+        assert!(rank < self.len, "rank {rank} of {}", self.len);
+        self.replace_at(&self.path_to(rank), element);
+    }
+
+    /// `path` must lead to an element.
+    pub(crate) fn replace_at(&mut self, path: &Path, element: &[u8]) {
+        let is_done = self.edit(path.turns(), &mut |lowest| match lowest {
+            Node::Leaf(leaf) => leaf.replace(path.index, element),
+            Node::Single(old) if element.len() > PACKED_ELEMENT_BYTES_MAX => {
+                *old = Arc::new(element.to_vec());
+                true
+            }
+            Node::Empty | Node::Single(_) | Node::Inner(_) => false,
+        });
+        if !is_done {
+            let rank = self.rank_of(path);
+            self.remove_and_merge(rank..rank + 1);
             self.insert(rank, element);
         }
     }
@@ -67,7 +107,7 @@ impl Tree {
             let longer = [element, bytes].concat();
             return self.replace(rank, &longer);
         }
-        self.edit(rank, &mut |lowest, _| {
+        self.edit(self.path_to(rank).turns(), &mut |lowest| {
             if let Node::Single(element) = lowest {
                 let element = Arc::make_mut(element);
                 if element.capacity() < element.len() + bytes.len() {
@@ -75,21 +115,44 @@ impl Tree {
                 }
                 element.extend_from_slice(bytes);
             }
+            true
         });
     }
 
-    /// Lets `change` edit the element at `rank` within its node.
-    fn edit(&mut self, rank: usize, change: &mut dyn FnMut(&mut Node, usize)) {
-        let Node::Inner(children) = &mut self.node else {
-            change(&mut self.node, rank);
-            return self.recount();
+    /// Lets `change` edit the lowest node behind `turns`, which must not become empty. Returns what `change` does: false
+    /// if the write needs other nodes, and so was not made.
+    fn edit(&mut self, turns: &[u8], change: &mut impl FnMut(&mut Node) -> bool) -> bool {
+        let (Node::Inner(children), Some((turn, rest))) = (&mut self.node, turns.split_first()) else {
+            let is_done = change(&mut self.node);
+            self.recount();
+            return is_done;
         };
-        let children = Arc::make_mut(children);
-        let (index, start) = child_at(children, self.len, rank);
-        self.memory_bytes -= children[index].memory_bytes;
-        children[index].edit(rank - start, change);
-        self.memory_bytes += children[index].memory_bytes;
-        self.first = children[0].first;
+        let child = &mut Arc::make_mut(children)[usize::from(*turn)];
+        let (len, memory_bytes) = (self.len - child.len, self.memory_bytes - child.memory_bytes);
+        let is_done = child.edit(rest, change);
+        (self.len, self.memory_bytes) = (len + child.len, memory_bytes + child.memory_bytes);
+        if *turn == 0 {
+            self.first = child.first;
+        }
+        is_done
+    }
+
+    fn insert_and_split(&mut self, rank: usize, element: &[u8]) {
+        let site = if rank == 0 || rank == self.len { Site::Edge } else { Site::Middle };
+        let mut siblings = self.insert_below(rank, element, site);
+        if !siblings.is_empty() {
+            siblings.insert(0, std::mem::take(self));
+            *self = Self::of_node(Node::Inner(Arc::new(siblings)));
+        }
+    }
+
+    fn remove_and_merge(&mut self, range: Range<usize>) {
+        self.remove_below(range);
+        while let Node::Inner(children) = &self.node
+            && let [only] = &children[..]
+        {
+            *self = only.clone();
+        }
     }
 
     /// Returns the new nodes that belong behind this one, at its depth.
@@ -173,9 +236,7 @@ impl Tree {
     /// Whether this node and its upper neighbour would together be at most three quarters full.
     fn fits_with(&self, upper: &Self) -> bool {
         match (&self.node, &upper.node) {
-            (Node::Leaf(lower), Node::Leaf(upper)) => {
-                lower.packed().len() + upper.packed().len() <= LEAF_BYTES_MAX / 4 * 3
-            }
+            (Node::Leaf(lower), Node::Leaf(upper)) => lower.packed().len() + upper.packed().len() <= MERGED_BYTES_MAX,
             (Node::Inner(lower), Node::Inner(upper)) => lower.len() + upper.len() <= CHILDREN_MAX / 4 * 3,
             (Node::Empty | Node::Leaf(_) | Node::Single(_) | Node::Inner(_), _) => false,
         }

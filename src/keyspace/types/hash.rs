@@ -149,12 +149,14 @@ impl Hash {
     }
 
     fn find_small(&self, name: &[u8]) -> Option<(usize, Field<'_>)> {
-        self.0.part(FIELDS).iter().map(Field::of_small).enumerate().find(|(_, field)| field.name == name)
+        let (rank, element) = self.0.part(FIELDS).walk_to(|element| members::is_same(Field::of_small(element).name, name))?;
+        Some((rank, Field::of_small(element)))
     }
 
     /// Writes the field into part 0, and returns the expiry of the field that it replaces.
     fn put_small(&mut self, field: Field<'_>) -> Option<Option<Timestamp>> {
-        let mut element = SmallVec::<[u8; 256]>::from_slice(&[field.name.len() as u8]);
+        let mut element = SmallVec::<[u8; 256]>::new();
+        element.push(field.name.len() as u8);
         if let Some(at) = field.expire_at {
             element[0] |= HAS_TIME;
             element.extend_from_slice(&time_bytes(at));
@@ -193,14 +195,13 @@ impl Hash {
         let Some(at) = expire_at else { return };
         self.allow_expiry();
         let element = self.expiry_element(name, at);
-        let expiries = self.0.part_mut(EXPIRIES);
-        expiries.insert(expiries.lower_bound(&element), &element);
+        self.0.part_mut(EXPIRIES).insert_sorted(&element);
     }
 
     fn unlist_expiry(&mut self, name: &[u8], expire_at: Option<Timestamp>) {
         let Some(at) = expire_at else { return };
-        if let Ok((rank, _)) = self.0.part(EXPIRIES).find(&self.expiry_element(name, at)) {
-            self.0.part_mut(EXPIRIES).remove(rank..rank + 1);
+        if let (path, Some(_)) = self.0.part(EXPIRIES).locate(&self.expiry_element(name, at)) {
+            self.0.part_mut(EXPIRIES).remove_at(&path);
         }
     }
 

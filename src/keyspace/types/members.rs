@@ -11,14 +11,14 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use crate::keyspace::collection::MemberHasher;
-use crate::keyspace::tree::Tree;
+use crate::keyspace::tree::{Path, Tree};
 
 const HASH_BYTES: usize = 4;
 
 /// Where a member is in a table, or where it belongs. It is valid until the table changes.
 #[derive(Debug)]
 pub struct Place {
-    rank: usize,
+    path: Path,
     is_taken: bool,
     /// The member's element without the value.
     start: SmallVec<[u8; 128]>,
@@ -27,7 +27,8 @@ pub struct Place {
 impl Place {
     /// Looks `member` up, and also returns its value if it has one.
     pub fn find<'a>(table: &'a Tree, hasher: MemberHasher, member: &[u8]) -> (Self, Option<&'a [u8]>) {
-        let mut start = SmallVec::from_slice(&hash_of(hasher, member));
+        let mut start = SmallVec::new();
+        start.extend(hash_of(hasher, member));
         let mut length = member.len();
         while length >= 0x80 {
             start.push(length as u8 | 0x80);
@@ -35,24 +36,24 @@ impl Place {
         }
         start.push(length as u8);
         start.extend_from_slice(member);
-        let (rank, value) = match table.find(&start) {
-            Ok((rank, element)) => (rank, Some(&element[start.len()..])),
-            Err(rank) => (rank, None),
-        };
-        (Self { rank, is_taken: value.is_some(), start }, value)
+        let (path, element) = table.locate(&start);
+        let value = element.map(|element| &element[start.len()..]);
+        (Self { path, is_taken: value.is_some(), start }, value)
     }
 
     /// Adds the member or replaces its value. The new value is `parts`, joined.
-    pub fn put(self, table: &mut Tree, parts: &[&[u8]]) {
-        let mut element = self.start;
+    pub fn put(mut self, table: &mut Tree, parts: &[&[u8]]) {
+        let element = &mut self.start;
         element.reserve_exact(parts.iter().map(|part| part.len()).sum());
         parts.iter().for_each(|part| element.extend_from_slice(part));
-        if self.is_taken { table.replace(self.rank, &element) } else { table.insert(self.rank, &element) }
+        if self.is_taken { table.replace_at(&self.path, element) } else { table.insert_at(&self.path, element) }
     }
 
     /// Removes the member, and says whether it was there.
     pub fn remove(self, table: &mut Tree) -> bool {
-        table.remove(self.rank..self.rank + usize::from(self.is_taken));
+        if self.is_taken {
+            table.remove_at(&self.path);
+        }
         self.is_taken
     }
 }
@@ -72,6 +73,12 @@ pub fn split(element: &[u8]) -> (&[u8], &[u8]) {
         }
     }
     (&[], &[])
+}
+
+/// Compares the members of a small collection. Most differ in their last byte, which spares a call to `memcmp`.
+#[inline]
+pub fn is_same(one: &[u8], other: &[u8]) -> bool {
+    one.last() == other.last() && one == other
 }
 
 /// The bytes that the member's element starts with.

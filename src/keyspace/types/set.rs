@@ -70,7 +70,7 @@ impl Set {
     pub fn contains(&self, member: &[u8]) -> bool {
         match self.layout() {
             Layout::Integers(integers) => intset::parse(member).is_some_and(|integer| integers.find(integer).is_ok()),
-            Layout::List => self.tree().iter().any(|other| other == member),
+            Layout::List => self.rank_in_list(member).is_some(),
             Layout::Table => members::get(self.tree(), self.0.hasher(), member).is_some(),
         }
     }
@@ -151,7 +151,7 @@ impl Set {
     pub fn remove(&mut self, member: &[u8]) -> bool {
         let rank = match self.layout() {
             Layout::Integers(integers) => intset::parse(member).and_then(|integer| integers.find(integer).ok()),
-            Layout::List => self.tree().iter().position(|other| other == member),
+            Layout::List => self.rank_in_list(member),
             Layout::Table => return Place::find(self.tree(), self.0.hasher(), member).0.remove(self.0.part_mut(0)),
         };
         rank.inspect(|rank| self.remove_at(*rank)).is_some()
@@ -176,6 +176,10 @@ impl Set {
         self.0.part(0)
     }
 
+    fn rank_in_list(&self, member: &[u8]) -> Option<usize> {
+        self.tree().walk_to(|other| members::is_same(other, member)).map(|(rank, _)| rank)
+    }
+
     fn layout(&self) -> Layout<'_> {
         let encoding = self.0.encoding();
         if encoding == Encoding::Intset {
@@ -188,7 +192,11 @@ impl Set {
     }
 
     fn set_integers(&mut self, packed: &[u8]) {
-        *self.0.part_mut(0) = Some(packed).filter(|packed| !packed.is_empty()).into_iter().collect();
+        match self.0.part_mut(0) {
+            tree if packed.is_empty() => *tree = Tree::EMPTY,
+            tree if tree.is_empty() => tree.push(packed),
+            tree => tree.replace(0, packed),
+        }
     }
 
     fn convert(&mut self, encoding: Encoding) {

@@ -143,8 +143,8 @@ impl SortedSet {
         if let Some(old) = old {
             self.remove_element(member, old);
         }
-        let (tree, element) = (self.0.part_mut(BY_SCORE), element(member, new));
-        tree.insert(tree.lower_bound(&element), &element);
+        let element = element(member, new);
+        self.0.part_mut(BY_SCORE).insert_sorted(&element);
         match place {
             Some(place) => place.put(self.0.part_mut(BY_MEMBER), &[&element[..element.len() - member.len()]]),
             None if self.len() > SMALL_MEMBERS_MAX || member.len() > SMALL_MEMBER_BYTES_MAX => self.make_large(),
@@ -197,17 +197,18 @@ impl SortedSet {
 
     fn walk_to(&self, member: &[u8]) -> Option<(usize, f64)> {
         // The first two tests spare most elements the comparison and the decoding.
-        self.by_score().iter().enumerate().find_map(|(rank, element)| {
+        let (rank, element) = self.by_score().walk_to(|element| {
             let is_candidate = (member.is_empty() || element.last() == member.last()) && element.ends_with(member);
-            let (rest, score) = is_candidate.then(|| split(element))?;
-            (rest.len() == member.len()).then_some((rank, score))
-        })
+            is_candidate && split(element).0.len() == member.len()
+        })?;
+        Some((rank, split(element).1))
     }
 
     fn remove_element(&mut self, member: &[u8], score: f64) {
         let tree = self.0.part_mut(BY_SCORE);
-        let rank = tree.lower_bound(&element(member, score));
-        tree.remove(rank..rank + 1);
+        let (path, found) = tree.locate(&element(member, score));
+        assert!(found.is_some(), "every member of the table is in the order");
+        tree.remove_at(&path);
     }
 
     fn make_large(&mut self) {

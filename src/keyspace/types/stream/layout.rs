@@ -108,10 +108,12 @@ impl Packer {
 
     pub fn number(&mut self, number: u64) -> &mut Self {
         if number < SHORT_NUMBERS.into() {
-            return self.bytes(&[number as u8]);
+            self.0.push(number as u8);
+            return self;
         }
         let skipped = number.leading_zeros() as u8 / 8;
-        self.bytes(&[u8::MAX - skipped]).bytes(&number.to_be_bytes()[skipped.into()..])
+        self.0.push(u8::MAX - skipped);
+        self.few_bytes(&number.to_be_bytes()[skipped.into()..])
     }
 
     pub fn signed(&mut self, number: i64) -> &mut Self {
@@ -126,7 +128,7 @@ impl Packer {
     pub fn id(&mut self, id: StreamId) -> &mut Self {
         let ms = id.ms.to_be_bytes();
         if id.ms >> (8 * (SHORT_MS_BYTES - 1)) < LONG_MS_MARK.into() {
-            self.bytes(&ms[ms.len() - SHORT_MS_BYTES..]);
+            self.few_bytes(&ms[ms.len() - SHORT_MS_BYTES..]);
         } else {
             self.bytes(&[LONG_MS_MARK]).bytes(&ms);
         }
@@ -139,6 +141,13 @@ impl Packer {
 
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.extend_from_slice(bytes);
+        self
+    }
+
+    /// Like [`Self::bytes`], without its two calls to `memmove`.
+    #[inline]
+    fn few_bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.0.extend(bytes.iter().copied());
         self
     }
 }
