@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 use crate::clock::Timestamp;
 use crate::cluster::LATEST_LEVEL;
 use crate::command::families;
+use crate::command::forecast::amplifies;
 use crate::command::outline::Outline;
 use crate::command::parse::Argv;
 pub use crate::command::spec::{
@@ -39,6 +40,10 @@ const WORD_WORK_BYTES: usize = 1024;
 const FREE_WORDS: usize = 8;
 /// More words make an op long in any case.
 const COUNTED_WORDS_MAX: usize = 8192;
+/// The most work per stored byte, which is that of removing short members from a large sorted set.
+const WORK_PER_STORED_BYTE: usize = 32;
+/// For a larger batch, going to another thread costs little beside its ops.
+const MEASURED_BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// What the ops of one entry share, and what is known of the entry before it has a place in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,22 +100,47 @@ pub fn first_keys(batch: &[u8]) -> SmallVec<[(KeySlot, &[u8]); WARMED_AT_ONCE]> 
 /// The most bytes that applying `batch` may copy or read beside its own; `usize::MAX` if that has no small bound.
 /// § The caller applies a batch with much such work away from the thread that answers heartbeats.
 pub fn extra_bytes_max(batch: &[u8]) -> usize {
-    let of_op = |op: Outline<'_>| match table::applier(op.header.code) {
-        Some(Applier::Logged { duration: Duration::Long, .. }) => usize::MAX,
+    Outline::all(batch).map(|op| extra_bytes_of(op).unwrap_or(usize::MAX)).fold(0, usize::saturating_add)
+}
+
+/// Like [`extra_bytes_max`], for a batch that is next to be applied to `keyspace`. An op such as LREM or
+/// ZREMRANGEBYSCORE then counts by the size of its keys, which is small in most applications.
+pub(crate) fn extra_bytes_in(batch: &[u8], keyspace: &Keyspace) -> usize {
+    let bytes = extra_bytes_max(batch);
+    // § Such ops could put a large value under a key that is small now.
+    let brings_values = |op: Outline<'_>| {
+        let code = op.header.code;
+        amplifies(code) || table::moves_values(code) || code.is_group_wide() || op.concerns_all_keys()
+    };
+    if bytes < usize::MAX || batch.len() > MEASURED_BATCH_BYTES_MAX || Outline::all(batch).any(brings_values) {
+        return bytes;
+    }
+    let by_keys = |op: Outline<'_>| {
+        let stored_bytes = op.possible_keys().map(|key| keyspace.stored_bytes(key, op.header.database)).sum::<usize>();
+        let has_all_keys = op.body.len() <= SHORT_BODY_BYTES_MAX;
+        if has_all_keys { (stored_bytes + batch.len()).saturating_mul(WORK_PER_STORED_BYTE) } else { usize::MAX }
+    };
+    Outline::all(batch).map(|op| extra_bytes_of(op).unwrap_or_else(|| by_keys(op))).fold(0, usize::saturating_add)
+}
+
+/// `None` if the work depends on stored values.
+#[inline]
+fn extra_bytes_of(op: Outline<'_>) -> Option<usize> {
+    Some(match table::applier(op.header.code) {
+        Some(Applier::Logged { duration: Duration::Long, .. }) => return None,
         Some(Applier::Logged { duration: Duration::LongBeyond(count), .. }) if op.words().nth(count).is_some() => {
-            usize::MAX
+            return None;
         }
         Some(Applier::Logged { duration: Duration::Edits, .. }) => op.body.len().div_ceil(EDIT_BYTES_MIN) * PIECE_BYTES,
         Some(Applier::Planned(_)) if op.header.code == OpCode::SETRANGE => PIECE_BYTES,
         // Other tasks get a turn between small ops, but not within a large one.
         Some(Applier::Logged { .. }) if op.body.len() > LARGE_BODY_BYTES_MIN => op.body.len() * 8 * WORK_PER_BODY_BYTE,
-        Some(_) if op.concerns_all_keys() => usize::MAX,
+        Some(_) if op.concerns_all_keys() => return None,
         Some(_) if op.body.len() > SHORT_BODY_BYTES_MAX => {
             op.words().take(COUNTED_WORDS_MAX).skip(FREE_WORDS).count() * WORD_WORK_BYTES
         }
         Some(Applier::Logged { .. } | Applier::Planned(_) | Applier::Group) | None => 0,
-    };
-    Outline::all(batch).map(of_op).fold(0, usize::saturating_add)
+    })
 }
 
 /// Like [`extra_bytes_max`], for removing the hash fields that the ops find due at `stamp`.
@@ -353,6 +383,34 @@ mod tests {
                 pieces.map_or(usize::MAX, |pieces| pieces * PIECE_BYTES),
                 "{request:?}"
             );
+        }
+    }
+
+    #[test]
+    fn long_work_on_small_keys_is_short_unless_a_large_value_may_take_their_place() {
+        let keyspace = Keyspace::new(HashSecret([1, 2, 3, 4]));
+        keyspace.set_state(key_slot().slot(), SlotState::Owned);
+        let _ = keyspace.apply(key_slot(), Position { index: 1, op: 0 }, |bucket| {
+            bucket.insert(b"{k}small", Value::Slice(&[0; 100]), None);
+            bucket.insert(b"{k}large", Value::Slice(&[0; 1 << 20]), None);
+        });
+        for (requests, is_short) in [
+            ("LREM {k}small 0 v; ZREMRANGEBYSCORE {k}none 0 1", true),
+            ("LREM {k}large 0 v", false),
+            ("LMPOP 2 {k}small {k}large LEFT COUNT 9", false),
+            ("XGROUP DESTROY {k}large group", false),
+            ("RENAME {k}large {k}small; LREM {k}small 0 v", false),
+            ("COPY {k}large {k}none; LREM {k}none 0 v", false),
+            ("MOVE {k}large 1; LREM {k}small 0 v", false),
+            ("BITOP NOT {k}none {k}small", false),
+        ] {
+            let mut batch = BytesMut::new();
+            for request in requests.split("; ") {
+                let request = OwnedArgs::from_words(&request.split(' ').collect::<Vec<_>>());
+                let (code, plan) = table::resolve(&request.args()).unwrap().run.plan().unwrap();
+                encode(&mut batch, code, key_slot(), |op| plan(&request.args(), Timestamp(1), op)).unwrap();
+            }
+            assert_eq!(extra_bytes_in(&batch, &keyspace) < 1 << 20, is_short, "{requests}");
         }
     }
 

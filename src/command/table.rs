@@ -95,6 +95,15 @@ pub(super) fn may_feed(code: OpCode) -> bool {
     TABLE.may_feed.get(usize::from(code.0)) == Some(&true)
 }
 
+/// Whether the op can put a stored value, whatever its size, under another name or into another database.
+pub(super) fn moves_values(code: OpCode) -> bool {
+    row_of(code).is_some_and(is_move)
+}
+
+fn is_move(row: &Row) -> bool {
+    matches!(row.name, "rename" | "renamenx" | "move" | "swapdb")
+}
+
 impl Table {
     /// Panics on a mistake in the declarations, which are compiled in, so any test finds it.
     fn build() -> Self {
@@ -121,8 +130,7 @@ impl Table {
         let name_bytes_max = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
         let mut row_by_code = [None; OpCode::COUNT];
         // Other commands that need no memory only take away.
-        let moves =
-            |row: &Row| matches!(row.name, "rename" | "renamenx" | "move" | "swapdb") || row.name.starts_with("xgroup");
+        let moves = |row: &Row| is_move(row) || row.name.starts_with("xgroup");
         for row in with_subcommands(rows) {
             let codes = row.run.plan().map(|(code, _)| code).into_iter().chain(row.joint.map(|(code, _)| code));
             codes.for_each(|code| row_by_code[usize::from(code.0)] = Some(row));

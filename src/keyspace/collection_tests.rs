@@ -161,9 +161,13 @@ fn a_small_collection_is_changed_in_place_and_its_copies_stay_as_they_were() {
             }
             _ => {
                 let key_address = |replica: &Replica| {
-                    replica.keyspace.read(key_slot(), |bucket| match bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))) {
-                        Lookup::Hit(entry) if (400..3000).contains(&entry.memory_bytes()) => Some(entry.key().as_ptr()),
-                        Lookup::Hit(_) | Lookup::Miss | Lookup::Due => None,
+                    replica.keyspace.read(key_slot(), |bucket| {
+                        match bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))) {
+                            Lookup::Hit(entry) if (400..3000).contains(&entry.memory_bytes()) => {
+                                Some(entry.key().as_ptr())
+                            }
+                            Lookup::Hit(_) | Lookup::Miss | Lookup::Due => None,
+                        }
                     })
                 };
                 let before = key_address(&replica);

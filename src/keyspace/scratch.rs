@@ -105,9 +105,18 @@ impl Scratch {
         std::mem::take(&mut self.loaded).into_keys().for_each(clear);
         self.loaded_bytes = 0;
         self.keyspace.reclaim(usize::MAX);
-        let (own, real) = (&self.keyspace.context, &source.context);
-        real.hits.fetch_add(own.hits.swap(0, Relaxed), Relaxed);
-        real.misses.fetch_add(own.misses.swap(0, Relaxed), Relaxed);
+        self.pass_on_lookups(source);
+    }
+
+    /// Adds the hits and misses so far to those of `source`.
+    pub(crate) fn pass_on_lookups(&self, source: &Keyspace) {
+        let (hits, misses) = self.take_lookups();
+        source.context.hits.fetch_add(hits, Relaxed);
+        source.context.misses.fetch_add(misses, Relaxed);
+    }
+
+    pub(crate) fn take_lookups(&self) -> (u64, u64) {
+        (self.keyspace.context.hits.swap(0, Relaxed), self.keyspace.context.misses.swap(0, Relaxed))
     }
 
     fn is_whole(&self, key_slot: KeySlot) -> bool {

@@ -290,6 +290,14 @@ impl Keyspace {
         self.computed_bytes.fetch_add(bytes, Relaxed);
     }
 
+    /// The memory of the key's record, due or not; 0 without one.
+    pub(crate) fn stored_bytes(&self, key: &[u8], database: u8) -> usize {
+        let found = self.read_owned(KeySlot::of_key(key), database, |bucket| {
+            bucket.find(bucket.hash(key), key).map_or(0, |index| bucket.record(index).memory_bytes())
+        });
+        found.unwrap_or(0)
+    }
+
     pub fn keys_in_slot(&self, key_slot: KeySlot) -> usize {
         self.cells[key_slot.index()].keys.load(Relaxed)
     }

@@ -241,6 +241,17 @@ impl Reply {
         self.buffer.split()
     }
 
+    /// Like [`Self::take`], without the allocation that splitting a buffer takes.
+    pub(crate) fn into_bytes(mut self) -> BytesMut {
+        self.fill_in();
+        self.buffer
+    }
+
+    /// Makes room for replies of `bytes` and a header, so that the buffer does not grow in small steps.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.buffer.reserve(bytes + 16);
+    }
+
     /// Whether the reply written from `mark` on is an error.
     pub fn is_error_since(&self, mark: usize) -> bool {
         self.buffer.get(mark) == Some(&b'-')

@@ -1,17 +1,14 @@
 //! The `redis` table that scripts and functions share. Hot path.
 //!
 //! These are Rust functions, not Lua wrappers, because `return redis.call(...)` to a Lua function would be a tail
-//! call, and an error would lose the script's line. The price is that a command's arguments share Lua's limit of 8000
-//! stack slots per C function with the few slots that mlua needs.
-
-use std::io::Write;
+//! call, and an error would lose the script's line. `direct.rs` answers most calls, and passes the others on to here.
 
 use mlua::{Lua, MultiValue, Value};
 
-use crate::protocol::{ArgRange, Protocol, double_text};
-use crate::script::bridge::{BYTES_PER_WORK, Bridge, Exchange, Question};
+use crate::protocol::Protocol;
+use crate::script::bridge::{Bridge, CALL_WORK, Question, Word};
 use crate::script::failure::raise;
-use crate::script::host::{Permission, Stop};
+use crate::script::host::Permission;
 use crate::script::program::sha_of;
 use crate::script::sandbox::{Context, Exports};
 use crate::script::to_lua::{self, field_table};
@@ -20,8 +17,6 @@ use crate::script::to_lua::{self, field_table};
 const VERSION: [u32; 3] = [7, 4, 0];
 /// Bytes of one `redis.log` message. The rest is cut off.
 const LOG_BYTES_MAX: usize = 4096;
-/// A command's cost to the host is unknown, so the host is polled after every few.
-const CALL_WORK: usize = 512;
 const CONSTANTS: [(&str, u32); 10] = [
     ("LOG_DEBUG", 0),
     ("LOG_VERBOSE", 1),
@@ -40,10 +35,8 @@ pub fn export(redis: &Exports<'_>) -> mlua::Result<()> {
         redis.table.raw_set(name, value)?;
     }
     redis.table.raw_set("REDIS_VERSION", VERSION.map(|part| part.to_string()).join("."))?;
-    redis.add("call", |lua, context, words| call(lua, &context.bridge, words)?.map_err(raise))?;
-    redis.add("pcall", |lua, context, words| {
-        call(lua, &context.bridge, words)?.or_else(|error| field_table(lua, "err", &error))
-    })?;
+    add_call(redis, "call", |_, error| Err(raise(error)))?;
+    add_call(redis, "pcall", |lua, error| field_table(lua, "err", &error))?;
     redis.add("acl_check_cmd", acl_check_cmd)?;
     redis.add("error_reply", error_reply)?;
     redis.add("status_reply", |lua, _, args: MultiValue| match only(&args) {
@@ -58,48 +51,41 @@ pub fn export(redis: &Exports<'_>) -> mlua::Result<()> {
 
 const WRONG_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
 
-/// The inner error is the command's error reply.
-fn call(lua: &Lua, bridge: &Bridge, words: MultiValue) -> mlua::Result<Result<Value, Vec<u8>>> {
-    let mut exchange = match encode(bridge, words)? {
-        Ok(exchange) => bridge.ask(Question::Call, exchange)?,
-        Err(problem) => return Ok(Err(problem.into())),
+/// `failed` gets the command's error reply.
+fn add_call(redis: &Exports<'_>, name: &str, failed: fn(&Lua, Vec<u8>) -> mlua::Result<Value>) -> mlua::Result<()> {
+    let finish = move |lua: &Lua, context: &Context, ()| {
+        let mut exchange = context.bridge.answer()?;
+        context.bridge.check_heap(lua, exchange.reply.total_len())?;
+        exchange.reply.fill_in();
+        let reply = exchange.reply.buffer();
+        match reply.strip_prefix(b"-") {
+            Some(error) => failed(lua, with_code(error)),
+            None => to_lua::read(lua, &context.bridge, reply),
+        }
     };
-    bridge.check_heap(lua, exchange.reply.total_len())?;
-    exchange.reply.fill_in();
-    let reply = exchange.reply.buffer();
-    let outcome = match reply.strip_prefix(b"-") {
-        Some(error) => Err(with_code(error)),
-        None => Ok(to_lua::read(lua, bridge, reply)?),
+    let run = move |lua: &Lua, context: &Context, words| match ask(&context.bridge, Question::Call, words)? {
+        Ok(()) => finish(lua, context, ()),
+        Err(problem) => failed(lua, problem.into()),
     };
-    bridge.spend(CALL_WORK + (exchange.bytes.len() + reply.len()) / BYTES_PER_WORK)?;
-    bridge.recycle(exchange);
-    Ok(outcome)
+    redis.add_call(name, run, finish)
 }
 
-fn encode(bridge: &Bridge, words: MultiValue) -> mlua::Result<Result<Box<Exchange>, &'static str>> {
+/// The inner error says why the words make no command.
+fn ask(bridge: &Bridge, question: Question, words: MultiValue) -> mlua::Result<Result<(), &'static str>> {
     if words.is_empty() {
         return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
     }
     let mut exchange = bridge.exchange();
-    let Exchange { bytes, ranges, .. } = &mut *exchange;
     for word in words {
-        let start = ranges.last().map_or(0, |range| range.end);
         match word {
-            Value::String(text) => {
-                let text = text.as_bytes();
-                bridge.check_buffer(bytes.len() + text.len())?;
-                bytes.extend_from_slice(&text);
-            }
-            Value::Integer(number) if number.unsigned_abs() <= 1 << 62 => write!(bytes, "{number}")?,
-            Value::Integer(number) => bytes.extend_from_slice(double_text(number as f64).as_bytes()),
-            // Adding zero turns -0 into 0.
-            Value::Number(number) => bytes.extend_from_slice(double_text(number + 0.0).as_bytes()),
+            Value::String(text) => bridge.add_word(&mut exchange, Word::Text(&text.as_bytes()))?,
+            Value::Integer(number) => bridge.add_word(&mut exchange, Word::Number(number as f64))?,
+            Value::Number(number) => bridge.add_word(&mut exchange, Word::Number(number))?,
             _ => return Ok(Err("ERR Lua redis lib command arguments must be strings or integers")),
         }
-        let end = u32::try_from(bytes.len()).map_err(|_| bridge.stop(Stop::MemoryLimit))?;
-        ranges.push(ArgRange { start, end });
     }
-    Ok(Ok(exchange))
+    bridge.ask(question, exchange);
+    Ok(Ok(()))
 }
 
 /// Trims line breaks, and gives an error of one word the code ERR.
@@ -115,8 +101,8 @@ fn only(args: &MultiValue) -> Option<&Value> {
 }
 
 fn acl_check_cmd(_: &Lua, context: &Context, words: MultiValue) -> mlua::Result<bool> {
-    let exchange = encode(&context.bridge, words)?.map_err(raise)?;
-    match context.bridge.ask(Question::Permission, exchange)?.permission {
+    ask(&context.bridge, Question::Permission, words)?.map_err(raise)?;
+    match context.bridge.answer()?.permission {
         Some(Permission::Granted) => Ok(true),
         Some(Permission::Denied) => Ok(false),
         Some(Permission::UnknownCommand) | None => Err(raise("ERR Invalid command passed to redis.acl_check_cmd()")),

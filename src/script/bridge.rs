@@ -1,16 +1,17 @@
 //! How Lua's callbacks reach the host of the current run, and how a run is stopped. Hot path.
 //!
 //! Callbacks are made once per interpreter and must be `'static`, but the host is borrowed for one run. So each run
-//! makes one scoped Lua function that holds the host, and callbacks call that function.
+//! lends its host to its thread (`direct.rs`), where the callbacks find it.
 //!
 //! § No lock here is held while Lua code runs or allocates, since a Lua error is a `longjmp`.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-use mlua::{Function, Lua};
+use mlua::Lua;
 use parking_lot::Mutex;
 
-use crate::protocol::{ArgRange, Args, Protocol, Reply};
+use crate::protocol::{ArgRange, Args, IntegerText, Protocol, Reply, double_text};
+use crate::script::direct::{lend_host, with_host};
 use crate::script::host::{Host, Limits, Permission, Stop};
 
 /// Work between two polls. A unit is about one Lua instruction.
@@ -19,21 +20,20 @@ pub const POLL_WORK: usize = 4096;
 pub const BYTES_PER_WORK: usize = 16;
 /// Lua instructions between two calls of [`Bridge::tick`].
 pub const TICK_INSTRUCTIONS: u32 = 128;
-/// A poll is a Lua call, so it fails at the stack's limit. A script that stays there is stopped after so many polls.
-const FAILED_POLLS_MAX: usize = 4;
-/// An exchange's buffers are freed after a command or reply larger than this.
+/// A command's cost to the host is unknown, so the host is polled after every few.
+pub const CALL_WORK: usize = 512;
+/// An exchange's buffers are freed after a command and reply that are larger than this.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
 /// The state that an interpreter's callbacks share. Only one thread uses it at a time.
 #[derive(Default)]
 pub struct Bridge {
-    host: Mutex<Option<Function>>,
     exchange: Mutex<Option<Box<Exchange>>>,
     /// § A stop is final: every place that catches errors checks it, and the interpreter is not used again.
     stop: Mutex<Option<Stop>>,
+    is_stopped: AtomicBool,
     is_resp3: AtomicBool,
     work: AtomicUsize,
-    failed_polls: AtomicUsize,
     memory_bytes: AtomicUsize,
     heap_bytes_max: AtomicUsize,
     collect_at_bytes: AtomicUsize,
@@ -46,6 +46,13 @@ pub struct Exchange {
     pub ranges: Vec<ArgRange>,
     pub reply: Reply,
     pub permission: Option<Permission>,
+}
+
+/// One argument of a script's command.
+#[derive(Clone, Copy)]
+pub enum Word<'a> {
+    Text(&'a [u8]),
+    Number(f64),
 }
 
 /// What to ask the host about the command in an [`Exchange`].
@@ -69,23 +76,9 @@ impl Bridge {
         self.heap_bytes_max.store(heap_bytes.saturating_add(limits.memory_bytes), Relaxed);
         self.collect_at_bytes.store(heap_bytes.saturating_add(limits.memory_bytes / 2), Relaxed);
         self.set_protocol(Protocol::Resp2);
-        let outcome = lua.scope(|scope| {
-            let answer = scope.create_function_mut(|_, question: Option<u8>| {
-                if let Err(stop) = self.answer(host, question) {
-                    self.stop(stop);
-                }
-                Ok(())
-            })?;
-            *self.host.lock() = Some(answer);
-            body()
-        });
-        *self.host.lock() = None;
         // The script's own errors are values by now. What remains is Lua running out of heap or stack.
-        let mut stop = self.stop.lock();
-        match (*stop, outcome) {
-            (None, Ok(value)) => Ok(value),
-            (Some(_), _) | (None, Err(_)) => Err(*stop.get_or_insert(Stop::MemoryLimit)),
-        }
+        let value = lend_host(host, body).map_err(|_| self.note_stop(Stop::MemoryLimit))?;
+        self.stop.lock().map_or(Ok(value), Err)
     }
 
     /// Runs `body` with Lua's allocator enforcing the memory limit. § All of a client's code runs this way. The limit
@@ -132,26 +125,22 @@ impl Bridge {
             return Ok(());
         }
         self.work.store(0, Relaxed);
-        if self.ask_host(None).is_ok() {
-            self.failed_polls.store(0, Relaxed);
-        } else if self.failed_polls.fetch_add(1, Relaxed) >= FAILED_POLLS_MAX {
-            self.stop(Stop::MemoryLimit);
-        }
+        self.use_host(|host| host.poll());
         self.check()
     }
 
     /// Stops the run, unless it is stopped already, and returns the error that unwinds it.
     pub fn stop(&self, stop: Stop) -> mlua::Error {
-        mlua::Error::external(*self.stop.lock().get_or_insert(stop))
+        mlua::Error::external(self.note_stop(stop))
     }
 
     pub fn is_stopped(&self) -> bool {
-        self.stop.lock().is_some()
+        self.is_stopped.load(Relaxed)
     }
 
     /// Fails if the run is stopped.
     pub fn check(&self) -> mlua::Result<()> {
-        self.stop.lock().map_or(Ok(()), |stop| Err(mlua::Error::external(stop)))
+        if self.is_stopped() { Err(self.stop(Stop::Abandoned)) } else { Ok(()) }
     }
 
     /// The protocol in which the script sees replies.
@@ -163,7 +152,7 @@ impl Bridge {
         self.is_resp3.store(protocol == Protocol::Resp3, Relaxed);
     }
 
-    /// An empty exchange. [`Bridge::recycle`] keeps its buffers for the next command.
+    /// An empty exchange, with the buffers of the last one if that was short.
     pub fn exchange(&self) -> Box<Exchange> {
         let mut exchange = self.exchange.lock().take().unwrap_or_default();
         exchange.bytes.clear();
@@ -173,36 +162,71 @@ impl Bridge {
         exchange
     }
 
-    pub fn recycle(&self, exchange: Box<Exchange>) {
-        if exchange.bytes.len() + exchange.reply.len() <= KEPT_BYTES_MAX {
-            *self.exchange.lock() = Some(exchange);
+    /// Fails, and stops the run, if the command would be too large.
+    pub fn add_word(&self, exchange: &mut Exchange, word: Word<'_>) -> mlua::Result<()> {
+        let Exchange { bytes, ranges, .. } = exchange;
+        match word {
+            Word::Text(text) => {
+                self.check_buffer(bytes.len() + text.len())?;
+                bytes.extend_from_slice(text);
+            }
+            // This also turns -0 into 0.
+            Word::Number(number) if number.abs() <= (1_u64 << 62) as f64 && number as i64 as f64 == number => {
+                bytes.extend_from_slice(IntegerText::new(number as i64).as_bytes());
+            }
+            Word::Number(number) => bytes.extend_from_slice(double_text(number).as_bytes()),
         }
+        let end = u32::try_from(bytes.len()).map_err(|_| self.stop(Stop::MemoryLimit))?;
+        ranges.push(ArgRange { start: ranges.last().map_or(0, |range| range.end), end });
+        Ok(())
     }
 
-    /// Hands `exchange` to the host and returns it with the answer.
-    pub fn ask(&self, question: Question, exchange: Box<Exchange>) -> mlua::Result<Box<Exchange>> {
-        *self.exchange.lock() = Some(exchange);
-        self.ask_host(Some(question as u8))?;
-        self.check()?;
-        Ok(self.exchange.lock().take().expect("the host leaves the exchange in place"))
-    }
-
-    /// `None` polls.
-    fn ask_host(&self, question: Option<u8>) -> mlua::Result<()> {
-        self.check()?;
-        let host = self.host.lock().clone();
-        host.map_or(Ok(()), |host| host.call(question))
-    }
-
-    fn answer(&self, host: &mut dyn Host, question: Option<u8>) -> Result<(), Stop> {
-        let Some(question) = question else { return host.poll() };
-        let mut exchange = self.exchange.lock();
-        let Exchange { bytes, ranges, reply, permission } = exchange.as_deref_mut().expect("`ask` put it there");
+    /// Hands `exchange` to the host, and keeps it for [`Self::answer`] or [`Self::short_reply`].
+    pub fn ask(&self, question: Question, mut exchange: Box<Exchange>) {
+        let Exchange { bytes, ranges, reply, permission } = &mut *exchange;
         let args = Args::new(bytes, ranges);
-        if question == Question::Permission as u8 {
-            *permission = Some(host.permission(&args));
-            return Ok(());
+        self.use_host(|host| match question {
+            Question::Call => host.call(&args, reply),
+            Question::Permission => {
+                *permission = Some(host.permission(&args));
+                Ok(())
+            }
+        });
+        // Whoever takes the answer checks for a stop.
+        let _ = self.spend(CALL_WORK + (bytes.len() + reply.total_len()) / BYTES_PER_WORK);
+        *self.exchange.lock() = Some(exchange);
+    }
+
+    /// Takes the exchange that the host has just answered. Fails if the run is stopped.
+    pub fn answer(&self) -> mlua::Result<Box<Exchange>> {
+        let exchange = self.exchange.lock().take().expect("`ask` has put it there");
+        self.check().map(|()| exchange)
+    }
+
+    /// The reply that the host has just given, if it is short and whole. It stays in place until the next exchange.
+    pub fn short_reply(&self) -> Option<*const [u8]> {
+        let exchange = self.exchange.lock();
+        let exchange = exchange.as_ref().filter(|exchange| exchange.is_short() && !self.is_stopped())?;
+        exchange.reply.first_large().is_none().then(|| std::ptr::from_ref(&exchange.reply.buffer()[..]))
+    }
+
+    fn use_host(&self, work: impl FnOnce(&mut dyn Host) -> Result<(), Stop>) {
+        if !self.is_stopped()
+            && let Some(Err(stop)) = with_host(work)
+        {
+            self.note_stop(stop);
         }
-        host.call(&args, reply)
+    }
+
+    /// Returns the first stop.
+    fn note_stop(&self, stop: Stop) -> Stop {
+        self.is_stopped.store(true, Relaxed);
+        *self.stop.lock().get_or_insert(stop)
+    }
+}
+
+impl Exchange {
+    fn is_short(&self) -> bool {
+        self.bytes.len() + self.reply.len() <= KEPT_BYTES_MAX
     }
 }

@@ -20,6 +20,8 @@ const IDLE_HEAP_BYTES_MAX: usize = 64 << 20;
 const IDLE_GARBAGE_BYTES_MAX: usize = 4 << 20;
 /// The least number of compiled scripts at which those that left the cache are freed.
 const SWEEP_COUNT_MIN: usize = 64;
+/// What Lua allocates for a string beside its bytes.
+const STRING_HEADER_BYTES: usize = 25;
 
 pub struct Interpreter {
     sandbox: Sandbox,
@@ -170,8 +172,8 @@ impl Interpreter {
 
     fn list(&self, words: &[&[u8]]) -> mlua::Result<Table> {
         let list = self.lua.create_table_with_capacity(words.len(), 0)?;
+        self.context.bridge.check_heap(&self.lua, words.iter().map(|word| STRING_HEADER_BYTES + word.len()).sum())?;
         for (index, word) in words.iter().enumerate() {
-            self.context.bridge.check_heap(&self.lua, word.len())?;
             list.raw_seti(index + 1, self.lua.create_string(word)?)?;
             self.context.bridge.spend(1)?;
         }

@@ -10,7 +10,7 @@
 //! | `program`, `shebang`, `register` | scripts, libraries and their flags |
 //! | `interpreter`, `compile` | one Lua state and the programs that it has compiled |
 //! | `bridge`, `failure` | how a running script reaches its host, is stopped, and reports errors |
-//! | `api`, `to_lua`, `to_reply` | `redis.*` and the conversions between RESP and Lua |
+//! | `api`, `direct`, `to_lua`, `to_reply` | `redis.*` and the conversions between RESP and Lua |
 //! | `sandbox`, `strings`, `pattern`, `random` | the globals, and replacements for parts of Lua's standard library |
 //! | `libraries` | `cjson`, `cmsgpack`, `struct` and `bit` |
 
@@ -18,6 +18,7 @@ mod api;
 mod bridge;
 mod cache;
 mod compile;
+mod direct;
 mod error;
 mod failure;
 mod host;

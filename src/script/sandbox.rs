@@ -4,7 +4,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
-use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaString, Table, Value};
+use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
 use parking_lot::Mutex;
 
 use crate::script::bridge::Bridge;
@@ -12,7 +12,7 @@ use crate::script::compile::Compiler;
 use crate::script::failure::{BUILTIN_CHUNK, Failure, Failures};
 use crate::script::random::Random;
 use crate::script::register::Registrations;
-use crate::script::{api, libraries, random, register, strings};
+use crate::script::{api, direct, libraries, random, register, strings};
 
 /// Bytes of a `loadstring` chunk's name. Lua shows no more than this in messages.
 const CHUNK_NAME_BYTES_MAX: usize = 80;
@@ -54,8 +54,26 @@ impl<'a> Exports<'a> {
         name: &str,
         function: impl Fn(&Lua, &Context, A) -> mlua::Result<R> + Send + 'static,
     ) -> mlua::Result<()> {
+        self.table.raw_set(name, self.function(function)?)
+    }
+
+    /// See [`direct::make_call`].
+    pub fn add_call(
+        &self,
+        name: &str,
+        run: impl Fn(&Lua, &Context, MultiValue) -> mlua::Result<Value> + Send + 'static,
+        finish: impl Fn(&Lua, &Context, ()) -> mlua::Result<Value> + Send + 'static,
+    ) -> mlua::Result<()> {
+        self.table
+            .raw_set(name, direct::make_call(self.lua, self.context, self.function(run)?, self.function(finish)?)?)
+    }
+
+    fn function<A: FromLuaMulti, R: IntoLuaMulti>(
+        &self,
+        function: impl Fn(&Lua, &Context, A) -> mlua::Result<R> + Send + 'static,
+    ) -> mlua::Result<Function> {
         let context = Arc::clone(self.context);
-        self.table.raw_set(name, self.lua.create_function(move |lua, args| function(lua, &context, args))?)
+        self.lua.create_function(move |lua, args| function(lua, &context, args))
     }
 }
 

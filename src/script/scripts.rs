@@ -1,5 +1,5 @@
 //! A node's script cache and its pool of interpreters. Compiling and running may take long, so callers do both off the
-//! async workers. No lock is held meanwhile.
+//! async workers, except for a run that its host ends after a moment. No lock is held meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,11 +17,14 @@ use crate::script::program::{Library, Program, Script, Sha, sha_of};
 
 /// Interpreters that are kept between runs. A run that finds none makes its own.
 const IDLE_INTERPRETERS_MAX: usize = 16;
+/// A larger heap takes too long to collect or to free on a worker.
+const LIGHT_HEAP_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Default)]
 pub struct Scripts {
     cache: Mutex<Cache>,
-    idle: Mutex<Vec<Interpreter>>,
+    #[expect(clippy::vec_box, reason = "each run takes an interpreter out and puts it back")]
+    idle: Mutex<Vec<Box<Interpreter>>>,
     flush_count: AtomicU64,
 }
 
@@ -92,7 +95,12 @@ impl Scripts {
 
     /// Whether the script with this source is cached.
     pub fn holds(&self, source: &[u8]) -> bool {
-        source.len() <= SOURCE_BYTES_MAX && self.get(&sha_of(source)).is_some()
+        self.with_source(source).is_some()
+    }
+
+    /// The cached script with this source.
+    pub(crate) fn with_source(&self, source: &[u8]) -> Option<Arc<Script>> {
+        self.get(&(source.len() <= SOURCE_BYTES_MAX).then(|| sha_of(source))?)
     }
 
     /// `Origin::ScriptLoad` if the script is cached and pinned.
@@ -111,7 +119,7 @@ impl Scripts {
     }
 
     pub fn figures(&self) -> Figures {
-        let lua_bytes = self.idle.lock().iter().map(Interpreter::heap_bytes).sum();
+        let lua_bytes = self.idle.lock().iter().map(|interpreter| interpreter.heap_bytes()).sum();
         let cache = self.cache.lock();
         Figures {
             script_count: cache.count(),
@@ -148,8 +156,40 @@ impl Scripts {
         host: &mut dyn Host,
         reply: &mut Reply,
     ) -> Result<(), Stop> {
+        let pooled = self.idle.lock().pop();
+        self.run_on(pooled, program, [keys, args], limits, host, reply)
+    }
+
+    /// Like [`Self::run`], on a thread that must not be held up. It fails as if the script had run out of memory when the
+    /// interpreter at hand is too large for that.
+    pub(crate) fn run_briefly(
+        &self,
+        program: &Program,
+        words: [&[&[u8]]; 2],
+        limits: Limits,
+        host: &mut dyn Host,
+        reply: &mut Reply,
+    ) -> Result<(), Stop> {
+        let mut idle = self.idle.lock();
+        let pooled = idle.pop_if(|interpreter| interpreter.heap_bytes() <= LIGHT_HEAP_BYTES_MAX);
+        if pooled.is_none() && !idle.is_empty() {
+            return Err(Stop::MemoryLimit);
+        }
+        drop(idle);
+        self.run_on(pooled, program, words, limits, host, reply)
+    }
+
+    fn run_on(
+        &self,
+        pooled: Option<Box<Interpreter>>,
+        program: &Program,
+        words: [&[&[u8]]; 2],
+        limits: Limits,
+        host: &mut dyn Host,
+        reply: &mut Reply,
+    ) -> Result<(), Stop> {
         let start = reply.len();
-        let outcome = self.with_interpreter(|interpreter| interpreter.run(program, [keys, args], limits, host, reply));
+        let outcome = self.with_pooled(pooled, |interpreter| interpreter.run(program, words, limits, host, reply));
         let Err(error) = outcome else { return Ok(()) };
         reply.truncate(start);
         if let ScriptError::Stopped(stop) = error {
@@ -161,7 +201,11 @@ impl Scripts {
 
     fn with_interpreter<T>(&self, work: impl FnOnce(&mut Interpreter) -> T) -> T {
         let pooled = self.idle.lock().pop();
-        let mut interpreter = pooled.unwrap_or_else(Interpreter::new);
+        self.with_pooled(pooled, work)
+    }
+
+    fn with_pooled<T>(&self, pooled: Option<Box<Interpreter>>, work: impl FnOnce(&mut Interpreter) -> T) -> T {
+        let mut interpreter = pooled.unwrap_or_else(|| Box::new(Interpreter::new()));
         interpreter.note_flushes(self.flush_count.load(Ordering::Acquire));
         let outcome = work(&mut interpreter);
         if interpreter.make_reusable() {

@@ -137,7 +137,9 @@ impl Body {
     /// The expiry of an inline or packed body that has one; `None` if the body is shared.
     pub(super) fn expiry_mut(&mut self) -> Option<&mut [u8]> {
         match self {
-            Self::Inline { bytes, key_bytes, .. } => bytes.as_slice_mut()[usize::from(*key_bytes)..].get_mut(..EXPIRY_BYTES),
+            Self::Inline { bytes, key_bytes, .. } => {
+                bytes.as_slice_mut()[usize::from(*key_bytes)..].get_mut(..EXPIRY_BYTES)
+            }
             Self::Large(large) => {
                 let Large::Packed(block) = &mut large[0] else { return None };
                 let end = head_end(block);

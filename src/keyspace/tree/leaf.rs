@@ -127,7 +127,10 @@ impl Leaf {
         let (count, from, to, used) = (old.len(), old.start_of(index), old.start_of(index + 1), old.bytes());
         let (end, needed) = (from + element.len(), used - (to - from) + element.len());
         // A leaf that shrinks much goes through `remove`, which gives its room back.
-        if element.len() > PACKED_ELEMENT_BYTES_MAX || needed > LEAF_BYTES_MAX || (end < to && 3 * needed < 2 * self.0.len()) {
+        if element.len() > PACKED_ELEMENT_BYTES_MAX
+            || needed > LEAF_BYTES_MAX
+            || (end < to && 3 * needed < 2 * self.0.len())
+        {
             return false;
         }
         let body = self.body_for(needed.max(used));

@@ -149,7 +149,8 @@ impl Hash {
     }
 
     fn find_small(&self, name: &[u8]) -> Option<(usize, Field<'_>)> {
-        let (rank, element) = self.0.part(FIELDS).walk_to(|element| members::is_same(Field::of_small(element).name, name))?;
+        let (rank, element) =
+            self.0.part(FIELDS).walk_to(|element| members::is_same(Field::of_small(element).name, name))?;
         Some((rank, Field::of_small(element)))
     }
 

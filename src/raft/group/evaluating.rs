@@ -6,19 +6,31 @@
 //! * Only this proposer adds ops to the log, and it proposes nothing meanwhile.
 //! * The entry is proposed under the leadership that evaluated it, or not at all.
 //! * Its stamp is fixed first, and nothing is put in front of the evaluated ops or dropped from them afterwards.
+//!
+//! A transaction that needs no evaluation is only *planned*. Its ops follow the evaluated ones. § The first three rules
+//! hold for it too, so the group still owns all its slots when they are applied, and no part of it is left out.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use crate::command::op::EntryFacts;
+use tokio::time::Instant;
+
+use crate::command::growth_bytes;
+use crate::command::op::{self, EntryFacts};
 use crate::keyspace::Scratch;
 use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
-use crate::raft::batch::BatchKind;
+use crate::raft::batch::{BATCH_BYTES_MAX, BatchKind};
 use crate::raft::blocking::blocking;
 use crate::raft::group::proposer::{Leadership, Proposer};
-use crate::raft::proposal::{Chunk, Evaluation, Lent, Submission, reroute};
+use crate::raft::proposal::{Allowance, Chunk, Evaluation, Lent, Submission, reroute};
 use crate::raft::state_machine::GroupState;
+
+/// More requests than this go to another thread at once: they share the cost of getting there.
+const BRIEF_BYTES_MAX: usize = 32 << 10;
+/// For so long after a brief evaluation has run long, none is tried. This bounds the share of work that is done twice.
+const BRIEF_PAUSE: Duration = Duration::from_millis(100);
 
 /// Stops the evaluation when it is dropped, as when the node shuts down.
 #[derive(Default)]
@@ -26,12 +38,21 @@ struct Abandon(Arc<AtomicBool>);
 
 /// What an evaluation has made of the submissions.
 struct Evaluated {
-    entry: EntryFacts,
     ops: Chunk,
     growth_bytes: u64,
     done: Vec<Submission>,
     /// Those for which the entry had no room.
     left: Vec<Submission>,
+    has_run_long: bool,
+}
+
+/// What an evaluation is given, on whichever thread it runs.
+struct Job {
+    entry: EntryFacts,
+    /// The evictions, if there are any.
+    ops: Chunk,
+    requests: Vec<Submission>,
+    allowance: Allowance,
 }
 
 impl Proposer {
@@ -43,21 +64,21 @@ impl Proposer {
         submissions: &mut Vec<Submission>,
         in_vain: bool,
     ) -> bool {
-        let requests: Vec<_> = submissions.extract_if(.., |submission| submission.chunk.is_evaluated()).collect();
+        let requests: Vec<_> = submissions.extract_if(.., |submission| submission.chunk.has_requests()).collect();
         let request_bytes: usize = requests.iter().map(|submission| submission.chunk.bytes()).sum();
         let Some(mut evictions) = self.room_for_evaluation(leadership, request_bytes as u64).await else {
             reroute(requests);
             return false;
         };
-        let evaluated = self.evaluate(leadership, evictions.chunk.take(), requests).await;
+        let formed = self.form_isolated(leadership, evictions.chunk.take(), requests).await;
         if self.evictor.memory.limit_bytes() > 0 || evictions.bytes > 0 {
-            let growth_bytes = evaluated.as_ref().map_or(0, |evaluated| evaluated.growth_bytes);
+            let growth_bytes = formed.as_ref().map_or(0, |(_, evaluated)| evaluated.growth_bytes);
             self.evictor.proposed(evictions, growth_bytes);
             self.room.note_unannounced(growth_bytes);
         }
-        let Some(Evaluated { entry, ops, done, left, .. }) = evaluated else { return false };
+        let Some((entry, Evaluated { ops, done: mut parts, left, .. })) = formed else { return false };
         left.into_iter().for_each(|submission| self.put_back(submission));
-        let mut parts: Vec<_> = [Submission::unanswered(ops)].into_iter().chain(done).collect();
+        parts.insert(0, Submission::unanswered(ops));
         self.add_attempts(&mut parts);
         if planted::is(Bug::EntryChangedAfterEvaluation) {
             parts.splice(..0, submissions.drain(..));
@@ -80,27 +101,59 @@ impl Proposer {
         }
     }
 
-    /// § The requests run on another thread, since this one answers heartbeats. If the leadership ends or is handed
-    /// over, a running script is stopped, all requests are routed again, and the result is `None`.
-    async fn evaluate(
+    /// If the leadership ends or is handed over, all requests are routed again, and the result is `None`.
+    async fn form_isolated(
         &mut self,
         leadership: &Leadership,
         evictions: Option<Chunk>,
-        requests: Vec<Submission>,
-    ) -> Option<Evaluated> {
+        mut requests: Vec<Submission>,
+    ) -> Option<(EntryFacts, Evaluated)> {
         if !self.await_applied(leadership).await {
             reroute(requests);
             return None;
         }
-        let (entry, state, scratch) = (self.next_entry(), self.state.clone(), self.scratch.take());
-        let chunk = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
-        let (abandon, allowance) = (Abandon::default(), self.allowance());
+        let entry = self.next_entry();
+        let ops = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
+        let planned: Vec<_> = requests.extract_if(.., |submission| !submission.chunk.is_evaluated()).collect();
+        let job = Job { entry, ops, requests, allowance: self.allowance() };
+        let evaluated = if job.requests.is_empty() {
+            Some(Evaluated { ops: job.ops, growth_bytes: 0, done: job.requests, left: Vec::new(), has_run_long: false })
+        } else if self.may_be_brief(&job.requests)
+            && let Some(scratch) = &mut self.scratch
+        {
+            let evaluated = job.run(&self.state, scratch, None);
+            self.brief_from = evaluated.has_run_long.then(|| Instant::now() + BRIEF_PAUSE);
+            Some(evaluated)
+        } else {
+            Box::pin(self.evaluate_elsewhere(job)).await
+        };
+        let Some(mut evaluated) = evaluated else {
+            reroute(planned);
+            return None;
+        };
+        self.plan_all(planned, entry, &mut evaluated);
+        Some((entry, evaluated))
+    }
+
+    fn may_be_brief(&self, requests: &[Submission]) -> bool {
+        // No time passes within a step of a simulation, which would otherwise never take the other way.
+        #[cfg(test)]
+        if crate::clock::simulated::clocks().is_some() && crate::random::draw_u64().is_multiple_of(2) {
+            return false;
+        }
+        self.brief_from.is_none_or(|from| from <= Instant::now())
+            && requests.iter().all(|submission| submission.chunk.may_be_brief())
+            && requests.iter().map(|submission| submission.chunk.bytes()).sum::<usize>() <= BRIEF_BYTES_MAX
+    }
+
+    /// § Long work runs on another thread, since this one answers heartbeats. If the leadership ends or is handed over, a
+    /// running script is stopped, the requests are routed again, and the result is `None`.
+    async fn evaluate_elsewhere(&mut self, job: Job) -> Option<Evaluated> {
+        let (state, scratch, abandon) = (self.state.clone(), self.scratch.take(), Abandon::default());
         let is_abandoned = abandon.0.clone();
         let mut work = std::pin::pin!(blocking(move || {
             let mut scratch = scratch.unwrap_or_else(|| Box::new(Scratch::new(&state.keyspace)));
-            let GroupState { keyspace: source, watches, .. } = &*state;
-            let lent = Lent { source, watches, scratch: &mut scratch, is_abandoned: &is_abandoned, allowance };
-            let evaluated = evaluate_all(Evaluation::new(lent, entry, chunk), entry, requests);
+            let evaluated = job.run(&state, &mut scratch, Some(&is_abandoned));
             (scratch, evaluated)
         }));
         let (result, is_wanted) = tokio::select! {
@@ -120,20 +173,47 @@ impl Proposer {
         reroute(evaluated.done.into_iter().chain(evaluated.left));
         None
     }
-}
 
-fn evaluate_all(mut evaluation: Evaluation<'_>, entry: EntryFacts, submissions: Vec<Submission>) -> Evaluated {
-    let (mut done, mut left) = (Vec::with_capacity(submissions.len()), Vec::new());
-    for mut submission in submissions.into_iter().filter(|submission| !submission.is_abandoned()) {
-        if !done.is_empty() && evaluation.is_full() {
-            left.push(submission);
-        } else {
-            submission.chunk.evaluate(&mut evaluation);
-            done.push(submission);
+    /// Adds the transactions that need no evaluation to the entry.
+    fn plan_all(&self, planned: Vec<Submission>, entry: EntryFacts, evaluated: &mut Evaluated) {
+        let mut bytes = 0;
+        for mut submission in planned.into_iter().filter(|submission| !submission.is_abandoned()) {
+            let owns = |chunk: &Chunk| {
+                op::key_slots_of(chunk.op_bytes()).iter().all(|key_slot| self.state.keyspace.owns(key_slot.slot()))
+            };
+            if bytes >= BATCH_BYTES_MAX {
+                evaluated.left.push(submission);
+            } else if submission.chunk.plan(entry.stamp) && owns(&submission.chunk) {
+                bytes += submission.chunk.bytes();
+                evaluated.growth_bytes += growth_bytes(submission.chunk.op_bytes());
+                evaluated.done.push(submission);
+            } else {
+                reroute([submission]);
+            }
         }
     }
-    let (ops, growth_bytes) = evaluation.finish();
-    Evaluated { entry, ops, growth_bytes, done, left }
+}
+
+impl Job {
+    /// Without `is_abandoned` the evaluation is a brief one, which nothing can interrupt.
+    fn run(self, state: &GroupState, scratch: &mut Scratch, is_abandoned: Option<&AtomicBool>) -> Evaluated {
+        let (GroupState { keyspace: source, watches, .. }, never) = (state, AtomicBool::new(false));
+        let (is_brief, is_abandoned) = (is_abandoned.is_none(), is_abandoned.unwrap_or(&never));
+        let lent = Lent { source, watches, scratch, is_abandoned, allowance: self.allowance, is_brief };
+        let mut evaluation = Evaluation::new(lent, self.entry, self.ops);
+        let (mut done, mut left) = (Vec::with_capacity(self.requests.len() + 1), Vec::new());
+        for mut submission in self.requests.into_iter().filter(|submission| !submission.is_abandoned()) {
+            if !done.is_empty() && evaluation.is_full() {
+                left.push(submission);
+            } else {
+                submission.chunk.evaluate(&mut evaluation);
+                done.push(submission);
+            }
+        }
+        let has_run_long = evaluation.has_run_long();
+        let (ops, growth_bytes) = evaluation.finish();
+        Evaluated { ops, growth_bytes, done, left, has_run_long }
+    }
 }
 
 impl Drop for Abandon {

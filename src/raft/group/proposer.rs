@@ -69,6 +69,8 @@ pub struct Proposer {
     pub(super) room: RoomState,
     /// Made for the first transaction or script.
     pub(super) scratch: Option<Box<Scratch>>,
+    /// No evaluation is brief before this time, since one has run long.
+    pub(super) brief_from: Option<Instant>,
     space: Arc<Space>,
     cycle: Arc<Cycle>,
     seq: u64,
@@ -131,8 +133,23 @@ impl Proposer {
         evictor: Evictor,
     ) -> Self {
         let (forming, cohorts, room) = (Forming::default(), Cohorts::default(), RoomState::default());
-        let stamp = Timestamp(i64::MIN);
-        Self { state, raft, queue, intake, evictor, room, scratch: None, space, cycle, seq: 0, stamp, forming, cohorts }
+        let (stamp, scratch, brief_from) = (Timestamp(i64::MIN), None, None);
+        Self {
+            state,
+            raft,
+            queue,
+            intake,
+            evictor,
+            room,
+            scratch,
+            brief_from,
+            space,
+            cycle,
+            seq: 0,
+            stamp,
+            forming,
+            cohorts,
+        }
     }
 
     /// Runs until the group's handle is dropped or the intake's owner is.
@@ -162,7 +179,7 @@ impl Proposer {
                 reroute(submissions);
                 continue;
             };
-            if submissions.iter().any(|submission| submission.chunk.is_evaluated())
+            if submissions.iter().any(|submission| submission.chunk.has_requests())
                 && !self.propose_evaluated(&leadership, &mut submissions, in_vain).await
             {
                 reroute(submissions);

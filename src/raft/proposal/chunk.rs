@@ -65,8 +65,13 @@ pub struct Chunk {
     pub follows: Option<u64>,
 }
 
-/// Runs a connection's transactions and scripts, and sends their replies back by a way of its own.
-struct Requests(Box<dyn FnOnce(&mut Evaluation<'_>) + Send + Sync>);
+/// What the proposer does for a chunk of transactions and scripts.
+enum Requests {
+    /// Runs them, and sends their replies back by a way of its own.
+    Evaluate { run: Box<dyn FnOnce(&mut Evaluation<'_>) + Send + Sync>, may_be_brief: bool },
+    /// Adds their ops to the chunk, as of the entry's stamp. False if they have to be evaluated after all.
+    Plan(Box<dyn FnOnce(&mut Chunk, Timestamp) -> bool + Send + Sync>),
+}
 
 impl std::fmt::Debug for Requests {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -132,21 +137,59 @@ impl Chunk {
         bytes: usize,
         evaluate: impl FnOnce(&mut Evaluation<'_>) + Send + Sync + 'static,
     ) -> Result<Self, WireError> {
+        self.with_requests(bytes, Requests::Evaluate { run: Box::new(evaluate), may_be_brief: false })
+    }
+
+    /// Lets the proposer try the evaluation on its own thread. The requests then have to keep to that evaluation's budget.
+    pub(crate) fn allow_brief_evaluation(&mut self) {
+        if let Some(Requests::Evaluate { may_be_brief, .. }) = &mut self.requests {
+            *may_be_brief = true;
+        }
+    }
+
+    /// The chunk as one of transactions that need no evaluation. The proposer calls `plan`, which adds writes only and must
+    /// be quick. They are applied all or not at all, and the chunk is answered like any other. If `plan` returns false,
+    /// the outcome is `Reroute`.
+    pub(crate) fn planned_by(
+        self,
+        bytes: usize,
+        plan: impl FnOnce(&mut Self, Timestamp) -> bool + Send + Sync + 'static,
+    ) -> Result<Self, WireError> {
+        self.with_requests(bytes, Requests::Plan(Box::new(plan)))
+    }
+
+    fn with_requests(self, bytes: usize, requests: Requests) -> Result<Self, WireError> {
         if self.level < EVALUATION_LEVEL {
             return Err(WireError::FeatureLevel { needed: EVALUATION_LEVEL, current: self.level });
         }
-        Ok(Self { read_bytes: bytes, requests: Some(Requests(Box::new(evaluate))), ..self })
+        Ok(Self { read_bytes: bytes, requests: Some(requests), ..self })
     }
 
-    pub(in crate::raft) fn is_evaluated(&self) -> bool {
+    /// Whether it is a chunk of transactions and scripts that the proposer has yet to turn into ops.
+    pub(in crate::raft) fn has_requests(&self) -> bool {
         self.requests.is_some()
     }
 
+    pub(in crate::raft) fn is_evaluated(&self) -> bool {
+        matches!(self.requests, Some(Requests::Evaluate { .. }))
+    }
+
+    pub(in crate::raft) fn may_be_brief(&self) -> bool {
+        matches!(self.requests, Some(Requests::Evaluate { may_be_brief: true, .. }))
+    }
+
     pub(in crate::raft) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) {
-        if let Some(Requests(evaluate)) = self.requests.take() {
-            evaluate(evaluation);
+        if let Some(Requests::Evaluate { run, .. }) = self.requests.take() {
+            run(evaluation);
             self.read_bytes = 0;
         }
+    }
+
+    /// See [`Self::planned_by`].
+    pub(in crate::raft) fn plan(&mut self, stamp: Timestamp) -> bool {
+        self.read_bytes = 0;
+        let Some(Requests::Plan(plan)) = self.requests.take() else { return false };
+        plan(self, stamp)
     }
 
     /// Adds the op of a write; nothing is added when its plan errs.

@@ -4,6 +4,9 @@
 //! appended to that entry as an ordinary op. `raft/group/evaluating.rs` makes sure that the entry is applied to exactly
 //! the data that the evaluation saw, so the ops have the same effects on every replica, and the replies are true once
 //! the entry is committed.
+//!
+//! Most evaluations are *brief*: they run on the group's worker, under a budget. § A request that would exceed the budget
+//! *overruns* before it does the long work. It is discarded without a trace, and evaluated again on another thread.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,7 +16,7 @@ use bytes::Bytes;
 use crate::clock::{Boottime, Timestamp};
 use crate::command::op::{self, EntryFacts, Op};
 use crate::command::{self, OpCode, Outline, ReadOutcome, Target, WireError};
-use crate::keyspace::{Keyspace, Listening, Lookup, Marking, NotOwned, Position, Scratch, Time};
+use crate::keyspace::{Change, Keyspace, Listening, Lookup, Marking, NotOwned, Position, Scratch, Time};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::raft::proposal::chunk::{Chunk, Item};
 use crate::raft::proposal::cue::{Action, Cue};
@@ -24,6 +27,10 @@ use crate::slot::KeySlot;
 const OPS_MAX: u32 = 4096;
 const BYTES_MAX: usize = 1 << 20;
 const TIME_MAX: Duration = Duration::from_millis(10);
+/// After this a brief evaluation takes no further request, and after twice as long the request under way overruns.
+const BRIEF_TIME_MAX: Duration = Duration::from_millis(2);
+/// The work of one write in a brief evaluation, in the unit of `op::extra_bytes_max`.
+const BRIEF_WORK_BYTES_MAX: usize = 4 << 20;
 /// The most memory of an entry's cues. A script can read any number of keys.
 const CUE_BYTES_MAX: usize = 64 << 20;
 
@@ -46,6 +53,8 @@ pub struct Evaluation<'a> {
     cues: Vec<(u32, Cue)>,
     cue_bytes: usize,
     began: Boottime,
+    is_brief: bool,
+    has_overrun: bool,
     _listening: Option<Listening>,
 }
 
@@ -58,6 +67,8 @@ pub struct Lent<'a> {
     /// Set when the result is no longer wanted.
     pub is_abandoned: &'a AtomicBool,
     pub allowance: Allowance,
+    /// The evaluation runs on the group's worker.
+    pub is_brief: bool,
 }
 
 /// How much an entry's writes may add to the data; see `raft/group/amplification.rs`.
@@ -74,7 +85,7 @@ impl<'a> Evaluation<'a> {
     pub(in crate::raft) fn new(lent: Lent<'a>, entry: EntryFacts, mut chunk: Chunk) -> Self {
         // A chunk of evictions comes with the level of its own ops only.
         chunk.level = entry.level;
-        let Lent { source, watches, scratch, is_abandoned, allowance } = lent;
+        let Lent { source, watches, scratch, is_abandoned, allowance, is_brief } = lent;
         let mut evictions = Bytes::copy_from_slice(chunk.op_bytes());
         let mut evaluation = Self {
             _listening: watches.is_in_use().then(|| scratch.keyspace().listen()),
@@ -90,6 +101,8 @@ impl<'a> Evaluation<'a> {
             cues: Vec::new(),
             cue_bytes: 0,
             began: Boottime::now(),
+            is_brief,
+            has_overrun: false,
         };
         for number in 0..evaluation.chunk.op_count {
             let op = op::decode(&mut evictions).ok().flatten().expect("the chunk holds as many ops as it counts");
@@ -99,6 +112,7 @@ impl<'a> Evaluation<'a> {
                 evaluation.apply(&op, number, &mut Reply::discard());
             }
         }
+        evaluation.keep();
         evaluation
     }
 
@@ -114,7 +128,34 @@ impl<'a> Evaluation<'a> {
             || self.kept.0 >= OPS_MAX
             || self.kept.1 >= BYTES_MAX
             || self.growth_bytes() > self.allowance.entry_bytes
-            || Boottime::now().saturating_since(self.began) >= TIME_MAX
+            || self.has_run_long()
+    }
+
+    /// Whether the evaluation has used up its time, or a request has overrun.
+    pub(in crate::raft) fn has_run_long(&self) -> bool {
+        let time_max = if self.is_brief { BRIEF_TIME_MAX } else { TIME_MAX };
+        self.has_overrun || Boottime::now().saturating_since(self.began) >= time_max
+    }
+
+    /// Whether it runs on a worker, and so must not take long.
+    pub(crate) fn is_brief(&self) -> bool {
+        self.is_brief
+    }
+
+    pub(crate) fn has_overrun(&self) -> bool {
+        self.has_overrun
+    }
+
+    /// To be called before work that may take long. An error means that the request has overrun, and must be discarded.
+    /// It is the error of a slot that has left, since the request is sent again in both cases.
+    pub(crate) fn begin_long_work(&mut self) -> Result<(), NotOwned> {
+        self.has_overrun |= self.is_brief;
+        if self.has_overrun { Err(NotOwned) } else { Ok(()) }
+    }
+
+    /// Like [`Self::begin_long_work`], if the time of a brief evaluation is up.
+    pub(crate) fn check_time(&mut self, now: Boottime) -> Result<(), NotOwned> {
+        if now.saturating_since(self.began) >= 2 * BRIEF_TIME_MAX { self.begin_long_work() } else { Ok(()) }
     }
 
     /// Whether the leadership has ended or is being handed over. A script then stops, and is evaluated anew.
@@ -150,6 +191,7 @@ impl<'a> Evaluation<'a> {
 
     /// All keys as they are now, for a command that reads the whole keyspace.
     pub fn whole(&mut self) -> Result<&Keyspace, NotOwned> {
+        self.begin_long_work()?;
         self.scratch.load_all(self.source)?;
         Ok(self.scratch.keyspace())
     }
@@ -170,7 +212,6 @@ impl<'a> Evaluation<'a> {
             Some(code) => self.write(code, target, args, database, reply),
             None => self.read(target, args, database, marking, reply),
         }
-        Ok(())
     }
 
     /// Adds a cue for the command that has just run, and that has logged the ops from `first_op` on. § It is reported
@@ -194,7 +235,7 @@ impl<'a> Evaluation<'a> {
 
     /// FLUSHDB, or without a database FLUSHALL.
     pub fn flush(&mut self, database: Option<u8>) -> Result<(), NotOwned> {
-        self.scratch.load_all(self.source)?;
+        self.whole()?;
         let (position, keyspace) = (self.position(self.chunk.op_count), self.scratch.keyspace());
         KeySlot::all().for_each(|key_slot| match database {
             Some(database) => keyspace.flush_database(key_slot, database, position),
@@ -209,6 +250,14 @@ impl<'a> Evaluation<'a> {
     /// Ends a request whose writes are to be logged.
     pub fn keep(&mut self) {
         self.kept = (self.chunk.op_count, self.chunk.ops.len());
+        // § A watched transaction later in this entry must see that a key has changed. The watches break only now, or a
+        // transaction that overruns would break its own.
+        if let Some(changes) = self.take_changes() {
+            self.watches.note(&changes);
+        }
+        if self.is_brief {
+            self.scratch.pass_on_lookups(self.source);
+        }
     }
 
     /// Ends a request that is to leave nothing behind. § Its writes cannot be taken out of the scratch copy, so if it
@@ -217,6 +266,10 @@ impl<'a> Evaluation<'a> {
         self.is_spoiled |= self.chunk.op_count > self.kept.0;
         self.chunk.op_count = self.kept.0;
         self.chunk.ops.truncate(self.kept.1);
+        self.take_changes();
+        if self.has_overrun {
+            self.scratch.take_lookups();
+        }
     }
 
     /// The kept writes, as ops that answer nobody, and what they add to the data.
@@ -239,19 +292,36 @@ impl<'a> Evaluation<'a> {
     /// Loads what a command such as SORT may read beside the keys that it names.
     #[cold]
     fn load_reach(&mut self, target: Target, args: &Args<'_>) -> Result<(), NotOwned> {
+        self.begin_long_work()?;
         match command::check_reach(target.row, args) {
             Ok(()) => self.scratch.load_key_slot(self.source, target.key_slot),
             Err(_) => self.scratch.load_all(self.source),
         }
     }
 
-    fn write(&mut self, code: OpCode, target: Target, args: &Args<'_>, database: u8, reply: &mut Reply) {
+    fn write(
+        &mut self,
+        code: OpCode,
+        target: Target,
+        args: &Args<'_>,
+        database: u8,
+        reply: &mut Reply,
+    ) -> Result<(), NotOwned> {
         let (start, number, stamp) = (self.chunk.ops.len(), self.chunk.op_count, self.stamp());
         self.chunk.database = database;
         let planned: Result<(), WireError> =
             self.chunk.push_op(code, target.key_slot, 0, |writer| target.plan(args, stamp, writer));
         if let Err(error) = planned {
-            return error.reply(reply);
+            error.reply(reply);
+            return Ok(());
+        }
+        if self.is_brief {
+            let (bytes, keyspace) = (&self.chunk.ops[start..], self.scratch.keyspace());
+            let work_bytes =
+                op::extra_bytes_in(bytes, keyspace).saturating_add(op::expiry_bytes(bytes, keyspace, stamp));
+            if work_bytes > BRIEF_WORK_BYTES_MAX {
+                self.begin_long_work()?;
+            }
         }
         let op = op::decode(&mut Bytes::copy_from_slice(&self.chunk.ops[start..]));
         let mark = reply.len();
@@ -261,30 +331,44 @@ impl<'a> Evaluation<'a> {
             reply.truncate(mark);
             reply.null();
         }
+        Ok(())
     }
 
     /// True if the op is a blocking command that has found nothing.
     fn apply(&mut self, op: &Op, number: u32, reply: &mut Reply) -> bool {
         let (keyspace, mut wait) = (self.scratch.keyspace(), None);
         let _ = op::apply_or_wait(op, self.position(number), self.entry, keyspace, reply, &mut wait);
-        // § A watched transaction later in this entry must see that the key has changed. If the write is never logged,
-        // that transaction fails needlessly, which is allowed.
-        if keyspace.has_changes() {
-            let mut changes = Vec::new();
-            keyspace.take_changes(&mut changes);
-            self.watches.note(&changes);
-        }
         wait.is_some()
     }
 
-    fn read(&mut self, target: Target, args: &Args<'_>, database: u8, marking: Marking, reply: &mut Reply) {
+    fn take_changes(&self) -> Option<Vec<Change>> {
+        let keyspace = self.scratch.keyspace();
+        keyspace.has_changes().then(|| {
+            let mut changes = Vec::new();
+            keyspace.take_changes(&mut changes);
+            changes
+        })
+    }
+
+    fn read(
+        &mut self,
+        target: Target,
+        args: &Args<'_>,
+        database: u8,
+        marking: Marking,
+        reply: &mut Reply,
+    ) -> Result<(), NotOwned> {
         let time = Time { marking, ..Time::new(self.stamp(), self.stamp()) };
         match target.read(args, self.scratch.keyspace(), database, time, reply) {
             Some(ReadOutcome::Done) => (),
-            Some(ReadOutcome::Compute(job)) => job.run(reply),
+            Some(ReadOutcome::Compute(job)) => {
+                self.begin_long_work()?;
+                job.run(reply);
+            }
             Some(ReadOutcome::Due) | None => unreachable!("nothing is due at the stamp, and the copy owns all slots"),
         }
         command::keys_of(target.row, args).for_each(|key| self.source.note_read(key, database, time));
+        Ok(())
     }
 
     /// The entry's index is not known yet. Its sequence number ascends as well, which is all that the copy needs.

@@ -46,7 +46,7 @@ pub fn extra_ops_max(state: &GroupState, entry: &Entry) -> usize {
             if header.count > USUAL_OPS_MAX {
                 return usize::MAX;
             }
-            match op::extra_bytes_max(&ops) / BYTES_PER_OP {
+            match op::extra_bytes_in(&ops, &state.keyspace) / BYTES_PER_OP {
                 // Looking up the keys of such an entry would itself take long.
                 many if many > APPLIED_AT_ONCE => many,
                 few => few + op::expiry_bytes(&ops, &state.keyspace, header.stamp.max(state.stamp())) / BYTES_PER_OP,
@@ -121,9 +121,9 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
         Some(entry) => {
             state.metrics.commit_seconds.record(entry.proposed.elapsed().as_secs_f64());
             for submission in entry.submissions {
+                // The attempts of blocked clients come behind all transactions, and may be reads.
+                drop(isolation.take_if(|_| submission.chunk.waiter.is_some()));
                 entry_run.answer(submission).map_err(|error| corrupt(log_id, &error))?;
-                // The first chunk holds all evaluated ops. The attempts of blocked clients behind it may be reads.
-                drop(isolation.take());
             }
         }
         None => {

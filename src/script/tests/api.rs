@@ -75,14 +75,10 @@ fn numbers_are_sent_without_loss() {
 }
 
 #[test]
-fn a_command_takes_nearly_as_many_arguments_as_lua_unpacks() {
+fn a_command_takes_as_many_arguments_as_lua_unpacks() {
     check(&[
         ("local t = {} for i = 1, 7999 do t[i] = i end return select('#', unpack(t))", ":7999"),
-        ("local t = {} for i = 1, 7900 do t[i] = 'm' .. i end return redis.call('count', unpack(t))", ":7900"),
-        (
-            "local t = {} for i = 1, 7999 do t[i] = 'm' .. i end return redis.call('count', unpack(t))",
-            "-ERR user_script:1: stack overflow @1",
-        ),
+        ("local t = {} for i = 1, 7999 do t[i] = 'm' .. i end return redis.call('count', unpack(t))", ":7999"),
     ]);
 }
 

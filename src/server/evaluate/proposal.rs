@@ -12,6 +12,7 @@ use crate::protocol::Reply;
 use crate::raft::{ChunkOutcome, Group, Route};
 use crate::server::client::{Session, offload_if_long};
 use crate::server::evaluate::forwarded::{decode_answers, encode_requests};
+use crate::server::evaluate::planned::propose_planned;
 use crate::server::evaluate::request::{Answer, Caller, Piece, Request};
 use crate::server::evaluate::run::answer_all;
 use crate::server::evaluate::tally::Tally;
@@ -33,47 +34,61 @@ pub async fn propose(
 ) -> Attempt<Vec<Answer>> {
     let is_here = |(_, key_slot): &Routable| matches!(shared.replication.route(*key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group));
     let requests: Arc<[Routable]> = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
+    shared.replication.slot_requests().note(requests[0].1.slot(), requests.len());
+    if let outcome @ (Attempt::Done(_) | Attempt::Unknown) = propose_planned(group, &requests, shared, session).await {
+        return outcome;
+    }
+    // A monitor would see the commands of a request that overruns twice.
+    let mut may_be_brief = !shared.monitors.is_in_use() && requests.iter().all(|(request, _)| !request.is_barrier());
     loop {
-        let outcome = propose_once(group, requests.clone(), shared, session).await;
-        // An evaluation whose reply had no room was discarded.
-        if !matches!(outcome, Attempt::NotDone) || !session.client.account.reserve_deferred().await {
+        let was_brief = may_be_brief;
+        let outcome = propose_once(group, requests.clone(), &mut may_be_brief, shared, session).await;
+        // An evaluation whose reply had no room was discarded too.
+        if !matches!(outcome, Attempt::NotDone)
+            || !(session.client.account.reserve_deferred().await || was_brief != may_be_brief)
+        {
             return outcome;
         }
     }
 }
 
+/// Clears `may_be_brief` if a request has overrun.
 async fn propose_once(
     group: &Arc<Group>,
     requests: Arc<[Routable]>,
+    may_be_brief: &mut bool,
     shared: &Arc<Shared>,
     session: &mut Session,
 ) -> Attempt<Vec<Answer>> {
     if !session.publishers.is_empty() && requests.iter().any(|(request, _)| request.may_publish()) {
         Box::pin(await_earlier_messages(shared.replication.node(), shared, session)).await;
     }
-    shared.replication.slot_requests().note(requests[0].1.slot(), requests.len());
     let (caller, bytes) = (caller(shared, session), requests.iter().map(|(request, _)| request.bytes).sum());
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
     let ((sender, mut answers), weak_group) = (oneshot::channel(), Arc::downgrade(group));
     let chunk = group.new_chunk(caller.protocol).evaluated_by(bytes, move |evaluation| {
         let Some(group) = weak_group.upgrade() else { return };
         let requests = requests.iter().map(|(request, key_slot)| (&**request, *key_slot));
-        let _ = sender.send(answer_all(requests, &caller, &group, evaluation));
+        let _ = sender.send((answer_all(requests, &caller, &group, evaluation), evaluation.has_overrun()));
     });
     let mut chunk = match chunk {
         Ok(chunk) => chunk,
         Err(error) => {
-            shared.replication.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
+            Box::pin(shared.replication.wait_for_level_rise(Instant::now() + shared.config.park_time_max())).await;
             let has_risen = group.new_chunk(session.protocol).evaluated_by(0, |_| ()).is_ok();
             let refusal = answer_with(session, |reply| error.reply(reply));
             return if has_risen { Attempt::NotDone } else { Attempt::Done(vec![refusal]) };
         }
     };
     chunk.follows = session.answered_by(group.id());
+    if *may_be_brief {
+        chunk.allow_brief_evaluation();
+    }
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, .. } => {
             session.note_answer(group.id(), entry);
-            let answers = answers.try_recv().unwrap_or_default();
+            let (answers, has_overrun) = answers.try_recv().unwrap_or_default();
+            *may_be_brief &= !has_overrun;
             session.has_published_here |= answers.iter().any(|answer| answer.has_published);
             if answers.is_empty() { Attempt::NotDone } else { Attempt::Done(answers) }
         }

@@ -20,6 +20,9 @@ use crate::slot::KeySlot;
 
 /// With so many bytes of replies, a connection's further requests wait for its next chunk.
 const REPLIES_BYTES_MAX: usize = 1 << 20;
+const USUAL_REPLY_BYTES: usize = 48;
+/// The most that a request's reply, or a script's heap and writes, may take in a brief evaluation.
+pub const BRIEF_BYTES_MAX: usize = 1 << 20;
 
 /// The evaluation of one request.
 pub struct Running<'a, 'e> {
@@ -59,7 +62,7 @@ enum Step {
 pub enum Interruption {
     /// A script without keys has come to a command with this key slot, and is to be routed by it.
     NeedsKeys(KeySlot),
-    /// A slot has left the group, the leadership is ending, or the reply has to wait for room.
+    /// A slot has left the group, the leadership is ending, the reply has to wait for room, or the request has overrun.
     Reroute,
     Stopped(Stop),
     Refused(WireError),
@@ -95,6 +98,7 @@ pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer,
 
 fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> Result<Answer, Option<KeySlot>> {
     let (began, mut reply) = (Boottime::now(), Reply::new(caller.protocol));
+    reply.reserve(USUAL_REPLY_BYTES);
     let mut running = Running {
         caller,
         place,
@@ -128,7 +132,7 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
             Interruption::Refused(error) => error.reply(&mut reply),
         }
     }
-    pieces.push(Piece::Reply(reply.take()));
+    pieces.push(Piece::Reply(reply.into_bytes()));
     Ok(Answer { pieces, messages, has_published, tally, took: Boottime::now().saturating_since(began) })
 }
 
@@ -168,8 +172,23 @@ impl Running<'_, '_> {
                 return Err(Interruption::Refused(TransactionError::AbortedBy(WireError::ReplyTooLarge.into()).into()));
             }
             self.tally.count_reply(row, &reply.buffer()[mark..]);
+            if sent_bytes + reply.total_len() > BRIEF_BYTES_MAX {
+                self.begin_long_work()?;
+            }
+            if let Some(Place { evaluation, .. }) = self.place.as_mut().filter(|place| place.evaluation.is_brief()) {
+                evaluation.check_time(Boottime::now())?;
+            }
         }
         Ok(())
+    }
+
+    pub fn is_brief(&self) -> bool {
+        self.place.as_ref().is_some_and(|place| place.evaluation.is_brief())
+    }
+
+    /// See [`Evaluation::begin_long_work`].
+    pub fn begin_long_work(&mut self) -> Result<(), Interruption> {
+        Ok(self.place.as_mut().map_or(Ok(()), |place| place.evaluation.begin_long_work())?)
     }
 
     /// § All commands of a transaction are checked before the first one runs.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use smallvec::SmallVec;
 
 use crate::clock::Boottime;
 use crate::command::{
@@ -13,7 +14,7 @@ use crate::raft::Group;
 use crate::script::{Flags, Host, Limits, Origin, Permission, Program, Stop};
 use crate::server::client::Session;
 use crate::server::commands::{self, CommandContext};
-use crate::server::evaluate::run::{Interruption, Running};
+use crate::server::evaluate::run::{BRIEF_BYTES_MAX, Interruption, Place, Running};
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::server::leader::{refusal_at, target_of};
 use crate::server::state::{RunningScript, Source};
@@ -51,18 +52,22 @@ impl Running<'_, '_> {
     /// Runs EVAL, FCALL or one of their kin, and appends its reply.
     pub fn script(&mut self, row: &'static Row, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
         self.caller.shared.monitors.show(Source::Client(self.caller.client.addr), self.database, args);
-        let Some(program) = self.program(row, args, reply) else { return Ok(()) };
+        let Some(program) = self.program(row, args, reply)? else { return Ok(()) };
         let (shared, flags, database) = (&self.caller.shared, program.flags(), self.database);
         if let Some(error) = self.refusal_of(row, args, flags) {
             error.reply(reply);
             return Ok(());
         }
+        let is_brief = self.is_brief();
         let (time_limit_ms, memory_bytes) = {
             let tunables = shared.parameters.tunables();
-            (tunables.script_time_limit_ms, tunables.script_memory_limit)
+            (
+                tunables.script_time_limit_ms,
+                tunables.script_memory_limit.min(if is_brief { BRIEF_BYTES_MAX } else { usize::MAX }),
+            )
         };
-        let keys: Vec<&[u8]> = command::keys_of(row, args).collect();
-        let arguments: Vec<&[u8]> = args.iter().skip(3 + keys.len()).collect();
+        let words: SmallVec<[&[u8]; 16]> = args.iter().skip(3).collect();
+        let (keys, arguments) = words.split_at(command::keys_of(row, args).count());
         let mut host = ScriptHost {
             registered: shared.running_scripts.begin(&program, args),
             deadline: Boottime::now().saturating_add(Duration::from_millis(time_limit_ms)),
@@ -75,8 +80,12 @@ impl Running<'_, '_> {
             interruption: None,
             running: self,
         };
-        let mark = reply.len();
-        let result = shared.scripts.run(&program, &keys, &arguments, Limits { memory_bytes }, &mut host, reply);
+        let (mark, limits) = (reply.len(), Limits { memory_bytes });
+        let result = if is_brief {
+            shared.scripts.run_briefly(&program, [keys, arguments], limits, &mut host, reply)
+        } else {
+            shared.scripts.run(&program, keys, arguments, limits, &mut host, reply)
+        };
         // An error that the script passes on is counted once, as its reply.
         if let Some(error) = host.last_error.take().filter(|error| !reply.buffer()[mark..].starts_with(error)) {
             host.running.tally.count_error(&error);
@@ -84,25 +93,32 @@ impl Running<'_, '_> {
         let interruption = host.interruption.take();
         drop(host);
         self.database = database;
+        if result == Err(Stop::MemoryLimit) {
+            self.begin_long_work()?;
+        }
         result.map_err(|stop| interruption.unwrap_or(Interruption::Stopped(stop)))
     }
 
     /// Finds or compiles what the request names, or appends an error.
-    fn program(&self, row: &Row, args: &Args<'_>, reply: &mut Reply) -> Option<Program> {
+    fn program(&mut self, row: &Row, args: &Args<'_>, reply: &mut Reply) -> Result<Option<Program>, Interruption> {
         let Run::Node(NodeCommand::Eval(source)) = row.run else { unreachable!("only these commands run scripts") };
         let shared = &self.caller.shared;
         let found = match (command::key_slot_of(row, args), source) {
             (Err(error), _) if error != WireError::CrossSlot => Err(error),
+            (_, ScriptSource::Text) if let Some(script) = shared.scripts.with_source(&args[1]) => {
+                Ok(Program::Script(script))
+            }
             (_, ScriptSource::Text) => {
+                self.begin_long_work()?;
                 let loaded = shared.scripts.load(&args[1], Origin::Eval);
-                return loaded.map(Program::Script).map_err(|error| error.reply(reply)).ok();
+                return Ok(loaded.map(Program::Script).map_err(|error| error.reply(reply)).ok());
             }
             (_, ScriptSource::Sha) => {
                 shared.scripts.get(&args[1]).map(Program::Script).ok_or(EvalError::NoScript.into())
             }
             (_, ScriptSource::Function) => shared.function(&args[1]).ok_or(EvalError::NoFunction.into()),
         };
-        found.map_err(|error| error.reply(reply)).ok()
+        Ok(found.map_err(|error| error.reply(reply)).ok())
     }
 
     /// A script that declares its flags is checked before it starts, and any other at each of its commands.
@@ -182,11 +198,14 @@ impl Host for ScriptHost<'_, '_, '_> {
     }
 
     fn poll(&mut self) -> Result<(), Stop> {
-        if self.running.place.as_ref().is_some_and(|place| place.evaluation.is_abandoned()) {
+        let now = Boottime::now();
+        let is_over =
+            |place: &mut Place<'_, '_>| place.evaluation.is_abandoned() || place.evaluation.check_time(now).is_err();
+        if self.running.place.as_mut().is_some_and(is_over) {
             Err(self.interrupt(Interruption::Reroute))
         } else if self.registered.is_killed() {
             Err(Stop::Killed)
-        } else if Boottime::now() >= self.deadline {
+        } else if now >= self.deadline {
             Err(Stop::TimeLimit)
         } else {
             Ok(())

@@ -1,0 +1,110 @@
+//! Transactions that need no evaluation. Hot path.
+//!
+//! A transaction of writes with short replies, and without WATCH, logs the same ops whatever the data is. So its ops are
+//! proposed as they are, and its replies are built when they are applied, like those of a pipeline. If anything stands
+//! in the way, such as a syntax error or a lack of memory, it is evaluated after all, which finds the right error.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::Timestamp;
+use crate::protocol::{Protocol, Replies, Reply};
+use crate::raft::{Chunk, ChunkOutcome, Group};
+use crate::server::client::{Queued, Session};
+use crate::server::evaluate::proposal::Routable;
+use crate::server::evaluate::request::{Answer, Piece, Request, Work};
+use crate::server::evaluate::tally::Tally;
+use crate::server::leader::{Attempt, refusal_at, target_of};
+use crate::server::state::Shared;
+
+/// Of one connection's transactions in one entry. The proposer plans them on its worker.
+const BYTES_MAX: usize = 128 << 10;
+
+/// Proposes those of the first requests that need no evaluation. `NotDone` also if there are none.
+pub async fn propose_planned(
+    group: &Arc<Group>,
+    requests: &Arc<[Routable]>,
+    shared: &Arc<Shared>,
+    session: &mut Session,
+) -> Attempt<Vec<Answer>> {
+    let mut bytes = 0;
+    let fits = |(request, _): &&Routable| {
+        let fits = bytes + request.bytes <= BYTES_MAX && needs_no_evaluation(request);
+        bytes += if fits { request.bytes } else { 0 };
+        fits
+    };
+    let count = requests.iter().take_while(fits).count();
+    // Tracking and MONITOR follow a transaction's commands as they are evaluated.
+    if count == 0 || session.cueing(shared).is_some() || shared.monitors.is_in_use() {
+        return Attempt::NotDone;
+    }
+    // Weak, because a chunk that waits in the group's queue must not keep the group alive.
+    let (planned, weak_group, planner) = (requests.clone(), Arc::downgrade(group), shared.clone());
+    let chunk =
+        group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, move |chunk, stamp| {
+            let plan_all =
+                |group: Arc<Group>| planned[..count].iter().all(|one| plan(one, &group, &planner, chunk, stamp));
+            weak_group.upgrade().is_some_and(plan_all)
+        });
+    let Ok(mut chunk) = chunk else { return Attempt::NotDone };
+    chunk.follows = session.answered_by(group.id());
+    match group.submit(chunk).await {
+        ChunkOutcome::Replied { entry, replies, ends, .. } => {
+            session.note_answer(group.id(), entry);
+            Attempt::Done(answers(&requests[..count], &replies, &ends, session.protocol))
+        }
+        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Attempt::NotDone,
+        ChunkOutcome::Unknown => Attempt::Unknown,
+    }
+}
+
+fn needs_no_evaluation(request: &Request) -> bool {
+    matches!(request.work, Work::Transaction { .. })
+        && request.watched().is_none()
+        && request.commands().iter().all(is_plain_write)
+}
+
+/// § Such a write adds about its own size to the data and has a short reply, so nothing can be found at apply for which
+/// the whole transaction would have to be refused.
+fn is_plain_write(Queued { row, args }: &Queued) -> bool {
+    match row.name {
+        "set" => !args.args().iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get")),
+        "setex" | "psetex" | "setnx" | "mset" | "del" | "unlink" | "incr" | "incrby" | "decr" | "decrby" => true,
+        "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => true,
+        "hset" | "hmset" | "hsetnx" | "hdel" | "hincrby" | "lpush" | "rpush" | "ltrim" | "lrem" | "sadd" | "srem" => {
+            true
+        }
+        "zadd" | "zincrby" | "zrem" | "zremrangebyscore" | "zremrangebyrank" | "xadd" | "xack" | "xdel" => true,
+        _ => false,
+    }
+}
+
+/// Adds a transaction's ops to `chunk`. False if one of its commands does not pass the checks of an evaluation.
+fn plan((request, key_slot): &Routable, group: &Group, shared: &Shared, chunk: &mut Chunk, stamp: Timestamp) -> bool {
+    request.commands().iter().all(|Queued { row, args }| {
+        let args = args.args();
+        target_of(row, &args, shared).is_ok_and(|target| {
+            ((target.key_slot == *key_slot && !target.is_joint) || shared.has_single_group())
+                && refusal_at(group, target, &args, shared).is_none()
+                && chunk.push_write(target, &args, stamp).is_ok()
+        })
+    })
+}
+
+/// Reply `i` of `replies` ends at `ends[i]`.
+fn answers(requests: &[Routable], replies: &Replies, ends: &[u32], protocol: Protocol) -> Vec<Answer> {
+    let (mut ends, mut start) = (ends.iter().map(|end| *end as usize), 0);
+    let answer = |(request, _): &Routable| {
+        let (mut reply, mut tally, first) = (Reply::new(protocol), Tally::default(), start);
+        for (command, end) in request.commands().iter().zip(&mut ends) {
+            assert!(end > start, "the group owned all slots, so every op has a reply");
+            tally.count_reply(command.row, &replies.bytes()[std::mem::replace(&mut start, end)..end]);
+        }
+        reply.reserve(start - first);
+        reply.array(request.commands().len());
+        replies.append_to(reply.buffer_mut(), first..start);
+        let pieces = vec![Piece::Reply(reply.into_bytes())];
+        Answer { pieces, messages: Vec::new(), has_published: false, tally, took: Duration::ZERO }
+    };
+    requests.iter().map(answer).collect()
+}
