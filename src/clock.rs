@@ -70,6 +70,13 @@ impl Boottime {
     }
 }
 
+/// The time until the next multiple of `period` since boot. Periodic tasks that sleep for this long wake their thread
+/// together, and not once each.
+pub(crate) fn until_tick(period: Duration) -> Duration {
+    let period_ns = period.as_nanos() as u64;
+    Duration::from_nanos(period_ns - Boottime::now().0 % period_ns)
+}
+
 /// How far a new leader's wall clock may lead what the log and the elapsed time say, and how far the wall clock may
 /// stray from a group clock before an operator is told.
 pub const STAMP_LEAD_MS_MAX: i64 = 1000;

@@ -30,6 +30,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 use self::serving::Serving;
+use crate::clock::until_tick;
 use crate::cluster::{GroupCount, NodeId, Topology, WantedSettings};
 use crate::config::{Config, ConfigTable, LoadedConfig, Storage};
 use crate::daemon::{LogControl, Service, init_node_logging, watch_shutdown};
@@ -510,7 +511,7 @@ fn check_settings(config: &Config, formation: &FormationConfig, topology: &Topol
 async fn follow_log_level(parameters: Arc<ConfigTable>, logs: LogControl) {
     let mut level = parameters.tunables().log_level;
     loop {
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        tokio::time::sleep(until_tick(Duration::from_millis(500))).await;
         let now = parameters.tunables().log_level;
         if now != level {
             logs.set_level(now);

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::clock::until_tick;
 use crate::platform::{self, HugePages};
 use crate::raft::{self, NodeLog};
 use crate::server::Shared;
@@ -42,7 +43,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: NodeLog, workers: Vec<Handle>)
                     pass = None;
                 }
             }
-            None => tokio::time::sleep(TICK).await,
+            None => tokio::time::sleep(until_tick(TICK)).await,
         }
         let (reading, is_slow_tick) = (read(&shared), tick.is_multiple_of(SLOW_TICKS));
         let is_requested = pass.is_none() && shared.purge_requested.swap(false, Ordering::Relaxed);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::clock::Timestamp;
+use crate::clock::{Timestamp, until_tick};
 use crate::cluster::{GroupId, NodeId, ReplicaId, Topology};
 use crate::raft::{AwaitedSnapshot, ChangeError, Group, Heir, MembershipStatus, Replication, halts};
 use crate::rebalance::plan::{Desired, Step, Unheard, have_answered, next_step, weakens};
@@ -88,7 +88,7 @@ pub async fn drive(replication: Arc<Replication>) {
     let (mut busy, mut returned, mut meta) = (false, None, LedMeta::default());
     let mut contested = BTreeMap::new();
     loop {
-        tokio::time::sleep(if busy { BUSY_INTERVAL } else { INTERVAL }).await;
+        tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
         end_elections(&replication, &mut contested).await;
         if replication.leads_meta() {
             busy = !step_meta(&replication, &mut meta).await;

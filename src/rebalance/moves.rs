@@ -12,6 +12,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::clock::until_tick;
 use crate::cluster::{DiskSpace, GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
 use crate::planted::{self, Bug};
 use crate::raft::{Attempt, CallMoveError, Group, Held, MoveOp, NoLeader, Outcome, Replication, STEP_WAIT_MAX, halts};
@@ -52,7 +53,7 @@ pub async fn drive_moves(replication: Arc<Replication>, bytes_per_second: u64, p
             },
             // A closed channel is the node's end.
             _ = topologies.changed() => (),
-            () = tokio::time::sleep(LOOK_INTERVAL) => (),
+            () = tokio::time::sleep(until_tick(LOOK_INTERVAL)) => (),
         }
         let topology = replication.newest_topology();
         turns.forget(&topology);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::clock::until_tick;
 use crate::cluster::{GroupId, MetaOp};
 use crate::raft::{Replication, promise};
 use crate::rebalance::quorum_loss::{Survey, new_homes};
@@ -41,7 +42,7 @@ pub async fn reset_lost_groups(replication: Arc<Replication>, election_timeout: 
         }
         let topology = replication.newest_topology();
         let is_busy = topology.groups().keys().any(|group| topology.is_fenced(*group));
-        tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { INTERVAL }).await;
+        tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::clock::until_tick;
 use crate::cluster::{DiskSpace, GroupId, GroupInfo, MetaOp, NodeId, Topology};
 use crate::planted::{self, Bug};
 use crate::raft::{LedGroup, ProposeError, Replication, halts};
@@ -29,7 +30,7 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
     let (mut balance, mut leaders, mut led, mut busy) = (Balance::new(), Leaders::default(), false, false);
     let mut batches = Batches::new(replication.newest_topology());
     loop {
-        tokio::time::sleep(if busy { BUSY_INTERVAL } else { INTERVAL }).await;
+        tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
         // § A process that stood still has watched nothing meanwhile.
         let passed = looked.elapsed().min(INTERVAL * 2);
         looked = Instant::now();

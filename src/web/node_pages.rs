@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::clock::until_tick;
 use crate::config::{Config, TCP_BACKLOG};
 use crate::metrics::Rendered;
 use crate::platform;
@@ -93,7 +94,7 @@ pub async fn watch_health(
             changed
         });
         // Whoever could say that the node stops is gone only when this task is, too.
-        let _ = tokio::time::timeout(HEALTH_INTERVAL, stopping.changed()).await;
+        let _ = tokio::time::timeout(until_tick(HEALTH_INTERVAL), stopping.changed()).await;
     }
 }
 
@@ -101,7 +102,7 @@ pub async fn watch_health(
 pub async fn keep_metrics(rendered: Rendered, shared: Arc<Shared>) {
     let mut collected = Instant::now();
     loop {
-        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        tokio::time::sleep(until_tick(SAMPLE_INTERVAL)).await;
         shared.sample_metrics();
         if collected.elapsed() >= Rendered::COLLECT_INTERVAL {
             rendered.collect();

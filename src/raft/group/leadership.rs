@@ -11,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::clock::{Boottime, Timestamp, alarm_unless_near};
+use crate::clock::{Boottime, Timestamp, alarm_unless_near, until_tick};
 use crate::cluster::{DiskSpace, ReplicaId};
 use crate::planted::{self, Bug};
 use crate::raft::group::election::{LeaderSighting, led_before, sighted, won};
@@ -27,6 +27,8 @@ use crate::raft::types::{LeaderId, StoredMembership};
 
 /// How often the lease is prolonged and the group clock slewed. A fraction of the lease (200 ms by default).
 const TICK: Duration = Duration::from_millis(20);
+/// How often a replica looks that has no lease to prolong, and no entries under way.
+const IDLE_TICK: Duration = Duration::from_millis(100);
 /// How long a transfer waits for the target to catch up, with the intake paused.
 const CATCH_UP_WAIT_MAX: Duration = Duration::from_millis(500);
 const CLOCK_WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -64,13 +66,16 @@ impl LeadershipTask {
         let mut changes = self.raft.server_metrics();
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut logged = None;
         loop {
-            self.evaluate().await;
+            let look = self.evaluate().await;
+            let is_idle = std::mem::replace(&mut logged, look.logged) == look.logged && self.has_nothing_to_do(look);
             tokio::select! {
                 biased;
                 changed = changes.changed() => if changed.is_err() { break },
                 () = self.state.leader_applied.notified() => (),
-                _ = tick.tick() => self.slew(),
+                _ = tick.tick(), if !is_idle => self.slew(),
+                () = tokio::time::sleep(until_tick(IDLE_TICK)), if is_idle => self.slew(),
                 request = self.transfers.recv() => match request {
                     Some(request) => self.serve_transfer(request).await,
                     None => break,
@@ -93,7 +98,16 @@ impl LeadershipTask {
         self.state.reporter.report_interruption();
     }
 
-    async fn evaluate(&mut self) {
+    /// Whether all entries are applied, and the replica either follows, or is the sole voter and has the right time.
+    fn has_nothing_to_do(&self, look: Look) -> bool {
+        let leads_alone = || {
+            let lead_ms = self.walls.agreed().0 - self.state.clock.now(Boottime::now()).0;
+            look.is_open && lead_ms.abs() <= 1 && self.state.applied().membership.voter_ids().eq([self.state.replica.0])
+        };
+        look.applied == look.logged && (won(&self.raft, self.state.found_term).is_none() || leads_alone())
+    }
+
+    async fn evaluate(&mut self) -> Look {
         let own = won(&self.raft, self.state.found_term);
         let applied = self.state.applied();
         let first_entry_applied = own.is_some() && applied.log_id.map(|log_id| log_id.leader_id) == own;
@@ -112,8 +126,10 @@ impl LeadershipTask {
                 }
             }
         }
-        self.liveness.note(self.look(own));
+        let look = self.look(own);
+        self.liveness.note(look);
         self.report().await;
+        look
     }
 
     fn look(&self, own: Option<LeaderId>) -> Look {

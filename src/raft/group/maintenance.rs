@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::clock::until_tick;
 use crate::cluster::GroupId;
 use crate::command::{OpCode, plan_expire_due};
 use crate::config::Storage;
@@ -87,7 +88,7 @@ impl Upkeep {
             }
             free_flushed(self.group.keyspace()).await;
             if !more_due {
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(until_tick(TICK)).await;
             }
         }
     }
@@ -201,7 +202,7 @@ pub async fn keep_account(group: Arc<Group>) {
             state.entries_applied.notified().await;
             memory.refresh();
         } else {
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(until_tick(TICK)).await;
         }
     }
 }

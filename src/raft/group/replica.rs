@@ -317,33 +317,35 @@ async fn begin(log: &GroupLog, replica: ReplicaId, founding: &Founding) -> io::R
 }
 
 async fn end_with_failure(group: Arc<Group>, stopping: Arc<AtomicBool>, failed: mpsc::Sender<String>) {
-    watch_for_failure(group.raft().clone(), group.id(), stopping, failed).await;
+    supervise(group.raft().clone(), group.id(), stopping, failed).await;
     // Rule (e): a fatal error. Whoever waits is told before the node is gone.
     group.state().pending.unknown_all();
 }
 
-/// A replica whose core has stopped by itself (a failed log, a panic while applying) takes the node with it.
-async fn watch_for_failure<SM: openraft::storage::RaftStateMachine<crate::raft::types::TypeConfig>>(
+/// Follows openraft's core until it ends. If it has stopped by itself, as after a failed log, it takes the node with it.
+async fn supervise<SM: openraft::storage::RaftStateMachine<crate::raft::types::TypeConfig>>(
     raft: openraft::Raft<crate::raft::types::TypeConfig, SM>,
     group: GroupId,
     stopping: Arc<AtomicBool>,
     failed: mpsc::Sender<String>,
 ) {
-    let mut changes = raft.metrics();
+    let mut changes = raft.server_metrics();
     loop {
-        let running = changes.borrow_watched().running_state.clone();
-        if let Err(error) = running {
-            if stopping.load(Ordering::Acquire) {
-                return;
-            }
-            let _ = failed.send(format!("group {group}: {error}")).await;
-            return;
+        // A leader without other members sends no heartbeats and fears no election, so it needs no timer.
+        let is_alone = {
+            let metrics = changes.borrow_and_update();
+            metrics.state.is_leader() && metrics.membership_config.nodes().map(|(id, _)| *id).eq([metrics.id])
+        };
+        raft.runtime_config().tick(!is_alone);
+        if changes.changed().await.is_err() {
+            break;
         }
-        // Once in a while is enough, and cheaper than waking at every entry.
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        if matches!(tokio::time::timeout(Duration::ZERO, changes.changed()).await, Ok(Err(_))) {
-            return;
-        }
+    }
+    let running = raft.metrics().borrow_watched().running_state.clone();
+    if let Err(error) = running
+        && !stopping.load(Ordering::Acquire)
+    {
+        let _ = failed.send(format!("group {group}: {error}")).await;
     }
 }
 
@@ -400,7 +402,7 @@ impl MetaReplica {
             seed.transport.register(group, replica, raft.clone(), seed.place(Storage::Disk, received, Arc::default()));
         }
         let mut tasks = JoinSet::new();
-        tasks.spawn_on(watch_for_failure(raft.clone(), group, Arc::default(), seed.failed.clone()), runtime);
+        tasks.spawn_on(supervise(raft.clone(), group, Arc::default(), seed.failed.clone()), runtime);
         tasks.spawn_on(report_meta_leader(raft.clone(), state.clone(), seed.sightings.clone()), runtime);
         Ok(Self { raft, acks, state, tasks })
     }

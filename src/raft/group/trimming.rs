@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::clock::until_tick;
 use crate::raft::group::handle::Group;
 use crate::raft::group::maintenance::ENTRIES_PURGED_AT_ONCE;
 use crate::raft::group::membership;
@@ -39,7 +40,7 @@ impl Trimmer {
     pub async fn run(self) {
         let (log, raft) = (&self.group.log, self.group.raft());
         loop {
-            let _ = tokio::time::timeout(TICK, log.grown()).await;
+            let _ = tokio::time::timeout(until_tick(TICK), log.grown()).await;
             self.group.state().metrics.log_bytes.set(log.bytes() as f64);
             let share = (KEPT_BYTES / self.node_log.count_in_memory().max(1) as u64).max(KEPT_BYTES_MIN);
             let kept_bytes = share.min(self.log_bytes_max / 2);

@@ -15,6 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::clock::until_tick;
 use crate::cluster::{DiskSpace, GroupId, NodeId, ReplicaId};
 use crate::metrics::NodeMetrics;
 use crate::raft::batch::CHUNK_BYTES_MAX;
@@ -228,7 +229,7 @@ pub async fn watch_space(space: Arc<Space>, directory: PathBuf, least: u64) {
             }
         }
         gauge.set(f64::from(u8::from(space.is_crammed())));
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(until_tick(LOOK_INTERVAL)).await;
     }
 }
 

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::clock::until_tick;
 use crate::cluster::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues, GroupId, MetaOp, NodeId};
 use crate::raft::replication::handle::Replication;
 use crate::raft::transport::Ask;
@@ -68,7 +69,7 @@ pub async fn follow_config(replication: Arc<Replication>) {
         }
         replication.exchange_with_new(&mut exchanged).await;
         // The sender lives as long as `replication`.
-        let _ = tokio::time::timeout(LOOK_INTERVAL, topologies.changed()).await;
+        let _ = tokio::time::timeout(until_tick(LOOK_INTERVAL), topologies.changed()).await;
     }
 }
 

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
+use crate::clock::until_tick;
 use crate::cluster::{self, FoundingPlan, GroupId, Hints, MetaOp, NodeId, NodeInfo, ReplicaId, RouteTable, Topology};
 use crate::config::ConfigTable;
 use crate::keyspace::HashSecret;
@@ -244,6 +245,7 @@ impl Coordinator {
                 // A closed channel stops the node as well.
                 _ = stop.changed() => break,
                 _ = interval.tick() => {
+                    interval.reset_after(until_tick(HINT_INTERVAL));
                     self.look_for_late();
                     self.replication.announce();
                     self.propose_founding();

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::clock::until_tick;
 use crate::cluster::{GroupId, NodeId, Topology};
 use crate::command::OpCode;
 use crate::keyspace::{AccessHint, Picker};
@@ -26,6 +27,8 @@ const INTERVAL: Duration = Duration::from_millis(50);
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// Peers that share no group with this node need only its tick, and get a report this often.
 const STRANGER_INTERVAL: Duration = Duration::from_secs(1);
+/// Without a memory limit there is nothing to report.
+const UNUSED_INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Per peer.
@@ -57,7 +60,7 @@ pub async fn report_memory(replication: Arc<Replication>) {
         // A change of the settings takes effect here if no entry is applied.
         memory.refresh();
         if !memory.is_active() || !memory.may_evict() {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(until_tick(UNUSED_INTERVAL)).await;
             continue;
         }
         if probed.elapsed() >= PROBE_INTERVAL {

@@ -21,6 +21,7 @@ use openraft::storage::RaftStateMachine;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use crate::clock::until_tick;
 use crate::cluster::{GroupId, NodeId, ReplicaId};
 use crate::config::Storage;
 use crate::raft::group::membership;
@@ -70,7 +71,7 @@ impl Acknowledged {
 /// Tells the nodes whose replicas were found to be rolled back, until those replicas are gone. Runs until aborted.
 pub async fn report_rollbacks(replication: Arc<Replication>) {
     loop {
-        tokio::time::sleep(TELL_INTERVAL).await;
+        tokio::time::sleep(until_tick(TELL_INTERVAL)).await;
         let mut groups = replication.groups();
         groups.retain(|group| !group.acks.rolled_back().is_empty());
         tokio::join!(

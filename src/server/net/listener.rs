@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::clock::until_tick;
 use crate::command::WireError;
 use crate::config::TCP_BACKLOG;
 use crate::metrics::NodeMetrics;
@@ -90,13 +91,13 @@ impl Listener {
             loops.spawn(accept(listener, self.shared.clone(), connections.clone(), stop.clone()));
         }
         let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
-        sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut eviction, mut next_review) = (Eviction::default(), Duration::ZERO);
         loop {
             tokio::select! {
                 () = stopped(&mut stop) => break,
                 () = tokio::time::sleep(next_review) => next_review = eviction.review(&self.shared),
                 _ = sweep.tick() => {
+                    sweep.reset_after(until_tick(SWEEP_INTERVAL));
                     let timeout_s = self.shared.parameters.tunables().timeout_s;
                     self.shared.clients.sweep(u64::from(timeout_s) * 1000);
                     self.shared.sample_rates();

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
+use crate::clock::until_tick;
 use crate::raft::Records;
 use crate::server::pubsub::feeds::Feeds;
 use crate::server::pubsub::messages::{Burst, decode};
@@ -15,8 +16,9 @@ const BURST_BYTES: usize = 16 << 10;
 /// Runs until aborted.
 pub async fn relay_messages(shared: Arc<Shared>) {
     let (mut feeds, mut burst) = (Feeds::new(shared.clone()), Burst::default());
-    let (mut changes, mut tick) = (shared.replication.changes(), tokio::time::interval(Relay::INTERVAL));
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut changes = shared.replication.changes();
+    let mut tick = tokio::time::interval_at(Instant::now() + until_tick(Relay::INTERVAL), Relay::INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::task::consume_budget().await;
         // Not biased: neither a stream of messages nor a stream of subscriptions may starve the other.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::clock::until_tick;
 use crate::cluster::{GroupId, NodeId, Topology};
 use crate::command::{self, NodeCommand, PubsubCommand, Row, WireError};
 use crate::protocol::Args;
@@ -87,7 +88,7 @@ pub async fn end_moved_subscriptions(shared: Arc<Shared>) {
         return std::future::pending().await;
     }
     let mut changes = shared.replication.changes();
-    while !matches!(tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await, Ok(Err(_))) {
+    while !matches!(tokio::time::timeout(until_tick(CHECK_INTERVAL), changes.changed()).await, Ok(Err(_))) {
         for slot in shared.pubsub.subscribed_slots() {
             if !ReplicaNodes::of(slot.key_slot_bounds().0, &shared).contains(shared.replication.node()) {
                 shared.pubsub.unsubscribe_slot(slot);

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::clock::until_tick;
 use crate::server::state::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
 use crate::server::state::clients::{Client, Signal};
 use crate::server::state::shared::Shared;
@@ -81,7 +82,7 @@ impl Eviction {
                 holder.evict(shared);
             }
         }
-        if is_crowded { CROWDED_INTERVAL } else { CALM_INTERVAL }
+        if is_crowded { CROWDED_INTERVAL } else { until_tick(CALM_INTERVAL) }
     }
 
     /// Replaces the holders by those among `clients`. A client that held memory before keeps its deadline.
