@@ -169,7 +169,8 @@ impl Replica {
         let place = seed.place(seed.storage, seed.directory(group, replica), state.heard_commit.clone());
         let (acks, (floor, floor_seen)) = (Arc::new(Acks::new(&seed.raft_config)), watch::channel(0));
         let network = seed.transport.network(group, acks.clone(), floor_seen).behind(state.progress.clone());
-        let (mut config, store) = (seed.raft_config.clone(), log.clone());
+        let (mut config, applying) = (seed.raft_config.clone(), state.clone());
+        let store = log.clone().on_append(move |entry| applying.apply_ahead(entry));
         if planted::leadership_goes_on() {
             Arc::make_mut(&mut config).enable_leader_restore = Some(true);
         }

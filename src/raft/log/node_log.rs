@@ -214,7 +214,12 @@ impl NodeLog {
     pub fn group_in_memory(&self, group: GroupId, replica: ReplicaId) -> GroupLog {
         let key = (group, replica);
         let tail = self.tails_in_memory.lock().entry(key).or_default().clone();
-        GroupLog { key, tail, backing: Backing::Memory { grown: Arc::default() }, lease: Arc::default() }
+        GroupLog {
+            key,
+            tail,
+            backing: Backing::Memory { grown: Arc::default(), on_append: None },
+            lease: Arc::default(),
+        }
     }
 
     pub fn count_in_memory(&self) -> usize {

@@ -52,8 +52,11 @@ pub(super) enum Backing {
     /// Nowhere: a record counts as stored at once. `grown` is notified while the log is due to be trimmed.
     Memory {
         grown: Arc<Notify>,
+        on_append: Option<OnAppend>,
     },
 }
+
+type OnAppend = Arc<dyn Fn(&Entry) -> io::Result<()> + Send + Sync>;
 
 impl Debug for GroupLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -99,7 +102,7 @@ impl GroupLog {
     pub async fn grown(&self) {
         match &self.backing {
             Backing::Disk(_) => std::future::pending().await,
-            Backing::Memory { grown } => grown.notified().await,
+            Backing::Memory { grown, .. } => grown.notified().await,
         }
     }
 
@@ -191,9 +194,20 @@ impl GroupLog {
         }
     }
 
-    fn append_in_memory(&self, entries: impl IntoIterator<Item = Entry>, grown: &Notify) -> io::Result<()> {
+    /// A handle that, for a log in memory, calls `call` with each entry that it has appended.
+    pub(in crate::raft) fn on_append(
+        mut self,
+        call: impl Fn(&Entry) -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        if let Backing::Memory { on_append, .. } = &mut self.backing {
+            *on_append = Some(Arc::new(call));
+        }
+        self
+    }
+
+    fn append_in_memory(&self, entry: Entry, grown: &Notify) -> io::Result<()> {
         let mut tail = self.tail.lock();
-        entries.into_iter().try_for_each(|entry| tail.push(entry)).map_err(io::Error::other)?;
+        tail.push(entry).map_err(io::Error::other)?;
         if tail.bytes_since_snapshot() >= GROWN_BYTES {
             grown.notify_one();
         }
@@ -350,8 +364,13 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     {
         let queue = match &self.backing {
             Backing::Disk(queue) => queue,
-            Backing::Memory { grown } => {
-                return self.append_in_memory(entries, grown).map(|()| callback.io_completed(Ok(())));
+            Backing::Memory { grown, on_append } => {
+                for entry in entries {
+                    self.append_in_memory(entry.clone(), grown)?;
+                    on_append.iter().try_for_each(|call| call(&entry))?;
+                }
+                callback.io_completed(Ok(()));
+                return Ok(());
             }
         };
         queue.room().await;

@@ -55,6 +55,8 @@ pub struct GroupState {
     /// The feature level that entries are written with, of the whole node.
     pub level: Arc<AtomicU16>,
     applied: Mutex<Applied>,
+    /// How many of the applied entries openraft has yet to hand over; see `ahead.rs`.
+    pub(super) ahead_count: AtomicU64,
     slots: Mutex<SlotTable>,
     /// Slots that wait for a move's outcome.
     unsettled: AtomicUsize,
@@ -129,6 +131,7 @@ impl GroupState {
             found_term: 0,
             level: Arc::new(AtomicU16::new(FIRST_LEVEL)),
             applied: Mutex::default(),
+            ahead_count: AtomicU64::new(0),
             slots: Mutex::default(),
             unsettled: AtomicUsize::new(0),
             slot_changes: AtomicU64::new(0),
@@ -223,6 +226,15 @@ impl GroupState {
 
     pub fn applied_id(&self) -> Option<LogId> {
         self.applied.lock().log_id
+    }
+
+    /// Whether `entry` follows the last applied one in this replica's leadership, and the group has no other member. § With
+    /// all earlier entries applied, no change of members is under way.
+    pub(super) fn is_next_of_sole_member(&self, entry: LogId) -> bool {
+        let applied = self.applied.lock();
+        applied.log_id.is_some_and(|last| last.leader_id == entry.leader_id && last.index + 1 == entry.index)
+            && entry.leader_id.node_id == self.replica.0
+            && applied.membership.nodes().map(|(replica, _)| *replica).eq([self.replica.0])
     }
 
     pub fn is_founded(&self) -> bool {

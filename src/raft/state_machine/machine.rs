@@ -94,6 +94,10 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
         let mut applied = 0;
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
+            if self.state.take_ahead() {
+                responder.into_iter().for_each(|responder| responder.send(()));
+                continue;
+            }
             if applied >= APPLIED_AT_ONCE {
                 tokio::task::yield_now().await;
                 applied = 0;
@@ -139,7 +143,11 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
         // § The snapshot's index S is the one at its start: group-wide state is captured here, between two entries.
         match &self.snapshots {
             Some(store) => SnapshotBuilder::File(Box::new(store.builder(self.state.clone(), self.log.clone()))),
-            None => SnapshotBuilder::Live(Box::new(live_snapshot::current(&self.state)), self.log.clone()),
+            None => {
+                let mut snapshot = live_snapshot::current(&self.state);
+                snapshot.meta.last_log_id = self.state.last_handed_over();
+                SnapshotBuilder::Live(Box::new(snapshot), self.log.clone())
+            }
         }
     }
 
