@@ -38,7 +38,8 @@ pub struct Slots(pub BTreeSet<Slot>);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotSet([u64; SLOT_COUNT / 64]);
 
-static CRC16: [u16; 256] = crc16_table();
+/// Table `n` holds the CRC of each byte followed by `n` zeros.
+static CRC16: [[u16; 256]; 4] = crc16_tables();
 static SLOT_OF_BLOCK: LazyLock<[u16; SLOT_COUNT]> = LazyLock::new(slot_of_block);
 static BLOCK_OF_SLOT: LazyLock<[u16; SLOT_COUNT]> = LazyLock::new(|| {
     let mut blocks = [0; SLOT_COUNT];
@@ -192,24 +193,30 @@ fn hash_tag(key: &[u8]) -> &[u8] {
     }
 }
 
+/// Takes four bytes at a time, whose lookups do not wait for each other.
 fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc: u16, byte| (crc << 8) ^ CRC16[usize::from((crc >> 8) as u8 ^ byte)])
+    let of = |zeros: usize, byte: u8| CRC16[zeros][usize::from(byte)];
+    let (words, rest) = bytes.as_chunks::<4>();
+    let crc = words
+        .iter()
+        .fold(0, |crc: u16, [a, b, c, d]| of(3, a ^ (crc >> 8) as u8) ^ of(2, b ^ crc as u8) ^ of(1, *c) ^ of(0, *d));
+    rest.iter().fold(crc, |crc, byte| (crc << 8) ^ of(0, (crc >> 8) as u8 ^ byte))
 }
 
-const fn crc16_table() -> [u16; 256] {
-    let mut table = [0; 256];
+const fn crc16_tables() -> [[u16; 256]; 4] {
+    let mut tables = [[0; 256]; 4];
     let mut index = 0;
     while index < 256 {
         let mut crc = (index as u16) << 8;
         let mut bit = 0;
-        while bit < 8 {
+        while bit < 32 {
             crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
+            tables[bit / 8][index] = crc;
             bit += 1;
         }
-        table[index] = crc;
         index += 1;
     }
-    table
+    tables
 }
 
 fn slot_of_block() -> [u16; SLOT_COUNT] {

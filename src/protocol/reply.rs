@@ -227,6 +227,11 @@ impl Reply {
         Replies { bytes: self.buffer.split(), large: std::mem::take(&mut self.large) }
     }
 
+    /// Like [`Self::take_replies`], without the allocation that splitting a buffer takes.
+    pub(crate) fn into_replies(self) -> Replies {
+        Replies { bytes: self.buffer, large: self.large }
+    }
+
     pub fn buffer(&self) -> &BytesMut {
         &self.buffer
     }

@@ -237,12 +237,17 @@ impl Group {
 
     /// The times a read is answered at: what the log has passed, and the group clock.
     pub fn time(&self) -> Time {
+        self.time_at(Boottime::now())
+    }
+
+    /// Like [`Self::time`], for requests that had all arrived by `now`. The stamp is still the newest.
+    pub(crate) fn time_at(&self, now: Boottime) -> Time {
         let stamp = self.state.stamp();
         if planted::is(Bug::ExpiryByLocalClock) {
             let wall = Timestamp::wall_now().max(stamp);
             return Time::new(wall, wall);
         }
-        Time::new(stamp, self.state.clock.now(Boottime::now()).max(stamp))
+        Time::new(stamp, self.state.clock.now(now).max(stamp))
     }
 
     /// § For a node whose observer has just become interested: every change from now on is reported.
@@ -336,10 +341,13 @@ impl Group {
     /// the future abandons the reply, and of the ops those that were not proposed yet.
     pub async fn submit(&self, chunk: Chunk) -> ChunkOutcome {
         let since = Instant::now();
-        // What found no room, or no proposer, did not happen.
-        let Some(Some(outcome)) = self.liveness.in_time(since, self.queue.enqueue(chunk)).await else {
-            return ChunkOutcome::Reroute;
+        let enqueued = match self.queue.try_enqueue(chunk) {
+            Ok(outcome) => Some(outcome),
+            // Boxed, because its state holds the chunk several times and would be copied with every caller's.
+            Err(chunk) => Box::pin(self.liveness.in_time(since, self.queue.enqueue(*chunk))).await.flatten(),
         };
+        // What found no room, or no proposer, did not happen.
+        let Some(outcome) = enqueued else { return ChunkOutcome::Reroute };
         self.liveness.in_time(since, outcome).await.and_then(Result::ok).unwrap_or(ChunkOutcome::Unknown)
     }
 

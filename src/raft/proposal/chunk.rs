@@ -17,6 +17,8 @@ use crate::slot::KeySlot;
 const ENTRY_BYTES_MIN: usize = 32 << 10;
 /// What an op may have beside what the request had: its header and times. The words' lengths take less than in the request.
 const OP_OVERHEAD_BYTES: usize = 24;
+/// The most memory that is taken for ops which may not come.
+const RESERVED_BYTES_MAX: usize = 4 << 10;
 
 /// § Release 0.1 does not know the kind of entry that transactions and scripts make.
 const EVALUATION_LEVEL: u16 = 2;
@@ -196,6 +198,13 @@ impl Chunk {
     pub fn push_write(&mut self, target: Target, args: &Args<'_>, now: Timestamp) -> Result<(), WireError> {
         let code = target.code().expect("a write has an op code");
         self.push_op(code, target.key_slot, args.span(), |writer| target.plan(args, now, writer))
+    }
+
+    /// Makes room for `count` more ops like a request of `bytes`, as far as they are small.
+    pub(crate) fn reserve(&mut self, count: usize, bytes: usize) {
+        let count = count.min(RESERVED_BYTES_MAX / (bytes + OP_OVERHEAD_BYTES));
+        self.ops.reserve(count * (bytes + OP_OVERHEAD_BYTES));
+        self.items.reserve(count);
     }
 
     pub fn protocol(&self) -> Protocol {

@@ -63,6 +63,15 @@ pub fn channel() -> (Submissions, mpsc::Receiver<Submission>) {
 }
 
 impl Submissions {
+    /// Like [`Self::enqueue`] for a small chunk that need not wait. Any other is given back.
+    pub fn try_enqueue(&self, chunk: Chunk) -> Result<oneshot::Receiver<ChunkOutcome>, Box<Chunk>> {
+        let place = (chunk.bytes() < LARGE_BYTES_MIN).then(|| self.queue.try_reserve().ok()).flatten();
+        let Some(place) = place else { return Err(Box::new(chunk)) };
+        let (outcome, receiver) = oneshot::channel();
+        place.send(Submission::new(chunk, outcome));
+        Ok(receiver)
+    }
+
     /// Puts the chunk in the queue when there is room, and says where its outcome comes. `None`: the proposer has ended. Cancel-safe: until this returns, the
     /// chunk is in no queue.
     pub async fn enqueue(&self, chunk: Chunk) -> Option<oneshot::Receiver<ChunkOutcome>> {

@@ -26,6 +26,8 @@ use crate::raft::types::{Batch, Entry, LogId, StoredMembership};
 pub const APPLIED_AT_ONCE: usize = 1000;
 /// So many bytes count for an op.
 const BYTES_PER_OP: usize = 4096;
+/// Enough for OK and for most integers.
+const USUAL_REPLY_BYTES: usize = 12;
 /// Only a transaction or a script makes an entry of more ops.
 const USUAL_OPS_MAX: u32 = 8192;
 /// The most that one chunk's replies may copy. Reads stop long before, but pops cannot be refused for their replies, so
@@ -186,7 +188,11 @@ impl<'a> EntryRun<'a> {
     fn answer(&mut self, submission: Submission) -> Result<(), DecodeError> {
         let Submission { chunk: Chunk { items, protocol, database, waiter, .. }, outcome, .. } = submission;
         let mut reply = Reply::new(protocol);
-        let mut ends = Vec::with_capacity(items.len());
+        let answered_count = items.iter().filter(|item| !matches!(item, Item::Silent | Item::Cue(_))).count();
+        if answered_count > 0 {
+            reply.reserve(answered_count * USUAL_REPLY_BYTES);
+        }
+        let mut ends = Vec::with_capacity(answered_count);
         let mut jobs = Vec::new();
         let bytes_max = REPEATED_BYTES_MAX
             + REPLY_BYTES_PER_STORED_BYTE * (self.state.keyspace.bytes() as usize + self.entry_bytes);
@@ -233,7 +239,7 @@ impl<'a> EntryRun<'a> {
                 waiter.into_iter().for_each(|id| waiters.note_served(id));
                 drop(outcome.send(ChunkOutcome::Replied {
                     entry: self.facts.seq,
-                    replies: reply.take_replies(),
+                    replies: reply.into_replies(),
                     ends,
                     jobs,
                 }));

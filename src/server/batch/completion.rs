@@ -11,7 +11,7 @@ use crate::cluster::GroupId;
 use crate::command::Target;
 use crate::protocol::Replies;
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
-use crate::server::batch::request_batch::{Job, Pass, RequestBatch, Step, Task, Trust, is_of_load};
+use crate::server::batch::request_batch::{Job, Load, Pass, RequestBatch, Step, Task, Trust, is_of_load};
 use crate::server::client::{ReplyLocation, Session};
 use crate::server::leader::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
 use crate::server::per_group::Merge;
@@ -34,7 +34,7 @@ impl RequestBatch {
             let forwarded = if self.has_forwarded { self.forward(pass) } else { Vec::new() };
             let has_answers = self.submit(pass.session).await;
             self.finish_jobs(pass).await;
-            if (!forwarded.is_empty() && self.await_forwarded(forwarded, pass).await) || has_answers {
+            if (!forwarded.is_empty() && Box::pin(self.await_forwarded(forwarded, pass)).await) || has_answers {
                 // A leader may answer a part of a call or chunk, which is progress and no reason to wait.
                 (*deadline, backoff) = (Deadline::default(), Backoff::NONE);
             }
@@ -50,8 +50,9 @@ impl RequestBatch {
                 Box::pin(self.gather_tails(pass)).await;
                 deadline.exclude(began);
             }
-            backoff.pause(&mut pass.shared.replication.changes(), deadline.until(pass.shared)).await;
-            self.route_again(&again, pass, deadline).await;
+            // Boxed: these are rare, and their state would be copied at every write.
+            Box::pin(backoff.pause(&mut pass.shared.replication.changes(), deadline.until(pass.shared))).await;
+            Box::pin(self.route_again(&again, pass, deadline)).await;
             if !deadline.is_over(pass.shared) {
                 of_reads = *deadline;
             }
@@ -72,9 +73,10 @@ impl RequestBatch {
     async fn dispel_doubts(&mut self, pass: &mut Pass<'_>, deadline: &mut Deadline) -> bool {
         let doubtful: Vec<usize> =
             (0..self.loads.len()).filter(|load| self.loads[*load].trust == Trust::Doubtful).collect();
-        if doubtful.is_empty() {
-            return true;
-        }
+        doubtful.is_empty() || Box::pin(self.confirm_loads(doubtful, pass, deadline)).await
+    }
+
+    async fn confirm_loads(&mut self, doubtful: Vec<usize>, pass: &mut Pass<'_>, deadline: &mut Deadline) -> bool {
         for load in self.loads.iter_mut().filter(|load| load.trust == Trust::Doubtful) {
             if std::mem::take(&mut load.needs_level) {
                 let give_up = Instant::now() + pass.shared.config.park_time_max();
@@ -109,21 +111,22 @@ impl RequestBatch {
 
     /// Submits all chunks at once and takes in what became of them. Returns whether any step was answered.
     async fn submit(&mut self, session: &mut Session) -> bool {
-        let mut waiting = Vec::new();
-        for load in &mut self.loads {
-            if load.chunk.is_empty() {
-                continue;
-            }
+        let mut loaded = self.loads.iter_mut().filter(|load| !load.chunk.is_empty());
+        let take = |load: &mut Load| {
             let empty = load.new_chunk();
             let mut chunk = std::mem::replace(&mut load.chunk, empty);
             chunk.follows = session.answered_by(load.group.id());
-            waiting.push((load.group.clone(), chunk, std::mem::take(&mut load.items)));
-        }
-        if waiting.len() == 1 {
-            let (group, chunk, items) = waiting.swap_remove(0);
-            let outcome = group.submit(chunk).await;
-            return self.take_in(group.id(), outcome, &items, session);
-        }
+            (load.group.clone(), chunk, std::mem::take(&mut load.items))
+        };
+        let waiting: Vec<_> = match (loaded.next(), loaded.next()) {
+            (None, _) => return false,
+            (Some(only), None) => {
+                let (group, chunk, items) = take(only);
+                let outcome = group.submit(chunk).await;
+                return self.take_in(group.id(), outcome, &items, session);
+            }
+            (Some(first), Some(second)) => [first, second].into_iter().chain(loaded).map(take).collect(),
+        };
         let outcomes = join_all(
             waiting
                 .into_iter()

@@ -16,7 +16,10 @@ impl RequestBatch {
     pub fn begin(&mut self, pass: &mut Pass<'_>) -> usize {
         match self.steps.first().map(|step| &step.task) {
             Some(Task::AtReplica { .. }) => self.execute_at_replicas(pass),
-            _ => self.execute(0..self.steps.len(), pass),
+            _ => {
+                self.warm(pass);
+                self.execute(0..self.steps.len(), pass)
+            }
         }
     }
 

@@ -5,12 +5,14 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use crate::clock::Boottime;
 use crate::cluster::NodeId;
 use crate::command::op::OpWriter;
 use crate::command::{self, NodeCommand, ReadOutcome, Row, Run, Target, WireError};
 use crate::config::ReadMode;
-use crate::keyspace::{Keyspace, Marking, Time};
+use crate::keyspace::{Keyspace, Marking, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply, Requests};
 use crate::raft::{CHUNK_BYTES_MAX, Chunk, Confirmation, Cue, Group, LeaseGuard};
@@ -31,6 +33,8 @@ const LATER_WORDS_MAX: usize = 256;
 /// A chunk's replies are all built at apply, where they cannot wait for the client. So this part of the collections that
 /// its writes list counts towards the chunk's size.
 const LISTED_PART: usize = 8;
+/// The memory of more keys would leave the processor's cache before its turn.
+const WARMED_STEPS_MAX: usize = 128;
 
 /// What one request of the batch needs.
 #[derive(Debug)]
@@ -209,11 +213,11 @@ impl RequestBatch {
     /// Afterwards a step is answered, or in its group's chunk, or a job, or, if its group's trust is doubtful or the
     /// slot is not here, still pending.
     pub fn execute(&mut self, steps: impl Iterator<Item = usize>, pass: &mut Pass<'_>) -> usize {
-        let handles: Vec<Arc<Group>> = self.loads.iter().map(|load| load.group.clone()).collect();
-        let mut leases: Vec<Lease<'_>> = self.loads.iter().map(|load| Lease::of(load.trust)).collect();
+        let handles: SmallVec<[Arc<Group>; 4]> = self.loads.iter().map(|load| load.group.clone()).collect();
+        let mut leases: SmallVec<[Lease<'_>; 4]> = self.loads.iter().map(|load| Lease::of(load.trust)).collect();
         let mark = pass.reply.total_len();
         let (mut chunk_bytes, mut later_words) = (0, 0);
-        let mut ran = 0;
+        let (mut ran, step_count, now) = (0, self.steps.len(), Boottime::now());
         let mut marking = pass.session.marking(pass.shared);
         let cueing = pass.session.cueing(pass.shared);
         for index in steps {
@@ -247,7 +251,8 @@ impl RequestBatch {
                     if let Some(cueing) = &cueing {
                         load.add_cues(cueing, target.row, &args);
                     }
-                    let keyed = KeyedStep { index, target: *target, args, marking };
+                    let keyed =
+                        KeyedStep { index, target: *target, args, marking, now, steps_left: step_count - index };
                     let lease = &mut leases[load_index];
                     let outcome = run_keyed(&keyed, load, &handles[load_index], lease, pass.reply);
                     chunk_bytes += load.chunk.bytes() - before;
@@ -272,6 +277,21 @@ impl RequestBatch {
             leases.into_iter().enumerate().filter_map(|(load, lease)| (!lease.confirm()).then_some(load)).collect();
         doubtful.into_iter().for_each(|load| self.doubt(load));
         ran
+    }
+
+    /// Fetches the memory that the first reads will need, so that their cache misses overlap.
+    pub fn warm(&self, pass: &Pass<'_>) {
+        let read_of = |step: &Step| match step.task {
+            Task::Keyed { target, load } if matches!(target.row.run, Run::Read(_)) => {
+                Some((load, (target.key_slot, pass.requests.get(step.request, pass.bytes).get(1)?)))
+            }
+            _ => None,
+        };
+        for steps in self.steps.chunks(WARMED_AT_ONCE).take(WARMED_STEPS_MAX / WARMED_AT_ONCE) {
+            let Some((load, _)) = read_of(&steps[0]).filter(|_| steps.len() > 1) else { continue };
+            let keys = steps.iter().filter_map(read_of).filter_map(|(own, key)| (own == load).then_some(key));
+            self.loads[load].group.keyspace().warm(&keys.collect::<SmallVec<[_; WARMED_AT_ONCE]>>());
+        }
     }
 
     /// Runs all of these steps, whatever the bounds: what stands behind them in the batch may have been answered already. The
@@ -406,6 +426,10 @@ struct KeyedStep<'a> {
     target: Target,
     args: Args<'a>,
     marking: Marking,
+    /// When the pass began.
+    now: Boottime,
+    /// In the batch, this one included.
+    steps_left: usize,
 }
 
 enum KeyedOutcome {
@@ -426,7 +450,11 @@ fn run_keyed<'g>(
 ) -> KeyedOutcome {
     match keyed.target.row.run {
         Run::Write { .. } | Run::Logged { .. } => {
-            match load.chunk.push_write(keyed.target, &keyed.args, group.time().clock) {
+            if load.chunk.is_empty() {
+                load.chunk.reserve(keyed.steps_left, keyed.args.span());
+                load.items.reserve(keyed.steps_left.min(64));
+            }
+            match load.chunk.push_write(keyed.target, &keyed.args, group.time_at(keyed.now).clock) {
                 Ok(()) => {
                     load.wrote = true;
                     load.items.push(keyed.index);
@@ -486,8 +514,8 @@ fn ask_the_log(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
 }
 
 fn read_locally(keyed: &KeyedStep<'_>, group: &Group, database: u8, reply: &mut Reply) -> LocalRead {
-    // Taken for each read, not once a pipeline: a later read must not be answered at an earlier stamp than one before it.
-    let time = Time { marking: keyed.marking, ..group.time() };
+    // § The stamp is taken for each read: a later read must not be answered at an earlier stamp than one before it.
+    let time = Time { marking: keyed.marking, ..group.time_at(keyed.now) };
     read_from(group.keyspace(), keyed.target, &keyed.args, database, time, reply)
 }
 

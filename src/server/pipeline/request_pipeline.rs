@@ -317,16 +317,22 @@ impl Pipeline<'_, '_> {
         let steps = &self.batch.steps;
         self.batch.note_slot_requests(began, self.shared);
         let each = worked / u32::try_from(steps.len()).unwrap_or(u32::MAX).max(1);
-        let mut last_command = u32::MAX;
-        for step in steps {
+        let (mut last_command, mut done_count) = (u32::MAX, 0);
+        for (index, step) in steps.iter().enumerate() {
             let reply = bytes_of(&self.output.reply, &step.location, &self.batch.buffers);
             let failed = reply.first() == Some(&b'-');
             if failed {
                 stats.count_error(reply);
                 self.note_denied(step, began);
             }
-            if let Some((row, verdict)) = verdict(step, failed) {
-                stats.count(row, verdict, each);
+            let Some((row, verdict)) = verdict(step, failed) else { continue };
+            match verdict {
+                Verdict::Done => done_count += 1,
+                Verdict::Failed | Verdict::Rejected => stats.count(row, verdict, each),
+            }
+            // A run of equal commands is counted at its end.
+            if !steps.get(index + 1).and_then(|next| next.task.row()).is_some_and(|next| std::ptr::eq(next, row)) {
+                stats.count_done(row, each, std::mem::take(&mut done_count));
                 last_command = stats.number(row);
             }
         }

@@ -121,6 +121,11 @@ impl Stats {
         }
     }
 
+    /// Counts commands that have succeeded, and took `duration` each.
+    pub(crate) fn count_done(&self, row: &'static Row, duration: Duration, count: u64) {
+        self.commands.record_many(self.number(row) as usize, duration, count);
+    }
+
     /// Counts a command that has run, as failed if its reply is an error.
     pub fn count_reply(&self, row: &'static Row, reply: &[u8], duration: Duration) {
         let has_failed = reply.first() == Some(&b'-');
