@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use ahash::RandomState;
+use smallvec::SmallVec;
 
 use crate::keyspace::entry::Lookup;
 use crate::keyspace::storage::{Bucket, Context, TableRef};
@@ -15,7 +16,8 @@ use crate::keyspace::terms::{HashSecret, SlotState, Time};
 use crate::keyspace::transfer::Restored;
 use crate::slot::{KeySlot, Slot};
 
-type Keys = HashSet<Box<[u8]>, RandomState>;
+/// Short keys take no allocation each.
+type Keys = HashSet<SmallVec<[u8; 40]>, RandomState>;
 
 #[derive(Debug)]
 pub struct Scratch {
@@ -50,6 +52,12 @@ impl Scratch {
         self.keyspace.bytes().saturating_add_signed(-self.loaded_bytes)
     }
 
+    /// Whether the key is available, and so may differ from the source's.
+    pub(crate) fn holds(&self, key: &[u8]) -> bool {
+        let in_key_slot = |keys: &Option<Keys>| keys.as_ref().is_none_or(|keys| keys.contains(key));
+        self.has_all || (!self.loaded.is_empty() && self.loaded.get(&KeySlot::of_key(key)).is_some_and(in_key_slot))
+    }
+
     /// Makes the key available. It is loaded in all databases, since MOVE and COPY name a second one.
     pub fn load(&mut self, source: &Keyspace, key: &[u8]) -> Result<(), NotOwned> {
         let key_slot = KeySlot::of_key(key);
@@ -61,7 +69,7 @@ impl Scratch {
                 Restored::Whole(from.record(index).clone()).make(to.database_mut(from.database));
             }
         })?;
-        keys.insert(key.into());
+        keys.insert(SmallVec::from_slice(key));
         Ok(())
     }
 

@@ -206,11 +206,16 @@ impl<'a> Evaluation<'a> {
     ) -> Result<(), NotOwned> {
         if target.row.check_reach.is_some() {
             self.load_reach(target, args)?;
+        } else if target.code().is_none() && !command::keys_of(target.row, args).any(|key| self.scratch.holds(key)) {
+            // Nothing in this entry has changed these keys, so they need no copy.
+            let time = Time { marking, ..Time::new(self.stamp(), self.stamp()) };
+            let outcome = target.read(args, self.source, database, time, reply);
+            return self.finish_read(outcome, reply);
         }
         command::keys_of(target.row, args).try_for_each(|key| self.scratch.load(self.source, key))?;
         match target.code() {
             Some(code) => self.write(code, target, args, database, reply),
-            None => self.read(target, args, database, marking, reply),
+            None => self.read_copies(target, args, (database, marking), reply),
         }
     }
 
@@ -350,24 +355,29 @@ impl<'a> Evaluation<'a> {
         })
     }
 
-    fn read(
+    fn read_copies(
         &mut self,
         target: Target,
         args: &Args<'_>,
-        database: u8,
-        marking: Marking,
+        (database, marking): (u8, Marking),
         reply: &mut Reply,
     ) -> Result<(), NotOwned> {
         let time = Time { marking, ..Time::new(self.stamp(), self.stamp()) };
-        match target.read(args, self.scratch.keyspace(), database, time, reply) {
-            Some(ReadOutcome::Done) => (),
-            Some(ReadOutcome::Compute(job)) => {
+        let outcome = target.read(args, self.scratch.keyspace(), database, time, reply);
+        self.finish_read(outcome, reply)?;
+        command::keys_of(target.row, args).for_each(|key| self.source.note_read(key, database, time));
+        Ok(())
+    }
+
+    fn finish_read(&mut self, outcome: Option<ReadOutcome>, reply: &mut Reply) -> Result<(), NotOwned> {
+        match outcome.ok_or(NotOwned)? {
+            ReadOutcome::Done => (),
+            ReadOutcome::Compute(job) => {
                 self.begin_long_work()?;
                 job.run(reply);
             }
-            Some(ReadOutcome::Due) | None => unreachable!("nothing is due at the stamp, and the copy owns all slots"),
+            ReadOutcome::Due => unreachable!("nothing is due at the stamp"),
         }
-        command::keys_of(target.row, args).for_each(|key| self.source.note_read(key, database, time));
         Ok(())
     }
 
