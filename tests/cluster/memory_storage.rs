@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::harness::{Cluster, Node, Reply, eventually};
@@ -242,4 +243,43 @@ fn a_cluster_on_disk_stays_on_disk() {
     wait_ready(node);
     assert!(node.log().contains("because this cluster's storage is disk"), "{}", node.log());
     assert_eq!(ask(&cluster, &["GET", "k"]).text(), "v");
+}
+
+#[test]
+fn a_lone_node_hands_each_write_once_to_those_that_join_under_load() {
+    let mut cluster = start(1, &["--groups", "1", "--log-bytes-max", "1mb"]);
+    let (mut writer, is_done) = (cluster.client(), AtomicBool::new(false));
+    let count = std::thread::scope(|scope| {
+        let counting = scope.spawn(|| {
+            let (mut count, filler, began) = (0, "x".repeat(10_000), Instant::now());
+            // The filler makes the lone node trim its log many times.
+            while !is_done.load(Ordering::Relaxed) && began.elapsed() < 4 * WAIT {
+                count += 1;
+                assert_eq!(writer.call(&["INCR", "n"]).unwrap().text(), count.to_string());
+                assert_eq!(writer.call(&["SET", "filler", &filler]).unwrap().text(), "OK");
+            }
+            count
+        });
+        let has_written = || ask(&cluster, &["GET", "n"]).text().parse::<u32>().is_ok_and(|count| count > 500);
+        eventually(WAIT, || "500 writes".to_owned(), has_written);
+        let first = cluster.nodes[0].address().to_string();
+        for _ in 0..2 {
+            let joiner = cluster.add(&["--join", &first]);
+            cluster.nodes[joiner].start();
+            wait_ready(&cluster.nodes[joiner]);
+        }
+        let status = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "STATUS"]).text();
+        let has_three_voters = || {
+            let status: serde_json::Value = serde_json::from_str(&status()).unwrap();
+            let voter_count = |group: &serde_json::Value| {
+                group["replicas"].as_array().unwrap().iter().filter(|replica| replica["voter"] == true).count()
+            };
+            status["groups"].as_array().unwrap().iter().all(|group| voter_count(group) == 3)
+        };
+        eventually(WAIT, status, has_three_voters);
+        is_done.store(true, Ordering::Relaxed);
+        counting.join().unwrap()
+    });
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+    assert_eq!(ask(&cluster, &["GET", "n"]).text(), count.to_string());
 }

@@ -166,3 +166,39 @@ fn lua_hashes_every_byte_of_a_long_string_wherever_it_comes_from() {
         assert_ne!(lower, upper, "byte {place} of {source}");
     }
 }
+
+#[test]
+fn a_request_that_turns_out_long_takes_effect_once() {
+    let cluster = Cluster::start(1, &[]);
+    let client = &mut cluster.nodes[0].connect();
+    // Both loops outlast what a group's worker spends on a script, and `keys` is never run there.
+    for (round, long_work) in
+        ["for n = 1, 3e6 do end", "for n = 1, 2e4 do redis.call('get', 'n') end", "redis.call('keys', '*')"]
+            .into_iter()
+            .enumerate()
+    {
+        let script = format!("local n = redis.call('incr', 'n') redis.call('rpush', 'log', n) {long_work} return n");
+        let sha = client.call(&["SCRIPT", "LOAD", &script]).unwrap().text();
+        assert_eq!(eval(client, "return redis.call('set', 'watched', 1)", &[]), "OK");
+        let n = 3 * round;
+        let replies = say(client, &format!("EVALSHA {sha} 0 ; EVALSHA {sha} 0"));
+        assert_eq!(replies, format!("{} ; {}", n + 1, n + 2), "{long_work}");
+        // After long work, the worker evaluates nothing itself for a moment.
+        std::thread::sleep(Duration::from_millis(150));
+        let replies = say(client, &format!("WATCH watched ; MULTI ; INCR watched ; EVALSHA {sha} 0 ; EXEC"));
+        assert!(replies.ends_with(&format!(" ; 2 {}", n + 3)), "its own write does not break its watch: {replies}");
+        std::thread::sleep(Duration::from_millis(150));
+    }
+    assert_eq!(say(client, "LRANGE log 0 -1"), "1 2 3 4 5 6 7 8 9");
+}
+
+#[test]
+fn a_script_reads_the_writes_of_those_before_it_in_the_same_entry() {
+    let cluster = Cluster::start(1, &[]);
+    let client = &mut cluster.nodes[0].connect();
+    let script = "local seen = redis.call('mget', 'untouched', 'n') local was = redis.call('exists', 'gone') \
+        redis.call('incr', 'n') redis.call('del', 'gone') return {seen[1], seen[2], was, redis.call('get', 'n')}";
+    let sha = client.call(&["SCRIPT", "LOAD", script]).unwrap().text();
+    say(client, "MSET untouched u n 0 gone g");
+    assert_eq!(say(client, &vec![format!("EVALSHA {sha} 0"); 3].join(" ; ")), "u 0 1 1 ; u 1 0 2 ; u 2 0 3");
+}

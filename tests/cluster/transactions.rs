@@ -201,3 +201,47 @@ fn a_watch_ends_when_another_node_has_led() {
     }
     assert_eq!(cluster.client().call(&["GET", "k"]).unwrap(), Reply::Null);
 }
+
+#[test]
+fn a_transaction_of_plain_writes_answers_like_any_other() {
+    let cluster = Cluster::start(1, &[]);
+    let client = &mut cluster.nodes[0].connect();
+    for commands in [
+        "SET a 1 ; INCR a ; LPUSH a x ; HSET h f v ; DEL a h none ; SETNX a 2",
+        "SET a 1 EX 0 ; SET a 1 NOSUCH ; INCRBY a x ; ZADD z nan m ; INCR a",
+        "SET a 1 PXAT 1 ; INCR a ; PEXPIRE a 100000 ; PERSIST a ; EXPIRE a -1 ; SETNX a 2",
+        "XADD x 1-1 f v ; XADD x 1-1 f v ; XDEL x 1-1 ; RPUSH l a b a ; LREM l 0 a ; LTRIM l 1 0 ; MSET a 1 b 2",
+    ] {
+        // The read makes the leader evaluate the transaction.
+        let [plain, evaluated] = ["", " ; EXISTS none"].map(|read| {
+            say(client, "FLUSHALL");
+            (exec(client, &format!("{commands}{read}")), say(client, "MGET a b ; EXISTS h l x z"))
+        });
+        assert_eq!((format!("{} 0", plain.0), plain.1), evaluated, "{commands}");
+    }
+    let pipeline = "MULTI ; INCR n ; EXEC ; MULTI ; GET n ; INCR n ; EXEC ; MULTI ; INCR n ; EXEC ; GET n";
+    let queued = "OK ; QUEUED ; 1 ; OK ; QUEUED ; QUEUED ; 1 2 ; OK ; QUEUED ; 3 ; 3";
+    assert_eq!(say(client, pipeline), queued, "both kinds keep their order in a pipeline");
+}
+
+#[test]
+fn readers_never_see_half_of_a_transaction_of_plain_writes() {
+    let cluster = Cluster::start(1, &["--appendfsync", "no", "--threads", "2"]);
+    let (node, is_done) = (&cluster.nodes[0], AtomicBool::new(false));
+    let commands = format!("INCR a ; {} ; INCR b", vec!["INCR filler"; 100].join(" ; "));
+    std::thread::scope(|scope| {
+        for _ in 0..2 {
+            scope.spawn(|| {
+                let client = &mut node.connect();
+                while !is_done.load(Ordering::Relaxed) {
+                    let both = client.call(&["MGET", "a", "b"]).unwrap();
+                    assert_eq!(both.items()[0], both.items()[1]);
+                }
+            });
+        }
+        let client = &mut node.connect();
+        (0..200).for_each(|_| drop(exec(client, &commands)));
+        is_done.store(true, Ordering::Relaxed);
+    });
+    assert_eq!(node.ask(&["MGET", "a", "b", "filler"]).text(), "200 200 20000");
+}
