@@ -1,9 +1,9 @@
 //! The way from `redis.call` to the host and back, on Lua's C interface. Hot path.
 //!
 //! Through mlua, each argument and each part of a reply becomes a counted reference, and reaching a borrowed host takes
-//! a second, protected call. That was more than half of the time of a short script. So the common case is done here:
-//! arguments that are strings or numbers, and a short reply of integers, strings and arrays. Everything else, and every
-//! error, is passed on to the functions in `api.rs`.
+//! a second, protected call. So the common case is done here: arguments that are strings or numbers, and a short reply of
+//! integers, strings and arrays. Everything else, and every error, is passed on to the functions in `api.rs`. A call of
+//! GET then takes 0.6 µs in place of 1.1. Miri cannot run Lua's C code, so check changes here with valgrind.
 //!
 //! § A Lua error is a `longjmp`. No frame here owns anything that needs dropping while it calls a Lua function that
 //! allocates.

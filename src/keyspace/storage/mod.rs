@@ -1,4 +1,5 @@
-//! How keys lie in memory. From the outside in: `databases`, `bucket`, `table`, `record`, and `rope` for long strings.
+//! How keys lie in memory. From the outside in: `databases`, `bucket`, `table`, `record`, `body`, and `rope` for long
+//! strings.
 
 mod body;
 mod bucket;
