@@ -107,3 +107,17 @@ fn only_the_leader_publishes_and_the_setting_holds_on_every_node() {
     assert_eq!(events(&mut listeners[second]), ["__keyspace@0__:k incrby"]);
     assert_eq!(events(&mut listeners[(first + 2) % 3]), [""; 0]);
 }
+
+#[test]
+fn a_script_that_is_started_again_reports_its_miss_once() {
+    let cluster = Cluster::start(1, &["--notify-keyspace-events", "Em"]);
+    let node = &cluster.nodes[0];
+    let listener = &mut subscriber(node, "__key*");
+    // KEYS makes the worker give the script up. It tries only those that are compiled, and not the group's first.
+    let script = "redis.call('get', KEYS[1]) return #redis.call('keys', '*')";
+    assert_eq!(node.ask(&["EVAL", "return 1", "1", "k"]).text(), "1");
+    let sha = node.ask(&["SCRIPT", "LOAD", script]).text();
+    std::thread::sleep(Duration::from_millis(150));
+    assert_eq!(node.ask(&["EVALSHA", &sha, "1", "k"]).text(), "0");
+    assert_eq!(events(listener), ["__keyevent@0__:keymiss k"]);
+}

@@ -210,7 +210,7 @@ fn a_transaction_of_plain_writes_answers_like_any_other() {
         "SET a 1 ; INCR a ; LPUSH a x ; HSET h f v ; DEL a h none ; SETNX a 2",
         "SET a 1 EX 0 ; SET a 1 NOSUCH ; INCRBY a x ; ZADD z nan m ; INCR a",
         "SET a 1 PXAT 1 ; INCR a ; PEXPIRE a 100000 ; PERSIST a ; EXPIRE a -1 ; SETNX a 2",
-        "XADD x 1-1 f v ; XADD x 1-1 f v ; XDEL x 1-1 ; RPUSH l a b a ; LREM l 0 a ; LTRIM l 1 0 ; MSET a 1 b 2",
+        "XADD x 1-1 f v ; XADD x 1-1 f v ; XDEL x 1-1 ; RPUSH l a b a ; SADD l a ; MSET a 1 b 2",
     ] {
         // The read makes the leader evaluate the transaction.
         let [plain, evaluated] = ["", " ; EXISTS none"].map(|read| {
@@ -244,4 +244,13 @@ fn readers_never_see_half_of_a_transaction_of_plain_writes() {
         is_done.store(true, Ordering::Relaxed);
     });
     assert_eq!(node.ask(&["MGET", "a", "b", "filler"]).text(), "200 200 20000");
+}
+
+#[test]
+fn a_transaction_that_walks_a_long_list_is_in_the_slow_log() {
+    let cluster = Cluster::start(1, &["--slowlog-log-slower-than", "1000"]);
+    let client = &mut cluster.nodes[0].connect();
+    say(client, &format!("RPUSH long {} ; SLOWLOG RESET", vec!["element"; 300_000].join(" ")));
+    assert_eq!(exec(client, &["LREM long 0 other"; 10].join(" ; ")), ["0"; 10].join(" "));
+    assert!(say(client, "SLOWLOG GET").contains("EXEC"));
 }

@@ -72,8 +72,10 @@ enum Requests {
     /// Runs them, and sends their replies back by a way of its own.
     Evaluate { run: Box<dyn FnOnce(&mut Evaluation<'_>) + Send + Sync>, may_be_brief: bool },
     /// Adds their ops to the chunk, as of the entry's stamp. False if they have to be evaluated after all.
-    Plan(Box<dyn FnOnce(&mut Chunk, Timestamp) -> bool + Send + Sync>),
+    Plan(Plan),
 }
+
+type Plan = Box<dyn FnOnce(&mut Chunk, Timestamp) -> bool + Send + Sync>;
 
 impl std::fmt::Debug for Requests {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -1,4 +1,4 @@
-//! Evaluating transactions and scripts: they run once, on the leader, and only their writes are logged.
+//! Evaluating transactions and scripts: they run on the leader, and only their writes are logged.
 //!
 //! Their commands run on a scratch copy of the keys, at the stamp of the entry that is being formed. Each write is also
 //! appended to that entry as an ordinary op. `raft/group/evaluating.rs` makes sure that the entry is applied to exactly
@@ -6,7 +6,7 @@
 //! the entry is committed.
 //!
 //! Most evaluations are *brief*: they run on the group's worker, under a budget. § A request that would exceed the budget
-//! *overruns* before it does the long work. It is discarded without a trace, and evaluated again on another thread.
+//! *overruns* before it does the long work. It is discarded, and evaluated again on another thread.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -52,6 +52,8 @@ pub struct Evaluation<'a> {
     /// Each with the number of the op that it stands ahead of.
     cues: Vec<(u32, Cue)>,
     cue_bytes: usize,
+    /// Like `kept`, for the cues.
+    kept_cues: (usize, usize),
     began: Boottime,
     is_brief: bool,
     has_overrun: bool,
@@ -100,6 +102,7 @@ impl<'a> Evaluation<'a> {
             is_spoiled: false,
             cues: Vec::new(),
             cue_bytes: 0,
+            kept_cues: (0, 0),
             began: Boottime::now(),
             is_brief,
             has_overrun: false,
@@ -255,6 +258,7 @@ impl<'a> Evaluation<'a> {
     /// Ends a request whose writes are to be logged.
     pub fn keep(&mut self) {
         self.kept = (self.chunk.op_count, self.chunk.ops.len());
+        self.kept_cues = (self.cues.len(), self.cue_bytes);
         // § A watched transaction later in this entry must see that a key has changed. The watches break only now, or a
         // transaction that overruns would break its own.
         if let Some(changes) = self.take_changes() {
@@ -271,6 +275,8 @@ impl<'a> Evaluation<'a> {
         self.is_spoiled |= self.chunk.op_count > self.kept.0;
         self.chunk.op_count = self.kept.0;
         self.chunk.ops.truncate(self.kept.1);
+        self.cues.truncate(self.kept_cues.0);
+        self.cue_bytes = self.kept_cues.1;
         self.take_changes();
         if self.has_overrun {
             self.scratch.take_lookups();
@@ -284,8 +290,7 @@ impl<'a> Evaluation<'a> {
         self.scratch.clear(self.source);
         self.chunk.items.clear();
         let mut placed = 0;
-        // The cues of a discarded request may lie beyond the last op. No op follows them, since the entry was full then.
-        for (first_op, cue) in self.cues.drain(..).filter(|(first_op, _)| *first_op <= self.kept.0) {
+        for (first_op, cue) in self.cues.drain(..) {
             self.chunk.items.extend((placed..first_op).map(|_| Item::Silent).chain([Item::Cue(cue)]));
             placed = first_op;
         }

@@ -7,7 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::Timestamp;
+use tokio::sync::oneshot;
+
+use crate::clock::{Boottime, Timestamp};
 use crate::protocol::{Protocol, Replies, Reply};
 use crate::raft::{Chunk, ChunkOutcome, Group};
 use crate::server::client::{Queued, Session};
@@ -40,18 +42,21 @@ pub async fn propose_planned(
     }
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
     let (planned, weak_group, planner) = (requests.clone(), Arc::downgrade(group), shared.clone());
-    let chunk =
-        group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, move |chunk, stamp| {
-            let plan_all =
-                |group: Arc<Group>| planned[..count].iter().all(|one| plan(one, &group, &planner, chunk, stamp));
-            weak_group.upgrade().is_some_and(plan_all)
-        });
+    let (sender, mut took) = oneshot::channel();
+    let plan_all = move |chunk: &mut Chunk, stamp| {
+        let (began, Some(group)) = (Boottime::now(), weak_group.upgrade()) else { return false };
+        planned[..count].iter().all(|one| plan(one, &group, &planner, chunk, stamp))
+            && sender.send(Boottime::now().saturating_since(began)).is_ok()
+    };
+    let chunk = group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, plan_all);
     let Ok(mut chunk) = chunk else { return Attempt::NotDone };
     chunk.follows = session.answered_by(group.id());
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, replies, ends, .. } => {
             session.note_answer(group.id(), entry);
-            Attempt::Done(answers(&requests[..count], &replies, &ends, session.protocol))
+            // As for the writes of a pipeline, the time of planning is shared out evenly.
+            let each = took.try_recv().unwrap_or_default() / count as u32;
+            Attempt::Done(answers(&requests[..count], &replies, &ends, session.protocol, each))
         }
         ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Attempt::NotDone,
         ChunkOutcome::Unknown => Attempt::Unknown,
@@ -65,16 +70,15 @@ fn needs_no_evaluation(request: &Request) -> bool {
 }
 
 /// § Such a write adds about its own size to the data and has a short reply, so nothing can be found at apply for which
-/// the whole transaction would have to be refused.
+/// the whole transaction would have to be refused. Writes that walk a collection, such as LREM, are left to an
+/// evaluation, which times them for SLOWLOG.
 fn is_plain_write(Queued { row, args }: &Queued) -> bool {
     match row.name {
         "set" => !args.args().iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get")),
         "setex" | "psetex" | "setnx" | "mset" | "del" | "unlink" | "incr" | "incrby" | "decr" | "decrby" => true,
         "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => true,
-        "hset" | "hmset" | "hsetnx" | "hdel" | "hincrby" | "lpush" | "rpush" | "ltrim" | "lrem" | "sadd" | "srem" => {
-            true
-        }
-        "zadd" | "zincrby" | "zrem" | "zremrangebyscore" | "zremrangebyrank" | "xadd" | "xack" | "xdel" => true,
+        "hset" | "hmset" | "hsetnx" | "hdel" | "hincrby" | "lpush" | "rpush" | "sadd" | "srem" => true,
+        "zadd" | "zincrby" | "zrem" | "xadd" | "xack" | "xdel" => true,
         _ => false,
     }
 }
@@ -92,7 +96,7 @@ fn plan((request, key_slot): &Routable, group: &Group, shared: &Shared, chunk: &
 }
 
 /// Reply `i` of `replies` ends at `ends[i]`.
-fn answers(requests: &[Routable], replies: &Replies, ends: &[u32], protocol: Protocol) -> Vec<Answer> {
+fn answers(requests: &[Routable], replies: &Replies, ends: &[u32], protocol: Protocol, took: Duration) -> Vec<Answer> {
     let (mut ends, mut start) = (ends.iter().map(|end| *end as usize), 0);
     let answer = |(request, _): &Routable| {
         let (mut reply, mut tally, first) = (Reply::new(protocol), Tally::default(), start);
@@ -104,7 +108,7 @@ fn answers(requests: &[Routable], replies: &Replies, ends: &[u32], protocol: Pro
         reply.array(request.commands().len());
         replies.append_to(reply.buffer_mut(), first..start);
         let pieces = vec![Piece::Reply(reply.into_bytes())];
-        Answer { pieces, messages: Vec::new(), has_published: false, tally, took: Duration::ZERO }
+        Answer { pieces, messages: Vec::new(), has_published: false, tally, took }
     };
     requests.iter().map(answer).collect()
 }
