@@ -66,6 +66,9 @@ def run_once(tool: Tool, servers: Servers, load: Load) -> Figures:
     requests = counters.pop("requests", 0) or figures.get("requests", 0)
     if not load.needs_keys:
         del counters["keyspace_misses"]
+    # BullMQ fails on an error by itself. Its client also probes for a command that Redis does not have.
+    if isinstance(tool, BullMq):
+        del counters["errorstat_ERR"]
     # redis-benchmark counts an error reply as a finished request, and a GET that misses is cheaper than one that hits.
     if counters:
         raise RunError(", ".join(f"{name} rose by {count}" for name, count in counters.items()))
