@@ -1,7 +1,7 @@
 //! A private copy of the keys that transactions and scripts touch, on which a leader evaluates them.
 //!
 //! The copy is a keyspace of its own, so commands run on it unchanged. A key's record is cloned into it before the first
-//! use, which takes constant time for large values too. The source is only read, and § must not change meanwhile.
+//! write, which takes constant time for large values too. The source is only read, and § must not change meanwhile.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
