@@ -13,6 +13,7 @@ mod first_load;
 mod meeting;
 mod open_files;
 mod password;
+mod proxy;
 mod redis_files;
 mod resident;
 mod rollback;
@@ -76,7 +77,11 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
     let rendered = crate::metrics::install();
     let workers = Workers::start(loaded.config.thread_count())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = runtime.block_on(serve(loaded, logs, rendered, &workers));
+    let result = if loaded.config.is_proxy {
+        runtime.block_on(proxy::serve(loaded, logs, rendered, &workers))
+    } else {
+        runtime.block_on(serve(loaded, logs, rendered, &workers))
+    };
     workers.stop();
     // Blocking work that outlives its deadline must not hold the exit up.
     runtime.shutdown_background();
@@ -160,7 +165,7 @@ async fn serve(
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
     start_reporting(&mut background, &shared, health, rendered, logs);
-    background.spawn(resident::keep_small(shared.clone(), log.clone(), workers.handles().to_vec()));
+    background.spawn(resident::keep_small(shared.clone(), Some(log.clone()), workers.handles().to_vec()));
     tracing::info!(port = config.port, address = %replication.address(), "serving clients");
     service.report_started();
 
@@ -240,6 +245,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(raft::watch_stalls(replication.clone()));
     background.spawn(raft::report_rollbacks(replication.clone()));
     background.spawn(replication.clone().roll_out_key());
+    background.spawn(replication.clone().forget_absent_proxies());
     background.spawn(relay_messages(shared.clone()));
     background.spawn(end_moved_subscriptions(shared.clone()));
     background.spawn(meeting::answer(shared.clone()));
@@ -258,7 +264,8 @@ fn check_ports(config: &Config) -> Result<(), NodeError> {
              --protected-mode no"
         );
     }
-    for (port, flag) in [(config.port, "port"), (config.peer_port(), "peer-port")] {
+    let peer_port = (!config.is_proxy).then(|| (config.peer_port(), "peer-port"));
+    for (port, flag) in [(config.port, "port")].into_iter().chain(peer_port) {
         for address in config.listen_addresses(port) {
             platform::check_listen(address).map_err(|error| format!("cannot listen on {address} ({flag}): {error}"))?;
         }

@@ -16,9 +16,9 @@ use super::operate::{self, Members};
 use super::{local, moving};
 use crate::admin::cluster_status::cluster_status;
 use crate::client::{Access, AccessError, AccessFlags, check_health};
-use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo};
+use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo, proxy_help};
 use crate::daemon::start_in_background;
-use crate::files::{arguments_as_text, load_settings, settings_without_flags};
+use crate::files::{arguments_as_text, load_proxy_settings, load_settings, settings_without_flags};
 use crate::node::NodeError;
 use crate::raft::power_loss;
 use crate::transfer::{self, BackupFlags, ImportFlags};
@@ -59,6 +59,9 @@ struct Cli {
 enum Command {
     /// Run one node (the default command).
     Server(Box<Config>),
+    /// Run a node without data beside an application, which sees it as one Redis that survives failovers.
+    #[command(mut_args = proxy_help, override_usage = "kvorum proxy --join <HOST:PORT,...> [OPTIONS]")]
+    Proxy(Box<Config>),
     /// Run a trial cluster on this machine until Ctrl-C.
     Local(LocalFlags),
     /// Inspect or change a running cluster.
@@ -148,6 +151,9 @@ pub struct LocalFlags {
     /// With no, every node presents itself as one Redis server, so clients need no cluster support [default: yes].
     #[arg(long, value_enum, value_name = "YES|NO", hide_possible_values = true, ignore_case = true)]
     pub cluster_enabled: Option<YesNo>,
+    /// Also start a proxy, on the port after the last node's.
+    #[arg(long)]
+    pub proxy: bool,
     /// Flags to pass to every node, as in: kvorum local -- --appendfsync everysec
     #[arg(last = true, value_name = "SERVER FLAGS")]
     pub server_flags: Vec<String>,
@@ -296,10 +302,18 @@ pub fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
         *word = "--version".to_owned();
     }
     if let Some(flags) = server_flags(&words) {
-        return run_server(flags, run_node);
+        return run_server(load_settings(flags), flags, run_node);
+    }
+    // Like a server's flags, these may be Redis's directives, which clap does not know.
+    if let [_, command, flags @ ..] = &words[..]
+        && command == "proxy"
+        && !flags.iter().any(|flag| flag == "-h" || flag == "--help")
+    {
+        return run_server(load_proxy_settings(flags), flags, run_node);
     }
     match Cli::parse_from(&words).command {
         Command::Server(_) => unreachable!("`server_flags` recognizes every spelling of this command"),
+        Command::Proxy(_) => unreachable!("clap sees this command only to print its help"),
         Command::Completions { shell } => print_completions(shell),
         Command::Local(flags) => local::run_local(&flags),
         Command::Cluster(command) => match command.node_flags().map(|flags| flags.access.resolve()).transpose() {
@@ -405,8 +419,8 @@ fn server_flags(words: &[String]) -> Option<&[String]> {
     }
 }
 
-fn run_server(flags: &[String], run_node: RunNode) -> ExitCode {
-    let loaded = match load_settings(flags) {
+fn run_server(loaded: Result<LoadedConfig, ConfigError>, flags: &[String], run_node: RunNode) -> ExitCode {
+    let loaded = match loaded {
         Ok(loaded) => loaded,
         Err(ConfigError::Flags(error)) => error.exit(),
         Err(error) => return wrong_usage(&error),

@@ -19,9 +19,9 @@ use tokio::task::JoinSet;
 use super::cli::LocalFlags;
 use super::local_directory::{self, DirectoryError, Wanted, node_directory_name};
 use crate::client::{Access, AccessError, AccessFlags, check_health};
-use crate::config::{Config, ConfigError, HostPort, TlsAuthClients};
+use crate::config::{Config, ConfigError, HostPort, TlsAuthClients, flags_for_proxy};
 use crate::daemon::{shutdown_signal, stopped};
-use crate::files::load_settings;
+use crate::files::{load_proxy_settings, load_settings};
 use crate::tls::IdentityFiles;
 
 const READY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -65,6 +65,18 @@ struct NodePlan {
     address: HostPort,
     flags: Vec<String>,
     log: PathBuf,
+    is_proxy: bool,
+}
+
+impl NodePlan {
+    fn subcommand(&self) -> &'static str {
+        if self.is_proxy { "proxy" } else { "server" }
+    }
+
+    /// What stands before the node's lines in the terminal.
+    fn name(&self) -> String {
+        if self.is_proxy { "proxy".to_owned() } else { format!("node-{}", self.number) }
+    }
 }
 
 pub fn run_local(flags: &LocalFlags) -> ExitCode {
@@ -89,6 +101,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     spread_files(&mut plans, &given);
     let access = AccessFlags::default().resolve_with(&given)?;
     let removed = || local_directory::check(&dir, Wanted { nodes: flags.nodes, first_port: flags.port });
+    let mut proxy = plans.pop_if(|plan| plan.is_proxy);
     for number in removed()? {
         say(&format!("node-{number} | was removed from the cluster, and is not started"));
         plans.retain(|plan| plan.number != number);
@@ -96,6 +109,8 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     if plans.is_empty() {
         return Err(LocalError::AllDead);
     }
+    proxy.iter_mut().for_each(|plan| plan.flags = flags_for_proxy(&plan.flags));
+    plans.extend(proxy);
     check_ports(&plans)?;
     std::fs::create_dir_all(&dir).map_err(|source| LocalError::Directory { path: dir.clone(), source })?;
 
@@ -123,20 +138,27 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
     let address = |index: u16| HostPort { host: "127.0.0.1".to_string(), port: flags.port + index };
     let all = (0..flags.nodes).map(|index| address(index).to_string()).collect::<Vec<_>>().join(",");
     let plan = |index: u16| {
-        let name = node_directory_name(index + 1);
+        let is_proxy = index == flags.nodes;
+        let name = if is_proxy { "proxy".to_owned() } else { node_directory_name(index + 1) };
         let mut words = flags.server_flags.clone();
         words.extend(flags.cluster_enabled.map(|value| format!("--cluster-enabled={value}")));
         words.extend([
             format!("--port={}", flags.port + index),
             format!("--data-dir={}", dir.join(&name).display()),
-            format!("--initial-cluster={all}"),
+            if is_proxy { format!("--join={all}") } else { format!("--initial-cluster={all}") },
             // Each node's standard error is copied to a log of its own.
             "--logfile=".to_string(),
             "--exit-with-parent".to_string(),
         ]);
-        NodePlan { number: index + 1, address: address(index), flags: words, log: dir.join(format!("{name}.log")) }
+        NodePlan {
+            number: index + 1,
+            address: address(index),
+            flags: words,
+            log: dir.join(format!("{name}.log")),
+            is_proxy,
+        }
     };
-    (0..flags.nodes).map(plan).collect()
+    (0..flags.nodes + u16::from(flags.proxy)).map(plan).collect()
 }
 
 /// A peer or HTTP port that is given, by a flag or in the environment, is the first node's; the others follow, as their client ports do.
@@ -164,7 +186,8 @@ fn spread_files(plans: &mut [NodePlan], given: &Config) {
 /// A port in use is the commonest trouble; found here it is one clear line instead of a node's log.
 fn check_ports(plans: &[NodePlan]) -> Result<(), LocalError> {
     for plan in plans {
-        let config = load_settings(&plan.flags)?.config;
+        let load = if plan.is_proxy { load_proxy_settings } else { load_settings };
+        let config = load(&plan.flags)?.config;
         for port in [Some(config.port), Some(config.peer_port()), config.http_port()].into_iter().flatten() {
             TcpListener::bind(("127.0.0.1", port)).map_err(|_| LocalError::PortInUse(port))?;
         }
@@ -177,7 +200,7 @@ fn spawn_node(plan: &NodePlan) -> Result<(Child, File), LocalError> {
     let log = File::options().create(true).append(true).open(&plan.log).map_err(in_log)?;
     let program = std::env::current_exe().map_err(LocalError::Spawn)?;
     let child = Command::new(program)
-        .arg("server")
+        .arg(plan.subcommand())
         .args(&plan.flags)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
@@ -199,26 +222,26 @@ async fn run_node(
 ) -> (u16, io::Result<ExitStatus>) {
     let stdin = child.stdin.take().expect("standard input was piped");
     let stderr = child.stderr.take().expect("standard error was piped");
-    let number = plan.number;
-    let lines = tokio::spawn(copy_log(number, stderr, log));
+    let name = plan.name();
+    let lines = tokio::spawn(copy_log(name.clone(), stderr, log));
     let status = tokio::select! {
         status = child.wait() => status,
         _ = stopped(&mut stop) => {
             drop(stdin);
-            stop_node(number, &mut child).await
+            stop_node(&name, &mut child).await
         }
     };
     if let Err(error) = lines.await {
-        eprintln!("node-{number} | its log could not be read: {error}");
+        eprintln!("{name} | its log could not be read: {error}");
     }
-    (number, status)
+    (plan.number, status)
 }
 
-async fn stop_node(number: u16, child: &mut Child) -> io::Result<ExitStatus> {
+async fn stop_node(name: &str, child: &mut Child) -> io::Result<ExitStatus> {
     match tokio::time::timeout(STOP_TIME_MAX, child.wait()).await {
         Ok(status) => status,
         Err(_) => {
-            eprintln!("node-{number} | did not stop within {} s and was killed", STOP_TIME_MAX.as_secs());
+            eprintln!("{name} | did not stop within {} s and was killed", STOP_TIME_MAX.as_secs());
             child.kill().await?;
             child.wait().await
         }
@@ -226,7 +249,7 @@ async fn stop_node(number: u16, child: &mut Child) -> io::Result<ExitStatus> {
 }
 
 /// Everything into the file; warnings, errors and what is no log line (a panic) to the terminal as well.
-async fn copy_log(number: u16, stderr: ChildStderr, mut log: File) {
+async fn copy_log(name: String, stderr: ChildStderr, mut log: File) {
     let mut reader = BufReader::new(stderr);
     let mut line = Vec::new();
     while let Ok(count) = (&mut reader).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await
@@ -236,7 +259,7 @@ async fn copy_log(number: u16, stderr: ChildStderr, mut log: File) {
         let _ = log.write_all(&line);
         let text = String::from_utf8_lossy(&line);
         if !is_routine(&text) {
-            eprintln!("node-{number} | {}", text.trim_end());
+            eprintln!("{name} | {}", text.trim_end());
         }
         line.clear();
     }
@@ -249,11 +272,15 @@ fn is_routine(line: &str) -> bool {
 }
 
 fn announce(plans: &[NodePlan], dir: &Path, given: &Config) {
+    let (proxies, plans): (Vec<_>, Vec<_>) = plans.iter().partition(|plan| plan.is_proxy);
     let first = &plans[0].address;
     let ports = plans.iter().map(|plan| plan.address.port.to_string()).collect::<Vec<_>>().join(" ");
     say(&format!("Kvorum: {} nodes on 127.0.0.1, ports {ports}; data and logs in {}", plans.len(), dir.display()));
     let (follow, tls) = (if given.cluster_enabled { "-c " } else { "" }, tls_flags(given));
     say(&format!("  connect   redis-cli {follow}-p {}{tls}", first.port));
+    for proxy in proxies {
+        say(&format!("  proxy     redis-cli -p {}{tls}", proxy.address.port));
+    }
     say(&format!("  look      kvorum cluster status --node {first}{tls}"));
 }
 
@@ -291,13 +318,10 @@ async fn watch_nodes(
             continue;
         }
         let plan = plan_of(number);
+        let name = plan.name();
         let flags: Vec<_> = plan.flags.iter().filter(|flag| *flag != "--exit-with-parent").cloned().collect();
-        eprintln!(
-            "node-{number} | stopped ({}), the others go on; its log is {}",
-            outcome_text(status),
-            plan.log.display()
-        );
-        eprintln!("node-{number} | start it again with: kvorum server {}", flags.join(" "));
+        eprintln!("{name} | stopped ({}), the others go on; its log is {}", outcome_text(status), plan.log.display());
+        eprintln!("{name} | start it again with: kvorum {} {}", plan.subcommand(), flags.join(" "));
     }
     Err(LocalError::AllDead)
 }
@@ -342,7 +366,7 @@ mod tests {
 
     fn flags(nodes: u16, more: &[&str]) -> LocalFlags {
         let server_flags = more.iter().map(|flag| (*flag).to_string()).collect();
-        LocalFlags { nodes, port: 7001, dir: PathBuf::from("/d"), cluster_enabled: None, server_flags }
+        LocalFlags { nodes, port: 7001, dir: PathBuf::from("/d"), cluster_enabled: None, proxy: false, server_flags }
     }
 
     #[test]

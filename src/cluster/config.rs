@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{MetaError, MetaOutcome, Topology};
 use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
+use crate::cluster::proxies::Proxies;
 
 /// The feature level that introduced cluster-wide parameters.
 pub const CONFIG_LEVEL: u16 = 2;
@@ -105,21 +106,30 @@ impl Topology {
     /// The part of the topology that its `Serialize` form lacks. § Whoever stores or sends a topology appends this at
     /// the very end. Empty below [`CONFIG_LEVEL`].
     pub fn encode_trailer(&self) -> Vec<u8> {
-        let Self { config, libraries, group_policy, key_rollout, users, losses, .. } = self;
+        let Self { config, libraries, group_policy, key_rollout, users, losses, proxies, .. } = self;
+        let has_had_proxies = *proxies != Proxies::default();
         if *config == ClusterConfig::default()
             && *group_policy == GroupPolicy::default()
             && *losses == Losses::default()
+            && !has_had_proxies
         {
             return Vec::new();
         }
-        postcard::to_stdvec(&(config, &**libraries, group_policy, key_rollout, &**users, losses))
-            .expect("numbers and texts encode")
+        let mut bytes = postcard::to_stdvec(&(config, &**libraries, group_policy, key_rollout, &**users, losses));
+        if has_had_proxies {
+            bytes = bytes.and_then(|bytes| postcard::to_extend(proxies, bytes));
+        }
+        bytes.expect("numbers and texts encode")
     }
 
     /// Restores what [`Self::encode_trailer`] wrote. Ignores further bytes, which a later release may append.
     pub fn decode_trailer(&mut self, bytes: &[u8]) -> Result<(), postcard::Error> {
         if !bytes.is_empty() {
-            let (config, libraries, group_policy, key_rollout, users, losses) = postcard::from_bytes(bytes)?;
+            let ((config, libraries, group_policy, key_rollout, users, losses), rest) =
+                postcard::take_from_bytes(bytes)?;
+            if !rest.is_empty() {
+                self.proxies = postcard::from_bytes(rest)?;
+            }
             (self.key_rollout, self.losses) = (key_rollout, losses);
             (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);
             self.users = Arc::new(users);

@@ -178,7 +178,8 @@ impl Topology {
                 let emptied = Some(self.slot_move(*id)?.from).filter(|from| !self.slots.contains(from))?;
                 (format!("group {emptied} has no slots left"), "")
             }
-            MetaOp::ConfirmMove { .. } => return None,
+            // Proxies come and go with their applications, and would crowd out all other events.
+            MetaOp::ConfirmMove { .. } | MetaOp::AddProxy { .. } | MetaOp::ForgetProxies { .. } => return None,
             MetaOp::AbortMove { id, again } => self.given_up(*id, *again)?,
             MetaOp::FinishMove { id, .. } => (self.ended(before, *id)?, ""),
             MetaOp::MakeGroup { why, .. } => {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::Timestamp;
 
-use super::{GroupId, NodeId, ReplicaId, Topology};
+use super::{Epoch, GroupId, NodeId, ReplicaId, Topology};
 
 /// Entries that a peer's hints may have: one per slot would be the most groups, and the meta group.
 const HINT_COUNT_MAX: usize = crate::slot::SLOT_COUNT + 1;
@@ -151,9 +151,19 @@ impl News {
 
     /// Never panics on damaged bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, HintsError> {
-        let news: Self = postcard::from_bytes(bytes)?;
-        let count = news.hints.groups.len();
-        if count > HINT_COUNT_MAX { Err(HintsError::Count(count)) } else { Ok(news) }
+        Self::decode_with_epoch(bytes).map(|(news, _)| news)
+    }
+
+    /// While a cluster has proxies, the epoch of the sender's topology follows the news. Servers ignore it.
+    pub(crate) fn encode_with_epoch(&self, epoch: Epoch) -> Vec<u8> {
+        postcard::to_extend(&epoch, self.encode()).expect("a number encodes")
+    }
+
+    /// The epoch is 0 if none was sent.
+    pub(crate) fn decode_with_epoch(bytes: &[u8]) -> Result<(Self, Epoch), HintsError> {
+        let (news, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
+        let (count, epoch) = (news.hints.groups.len(), postcard::from_bytes(rest).unwrap_or_default());
+        if count > HINT_COUNT_MAX { Err(HintsError::Count(count)) } else { Ok((news, epoch)) }
     }
 }
 

@@ -34,7 +34,22 @@ impl GroupId {
     pub const META: Self = Self(0);
 }
 
+/// How the id of every proxy begins. § Of two nodes the smaller id dials, so with this prefix a proxy always dials, and
+/// can be behind NAT. A server's random id is this small with a probability of 2^-64.
+const PROXY_PREFIX: [u8; 9] = *b"\0\0\0\0\0\0\0\0P";
+
 impl NodeId {
+    /// A proxy draws a new id at each start.
+    pub(crate) fn random_proxy() -> Self {
+        let mut id = Self::random();
+        id.0[..PROXY_PREFIX.len()].copy_from_slice(&PROXY_PREFIX);
+        id
+    }
+
+    pub(crate) fn is_proxy(self) -> bool {
+        self.0.starts_with(&PROXY_PREFIX)
+    }
+
     /// Draws a new one from the operating system.
     pub fn random() -> Self {
         Self(random::draw())

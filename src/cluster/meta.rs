@@ -15,6 +15,7 @@ use super::{
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
+use crate::cluster::proxies::{PROXY_COUNT_MAX, PROXY_LEVEL};
 use crate::cluster::topology::NODE_COUNT_MAX;
 use crate::planted::{self, Bug};
 use crate::slot::{SLOT_COUNT, Slot};
@@ -188,6 +189,16 @@ pub enum MetaOp {
     WriteOff {
         node: NodeId,
     },
+    /// Lists a proxy. One that was forgotten while it ran asks for the `tag` that its client ids have.
+    AddProxy {
+        node: NodeId,
+        address: String,
+        tag: Option<u16>,
+    },
+    /// These proxies have stopped, or are connected to no server.
+    ForgetProxies {
+        nodes: BTreeSet<NodeId>,
+    },
 }
 
 /// What an applied entry did.
@@ -282,6 +293,10 @@ pub enum MetaError {
     DiskStorage,
     #[error("group {0} is not fenced")]
     NotFenced(GroupId),
+    #[error("the cluster has {PROXY_COUNT_MAX} proxies, the most that are possible")]
+    ProxyCount,
+    #[error("another node hands out this proxy's client ids now")]
+    TagTaken,
 }
 
 impl MetaOp {
@@ -324,6 +339,7 @@ impl MetaOp {
             | Self::FenceGroup { .. }
             | Self::ResetGroup { .. }
             | Self::WriteOff { .. } => 2,
+            Self::AddProxy { .. } | Self::ForgetProxies { .. } => PROXY_LEVEL,
         }
     }
 
@@ -423,6 +439,8 @@ impl Topology {
             MetaOp::FenceGroup { epoch, group } => self.check_epoch(*epoch).and_then(|()| self.fence_group(*group))?,
             MetaOp::ResetGroup { group, homes } => self.reset_group(*group, homes)?,
             MetaOp::WriteOff { node } => self.write_off(*node)?,
+            MetaOp::AddProxy { node, address, tag } => self.add_proxy(*node, address, *tag)?,
+            MetaOp::ForgetProxies { nodes } => self.forget_proxies(nodes),
         };
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);
@@ -450,7 +468,7 @@ impl Topology {
         if let Some(old) = old {
             self.remove_node(old);
         }
-        let meta = self.draw_replica_id();
+        let meta = self.draw_meta_replica_id();
         self.meta.insert(meta, node);
         self.nodes.insert(node, info.clone());
         Ok(match old {

@@ -25,6 +25,7 @@ mod moves_tests;
 mod plan;
 #[cfg(test)]
 mod plan_tests;
+mod proxies;
 mod receivers;
 mod route;
 mod settings;
@@ -55,11 +56,12 @@ pub use meta::{MetaError, MetaOp, MetaOutcome, apply_meta};
 pub use moves::MOVE_TRIES_MAX;
 pub use moves::{Move, MoveEnd, MoveState};
 pub use plan::{Founder, FoundingPlan, Intent, PlanError, PlanSeed, PlanWarning, REPLICA_COUNT_MAX};
+pub(crate) use proxies::{ClientTag, PROXY_LEVEL, ProxyInfo};
 pub use route::{Route, RouteTable};
 pub use settings::{Settings, SettingsMismatch, WantedSettings};
 pub use status::{
     ClusterStatus, GroupCountStatus, GroupStatus, MoveProgress, MoveStatus, NodeMemory, NodeState, NodeStatus,
-    ReplicaStatus,
+    ProxyStatus, ReplicaStatus,
 };
 pub(crate) use topology::LATEST_LEVEL;
 pub use topology::{

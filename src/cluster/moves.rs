@@ -113,10 +113,11 @@ impl Topology {
         self.next_move
     }
 
-    /// Newer than `older`, with the same nodes, groups and settings.
+    /// Newer than `older`, with the same nodes, groups and settings. The proxies may differ.
     pub fn differs_in_slots_alone(&self, older: &Self) -> bool {
-        let Self { epoch, slots, events, moves, next_move, placed_by_hand, evening_asked, .. } = self.clone();
-        let moved = Self { epoch, slots, events, moves, next_move, placed_by_hand, evening_asked, ..older.clone() };
+        let Self { epoch, slots, events, moves, next_move, placed_by_hand, evening_asked, proxies, .. } = self.clone();
+        let moved =
+            Self { epoch, slots, events, moves, next_move, placed_by_hand, evening_asked, proxies, ..older.clone() };
         self.epoch > older.epoch && *self == moved
     }
 

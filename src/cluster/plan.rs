@@ -232,6 +232,7 @@ fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed
         group_policy: GroupPolicy::default(),
         key_rollout: None,
         losses: Losses::default(),
+        proxies: Default::default(),
     };
     for node in &order {
         let replica = topology.draw_replica_id();

@@ -42,6 +42,18 @@ pub struct ClusterStatus {
     pub group_count: Option<GroupCountStatus>,
     #[serde(default)]
     pub storage: Storage,
+    #[serde(default)]
+    pub proxies: Vec<ProxyStatus>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyStatus {
+    /// 40 hex digits, of which the last 22 are new at each start.
+    pub id: String,
+    /// The IP address that the proxy joined from, with its client port if it has one.
+    pub address: String,
+    /// False while no server has a link to the proxy, which is then about to be forgotten.
+    pub connected: bool,
 }
 
 /// How many data groups the cluster should have.

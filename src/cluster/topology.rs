@@ -16,6 +16,7 @@ use super::{
 };
 use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
+use crate::cluster::proxies::Proxies;
 use crate::slot::{SLOT_COUNT, Slot};
 
 /// Voters of the meta group. More would slow its commits and protect nothing that five do not.
@@ -125,6 +126,9 @@ pub struct Topology {
     /// Encoded behind `users`.
     #[serde(skip)]
     pub(super) losses: Losses,
+    /// Encoded behind `losses`, once there has been a proxy.
+    #[serde(skip)]
+    pub(super) proxies: Proxies,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

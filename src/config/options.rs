@@ -37,6 +37,10 @@ pub struct Config {
     /// File to read settings from: a redis.conf, or TOML as in conf/kvorum.toml. It may also be the first argument.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// The node is a proxy: it was started with `kvorum proxy`.
+    #[arg(skip)]
+    pub is_proxy: bool,
+
     /// The syntax of that file, which CONFIG REWRITE keeps.
     #[arg(skip)]
     pub syntax: Syntax,
@@ -465,7 +469,7 @@ impl Config {
     /// Refuses settings that a cluster of so many nodes, with so many copies of each key, can never satisfy.
     pub(crate) fn check_cluster(&self, node_count: usize, replicas: u32) -> Result<(), String> {
         let (wanted, awaited) = (self.min_replicas_to_write, replicas / 2);
-        if self.is_socket_only() && node_count > 1 {
+        if self.is_socket_only() && node_count > 1 && !self.is_proxy {
             Err("port: a node with peers needs a TCP port, by which they find it".to_owned())
         } else if wanted > awaited {
             Err(format!(
@@ -687,7 +691,7 @@ impl Config {
         let http = if self.http_port.is_some() { http } else { self.port + HTTP_PORT_OFFSET };
         let ports = [("port", self.port), ("peer-port", self.peer_port()), ("http-port", http)];
         for (index, (name, port)) in ports.iter().enumerate() {
-            if let Some((other, _)) = ports[..index].iter().find(|(_, earlier)| earlier == port) {
+            if let Some((other, _)) = ports[..index].iter().find(|(_, earlier)| earlier == port && *port != 0) {
                 return Err(format!("{name}: {port} is already {other}"));
             }
         }

@@ -37,7 +37,8 @@ pub fn start_in_background(config: &Config, flags: &[String]) -> io::Result<Opti
         return Ok(None);
     }
     let mut command = Command::new(std::env::current_exe()?);
-    command.arg("server").args(flags).env(IN_BACKGROUND, "1").stdin(Stdio::null()).stdout(Stdio::piped());
+    command.arg(if config.is_proxy { "proxy" } else { "server" });
+    command.args(flags).env(IN_BACKGROUND, "1").stdin(Stdio::null()).stdout(Stdio::piped());
     let mut node = command.spawn()?;
     if node.stdout.take().expect("standard output was piped").read_exact(&mut [0]).is_ok() {
         return Ok(Some(ExitCode::SUCCESS));

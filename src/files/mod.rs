@@ -16,4 +16,7 @@ pub(crate) use config_file::{replace_contents, rewrite_settings};
 pub use flag_record::FlagRecord;
 pub use password_history::{PasswordHistory, acl_hash};
 pub use password_record::{forget_password, had_password, record_password};
-pub use settings::{arguments_as_text, load_settings, read_password, settings_from_variables, settings_without_flags};
+pub use settings::{
+    arguments_as_text, load_proxy_settings, load_settings, read_password, settings_from_variables,
+    settings_without_flags,
+};

@@ -9,8 +9,8 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use crate::config::{
-    Config, ConfigError, Files, LoadedConfig, Secret, Syntax, is_setting_variable, load_unchecked, load_with,
-    password_in, unknown_variables,
+    Config, ConfigError, Files, LoadedConfig, Secret, Syntax, is_setting_variable, load_proxy, load_unchecked,
+    load_with, password_in, unknown_variables,
 };
 
 const NOT_UTF8: &str = "the value is not valid UTF-8";
@@ -41,10 +41,19 @@ pub fn arguments_as_text(arguments: Vec<OsString>) -> Result<Vec<String>, String
 /// The settings of a node that is started with these flags.
 pub fn load_settings(flags: &[String]) -> Result<LoadedConfig, ConfigError> {
     check_variables(is_setting_variable)?;
-    let mut loaded = load_with(flags, &variable, FILES)?;
+    load_with(flags, &variable, FILES).map(warn_of_unknown_variables)
+}
+
+/// The settings of a proxy that is started with these flags.
+pub fn load_proxy_settings(flags: &[String]) -> Result<LoadedConfig, ConfigError> {
+    check_variables(is_setting_variable)?;
+    load_proxy(flags, &variable, FILES).map(warn_of_unknown_variables)
+}
+
+fn warn_of_unknown_variables(mut loaded: LoadedConfig) -> LoadedConfig {
     let set = std::env::vars_os().filter(|(_, value)| !value.is_empty());
     loaded.warnings.extend(unknown_variables(set.map(|(name, _)| name.to_string_lossy().into_owned())));
-    Ok(loaded)
+    loaded
 }
 
 /// The settings of a node that runs with this process's environment, as far as they are known without its flags.

@@ -35,6 +35,7 @@ pub(super) const TOPOLOGY_EPOCH: &str = "kvorum_topology_epoch";
 pub(super) const READY: &str = "kvorum_ready";
 pub(super) const NODES: &str = "kvorum_nodes";
 pub(super) const NODES_UNREACHABLE: &str = "kvorum_nodes_unreachable";
+pub(super) const PROXIES: &str = "kvorum_proxies";
 pub(super) const GROUPS_WITHOUT_LEADER: &str = "kvorum_groups_without_leader";
 pub(super) const REPLICAS_STALLED: &str = "kvorum_replicas_stalled";
 pub(super) const SLOTS_MOVING: &str = "kvorum_slots_moving";
@@ -122,6 +123,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (READY, Gauge, "1 if this node has caught up and knows a leader for every group."),
     (NODES, Gauge, "Members of the cluster."),
     (NODES_UNREACHABLE, Gauge, "Members that this node has no connection to."),
+    (PROXIES, Gauge, "Proxies that the cluster lists."),
     (GROUPS_WITHOUT_LEADER, Gauge, "Groups for which this node knows no leader, the meta group included."),
     (REPLICAS_STALLED, Gauge, "Replicas that are behind and store nothing, in the groups that this node leads."),
     (SLOTS_MOVING, Gauge, "Slots that are moving to another group, or waiting to."),

@@ -12,7 +12,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cluster::{Address, GroupId, Intent, NodeId, NodeInfo, Purpose, Settings, Topology, WantedSettings};
+use crate::cluster::{
+    Address, GroupId, Intent, KeyState, NodeId, NodeInfo, Purpose, Settings, Topology, WantedSettings,
+};
 use crate::config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storage};
 use crate::keyspace::HashSecret;
 use crate::node::NodeError;
@@ -25,7 +27,7 @@ use crate::slot::Slot;
 use crate::tls::Tls;
 
 /// Hints and questions of peers that wait for the coordinator.
-const INBOX_MAX: usize = 1024;
+pub(super) const INBOX_MAX: usize = 1024;
 /// A peer connection silent for so long is dropped and made anew.
 const PEER_SILENT_MAX: Duration = Duration::from_secs(2);
 /// Peers of release 0.1 compare the ahash of this text in the handshake.
@@ -137,7 +139,8 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let storage = topology.storage();
     // Groups in memory take no notice of a full disk.
     let room = if storage == Storage::Disk { log.room() } else { Arc::default() };
-    let peers = transport_config(config, parameters.clone(), room.clone(), &file, &topology, disk.clone());
+    let identity = (file.record.node, file.record.key_state());
+    let peers = transport_config(config, parameters.clone(), room.clone(), identity, &topology, disk.clone());
     let level = peers.level.clone();
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
@@ -206,9 +209,10 @@ fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> 
     tasks
 }
 
-/// Whether a node is a member: by the newest topology once the replication layer exists, and until then by `formed`.
+/// Whether a node is a member or a listed proxy: by the newest topology once the replication layer exists, and until then by `formed`.
 fn membership_test(known: Arc<OnceLock<Weak<Replication>>>, formed: Topology) -> impl Fn(NodeId) -> bool {
     move |node| match known.get().and_then(Weak::upgrade) {
+        Some(replication) if node.is_proxy() => replication.newest_topology().proxies().contains_key(&node),
         Some(replication) => replication.newest_topology().node(node).is_some(),
         None => formed.node(node).is_some(),
     }
@@ -255,20 +259,20 @@ fn timers(config: &Config) -> Timers {
     }
 }
 
-fn transport_config(
+pub(super) fn transport_config(
     config: &Config,
     parameters: Arc<ConfigTable>,
     room: Arc<Room>,
-    file: &NodeFile,
+    (node, key): (NodeId, KeyState),
     topology: &Topology,
     disk: Arc<dyn Disk>,
 ) -> TransportConfig {
     let Settings { groups, replicas, hash_check: _ } = topology.settings();
     TransportConfig {
         listen: config.listen_addresses(config.peer_port()),
-        node: file.record.node,
+        node,
         cluster: topology.cluster_id(),
-        key: file.record.key_state(),
+        key,
         hash_secret: HashSecret(topology.hash_secret()),
         hash_vector: HashSecret(topology.hash_secret()).hash(HASH_TEST_TEXT),
         level: Arc::new(AtomicU16::new(topology.level())),

@@ -30,7 +30,7 @@ const SLOW_TICKS: u64 = 5;
 const SWEEP_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// Runs until it is aborted.
-pub async fn keep_small(shared: Arc<Shared>, log: NodeLog, workers: Vec<Handle>) {
+pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<Handle>) {
     let mut policy = Policy::new(read(&shared), Instant::now());
     let (mut huge_pages, mut pass) = (HugePages::new(), None::<Pass>);
     for tick in 1u64.. {
@@ -47,7 +47,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: NodeLog, workers: Vec<Handle>)
         }
         let (reading, is_slow_tick) = (read(&shared), tick.is_multiple_of(SLOW_TICKS));
         let is_requested = pass.is_none() && shared.purge_requested.swap(false, Ordering::Relaxed);
-        if is_slow_tick {
+        if is_slow_tick && let Some(log) = &log {
             log.release_idle();
         }
         // A pass empties most pages only towards its end, and loses time while it waits for the workers.

@@ -13,6 +13,9 @@ use crate::raft::NodeFile;
 
 pub fn settle(loaded: &mut LoadedConfig) -> Result<(), NodeError> {
     let config = &mut loaded.config;
+    if config.is_proxy {
+        return skip_missing_addresses(config);
+    }
     check_dir(config)?;
     if loaded.names_bind { skip_missing_addresses(config) } else { bind_file::recall(config) }
 }

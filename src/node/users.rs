@@ -129,7 +129,7 @@ impl Change {
 }
 
 /// Runs until aborted.
-async fn follow(shared: Arc<Shared>) {
+pub(super) async fn follow(shared: Arc<Shared>) {
     let mut topologies = shared.replication.newest_topologies();
     shared.update_users();
     while topologies.changed().await.is_ok() {

@@ -44,7 +44,7 @@ pub use blocking::blocking;
 #[cfg(test)]
 pub use blocking::set_interleaving;
 pub(crate) use bootstrap::formation::{demands_password, form_keeping_port};
-pub(crate) use bootstrap::{EarlyClient, OpenPort};
+pub(crate) use bootstrap::{EarlyClient, OpenPort, ProxyRequest, ProxyWelcome, join_as_proxy};
 pub use bootstrap::{FormationConfig, FormationError, Formed, Newcomer, form, power_loss};
 pub use calls::Callee;
 pub(crate) use calls::{Answer, Call, Origin, Proof};
@@ -70,6 +70,7 @@ pub use replication::{
     announce_address, answer_questions, check_name, check_no_copy, check_no_copy_over, find_peers, follow_config,
     join_other, report_memory, report_rollbacks, watch_membership, watch_stalls,
 };
+pub(crate) use replication::{ProxyRouter, ProxyStart};
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};
 #[cfg(test)]

@@ -50,6 +50,9 @@ pub fn table(status: &ClusterStatus) -> String {
         }
     }
     line(format_args!(""));
+    if !status.proxies.is_empty() {
+        line(format_args!("{}\n", columns(&["PROXY", "STATE", "ID"], proxy_rows(status))));
+    }
 
     let groups = status.groups.iter().map(|group| group_row(group, &names));
     let titles = ["GROUP", "LEADER", "TERM", "KEYS", "SLOTS", "REPLICAS (entries behind)"];
@@ -75,6 +78,18 @@ pub fn table(status: &ClusterStatus) -> String {
         line(format_args!("{held}"));
     }
     text
+}
+
+fn proxy_rows(status: &ClusterStatus) -> Vec<Vec<String>> {
+    let rows = status.proxies.iter().map(|proxy| {
+        let asked = if proxy.id == status.asked { "*" } else { "" };
+        let state = if proxy.connected { "up" } else { "away" };
+        // The ids of all proxies begin alike.
+        vec![format!("{}{asked}", proxy.address), state.to_owned(), proxy.id.chars().skip(32).collect()]
+    });
+    let mut rows: Vec<_> = rows.collect();
+    rows.sort();
+    rows
 }
 
 /// How many groups there are and should be, and what a change of their number waits for.
@@ -364,6 +379,7 @@ pub fn example() -> ClusterStatus {
         move_trouble: (number > 0).then(|| "group 2 has no leader now".to_owned()),
     };
     ClusterStatus {
+        proxies: Vec::new(),
         storage: Storage::Disk,
         cluster_id: "c0ffee".to_string(),
         epoch: 9,

@@ -296,7 +296,7 @@ async fn probe_all(node: &FormingNode, caller: &Caller, refusals: &mut Reporter)
     Ok(round)
 }
 
-fn is_about_password(text: &str) -> bool {
+pub(super) fn is_about_password(text: &str) -> bool {
     ["NOAUTH", "WRONGPASS", "ERR AUTH"].iter().any(|start| text.starts_with(start))
 }
 

@@ -31,7 +31,7 @@ impl Terms {
         postcard::to_stdvec(&(self, self.is_group_count_set)).expect("numbers encode")
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
         let (terms, rest) = postcard::take_from_bytes(bytes)?;
         Ok(Self { is_group_count_set: postcard::from_bytes(rest).unwrap_or(false), ..terms })
     }

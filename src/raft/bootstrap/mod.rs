@@ -2,17 +2,19 @@
 //!
 //! `formation` finds or founds a cluster, `join_requirements` checks that this node can join it, and `power_loss`
 //! handles a start after which acknowledged entries may be missing. Meanwhile `early_port` serves the client port with
-//! `early_answers`.
+//! `early_answers`. `proxy_join` is how a proxy joins.
 
 mod early_answers;
 mod early_port;
 pub mod formation;
 mod join_requirements;
 pub mod power_loss;
+mod proxy_join;
 mod settings;
 
 pub(crate) use early_port::{EarlyClient, OpenPort};
 pub use formation::{FormationError, Formed, Newcomer, form};
 pub(super) use formation::{JoinFailure, Reporter};
 pub use join_requirements::{ASK_TERMS, Terms, check_terms};
+pub(crate) use proxy_join::{ProxyRequest, ProxyWelcome, join_as_proxy};
 pub use settings::FormationConfig;

@@ -13,7 +13,7 @@ use crate::raft::level::known_level;
 
 /// The longest question is a join that names every group.
 const QUESTION_BYTES_MAX: usize = 16 << 10;
-pub(super) const WRONG_KEY: &str = "WRONGKEY the caller does not hold the key of this node's cluster";
+pub(crate) const WRONG_KEY: &str = "WRONGKEY the caller does not hold the key of this node's cluster";
 
 /// Where a connection comes from.
 #[derive(Debug, Clone, Copy)]

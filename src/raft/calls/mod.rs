@@ -7,6 +7,7 @@ mod callee;
 mod caller;
 mod seal;
 
+pub(crate) use callee::WRONG_KEY;
 pub use callee::{Call, Callee, Origin};
 pub use caller::{Caller, NOT_KVORUM};
 pub use seal::{Answer, Proof};

@@ -131,7 +131,8 @@ impl MetaState {
         content.archive.iter().chain(recent).cloned().collect()
     }
 
-    fn publish(&self, topology: Option<&Topology>) {
+    /// Makes `topology` the newest one, unless a later epoch is known.
+    pub(crate) fn publish(&self, topology: Option<&Topology>) {
         let Some(topology) = topology else { return };
         self.topology.send_if_modified(|known| {
             // Replay after a restart passes through older states, which must not undo what the node has written down.

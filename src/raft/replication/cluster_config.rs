@@ -200,7 +200,9 @@ impl Replication {
         // Also after a refusal: a client that is told that a library exists goes on to call it on any node.
         self.learn_config(None);
         let mut told = BTreeSet::new();
-        tokio::join!(self.exchange_with_new(&mut told), self.wait_until_stored());
+        let tell_proxy = |proxy| tokio::time::timeout(STORE_WAIT_MAX, self.exchange_config(proxy));
+        let proxies = join_all(self.responsive_proxies().into_iter().map(tell_proxy));
+        tokio::join!(self.exchange_with_new(&mut told), proxies, self.wait_until_stored());
         Ok(outcome)
     }
 

@@ -6,10 +6,9 @@ mod leaders;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -18,20 +17,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::clock::until_tick;
-use crate::cluster::{self, FoundingPlan, GroupId, Hints, MetaOp, NodeId, NodeInfo, ReplicaId, RouteTable, Topology};
+use crate::cluster::{self, FoundingPlan, GroupId, Hints, MetaOp, NodeId, NodeInfo, ReplicaId, Topology};
 use crate::config::ConfigTable;
 use crate::keyspace::HashSecret;
 use crate::raft::blocking::blocking;
 use crate::raft::disk::{JOIN_ANEW, NodeFile, is_full};
 use crate::raft::group::{Founding, LeaderSighting, MetaReplica, Replica, ReplicaSeed, leader_transfer, retention};
 use crate::raft::log::{WRITTEN_AGAIN_MAX, remove_directory};
-use crate::raft::replication::cluster_config::ConfigInForce;
 use crate::raft::replication::handle::Replication;
-use crate::raft::replication::page_parts::PageParts;
-use crate::raft::replication::proposal_parts::ProposalParts;
+use crate::raft::replication::parts::Parts;
 use crate::raft::replication::recovery::Recovery;
-use crate::raft::replication::rollback::Rollback;
-use crate::raft::replication::slot_requests::SlotRequests;
 use crate::raft::transport::Transport;
 use crate::tls::Tls;
 
@@ -114,11 +109,11 @@ type StartedReplica = (GroupId, ReplicaId, io::Result<Replica>);
 /// Replicas that may be starting at once; more wait for a place in the channel.
 const STARTING_MAX: usize = 64;
 
-fn all_groups(topology: &Topology) -> impl Iterator<Item = GroupId> {
+pub(super) fn all_groups(topology: &Topology) -> impl Iterator<Item = GroupId> {
     std::iter::once(GroupId::META).chain(topology.groups().keys().copied())
 }
 
-fn set_peers(transport: &Transport, topology: &Topology) {
+pub(super) fn set_peers(transport: &Transport, topology: &Topology) {
     for (peer, info) in topology.nodes() {
         transport.set_peer(*peer, &info.host, info.peer_port);
     }
@@ -145,48 +140,32 @@ impl Coordinator {
         let plan = file.plan().cloned();
         let founding = plan.iter().find(|plan| plan.founder() == node).map(|_| founding_of_meta(&topology, replica));
         let meta = MetaReplica::start(&seed, &runtimes[0], replica, topology.clone(), founding).await?;
-        let leaderless: BTreeMap<_, _> = all_groups(&topology).map(|group| (group, Instant::now())).collect();
-        let replication = Arc::new(Replication {
+        let parts = Parts {
             node,
             announced,
-            meta_raft: meta.raft.clone(),
-            meta_acks: meta.acks.clone(),
             meta: meta.state.clone(),
+            topology,
             transport,
-            parameters,
             tls: start.tls,
-            config: ConfigInForce::default(),
-            proposal_parts: ProposalParts::default(),
-            server_questions: Default::default(),
-            routes: ArcSwap::from_pointee(RouteTable::new(&topology, &Hints::default(), node, &BTreeSet::new())),
-            topology: ArcSwap::new(topology),
-            hints: ArcSwap::default(),
-            groups: ArcSwap::default(),
-            leaderless: ArcSwap::from_pointee(leaderless.clone()),
-            lost: ArcSwap::default(),
-            leaving: ArcSwap::default(),
-            leaves: AtomicBool::new(false),
+            parameters,
+            level: seed.level.clone(),
+            election_timeout: seed.timers.election_max,
+        };
+        let replication = Arc::new(Replication {
+            meta_raft: Some(meta.raft.clone()),
+            meta_acks: meta.acks.clone(),
             late: seed.late.clone(),
-            page_parts: PageParts::default(),
             changes: seed.changes.clone(),
-            removed: watch::Sender::new(false),
-            hearsay: Mutex::default(),
             space: seed.space.clone(),
             memory: seed.memory.clone(),
             walls: seed.walls.clone(),
             leaderships: seed.leaderships.clone(),
-            level: seed.level.clone(),
             observer: seed.observer.clone(),
-            levels: Mutex::default(),
-            connected: Mutex::default(),
-            slot_requests: SlotRequests::default(),
-            served: Mutex::default(),
-            progress: ArcSwap::default(),
-            rollback: Rollback::default(),
             recovery: Recovery::new(seed.storage, start.is_restart),
             log_bytes_max: seed.log_bytes_max,
-            election_timeout: seed.timers.election_max,
+            ..Replication::without_replicas(parts)
         });
+        let leaderless = BTreeMap::clone(&replication.leaderless.load());
         let file = Arc::new(Mutex::new(file));
         let rest = StartRest { file, seed, runtimes, sightings, hint_messages: hints, connections };
         Ok(Self::new(replication, meta, plan, leaderless, rest))
@@ -252,6 +231,7 @@ impl Coordinator {
                     self.forget_lost();
                     self.look_for_leaders();
                     self.part();
+                    self.replication.drop_forgotten_proxies();
                     self.release_log();
                     if std::mem::take(&mut self.untaken) {
                         topologies.mark_changed();
@@ -383,6 +363,11 @@ impl Coordinator {
     }
 
     async fn take_topology(&mut self, topology: Arc<Topology>) {
+        self.replication.drop_forgotten_proxies();
+        if !topology.proxies().is_empty() {
+            // The news carries the epoch, by which proxies know that there is a topology to copy.
+            self.replication.announce();
+        }
         // § Replicas are started and stopped only by what the file says. Slots are not: their groups know what they own, and who asks for one is sent on.
         // The file follows; clients of a slot that has moved do not wait for it, nor for a disk that is full.
         if topology.differs_in_slots_alone(&self.replication.topology.load()) {

@@ -10,6 +10,7 @@ impl Replication {
         let (topology, reachable) = (self.topology(), self.reachable());
         metrics.ready.set(u8::from(self.readiness().is_ok()));
         metrics.nodes.set(topology.nodes().len() as f64);
+        metrics.proxies.set(topology.proxies().len() as f64);
         let unreachable = topology.nodes().keys().filter(|node| !reachable.contains(node));
         metrics.nodes_unreachable.set(unreachable.count() as f64);
         let leaderless = topology.groups_in_use().chain([GroupId::META]).filter(|group| !self.is_led(*group));

@@ -37,13 +37,14 @@ impl Replication {
 
     /// Hands leadership of the meta group, if it is here, to the best of the voters that suit.
     pub async fn hand_over_meta(&self, suits: impl Fn(&Heir) -> bool) {
-        let Some(leader) = self.meta.leadership(&self.meta_raft) else { return };
+        let Some(raft) = &self.meta_raft else { return };
+        let Some(leader) = self.meta.leadership(raft) else { return };
         let mut heirs = self.heirs(GroupId::META, ReplicaId(leader.node_id), &self.meta_membership());
         heirs.retain(suits);
         leader_transfer::rank(&mut heirs, &Leaderships::new());
         if let Some(heir) = heirs.first() {
             // Nothing is served under a lease of the meta group, so there is none to revoke.
-            let _ = self.meta_raft.trigger().transfer_leader(heir.replica.0).await;
+            let _ = raft.trigger().transfer_leader(heir.replica.0).await;
         }
     }
 

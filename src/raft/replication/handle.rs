@@ -30,6 +30,7 @@ use crate::raft::replication::cluster_config::ConfigInForce;
 use crate::raft::replication::discovered_peers::Hearsay;
 use crate::raft::replication::page_parts::PageParts;
 use crate::raft::replication::proposal_parts::ProposalParts;
+use crate::raft::replication::proxies::{Relays, TopologyCopies};
 use crate::raft::replication::recovery::Recovery;
 use crate::raft::replication::rollback::Rollback;
 use crate::raft::replication::server_questions::ServerQuestions;
@@ -62,7 +63,8 @@ pub struct Replication {
     pub(super) node: NodeId,
     /// Where this node is; the topology may not say so yet.
     pub(super) announced: NodeInfo,
-    pub(super) meta_raft: MetaRaft,
+    /// `None` on a proxy.
+    pub(super) meta_raft: Option<MetaRaft>,
     pub(super) meta_acks: Arc<Acks>,
     pub(super) meta: Arc<MetaState>,
     pub(super) transport: Transport,
@@ -104,6 +106,8 @@ pub struct Replication {
     pub(super) served: Mutex<BTreeSet<Slot>>,
     /// Of the groups that are led here.
     pub(super) progress: ArcSwap<BTreeMap<GroupId, GroupProgress>>,
+    pub(super) relays: Relays,
+    pub(super) topology_copies: TopologyCopies,
     pub(super) rollback: Rollback,
     pub(super) recovery: Recovery,
     /// What a group's log may have before there is a snapshot.
@@ -121,6 +125,10 @@ impl std::fmt::Debug for Replication {
 impl Replication {
     pub fn node(&self) -> NodeId {
         self.node
+    }
+
+    pub(crate) fn is_proxy(&self) -> bool {
+        self.meta_raft.is_none()
     }
 
     pub fn tls(&self) -> &Tls {
@@ -147,7 +155,7 @@ impl Replication {
 
     /// This node's client address.
     pub fn address(&self) -> cluster::Address {
-        self.topology().node(self.node).map(NodeInfo::address).expect("a member knows itself")
+        self.topology().node(self.node).unwrap_or(&self.announced).address()
     }
 
     pub(super) fn announced(&self) -> &NodeInfo {
@@ -180,16 +188,25 @@ impl Replication {
         body: &[u8],
         wait_max: Duration,
     ) -> Result<bytes::Bytes, crate::raft::transport::CallError> {
+        if self.is_relayed(node) {
+            return self.relay_question(node, kind, body, wait_max).await;
+        }
         self.transport.ask(node, kind as u8, body, wait_max).await
     }
 
     /// See [`Transport::publish`].
     pub fn publish(&self, parts: &[&[u8]], is_for: impl Fn(NodeId) -> bool) {
+        if self.is_proxy() {
+            self.relay_record(parts, &is_for);
+        }
         self.transport.publish(parts, is_for);
     }
 
     /// See [`Transport::send_record`].
     pub fn send_record(&self, node: NodeId, parts: &[&[u8]]) -> bool {
+        if self.is_relayed(node) {
+            return self.relay_record(parts, |proxy| proxy == node);
+        }
         self.transport.send_record(node, parts)
     }
 
@@ -338,16 +355,19 @@ impl Replication {
     }
 
     pub(super) fn announce(&self) {
+        let (topology, peers) = (self.newest_topology(), self.peers().into_iter().chain(self.transport.proxies()));
         let news = News {
             hints: Hints::clone(&self.hints.load()),
             space: self.space.own(),
             level: known_level(),
             wall: Timestamp::wall_now(),
             leaving: self.leaves.load(Ordering::Acquire),
-            connected: self.peers().iter().filter(|peer| peer.lost_for.is_none()).map(|peer| peer.node).collect(),
+            connected: peers.filter(|peer| peer.lost_for.is_none()).map(|peer| peer.node).collect(),
             late: self.late.load().iter().filter(|(node, _)| *node == self.node).map(|(_, group)| *group).collect(),
         };
-        let fits = self.transport.broadcast_hint(news.encode().into());
+        let bytes =
+            if topology.proxies().is_empty() { news.encode() } else { news.encode_with_epoch(topology.epoch()) };
+        let fits = self.transport.broadcast_hint(bytes.into());
         debug_assert!(fits, "hints of every group fit a frame");
     }
 
@@ -356,7 +376,7 @@ impl Replication {
         self.late.load().iter().any(|(node, _)| *node == self.node)
     }
 
-    /// Nodes that this one is connected to, and itself.
+    /// Servers that this node is connected to, and itself.
     pub fn reachable(&self) -> BTreeSet<NodeId> {
         let peers = self.peers();
         let connected = peers.iter().filter(|peer| peer.connected_for.is_some()).map(|peer| peer.node);
@@ -435,12 +455,12 @@ impl Replication {
 
     /// True while this node leads the meta group.
     pub fn leads_meta(&self) -> bool {
-        self.meta.leadership(&self.meta_raft).is_some()
+        self.meta_raft.as_ref().is_some_and(|raft| self.meta.leadership(raft).is_some())
     }
 
     /// The founding plan is committed.
     pub fn is_founded(&self) -> bool {
-        self.meta.is_founded()
+        self.is_proxy() || self.meta.is_founded()
     }
 
     /// True once the founding plan is committed and every group that is in use has had a leader or an election. Stays true through elections, during which
@@ -454,6 +474,7 @@ impl Replication {
     /// was started, or a voter that lacks much of what was written since. Whoever restarts one node after the other waits for it: the next one's leaderships come
     /// here, and without the next one nothing commits but by this one.
     pub fn readiness(&self) -> Result<(), String> {
+        self.check_proxy_links()?;
         let topology = self.topology();
         for (group, _) in topology.replicas_on(self.node) {
             if self.group(group).is_none() {
@@ -511,13 +532,14 @@ impl Replication {
     }
 
     pub async fn propose(&self, op: &MetaOp) -> Result<MetaOutcome, ProposeError> {
-        let leader = self.meta.leadership(&self.meta_raft).ok_or(ProposeError::NotLeader)?;
+        let raft = self.meta_raft.as_ref().ok_or(ProposeError::NotLeader)?;
+        let leader = self.meta.leadership(raft).ok_or(ProposeError::NotLeader)?;
         self.check_address(op).await?;
-        meta::propose(&self.meta_raft, &self.meta, leader, op).await
+        meta::propose(raft, &self.meta, leader, op).await
     }
 
     pub fn meta_membership(&self) -> MembershipStatus {
-        membership::status_with_answers(&self.meta_raft, &self.meta_acks)
+        self.meta_raft.as_ref().map(|raft| membership::status_with_answers(raft, &self.meta_acks)).unwrap_or_default()
     }
 
     pub fn membership(&self, group: &Group) -> MembershipStatus {
@@ -528,8 +550,7 @@ impl Replication {
     pub async fn add_learner(&self, group: GroupId, replica: ReplicaId, node: NodeId) -> Result<(), ChangeError> {
         match self.group(group) {
             Some(group) => membership::add_learner(group.raft(), replica, node).await,
-            None if group == GroupId::META => membership::add_learner(&self.meta_raft, replica, node).await,
-            None => Err(ChangeError(format!("group {group} has no replica here"))),
+            None => membership::add_learner(self.meta_raft_as(group)?, replica, node).await,
         }
     }
 
@@ -537,8 +558,7 @@ impl Replication {
     pub async fn change_voters(&self, group: GroupId, voters: &BTreeSet<ReplicaId>) -> Result<(), ChangeError> {
         match self.group(group) {
             Some(group) => membership::change_voters(group.raft(), voters, false).await,
-            None if group == GroupId::META => membership::change_voters(&self.meta_raft, voters, true).await,
-            None => Err(ChangeError(format!("group {group} has no replica here"))),
+            None => membership::change_voters(self.meta_raft_as(group)?, voters, true).await,
         }
     }
 
@@ -546,8 +566,13 @@ impl Replication {
     pub async fn remove_learners(&self, group: GroupId, gone: &BTreeSet<ReplicaId>) -> Result<(), ChangeError> {
         match self.group(group) {
             Some(group) => membership::remove_learners(group.raft(), gone).await,
-            None if group == GroupId::META => membership::remove_learners(&self.meta_raft, gone).await,
-            None => Err(ChangeError(format!("group {group} has no replica here"))),
+            None => membership::remove_learners(self.meta_raft_as(group)?, gone).await,
         }
+    }
+
+    /// The meta replica, for a change of a group that has no data replica here.
+    fn meta_raft_as(&self, group: GroupId) -> Result<&MetaRaft, ChangeError> {
+        let raft = self.meta_raft.as_ref().filter(|_| group == GroupId::META);
+        raft.ok_or_else(|| ChangeError(format!("group {group} has no replica here")))
     }
 }

@@ -7,6 +7,7 @@
 //! | requests between nodes, other than Raft's | `peers`, `proposal_parts`, `server_questions` |
 //! | nodes that join, leave or change address | `members`, `addresses`, `membership_discovery`, `discovered_peers` |
 //! | cluster-wide settings and function libraries | `cluster_config`, `group_count`, `libraries` |
+//! | proxies, and what they share with servers | `proxies`, `parts` |
 //! | ACL users | `users` |
 //! | the key of an upgraded cluster | `key_rollout` |
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
@@ -35,8 +36,10 @@ mod move_calls;
 mod new_replicas;
 mod node_readiness;
 mod page_parts;
+mod parts;
 mod peers;
 mod proposal_parts;
+mod proxies;
 mod recovery;
 mod rollback;
 mod server_questions;
@@ -57,6 +60,7 @@ pub use memory_reports::report_memory;
 pub use move_calls::{CallMoveError, MoveAnswer, PART_BYTES, STEP_WAIT_MAX};
 pub use new_replicas::AwaitedSnapshot;
 pub use peers::{PeerInbox, Question, answer_questions};
+pub(crate) use proxies::{ProxyRouter, ProxyStart};
 pub use recovery::ReplicaReport;
 pub use rollback::report_rollbacks;
 pub use slot_loads::SlotLoad;

@@ -16,6 +16,7 @@ impl Replication {
     /// Ok once every replica on this node has caught up with its leader, or has had no leader for `leader_wait`.
     /// Not while the node is cut off or can serve no key at all. The error gives the reason.
     pub fn node_readiness(&self, leader_wait: Duration) -> Result<(), String> {
+        self.check_proxy_links()?;
         let topology = self.topology();
         // § Also if the group has no leader: it may get one again, unless the next restart takes its last quorum.
         if let Some(group) = self.groups_being_refilled().first() {
@@ -42,6 +43,14 @@ impl Replication {
         }
     }
 
+    /// A proxy has no replica that would tell it when a leader has lost its quorum, so it goes by its own links.
+    pub(super) fn check_proxy_links(&self) -> Result<(), String> {
+        if self.is_proxy() && !self.is_joined() {
+            return Err("this proxy is cut off from most of its cluster".to_owned());
+        }
+        Ok(())
+    }
+
     /// An election does not fail this check. Nor does one group without a quorum, which no other node could serve either.
     fn check_reaches_leaders(&self, wait: Duration) -> Result<(), String> {
         let topology = self.topology();
@@ -56,7 +65,8 @@ impl Replication {
     }
 
     fn has_meta_caught_up(&self) -> bool {
-        let metrics = self.meta_raft.metrics();
+        let Some(raft) = &self.meta_raft else { return true };
+        let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let positions = metrics.cluster_committed.zip(metrics.last_applied);
         positions.is_some_and(|(committed, applied)| committed.index <= applied.index + META_LAG_ENTRIES_MAX)

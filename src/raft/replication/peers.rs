@@ -24,6 +24,8 @@ use crate::random;
 const ANSWERED_AT_ONCE: usize = 64;
 /// Each follower of each group that is led here asks for one read index at a time.
 const READ_INDEXES_AT_ONCE: usize = 4096;
+/// A command that covers all nodes makes one question for each other proxy.
+const PROXY_QUESTIONS_AT_ONCE: usize = 1024;
 /// Groups that are asked for a commit at a time.
 const COMMITS_AT_ONCE: usize = 16;
 /// Less than an operator's command waits for its answer, and longer than an election takes.
@@ -75,6 +77,8 @@ impl Receiver for PeerInbox {
 pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc::Receiver<Question>) {
     // Moves have places of their own: their many steps must not keep out what decides about them.
     let (mut steps, mut reads, mut others) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
+    // So have the questions of proxies, whose number grows with the applications.
+    let mut for_proxies = JoinSet::new();
     while let Some(question) = questions.recv().await {
         let Some(kind) = Ask::of_number(question.kind) else {
             question.reply.send(&encode(&Err::<(), String>(format!("unknown question {}", question.kind))));
@@ -87,6 +91,7 @@ pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc
         let (answering, count_max) = match kind {
             Ask::Move | Ask::MovePart => (&mut steps, ANSWERED_AT_ONCE),
             Ask::ReadIndex => (&mut reads, READ_INDEXES_AT_ONCE),
+            Ask::Topology | Ask::Relay => (&mut for_proxies, PROXY_QUESTIONS_AT_ONCE),
             _ => (&mut others, ANSWERED_AT_ONCE),
         };
         while answering.try_join_next().is_some() {}
@@ -117,6 +122,8 @@ async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<
         Ask::ReadIndex => answer_read_index(body, |group| replication.group(group)).await,
         Ask::SlotLoads => replication.encoded_slot_loads().await,
         Ask::SlotRates => replication.encoded_slot_rates(),
+        Ask::Topology => encode(&replication.topology_copies.answer(body, &replication.newest_topology())),
+        Ask::Relay => encode(&replication.pass_question_on(body).await),
         Ask::Server => unreachable!("the server layer answers it"),
     }
 }

@@ -70,12 +70,13 @@ impl Acknowledged {
 
 /// Tells the nodes whose replicas were found to be rolled back, until those replicas are gone. Runs until aborted.
 pub async fn report_rollbacks(replication: Arc<Replication>) {
+    let Some(meta_raft) = &replication.meta_raft else { return };
     loop {
         tokio::time::sleep(until_tick(TELL_INTERVAL)).await;
         let mut groups = replication.groups();
         groups.retain(|group| !group.acks.rolled_back().is_empty());
         tokio::join!(
-            replication.report_in(GroupId::META, &replication.meta_raft, &replication.meta_acks),
+            replication.report_in(GroupId::META, meta_raft, &replication.meta_acks),
             join_all(groups.iter().map(|group| replication.report_in(group.id(), group.raft(), &group.acks))),
         );
     }

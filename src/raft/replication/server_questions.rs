@@ -49,8 +49,12 @@ impl Replication {
 
     /// Peers that are worth asking. One that has fallen silent is left out before its connection is closed.
     pub fn responsive_peers(&self) -> Vec<NodeId> {
-        let is_heard = |peer: &PeerState| peer.silent_for.is_some_and(|silence| silence < SILENCE_MAX);
-        self.peers().into_iter().filter(is_heard).map(|peer| peer.node).collect()
+        heard(self.peers()).chain(self.responsive_proxies()).collect()
+    }
+
+    /// The proxies among [`Self::responsive_peers`]. Between two proxies, the server in the middle checks for silence.
+    pub(super) fn responsive_proxies(&self) -> Vec<NodeId> {
+        heard(self.transport.proxies()).chain(self.relayed_proxies()).collect()
     }
 
     /// `None` if the peer does not answer in time. § Release 0.1 does not know the question and is not asked.
@@ -61,4 +65,8 @@ impl Replication {
         };
         tokio::time::timeout(wait_max, asking).await.ok()?
     }
+}
+
+fn heard(peers: Vec<PeerState>) -> impl Iterator<Item = NodeId> {
+    peers.into_iter().filter(|peer| peer.silent_for.is_some_and(|silence| silence < SILENCE_MAX)).map(|peer| peer.node)
 }

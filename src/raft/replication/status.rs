@@ -91,6 +91,7 @@ impl Replication {
             epoch: topology.epoch().0,
             asked: self.node().to_string(),
             nodes: self.node_statuses(&topology, led.get(&GroupId::META), &memory),
+            proxies: self.proxy_statuses(),
             groups: groups.collect(),
             moves: topology.moves().map(move_status).collect(),
             held_slots: topology.held_count(),

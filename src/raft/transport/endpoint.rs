@@ -223,16 +223,26 @@ impl Transport {
         }
     }
 
-    /// All peers, by node id.
+    /// The other servers, by node id. § Proxies are left out, because callers count these peers towards majorities.
     pub fn peers(&self) -> Vec<PeerState> {
-        let peers: Vec<Arc<Peer>> = self.shared.peers.read().values().cloned().collect();
+        self.states(|node| !node.is_proxy())
+    }
+
+    /// The proxies that have dialled this node.
+    pub(crate) fn proxies(&self) -> Vec<PeerState> {
+        self.states(NodeId::is_proxy)
+    }
+
+    fn states(&self, is_wanted: impl Fn(NodeId) -> bool) -> Vec<PeerState> {
+        let peers: Vec<Arc<Peer>> =
+            self.shared.peers.read().values().filter(|peer| is_wanted(peer.node)).cloned().collect();
         peers.iter().map(|peer| self.state(peer)).collect()
     }
 
     /// The greatest election timeouts of this node and of its connected peers, in milliseconds.
     pub fn election_timeouts(&self) -> BTreeSet<u32> {
         let peers = self.shared.peers.read();
-        let connected = peers.values().filter(|peer| peer.link.load().is_some());
+        let connected = peers.values().filter(|peer| !peer.node.is_proxy() && peer.link.load().is_some());
         connected.filter_map(|peer| *peer.election_timeout.lock()).chain([self.shared.hello.election_timeout]).collect()
     }
 
@@ -319,7 +329,8 @@ impl Transport {
                 // § Release 0.1 would take the frame for damage. It has no subscribers, so nothing is lost.
                 Some(link) if !link.carries(Kind::Messages.level()) => false,
                 Some(link) => !link.send_message(record.get_or_insert_with(|| encode_record(parts)).clone()),
-                None => true,
+                // A proxy without a link has most likely ended, and its subscribers with it.
+                None => !peer.node.is_proxy(),
             };
             if is_lost {
                 self.shared.messages_dropped.increment(1);

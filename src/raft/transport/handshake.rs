@@ -147,6 +147,7 @@ impl Hello {
         }
         let versions = |hello: &Self| format!("{} to {}", hello.oldest, hello.version);
         let common = self.protocol_with(other) >= self.oldest.max(other.oldest);
+        let has_leases = !self.node.is_proxy() && !other.node.is_proxy();
         (!common)
             .then(|| {
                 format!(
@@ -157,7 +158,7 @@ impl Hello {
             })
             .or_else(|| differ("cluster id", self.cluster, other.cluster))
             .or_else(|| differ("settings fingerprint", self.settings_fingerprint, other.settings_fingerprint))
-            .or_else(|| lease_objection(self.election_timeout, other.election_timeout))
+            .or_else(|| lease_objection(self.election_timeout, other.election_timeout).filter(|_| has_leases))
             .or_else(|| (self.node == other.node).then(|| format!("node {} dialled itself", self.node)))
     }
 }

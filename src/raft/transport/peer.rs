@@ -123,6 +123,9 @@ pub async fn dial_loop(shared: Arc<Shared>, peer: Arc<Peer>) {
             }
             // Starting or stopping, like this node itself.
             Err(LinkError::Io(_)) if peer.lost_at.lock().elapsed() < ABSENT_AFTER => (),
+            // The server has yet to apply the entry that lists this proxy.
+            Err(LinkError::RefusedByPeer(_))
+                if shared.hello.node.is_proxy() && peer.lost_at.lock().elapsed() < ABSENT_AFTER => {}
             Err(error) => {
                 // Each cause once, not at each attempt.
                 let error = error.to_string();
@@ -212,11 +215,15 @@ pub async fn accept_loop(shared: Arc<Shared>, listener: Arc<dyn Listener>) {
 async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place: tokio::sync::OwnedSemaphorePermit) {
     let mine = shared.hello();
     let key = *shared.key.lock();
+    let mut is_proxy = false;
     let greeting = handshake::accept(
         &mut stream,
         &mine,
         key,
-        |node| shared.objection(node),
+        |node| {
+            is_proxy = node.is_proxy();
+            shared.objection(node)
+        },
         |node| shown(shared.registered(node)),
     );
     let greeted = tokio::select! {
@@ -232,6 +239,8 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
             run(shared, &peer, stream, mine.protocol_with(&theirs)).await;
         }
         Err(LinkError::Inquiry) => (),
+        // A proxy that is not listed here yet, or no longer, dials again.
+        Err(LinkError::Refused(_)) if is_proxy => (),
         Err(error) => {
             let text = error.to_string();
             if shared.refusals.lock().admits(&text, Instant::now()) {

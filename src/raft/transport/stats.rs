@@ -29,7 +29,8 @@ struct Exported {
 
 impl PeerStats {
     pub fn new(peer: NodeId) -> Self {
-        let peer = peer.to_string();
+        // Proxies share one label, because a series is never dropped and each start of a proxy has a new id.
+        let peer = if peer.is_proxy() { "proxies".to_owned() } else { peer.to_string() };
         let exported = Exported {
             bytes_sent: counter!("kvorum_peer_bytes_sent_total", "peer" => peer.clone()),
             bytes_received: counter!("kvorum_peer_bytes_received_total", "peer" => peer.clone()),

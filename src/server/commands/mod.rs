@@ -15,6 +15,7 @@ mod keyspace;
 mod led;
 mod peer_answers;
 mod peer_questions;
+mod proxy;
 mod pubsub;
 mod run;
 mod scan;

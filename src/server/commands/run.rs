@@ -9,7 +9,7 @@ use crate::server::commands::context::CommandContext;
 use crate::server::commands::info::{self, memory, observe};
 use crate::server::commands::pubsub::{self, Setting};
 use crate::server::commands::scripts::{function, script};
-use crate::server::commands::{cluster, config, keyspace, scan, wait, watch};
+use crate::server::commands::{cluster, config, keyspace, proxy, scan, wait, watch};
 use crate::server::per_group::await_earlier_messages;
 
 /// Whether `run` answers the command; otherwise `run_barrier` does.
@@ -65,6 +65,12 @@ pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &m
 
 /// Answers a command that stands between two batches. It may wait; whether the connection goes on is the result.
 pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
+    if context.shared.replication.is_proxy()
+        && let Some(refusal) = proxy::refusal(command, args)
+    {
+        context.reply.error(refusal);
+        return Flow::Continue;
+    }
     match command {
         NodeCommand::Auth => connection::auth(args, context),
         NodeCommand::Hello => connection::hello(args, context),

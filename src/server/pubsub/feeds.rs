@@ -19,6 +19,9 @@ use crate::server::state::{
     Relay, Shared,
 };
 
+/// How often an idle feed between two proxies gets an update. There is one for each pair, and servers carry them all.
+const RELAYED_INTERVAL_US: u64 = 450_000;
+
 pub struct Feeds {
     shared: Arc<Shared>,
     /// The peers that have a link.
@@ -45,6 +48,7 @@ struct Feed {
     /// A new feed gets all subscription counts, a page at a time. This is where the next page starts.
     cursor: Option<CountCursor>,
     page_sent_us: u64,
+    update_sent_us: u64,
 }
 
 impl Feeds {
@@ -80,7 +84,16 @@ impl Feeds {
                 feed.page_sent_us = now_us;
             }
             let ticket = if feed.cursor.is_some() { 0 } else { self.ticket };
-            FeedItem::Probe(Probe { ticket, sent_us: now_us, interests }).append_to(&mut items);
+            let probe = Probe { ticket, sent_us: now_us, interests };
+            if shared.replication.is_relayed(*node)
+                && items.is_empty()
+                && outbox.for_all.is_empty()
+                && feed.can_skip(probe)
+            {
+                continue;
+            }
+            feed.update_sent_us = now_us;
+            FeedItem::Probe(probe).append_to(&mut items);
             feed.update_count += 1;
             let header = FeedHeader { kind: RecordKind::Update, feed: feed.id, number: feed.update_count };
             if !header.send(*node, &[&outbox.for_all, &items], &shared.replication) {
@@ -100,7 +113,7 @@ impl Feeds {
         if header.kind == RecordKind::Refusal || header.number != feed.report_count + 1 {
             tracing::info!(peer = %from, "records of a feed were lost: opening a new feed");
             peer.feed = None;
-            return self.send_updates(&shared.replication.reachable());
+            return self.send_updates(&shared.replication.reachable_with_proxies());
         }
         let mut observations = Vec::new();
         for item in items {
@@ -160,7 +173,15 @@ impl Feeds {
                 shared.tracker.invalidate_redirected_to(*node);
                 self.last_id = self.last_id.wrapping_add(1);
                 let (echo, cursor) = (Probe::default(), Some(CountCursor::default()));
-                Feed { id: self.last_id, update_count: 0, report_count: 0, echo, cursor, page_sent_us: 0 }
+                Feed {
+                    id: self.last_id,
+                    update_count: 0,
+                    report_count: 0,
+                    echo,
+                    cursor,
+                    page_sent_us: 0,
+                    update_sent_us: 0,
+                }
             });
         }
     }
@@ -199,6 +220,15 @@ impl Feeds {
 }
 
 impl Feed {
+    /// Whether the peer has lately confirmed all that `probe` says. § Not while this node has tracking clients: the
+    /// targets of their redirections drop all keys when updates are late.
+    fn can_skip(&self, probe: Probe) -> bool {
+        let is_confirmed = self.update_count > 0
+            && self.cursor.is_none()
+            && self.echo == Probe { sent_us: self.update_sent_us, ..probe };
+        is_confirmed && !probe.interests.tracking && probe.sent_us - self.update_sent_us < RELAYED_INTERVAL_US
+    }
+
     fn progress(&self) -> FeedProgress {
         let mark = FeedMark { feed: self.id, number: self.report_count };
         FeedProgress { mark, is_tracked: self.echo.interests.tracking }

@@ -31,7 +31,7 @@ pub async fn relay_messages(shared: Arc<Shared>) {
             Ok(()) = changes.changed() => true,
             _ = tick.tick() => true,
         };
-        let reachable = shared.replication.reachable();
+        let reachable = shared.replication.reachable_with_proxies();
         if is_sweep_due {
             shared.remote_listeners.sweep(&reachable, &shared);
         }
@@ -42,7 +42,7 @@ pub async fn relay_messages(shared: Arc<Shared>) {
 }
 
 async fn receive(records: &Records, feeds: &mut Feeds, burst: &mut Burst, shared: &Shared) {
-    for body in records.bodies() {
+    for body in records.bodies().filter_map(|body| shared.replication.open_record(body)) {
         if let Some((kind, channel, message)) = decode(body) {
             shared.pubsub.deliver_or_drop(kind, channel, message);
             burst.count(channel, shared).await;

@@ -6,15 +6,15 @@
 //! ```
 //! § Ids stay below 2^53, because JavaScript and Lua hold them in doubles.
 //!
-//! The tag comes from the id of the node's meta replica, which is never reused. Two members can share a tag only after a
-//! cluster has made 65,535 replicas. The counter starts at a value from the wall clock, so a restarted node repeats no
-//! recent id unless it has averaged more than 8,000 connections a second. That value wraps every 199 days.
+//! The topology keeps the tags unique (`cluster/proxies.rs`). The counter starts at a value from the wall clock, so a
+//! restarted node repeats no recent id unless it has averaged more than 8,000 connections a second. That value wraps
+//! every 199 days.
 
 use crate::clock::Timestamp;
-use crate::cluster::{NodeId, ReplicaId, Topology};
+use crate::cluster::{ClientTag, NodeId, Topology};
 
 const COUNTER_BITS: u32 = 37;
-const TAG_MAX: u64 = (1 << (53 - COUNTER_BITS)) - 1;
+const _: () = assert!(ClientTag::BITS + COUNTER_BITS == 53);
 const IDS_PER_MS: u64 = 8;
 
 /// Hands out one node's ids. The default is for cluster mode.
@@ -25,8 +25,8 @@ pub struct ClientIds {
 }
 
 impl ClientIds {
-    pub fn unique(meta_replica: ReplicaId, now: Timestamp) -> Self {
-        Self { tag: tag_of(meta_replica), counter: now.as_ms().cast_unsigned().wrapping_mul(IDS_PER_MS) }
+    pub fn unique(tag: ClientTag, now: Timestamp) -> Self {
+        Self { tag: tag.into(), counter: now.as_ms().cast_unsigned().wrapping_mul(IDS_PER_MS) }
     }
 
     /// The next id that is neither 0 nor in use.
@@ -43,13 +43,8 @@ impl ClientIds {
 
 /// The member that handed out the id. An id of cluster mode names no node, and is taken for one of `own`.
 pub fn node_of(id: u64, own: NodeId, topology: &Topology) -> Option<NodeId> {
-    let tag = id >> COUNTER_BITS;
-    let has_tag = |node: &NodeId| topology.meta_replica_on(*node).is_some_and(|replica| tag_of(replica) == tag);
-    if tag == 0 || has_tag(&own) { Some(own) } else { topology.nodes().keys().copied().find(has_tag) }
-}
-
-fn tag_of(replica: ReplicaId) -> u64 {
-    replica.0.wrapping_sub(1) % TAG_MAX + 1
+    let tag = ClientTag::try_from(id >> COUNTER_BITS).ok()?;
+    if tag == 0 || topology.client_tag(own) == Some(tag) { Some(own) } else { topology.node_with_tag(tag) }
 }
 
 #[cfg(test)]
@@ -61,7 +56,7 @@ mod tests {
     fn an_id_names_its_node() {
         let (topology, own) = (fixture_topology(3, 3, 3), fixture_node(1));
         for node in topology.nodes().keys() {
-            let mut ids = ClientIds::unique(topology.meta_replica_on(*node).unwrap(), Timestamp(1_800_000_000_000));
+            let mut ids = ClientIds::unique(topology.client_tag(*node).unwrap(), Timestamp(1_800_000_000_000));
             assert_eq!(node_of(ids.draw(|_| false), own, &topology), Some(*node));
         }
         assert_eq!([7, 9 << COUNTER_BITS, u64::MAX].map(|id| node_of(id, own, &topology)), [Some(own), None, None]);
@@ -69,10 +64,8 @@ mod tests {
 
     #[test]
     fn the_counter_wraps_below_2_to_the_53_and_skips_ids_in_use() {
-        let first = TAG_MAX << COUNTER_BITS;
-        let mut ids =
-            ClientIds { counter: (1 << COUNTER_BITS) - 2, ..ClientIds::unique(ReplicaId(TAG_MAX), Timestamp(0)) };
+        let first = u64::from(ClientTag::MAX) << COUNTER_BITS;
+        let mut ids = ClientIds { counter: (1 << COUNTER_BITS) - 2, ..ClientIds::unique(ClientTag::MAX, Timestamp(0)) };
         assert_eq!([(); 2].map(|()| ids.draw(|id| id == first)), [(1 << 53) - 1, first + 1]);
-        assert_eq!(tag_of(ReplicaId(TAG_MAX + 1)), 1);
     }
 }

@@ -123,9 +123,8 @@ impl Shared {
         config_file: Option<PathBuf>,
         parameters: Arc<ConfigTable>,
     ) -> Self {
-        let meta_replica =
-            replication.topology().meta_replica_on(replication.node()).filter(|_| !config.cluster_enabled);
-        let ids = meta_replica.map(|replica| ClientIds::unique(replica, Timestamp::wall_now())).unwrap_or_default();
+        let tag = replication.topology().client_tag(replication.node()).filter(|_| !config.cluster_enabled);
+        let ids = tag.map(|tag| ClientIds::unique(tag, Timestamp::wall_now())).unwrap_or_default();
         let (relay, remote_listeners) = (Arc::<Relay>::default(), Arc::new(RemoteListeners::new(replication.clone())));
         let plain_relay = (!config.cluster_enabled).then(|| relay.clone());
         Self {
@@ -188,7 +187,10 @@ impl Shared {
 
     /// The node that the client with this id connected to. `None` if no member hands out such ids.
     pub fn node_of_client(&self, id: u64) -> Option<NodeId> {
-        client_ids::node_of(id, self.replication.node(), &self.replication.topology())
+        let own = self.replication.node();
+        // A new proxy can connect as soon as the newest topology lists it.
+        client_ids::node_of(id, own, &self.replication.topology())
+            .or_else(|| client_ids::node_of(id, own, &self.replication.newest_topology()))
     }
 
     /// The error for a request that needs a single group. A client that knows nothing of clusters is told how to get one.

@@ -57,6 +57,10 @@ impl Coordinator {
     }
 
     pub(super) fn learn_connection(&mut self, node: NodeId, connected: bool) {
+        if node.is_proxy() {
+            // No route depends on it. The other proxies need to know which servers reach it.
+            return self.replication.announce();
+        }
         if connected {
             self.lost.remove(&node);
             self.gone.remove(&node);

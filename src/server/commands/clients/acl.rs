@@ -114,10 +114,11 @@ pub async fn replace_default_password(shared: &Shared, password: &str) -> Result
     shared.update_users();
     let topology = shared.replication.newest_topology();
     let has_acl_passwords = shared.users.get(DEFAULT_USER).is_some_and(|account| !account.user.is_nopass);
-    let is_one_of_many =
-        !shared.config.cluster_enabled && topology.nodes().len() > 1 && topology.level() >= CONFIG_LEVEL;
+    let is_one_of_many = (!shared.config.cluster_enabled && topology.nodes().len() > 1
+        || !topology.proxies().is_empty())
+        && topology.level() >= CONFIG_LEVEL;
     let was_set_for_all = has_acl_passwords && topology.users().replaced_passwords().is_some();
-    if password.is_empty() && was_set_for_all && topology.nodes().len() > 1 {
+    if password.is_empty() && was_set_for_all && !topology.is_one_process() {
         return Err(Failure::OthersKeepPassword);
     }
     let own = shared.parameters.tunables().requirepass.as_ref().map(acl_hash);

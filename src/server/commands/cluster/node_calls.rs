@@ -11,7 +11,7 @@ use crate::command::WireError;
 use crate::config::Secret;
 use crate::files::acl_hash;
 use crate::protocol::{Args, Reply};
-use crate::raft::{Answer, Call, Callee, Newcomer, Origin, Proof, Replication, check_name};
+use crate::raft::{Answer, Call, Callee, Newcomer, Origin, Proof, ProxyRequest, Replication, check_name};
 use crate::server::commands::context::CommandContext;
 use crate::server::state::{Meeting, Shared};
 
@@ -19,6 +19,7 @@ const PROTECTED: &str = "DENIED without a password, protected mode lets no node 
                          the same --requirepass, or --protected-mode no";
 const RESTRICTED: &str = "NOPERM joining needs a secret that restricted clients do not have: give all nodes the same \
                           --requirepass, and the default user another password or all permissions";
+const NOT_A_SERVER: &str = "DENIED this is a proxy; give the address of a server";
 const REPLACED: &str = "WRONGPASS CONFIG SET requirepass has replaced this password, so it admits no node: give all nodes the \
                         new one";
 
@@ -83,7 +84,14 @@ pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee,
         return;
     };
     let words: Vec<&[u8]> = call.words.iter().map(Vec::as_slice).collect();
-    let body = answer(&words, Trust::of(&call, origin, shared), shared).await;
+    let body = match (Trust::of(&call, origin, shared), &words[..]) {
+        _ if shared.replication.is_proxy() => Some(Err(NOT_A_SERVER.to_owned())),
+        // § A proxy is handed the cluster key, so it needs the same trust as a server that joins.
+        (Trust::Full, [ProxyRequest::WORD, request]) if !shared.is_loading.load(Ordering::Acquire) => {
+            Some(shared.replication.admit_proxy(request, origin.remote).await.map_err(|error| format!("ERR {error}")))
+        }
+        (trust, _) => answer(&words, trust, shared).await,
+    };
     let body = body.unwrap_or_else(|| Err("ERR unknown question".to_owned()));
     let key = key().filter(|_| is_join(&words) && body.is_ok());
     call.answer(&Answer { body, key }, reply);
@@ -106,7 +114,7 @@ pub async fn answer_in_clear(args: &Args<'_>, trust: Trust, shared: &Shared, rep
 }
 
 fn is_join(words: &[&[u8]]) -> bool {
-    words.first().is_some_and(|word| word.eq_ignore_ascii_case(b"JOIN"))
+    words.first().is_some_and(|word| word.eq_ignore_ascii_case(b"JOIN") || *word == ProxyRequest::WORD)
 }
 
 /// The answer's bytes or the text of an error reply. `None` for an unknown question.
@@ -124,7 +132,7 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
         (b"HERE", [caller]) => replication.exchange_presence(caller, trust == Trust::Full),
         (b"MEMBERS", []) => Ok(replication.encoded_members()),
         (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
-        (b"JOIN" | b"MEET", _) if trust != Trust::Full => return Some(Err(PROTECTED.to_owned())),
+        (b"JOIN" | b"MEET" | ProxyRequest::WORD, _) if trust != Trust::Full => return Some(Err(PROTECTED.to_owned())),
         (b"JOIN", [op, held @ ..]) if held.len() <= 2 => join(op, held, replication).await,
         (b"MEET", [address]) => follow_invitation(&String::from_utf8_lossy(address), shared).await.map(|()| Vec::new()),
         _ => return None,

@@ -1,0 +1,134 @@
+//! A proxy from start to stop. It opens no directory and writes no file.
+//!
+//! Start: HTTP, joining, links to the servers, clients. Stop: finish what is in flight, and leave the cluster's list.
+
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use super::assembly::{INBOX_MAX, formation_config, transport_config};
+use super::serving::Serving;
+use super::{DRAIN_MAX, End, NodeError, certificates, check_ports, parameters_of, resident, start_reporting, users};
+use crate::cluster::KeyState;
+use crate::config::{Config, ConfigTable, LoadedConfig};
+use crate::daemon::{LogControl, Service, watch_shutdown};
+use crate::metrics::Rendered;
+use crate::platform;
+use crate::raft::{
+    self, FormationConfig, OpenPort, PeerInbox, ProxyRouter, ProxyStart, ProxyWelcome, RealDisk, Transport,
+    TransportConfig,
+};
+use crate::server::{Shared, answer_peers, relay_messages};
+use crate::web::{Health, responder, serve_pages, tell_waits};
+use crate::workers::Workers;
+
+pub(super) async fn serve(
+    loaded: LoadedConfig,
+    logs: LogControl,
+    rendered: Rendered,
+    workers: &Workers,
+) -> Result<End, NodeError> {
+    let mut config = loaded.config;
+    let (health, health_seen) = watch::channel(Health { ready: false, reason: "starting".to_owned() });
+    let (_stop, stopped) = watch::channel(false);
+    let mut signal = Box::pin(watch_shutdown(config.exit_with_parent)?);
+    let (mut background, node) = (JoinSet::new(), Arc::new(OnceLock::new()));
+    let tls = certificates::start(&config, &mut background)?;
+    check_ports(&config)?;
+    config.unixsocket.iter().try_for_each(|path| platform::check_listen_unix(path, config.unixsocketperm))?;
+    users::read_given(&config)?;
+    let responder = responder(node.clone(), rendered.clone(), health_seen, workers);
+    serve_pages(&config, &tls, &responder, &stopped, &mut background)?;
+    let mut service = Service::begin(&config);
+
+    let formation = FormationConfig { tls, ..formation_config(&config, None) };
+    let welcome = tokio::select! {
+        welcome = raft::join_as_proxy(&formation) => welcome?,
+        _ = &mut signal => return Ok(End::Stop),
+        () = tell_waits(formation.waits.subscribe(), &health) => unreachable!("it tells for ever"),
+    };
+    config.election_timeout_max_ms = welcome.election_timeout_ms.map_or(config.election_timeout_max_ms, u64::from);
+    let parameters = Arc::new(parameters_of(&mut config)?);
+    parameters.show_storage(welcome.topology.storage());
+    let (router, transport) = connect(&config, &formation, welcome, &parameters, workers, &mut background)?;
+    let replication = router.replication();
+    let mut routing = JoinSet::new();
+    routing.spawn(router.run(formation.intent.addresses));
+
+    replication.start_config(None);
+    let shared = Arc::new(Shared::new(replication.clone(), config, loaded.file, parameters));
+    // § Before the first client, or the proxy would admit anybody.
+    shared.update_users();
+    background.spawn(users::follow(shared.clone()));
+    background.spawn(raft::follow_config(replication.clone()));
+    background.spawn(relay_messages(shared.clone()));
+    background.spawn(answer_peers(shared.clone()));
+    background.spawn(resident::keep_small(shared.clone(), None, workers.handles().to_vec()));
+    replication.wait_for_servers().await;
+    let mut serving = Serving::start(&shared, OpenPort::default(), workers.handles(), DRAIN_MAX)?;
+    node.get_or_init(|| Arc::downgrade(&shared));
+    start_reporting(&mut background, &shared, health, rendered, logs);
+    tracing::info!(port = shared.config.port, node = %replication.node(), "serving clients as a proxy");
+    service.report_started();
+
+    let mut shutdown_command = shared.stop_requested.subscribe();
+    let (end, reason) = tokio::select! {
+        reason = &mut signal => (End::Stop, reason),
+        _ = shutdown_command.wait_for(|requested| *requested) => (End::Stop, "SHUTDOWN"),
+        Some(Ok(reason)) = routing.join_next() => {
+            tracing::warn!(reason, "this proxy closes its connections and joins anew");
+            (End::StartAgain(None), "a new start")
+        }
+    };
+    tracing::info!(reason, "stopping");
+    shared.stop_requested.send_replace(true);
+    let orderly = async {
+        serving.stop().await;
+        // First, or the proxy would join again as soon as it has left.
+        routing.shutdown().await;
+        replication.leave_as_proxy().await;
+        background.shutdown().await;
+        transport.shutdown().await;
+    };
+    if tokio::time::timeout(shared.config.shutdown_time_max(), orderly).await.is_err() {
+        tracing::warn!("the time for an orderly stop is over");
+    }
+    Ok(end)
+}
+
+/// Starts the transport, which listens nowhere, and the task that answers the servers' questions.
+fn connect(
+    config: &Config,
+    formation: &FormationConfig,
+    ProxyWelcome { node, topology, key, .. }: ProxyWelcome,
+    parameters: &Arc<ConfigTable>,
+    workers: &Workers,
+    background: &mut JoinSet<()>,
+) -> Result<(ProxyRouter, Transport), NodeError> {
+    let (hints, news) = mpsc::channel(INBOX_MAX);
+    let (questions, questions_received) = mpsc::channel(INBOX_MAX);
+    let (connections, connections_received) = mpsc::channel(INBOX_MAX);
+    let inbox = PeerInbox { hints, questions, connections, known: Arc::new(|_| false) };
+    let identity = (node, KeyState::Required(key));
+    let peers = transport_config(config, parameters.clone(), Arc::default(), identity, &topology, Arc::new(RealDisk));
+    let (level, tls) = (peers.level.clone(), formation.tls.clone());
+    let transport = {
+        let _on_worker = workers.handles()[0].enter();
+        Transport::start(Arc::new(tls.clone()), TransportConfig { listen: Vec::new(), ..peers }, Arc::new(inbox))?
+    };
+    let router = ProxyRouter::new(ProxyStart {
+        node,
+        announced: formation.info.clone(),
+        topology,
+        transport: transport.clone(),
+        tls,
+        parameters: parameters.clone(),
+        level,
+        election_timeout: config.election_timeout_max(),
+        news,
+        connections: connections_received,
+    });
+    background.spawn(raft::answer_questions(router.replication(), questions_received));
+    Ok((router, transport))
+}
