@@ -265,7 +265,8 @@ fn check_ports(config: &Config) -> Result<(), NodeError> {
         );
     }
     let peer_port = (!config.is_proxy).then(|| (config.peer_port(), "peer-port"));
-    for (port, flag) in [(config.port, "port")].into_iter().chain(peer_port) {
+    let sentinel = config.sentinel_port().map(|port| (port, "sentinel-port"));
+    for (port, flag) in [(config.port, "port")].into_iter().chain(peer_port).chain(sentinel) {
         for address in config.listen_addresses(port) {
             platform::check_listen(address).map_err(|error| format!("cannot listen on {address} ({flag}): {error}"))?;
         }

@@ -161,9 +161,11 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
     (0..flags.nodes + u16::from(flags.proxy)).map(plan).collect()
 }
 
-/// A peer or HTTP port that is given, by a flag or in the environment, is the first node's; the others follow, as their client ports do.
+/// A peer, HTTP or Sentinel port that is given is the first node's; the others follow, as their client ports do.
 fn spread_ports(plans: &mut [NodePlan], given: &Config) {
-    for (name, port) in [("peer-port", given.peer_port), ("http-port", given.http_port)] {
+    for (name, port) in
+        [("peer-port", given.peer_port), ("http-port", given.http_port), ("sentinel-port", given.sentinel_port())]
+    {
         // 0 turns the HTTP server off.
         let Some(port) = port.filter(|port| *port != 0) else { continue };
         for (index, plan) in (0..).zip(plans.iter_mut()) {
@@ -188,7 +190,8 @@ fn check_ports(plans: &[NodePlan]) -> Result<(), LocalError> {
     for plan in plans {
         let load = if plan.is_proxy { load_proxy_settings } else { load_settings };
         let config = load(&plan.flags)?.config;
-        for port in [Some(config.port), Some(config.peer_port()), config.http_port()].into_iter().flatten() {
+        let ports = [Some(config.port), Some(config.peer_port()), config.http_port(), config.sentinel_port()];
+        for port in ports.into_iter().flatten() {
             TcpListener::bind(("127.0.0.1", port)).map_err(|_| LocalError::PortInUse(port))?;
         }
     }
@@ -278,10 +281,16 @@ fn announce(plans: &[NodePlan], dir: &Path, given: &Config) {
     say(&format!("Kvorum: {} nodes on 127.0.0.1, ports {ports}; data and logs in {}", plans.len(), dir.display()));
     let (follow, tls) = (if given.cluster_enabled { "-c " } else { "" }, tls_flags(given));
     say(&format!("  connect   redis-cli {follow}-p {}{tls}", first.port));
-    for proxy in proxies {
+    for proxy in &proxies {
         say(&format!("  proxy     redis-cli -p {}{tls}", proxy.address.port));
     }
     say(&format!("  look      kvorum cluster status --node {first}{tls}"));
+    if let Some(port) = given.sentinel_port() {
+        let port_of = |plan: &&NodePlan| port.saturating_add(plan.number - 1).to_string();
+        let ports: Vec<_> = plans.iter().map(port_of).collect();
+        let proxy = proxies.first().map(|proxy| format!(" (proxy: {})", port_of(proxy))).unwrap_or_default();
+        say(&format!("  Sentinel  ports {}{proxy}, master name {}", ports.join(" "), given.sentinel_name));
+    }
 }
 
 /// The flags with which redis-cli and the operator commands reach these nodes, each after a space.
@@ -392,6 +401,14 @@ mod tests {
         let given = ports(&["--http-port=9299", "--peer-port", "9000"]);
         assert_eq!(given, [(9000, Some(9299)), (9001, Some(9300)), (9002, Some(9301))]);
         assert_eq!(ports(&["--http-port=0"]), [(17001, None), (17002, None), (17003, None)]);
+    }
+
+    #[test]
+    fn every_node_gets_a_sentinel_port_of_its_own() {
+        let mut plans = plan_nodes(&flags(3, &["--cluster-enabled=no", "--sentinel-port=26379"]), Path::new("/d"));
+        let given = load_settings(&plans[0].flags).unwrap().config;
+        spread_ports(&mut plans, &given);
+        assert!(plans.iter().map(|plan| load_settings(&plan.flags).unwrap().config.sentinel_port).eq(26379..=26381));
     }
 
     #[test]

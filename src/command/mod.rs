@@ -40,6 +40,7 @@ mod request;
 mod spec;
 pub mod table;
 
+pub(crate) use errors::SentinelError;
 pub use errors::{
     AclError, BackupError, Denial, DenialReason, EvalError, FunctionError, GeoError, HashError, HyperLogLogError,
     ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, TrackingError, TransactionError,

@@ -91,7 +91,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
             "Kvorum nodes have no fixed primary; give all nodes the same initial-cluster, or add this one with join",
         ),
     ),
-    ("sentinel", refused("Kvorum needs no Sentinel; run three nodes with initial-cluster and cluster-enabled no")),
+    ("sentinel", refused("Kvorum needs no Sentinel process; run three nodes with cluster-enabled no and sentinel-port")),
     ("loadmodule search-* bf-* cf-* ts-*", refused(NO_MODULES)),
     ("tls-key-file-pass tls-client-key-file-pass", refused_unless("", "decrypt the key with `openssl pkey`")),
     ("tls-ciphers tls-ciphersuites", refused_unless("", CIPHERS)),

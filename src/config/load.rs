@@ -25,8 +25,17 @@ use super::units::Secret;
 /// move the data directory.
 const FLAG_ONLY: [&str; 5] = ["config", "dir", "exit-with-parent", "help", "version"];
 /// Settings whose value is free text, so that `0x10` and `16` are different values.
-const FREE_TEXT: [&str; 7] =
-    ["requirepass", "data-dir", "announce-host", "unixsocket", "unixsocketperm", "logfile", "pidfile"];
+const FREE_TEXT: [&str; 9] = [
+    "requirepass",
+    "data-dir",
+    "announce-host",
+    "unixsocket",
+    "unixsocketperm",
+    "logfile",
+    "pidfile",
+    "sentinel-name",
+    "sentinel-password",
+];
 /// Directives of Redis that are read from the environment too, because ignoring them could lose data.
 const DIRECTIVE_VARIABLES: [&str; 2] = ["appendonly", "save"];
 /// A key further than this from what was written is no likely typing error.
@@ -191,7 +200,7 @@ fn with_directives(config: Config, from_file: &Translation, typed: &Translation)
     }
 }
 
-/// Reads `requirepass-file`, and resolves Redis's way of asking for TLS.
+/// Reads the password files, and resolves Redis's way of asking for TLS.
 fn settle_security(
     config: &mut Config,
     given: &BTreeSet<String>,
@@ -204,6 +213,9 @@ fn settle_security(
             warnings.push("requirepass is ignored, because requirepass-file is set".to_owned());
         }
         config.requirepass = password;
+    }
+    if let Some(path) = &config.sentinel_password_file {
+        config.sentinel_password = password_in(path, files.read_secret)?;
     }
     config.settle_tls_port(given.contains("port"));
     if !config.tls && config.tls_files().next().is_some() {
@@ -270,6 +282,7 @@ fn config_of(matches: &ArgMatches) -> Result<Config, clap::Error> {
         &mut config.pidfile,
         &mut config.aclfile,
         &mut config.requirepass_file,
+        &mut config.sentinel_password_file,
         &mut config.tls_cert_file,
         &mut config.tls_key_file,
         &mut config.tls_ca_cert_file,

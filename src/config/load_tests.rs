@@ -191,8 +191,8 @@ fn the_values_in_the_documented_file_are_the_defaults() {
         let default = argument.get_default_values()[0].to_str().unwrap();
         assert_eq!(document[name].as_value().and_then(scalar).as_deref(), Some(default), "{name}");
     }
-    // These two exclude each other, and the password file does not exist.
-    let text = text.replace("\nrequirepass-file", "\n#");
+    // These two exclude each other, and the password files do not exist.
+    let text = text.replace("\nrequirepass-file", "\n#").replace("\nsentinel-password-file", "\n#");
     for left_out in ["join = ", "initial-cluster = "] {
         let rest: Vec<&str> = text.lines().filter(|line| !line.starts_with(left_out)).collect();
         load_from(&rest.join("\n"), &[], &[]).unwrap();

@@ -17,6 +17,7 @@ mod persistence;
 mod proxy;
 mod rewrite;
 mod rewrite_redis;
+mod sentinel;
 mod syntax;
 mod table;
 mod tls;

@@ -140,7 +140,23 @@ pub struct Config {
     #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "Network")]
     pub requirepass_file: Option<PathBuf>,
 
-    /// Use TLS on the client, peer and HTTP ports. Use the same value on every node.
+    /// Port for Sentinel clients, usually 26379; 0 turns it off. Needs --cluster-enabled no.
+    #[arg(long, default_value_t = 0, value_name = "PORT", help_heading = "Sentinel")]
+    pub sentinel_port: u16,
+    /// The master name that Sentinel clients ask for. Use the same name on every node.
+    #[arg(long, default_value = "mymaster", value_name = "NAME", help_heading = "Sentinel")]
+    pub sentinel_name: String,
+    /// Password of the Sentinel port, where --requirepass and ACL users do not apply.
+    #[arg(long, default_value = "", value_name = "PASSWORD", hide_default_value = true, help_heading = "Sentinel")]
+    pub sentinel_password: Secret,
+    /// Read that password from this file. It overrides --sentinel-password.
+    #[arg(long, value_name = "FILE", value_parser = parse_optional_path, help_heading = "Sentinel")]
+    pub sentinel_password_file: Option<PathBuf>,
+    /// Sentinel port to announce, if a container maps it [default: sentinel-port].
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..), help_heading = "Sentinel")]
+    pub announce_sentinel_port: Option<u16>,
+
+    /// Use TLS on the client, peer, HTTP and Sentinel ports. Use the same value on every node.
     #[arg(long, default_value = "no", value_name = "YES|NO", action = clap::ArgAction::Set,
           value_parser = parse_yes_no, help_heading = "TLS")]
     pub tls: bool,
@@ -624,6 +640,7 @@ impl Config {
         self.check_timers()?;
         self.check_tls()?;
         self.check_ports()?;
+        self.check_sentinel()?;
         self.check_sizes()?;
         self.check_cluster(1 + usize::from(self.names_peers()), self.replicas.unwrap_or(REPLICAS_MAX))?;
         if self.bind.is_empty() || self.bind.len() > 16 {

@@ -28,7 +28,7 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
     ),
     ("no other node connects to it", &["peer-port", "announce-"]),
     ("it joins a running cluster with --join", &["initial-cluster"]),
-    ("it always looks like one standalone Redis", &["cluster-enabled", "cluster-list-replicas", "sentinel-"]),
+    ("it always looks like one standalone Redis", &["cluster-enabled", "cluster-list-replicas"]),
     ("it has the cluster's users", &["aclfile", "user"]),
     (
         "it takes the value from the cluster",
@@ -103,6 +103,7 @@ pub(crate) fn proxy_help(flag: Arg) -> Arg {
         "join" => "Client addresses of the cluster's servers. Required; one reachable server is enough",
         "bind" => "IP addresses to listen on; * means every IPv4 address, and a leading - makes an address optional",
         "port" => "Port for clients. With 0 and --unixsocket, the proxy listens on that socket alone",
+        "sentinel-port" => "Port at which Sentinel clients are told the address of this proxy; 0 turns it off",
         "requirepass" => "The servers' password. The proxy joins with it, and asks its own clients for it",
         "park-ms-max" => {
             "How long a request waits for a leader before it gets CLUSTERDOWN; 0 means four times the servers' --election-timeout-max-ms"

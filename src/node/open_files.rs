@@ -15,7 +15,9 @@ const OPEN_FILES_MAX: u64 = 1_000_000 + RESERVED;
 
 /// Lowers `maxclients` if need be; returns the most that it may be set to later.
 pub fn make_room_for_clients(config: &mut Config) -> Result<u32, NodeError> {
-    let most = clients_max(raise_limit())?;
+    // The Sentinel port admits `maxclients` connections of its own.
+    let port_count = 1 + u32::from(config.sentinel_port().is_some());
+    let most = clients_max(raise_limit())?.div_ceil(port_count);
     if config.maxclients > most {
         tracing::warn!(
             asked_for = config.maxclients,

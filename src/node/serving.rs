@@ -8,12 +8,13 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::raft::OpenPort;
-use crate::server::{Listener, Shared, serve_peers};
+use crate::server::{Listener, SentinelListener, Shared, serve_peers};
 
 pub struct Serving {
     stop: watch::Sender<bool>,
     clients: JoinHandle<std::io::Result<()>>,
     peers: JoinHandle<()>,
+    sentinel: JoinHandle<()>,
 }
 
 impl Serving {
@@ -25,15 +26,22 @@ impl Serving {
         drain_max: Duration,
     ) -> std::io::Result<Self> {
         let listener = Listener::take_over(port, shared.clone(), runtimes.to_vec())?;
+        let sentinel = SentinelListener::bind(shared.clone(), runtimes.to_vec())?;
         let (stop, mut stopped) = watch::channel(false);
         let clients = tokio::spawn(listener.run(stopped.clone(), drain_max));
+        let sentinel = tokio::spawn(sentinel.run(stopped.clone()));
         let stopped = async move { drop(stopped.wait_for(|stop| *stop).await) };
-        Ok(Self { stop, clients, peers: tokio::spawn(serve_peers(shared.clone(), runtimes.to_vec(), stopped)) })
+        Ok(Self {
+            stop,
+            clients,
+            sentinel,
+            peers: tokio::spawn(serve_peers(shared.clone(), runtimes.to_vec(), stopped)),
+        })
     }
 
     /// Returns when every connection and remote session has ended.
     pub async fn stop(&mut self) {
         self.stop.send_replace(true);
-        let _ = tokio::join!(&mut self.clients, &mut self.peers);
+        let _ = tokio::join!(&mut self.clients, &mut self.peers, &mut self.sentinel);
     }
 }

@@ -4,6 +4,7 @@
 //!
 //! | folder | what it holds |
 //! |---|---|
+//! | `sentinel` | the Sentinel port, which tells clients which node to connect to |
 //! | `net` | accepting clients, reading and writing their sockets |
 //! | `remote` | serving the requests that other nodes forward |
 //! | `pipeline` | answering the requests of one socket read, in order |
@@ -33,6 +34,7 @@ mod per_group;
 mod pipeline;
 mod pubsub;
 mod remote;
+mod sentinel;
 mod state;
 mod stats;
 
@@ -46,6 +48,7 @@ pub(crate) use net::{GatewayConnection, GatewayError, GatewayPeer};
 pub use net::{Listener, serve_again};
 pub use pubsub::{end_moved_subscriptions, relay_messages};
 pub use remote::serve_peers;
+pub(crate) use sentinel::SentinelListener;
 pub use state::{Client, ClientFilter, ClientNames, Clients, Meeting, Push, Shared, Signal, Source};
 pub use stats::Stats;
 pub(crate) use stats::TrafficSample;

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 
 import redis
 from celery_failover_app import app, record
-from checking import print_logs, read, running, until, url
+from checking import SENTINELS, print_logs, read, running, until, url
 from kombu.exceptions import OperationalError
 
 JOBS = 1000
@@ -80,6 +80,7 @@ def main():
         f"(at most {cut_off}: one for each worker whose connection broke), {workers.starts - len(WORKERS)} restarts"
     )
     assert len(acknowledged) > KILLED_BEFORE, "too few tasks were acknowledged for the check to mean much"
+    assert cut_off or not SENTINELS, "the workers' node was not killed"
     assert len(lost) <= cut_off, f"VIOLATION: acknowledged tasks did not run: {sorted(lost)}"
 
 

@@ -3,9 +3,9 @@
 import time
 
 from celery import Celery
-from checking import append, url
+from checking import SENTINEL_PASSWORD, SENTINELS, append, url
 
-app = Celery("celery_failover_app", broker=url(0))
+app = Celery("celery_failover_app", broker=";".join(f"sentinel://{host}:{port}" for host, port in SENTINELS) or url(0))
 app.conf.task_acks_late = True
 app.conf.broker_channel_error_retry = True
 # A task that a worker had recorded but not finished when its connection broke returns to the queue after the visibility
@@ -15,6 +15,8 @@ app.conf.broker_transport_options = {
     "unacked_restore_interval": 1,
     "unacked_restore_throttle": 1,
 }
+if SENTINELS:
+    app.conf.broker_transport_options.update(master_name="mymaster", sentinel_kwargs={"password": SENTINEL_PASSWORD})
 
 
 @app.task

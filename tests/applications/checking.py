@@ -10,6 +10,9 @@ from contextlib import contextmanager
 
 # Only ends a check that would otherwise hang. No check depends on how long something takes.
 PATIENCE = 120
+# Empty unless the application is to find its server through Sentinel.
+SENTINELS = [("127.0.0.1", int(port)) for port in os.environ.get("SENTINEL_PORTS", "").split()]
+SENTINEL_PASSWORD = os.environ.get("SENTINEL_PASSWORD")
 
 
 def url(database):

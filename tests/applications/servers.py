@@ -59,9 +59,13 @@ class Nodes(restarts.Cluster):
         with open(os.path.join(self.directory, f"node-{port}.log")) as log:
             return f"--- the node on port {port}\n{log.read()[-4000:]}"
 
+    def flags_of(self, port):
+        return self.flags
+
     def start(self, port):
         data = os.path.join(self.directory, f"node-{port}")
-        command, env = [self.kvorum, "server", "--port", str(port), "--data-dir", data, *self.flags], dict(os.environ)
+        command = [self.kvorum, "server", "--port", str(port), "--data-dir", data, *self.flags_of(port)]
+        env = dict(os.environ)
         if len(self.ports) > 1:
             command += ["--initial-cluster", ",".join(f"127.0.0.1:{port}" for port in self.ports)]
             env = {**PATIENT_ELECTIONS, **env}
@@ -96,6 +100,29 @@ class Nodes(restarts.Cluster):
         if leader != spare:
             self.end(leader, "SIGKILL")
         return leader != spare
+
+
+class SentinelNodes(Nodes):
+    """Three plain nodes, whose Sentinel ports follow their client ports."""
+
+    PASSWORD = "for-sentinels"
+
+    def __init__(self, options):
+        super().__init__(options, 3, ["--cluster-enabled", "no", "--sentinel-password", self.PASSWORD])
+        self.sentinel_ports = {port: str(port + 3) for port in self.ports}
+
+    def flags_of(self, port):
+        return [*self.flags, "--sentinel-port", self.sentinel_ports[port]]
+
+    def is_ready(self, port):
+        question = ["-a", self.PASSWORD, "SENTINEL", "CKQUORUM", "mymaster"]
+        return super().is_ready(port) and tools.ask(self.sentinel_ports[port], *question).startswith("OK 3 ")
+
+    def client_settings(self):
+        """The leader comes first, so that a client loses its Sentinel together with its master."""
+        leader = self.leader()
+        ports = [self.sentinel_ports[port] for port in sorted(self.ports, key=lambda port: port != leader)]
+        return {"SENTINEL_PORTS": " ".join(ports), "SENTINEL_PASSWORD": self.PASSWORD}
 
 
 class Redis:

@@ -65,6 +65,7 @@ mod request_limits;
 mod rollback;
 mod scan_cursors;
 mod scripts;
+mod sentinel;
 mod set_groups;
 mod settings;
 pub mod shim;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::net::Net;
 use crate::cluster::absences::call_and_say_removed;
-use crate::cluster::harness::{Node, eventually};
+use crate::cluster::harness::{Connection, Node, eventually};
 
 const PORT: u16 = 6379;
 const READY_WAIT: Duration = Duration::from_secs(60);
@@ -163,5 +163,35 @@ fn protected_mode_covers_keys_over_http() {
         wait_ready(&[&node]);
         let answer = node.ask_http("/api/v1/keys/k");
         assert!(answer.contains(expected), "{answer}");
+    }
+}
+
+#[test]
+fn the_sentinel_port_answers_other_hosts_only_outside_protected_mode() {
+    let Some(net) = Net::build(1) else {
+        println!("skipped: network namespaces need root and `ip`");
+        return;
+    };
+    let reached = format!("{} {PORT}", net.node(0));
+    for (flag, expected) in [
+        ("--protected-mode=yes", "DENIED"),
+        ("--protected-mode=no", &reached),
+        ("--requirepass=s", &reached),
+        ("--sentinel-password=s", "NOAUTH"),
+    ] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let place = directory.path().join("node");
+        let data = format!("--data-dir={}", place.display());
+        let flags = ["--bind=0.0.0.0", "--cluster-enabled=no", "--sentinel-port=26379", &data, flag];
+        let mut node = Node::new(PORT, place, flags.map(str::to_owned).to_vec());
+        node.program = [net.enter(0), node.program.clone()].concat();
+        node.start();
+        let request = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"];
+        let ask = || Connection::open_at((net.node(0), 26379).into())?.call(&request).map(|reply| reply.text());
+        eventually(
+            READY_WAIT,
+            || format!("{flag}: {:?}", ask()),
+            || ask().is_ok_and(|text| text.starts_with(expected)),
+        );
     }
 }

@@ -101,6 +101,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "pipeline",
             "remote",
             "net",
+            "sentinel",
         ],
     ),
 ];

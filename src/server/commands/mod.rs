@@ -24,11 +24,13 @@ mod wait;
 mod watch;
 
 pub use across::run_split;
+pub use clients::connection::{Hello, is_client_text};
 pub use cluster::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
 pub use context::{CommandContext, REDIS_VERSION};
 pub use info::{info_at_once, record_traffic, traffic_everywhere};
 pub use keyspace::is_flush_mode;
 pub use peer_answers::answer_peers;
+pub use peer_questions::{Question, ask_within};
 pub use pubsub::refusal_to_listener;
 pub use run::{run, run_at_top_level, run_barrier, runs_inline};
 pub use scan::{keys_at, scan_at};

@@ -32,6 +32,9 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             Question::KillScripts(kind) => encode(&shared.running_scripts.kill(kind)),
             Question::Traffic => encode(&traffic::traffic_here(&shared)),
             Question::RunningFunction => encode(&shared.running_scripts.oldest_function()),
+            Question::SentinelPort { name } => {
+                encode(&shared.config.announced_sentinel_port().filter(|_| name == shared.config.sentinel_name))
+            }
             Question::UpdateUsers => {
                 shared.update_users();
                 Vec::new()

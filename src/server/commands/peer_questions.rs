@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::NodeId;
+use crate::cluster::{FIRST_LEVEL, NodeId};
 use crate::script::Origin;
 use crate::server::state::{ClientFilter, FlushStamp, ScriptKind, Shared, Unblocked};
 
@@ -47,6 +47,15 @@ pub enum Question {
     Traffic,
     /// Nothing, once the peer has put its stored ACL users into force. Also asked in cluster mode.
     UpdateUsers,
+    /// An `Option<u16>`: the announced Sentinel port, if the peer has one for this master name.
+    SentinelPort { name: String },
+}
+
+impl Question {
+    /// The feature level that the cluster must have before this is asked.
+    fn level(&self) -> u16 {
+        if matches!(self, Self::SentinelPort { .. }) { 3 } else { FIRST_LEVEL }
+    }
 }
 
 /// A cached script, with the first piece of its source.
@@ -73,6 +82,9 @@ pub async fn ask_within<T: DeserializeOwned>(
     question: &Question,
     wait_max: Duration,
 ) -> Option<T> {
+    if question.level() > shared.replication.topology().level() {
+        return None;
+    }
     postcard::from_bytes(&shared.replication.ask_server(node, &encode(question), wait_max).await?).ok()
 }
 

@@ -40,7 +40,7 @@ fn report(error: &io::Error, client: &Client) {
     tracing::debug!(client = %client.addr, %error, "a TLS handshake failed");
 }
 
-/// Sends an error reply over TLS, and closes. `_place` is one of [`REFUSAL_COUNT_MAX`].
+/// Sends an error reply, over TLS if that is on, and closes. `_place` is one of [`REFUSAL_COUNT_MAX`].
 pub async fn refuse(socket: std::net::TcpStream, reply: String, tls: Tls, _place: OwnedSemaphorePermit) {
     let tell = async {
         let mut stream = tls.accept(TcpStream::from_std(socket)?).await?;

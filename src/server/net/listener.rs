@@ -26,7 +26,7 @@ use crate::server::state::{Eviction, Shared, Signal};
 use crate::tls;
 
 /// Pause after accept failed, usually for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The address of every client of the Unix socket. § It is a loopback address, so protected mode lets them in.
 const UNIX_CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -315,7 +315,7 @@ fn admit_client(stream: &Accepted, addr: SocketAddr, shared: &Shared) -> Admissi
 }
 
 /// Errors are ignored: a socket that is gone already is noticed by its first read.
-fn tune(socket: &SockRef<'_>, keepalive_s: u32) {
+pub fn tune(socket: &SockRef<'_>, keepalive_s: u32) {
     let _ = socket.set_tcp_nodelay(true);
     if keepalive_s > 0 {
         let time = Duration::from_secs(u64::from(keepalive_s));

@@ -14,6 +14,8 @@ mod simulated;
 mod size_limits;
 
 pub use gateway::{GatewayConnection, GatewayError, GatewayPeer};
+pub(super) use handshake::{REFUSAL_COUNT_MAX, refuse};
+pub(super) use listener::{ACCEPT_PAUSE, tune};
 pub use listener::{Listener, serve_again};
 #[cfg(test)]
 pub use simulated::SimulatedConnection;

@@ -15,8 +15,14 @@ use crate::protocol::Args;
 const ARG_COUNT_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 /// The parameters whose values nobody is shown.
-const SECRETS: [&[u8]; 5] =
-    [b"requirepass", b"masterauth", b"masteruser", b"tls-key-file-pass", b"tls-client-key-file-pass"];
+const SECRETS: [&[u8]; 6] = [
+    b"requirepass",
+    b"sentinel-password",
+    b"masterauth",
+    b"masteruser",
+    b"tls-key-file-pass",
+    b"tls-client-key-file-pass",
+];
 /// Entries kept whatever the configuration says.
 const ENTRY_COUNT_MAX: usize = 100_000;
 

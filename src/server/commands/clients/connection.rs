@@ -98,14 +98,14 @@ pub fn reset(context: &mut CommandContext<'_>) {
 
 /// What HELLO asks for, checked before anything changes.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Hello<'a> {
-    protocol: Option<Protocol>,
-    credentials: Option<(&'a [u8], &'a [u8])>,
-    name: Option<&'a [u8]>,
+pub struct Hello<'a> {
+    pub protocol: Option<Protocol>,
+    pub credentials: Option<(&'a [u8], &'a [u8])>,
+    pub name: Option<&'a [u8]>,
 }
 
 impl<'a> Hello<'a> {
-    fn parse(args: &Args<'a>) -> Result<Self, WireError> {
+    pub fn parse(args: &Args<'a>) -> Result<Self, WireError> {
         let mut hello = Self::default();
         let Some(version) = args.get(1) else { return Ok(hello) };
         hello.protocol = Some(match parse_integer(version).ok_or(WireError::ProtoNotAnInteger)? {

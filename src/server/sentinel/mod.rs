@@ -1,0 +1,27 @@
+//! The Sentinel port, which tells Sentinel clients which node to connect to. It serves no data and changes nothing.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `listener` | accepting and refusing clients |
+//! | `connection` | reading and writing one client's socket |
+//! | `session` | logging in, and running one request |
+//! | `table` | the port's commands, and COMMAND |
+//! | `reports` | SENTINEL, INFO and ROLE |
+//! | `subscriptions` | one client's channels and patterns |
+//! | `monitor` | the task that keeps the view current |
+//! | `directory` | the Sentinel ports of the other nodes |
+//! | `isolation` | whether this node is cut off |
+//! | `view` | the addresses that clients are told, and the events that a change causes |
+
+mod connection;
+mod directory;
+mod isolation;
+mod listener;
+mod monitor;
+mod reports;
+mod session;
+mod subscriptions;
+mod table;
+mod view;
+
+pub(crate) use listener::SentinelListener;

@@ -1,0 +1,89 @@
+//! The task that keeps the view current, and sends the clients away when this node is cut off.
+//!
+//! Any live node is a correct master, because nodes forward. The choice follows from the leader hints and the links
+//! alone, so the nodes agree without a vote. A server names only servers with a Sentinel port: they are in plain mode,
+//! and they close their connections when they are cut off.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::clock::until_tick;
+use crate::cluster::{Address, NodeId};
+use crate::config::HostPort;
+use crate::raft::Replication;
+use crate::server::sentinel::directory::Directory;
+use crate::server::sentinel::isolation::{GroupNodes, is_cut_off};
+use crate::server::sentinel::view::{Instance, View};
+use crate::server::state::{Shared, Signal};
+
+/// A peer's silence causes no event, so it has to be polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Election timeouts for which a node must be cut off before its Sentinel port stops answering.
+const SILENT_AFTER_TIMEOUTS: u32 = 2;
+/// The same before its data connections are closed. This comes later, to include the last clients that it sent to itself.
+const CLOSE_AFTER_TIMEOUTS: u32 = 3;
+
+/// A proxy always names itself and lists no other Sentinel, or its clients would drift to servers that can fail.
+pub fn proxy_view(shared: &Shared) -> View {
+    let HostPort { host, port } = shared.config.announce();
+    let master = Instance { node: shared.replication.node(), address: Address { host, port }, is_up: true };
+    View { master, epoch: 0, sentinels: Vec::new() }
+}
+
+/// Runs on a server until aborted. The view is `None` until the node has reached its cluster, and while it is cut off.
+pub async fn keep_view(shared: Arc<Shared>, views: watch::Sender<Option<View>>) {
+    let (replication, timeout) = (&shared.replication, shared.config.election_timeout_max());
+    let (mut changes, mut directory) = (replication.changes(), Directory::default());
+    let (mut cut_off_since, mut may_have_clients) = (None, false);
+    loop {
+        let reached = replication.responsive_peers().into_iter().chain([replication.node()]).collect();
+        directory.refresh(&shared).await;
+        cut_off_since = is_cut_off(&groups(replication), &reached).then(|| cut_off_since.unwrap_or_else(Instant::now));
+        let has_lasted = |count: u32| cut_off_since.is_some_and(|since| since.elapsed() >= count * timeout);
+        may_have_clients |= cut_off_since.is_none();
+        let answers = may_have_clients && !has_lasted(SILENT_AFTER_TIMEOUTS);
+        let view = current_view(replication, &directory, &reached).filter(|_| answers);
+        if *views.borrow() != view {
+            views.send_replace(view);
+        }
+        // Many clients ask a Sentinel only when they reconnect. This happens once, so that operators can still connect.
+        if may_have_clients && has_lasted(CLOSE_AFTER_TIMEOUTS) {
+            let clients = shared.clients.count();
+            tracing::warn!(
+                clients,
+                "this node is cut off, and disconnects its clients so that they ask another Sentinel"
+            );
+            shared.clients.send_all(Signal::Kill);
+            may_have_clients = false;
+        }
+        let _ = tokio::time::timeout(until_tick(POLL_INTERVAL), changes.changed()).await;
+    }
+}
+
+fn groups(replication: &Replication) -> Vec<GroupNodes> {
+    let (topology, hints) = (replication.topology(), replication.hints());
+    let nodes_of = |group| {
+        let leader = hints.leader(group).filter(|_| replication.is_led(group)).map(|leader| leader.node);
+        Some(GroupNodes { leader, replicas: topology.group(group)?.replicas.values().copied().collect() })
+    };
+    topology.groups_in_use().filter_map(nodes_of).collect()
+}
+
+/// The master is the first group's latest leader if that node is up, and otherwise the live node with the least id.
+fn current_view(replication: &Replication, directory: &Directory, reached: &BTreeSet<NodeId>) -> Option<View> {
+    let (topology, hints) = (replication.topology(), replication.hints());
+    let sentinel = |(node, port)| {
+        let address = Address { host: topology.node(node)?.host.clone(), port };
+        Some(Instance { node, address, is_up: reached.contains(&node) && directory.is_current(node) })
+    };
+    let sentinels: Vec<_> = directory.ports().filter_map(sentinel).collect();
+    let leader = hints.leader(topology.groups_in_use().next()?);
+    let live = sentinels.iter().filter(|other| other.is_up).map(|other| other.node).chain([replication.node()]);
+    let node = live.min_by_key(|node| (leader.is_none_or(|leader| leader.node != *node), *node))?;
+    let master = Instance { node, address: topology.node(node)?.address(), is_up: true };
+    Some(View { master, epoch: leader.map_or(0, |leader| leader.term), sentinels })
+}

@@ -1,0 +1,113 @@
+//! SENTINEL, INFO and ROLE, which are answered from the view without any waiting.
+
+use crate::clock::Boottime;
+use crate::command::{SentinelError, WireError};
+use crate::protocol::{Args, Reply};
+use crate::server::commands::REDIS_VERSION;
+use crate::server::sentinel::view::{Instance, View};
+use crate::server::state::Shared;
+
+const HELP: &[&str] = &[
+    "SENTINEL has these subcommands:",
+    "GET-MASTER-ADDR-BY-NAME <name>: the host and port of the node to connect to.",
+    "MASTER <name>, MASTERS: that node as a record, or as a list of one record.",
+    "SENTINELS <name>: the Sentinel ports of the other nodes.",
+    "REPLICAS <name>, SLAVES <name>: an empty list, because every node accepts writes.",
+    "CKQUORUM <name>: OK, because a server without a quorum does not answer.",
+    "MYID: the id of this node.",
+];
+
+pub fn sentinel(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply) {
+    let name = &shared.config.sentinel_name;
+    let is_known = args.get(2) == Some(name.as_bytes());
+    match (args[1].to_ascii_lowercase().as_slice(), args.len()) {
+        (b"get-master-addr-by-name", 3) if !is_known => reply.null_array(),
+        (b"get-master-addr-by-name", 3) => {
+            reply.array(2);
+            reply.bulk(view.master.address.host.as_bytes());
+            reply.bulk(view.master.address.port.to_string().as_bytes());
+        }
+        (b"master" | b"replicas" | b"slaves" | b"sentinels" | b"ckquorum", 3) if !is_known => {
+            reply.error(&SentinelError::UnknownName.to_string());
+        }
+        (b"master", 3) => master_record(name, view, reply),
+        (b"masters", 2) => {
+            reply.array(1);
+            master_record(name, view, reply);
+        }
+        // § Every node's ROLE is `master`, and some clients fail when a listed replica says so.
+        (b"replicas" | b"slaves", 3) => reply.array(0),
+        (b"sentinels", 3) => {
+            reply.array(view.sentinels.len());
+            for other in &view.sentinels {
+                let flags = if other.is_up { "sentinel" } else { "s_down,sentinel,disconnected" };
+                record(&other.node.to_string(), other, &[("flags", flags)], reply);
+            }
+        }
+        (b"ckquorum", 3) => {
+            let count = 1 + view.sentinels.iter().filter(|other| other.is_up).count();
+            reply.simple(&format!("OK {count} usable Sentinels"));
+        }
+        (b"myid", 2) => reply.bulk(shared.replication.node().to_string().as_bytes()),
+        (b"help", 2) => {
+            reply.array(HELP.len());
+            HELP.iter().for_each(|line| reply.simple(line));
+        }
+        (b"failover" | b"monitor" | b"remove" | b"reset" | b"set" | b"config" | b"flushconfig", _) => {
+            reply.error(&SentinelError::AddressesOnly.to_string());
+        }
+        _ => WireError::subcommand_or_arity("SENTINEL", &args[1]).reply(reply),
+    }
+}
+
+pub fn role(shared: &Shared, reply: &mut Reply) {
+    reply.array(2);
+    reply.bulk(b"sentinel");
+    reply.array(1);
+    reply.bulk(shared.config.sentinel_name.as_bytes());
+}
+
+pub fn info(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply) {
+    let server = format!(
+        "redis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\nrun_id:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{}",
+        shared.run_id,
+        shared.config.sentinel_port,
+        Boottime::now().saturating_since(shared.started.0).as_secs()
+    );
+    let sentinel = format!(
+        "sentinel_masters:1\r\nsentinel_tilt:0\r\nmaster0:name={},status=ok,address={},slaves=0,sentinels={}",
+        shared.config.sentinel_name,
+        view.master.address,
+        view.sentinels.len() + 1
+    );
+    let is_named = |section: &str| args.behind(1).iter().any(|word| word.eq_ignore_ascii_case(section.as_bytes()));
+    let wants_all = args.len() == 1 || ["default", "all", "everything"].into_iter().any(is_named);
+    let sections = [("Server", server), ("Sentinel", sentinel)];
+    let wanted = sections.iter().filter(|(title, _)| wants_all || is_named(title));
+    let texts: Vec<_> = wanted.map(|(title, fields)| format!("# {title}\r\n{fields}\r\n")).collect();
+    reply.verbatim("txt", texts.join("\r\n").as_bytes());
+}
+
+fn master_record(name: &str, view: &View, reply: &mut Reply) {
+    let sentinel_count = view.sentinels.len() + 1;
+    let fields = [
+        ("flags", "master"),
+        ("role-reported", "master"),
+        ("config-epoch", &view.epoch.to_string()),
+        ("num-slaves", "0"),
+        ("num-other-sentinels", &view.sentinels.len().to_string()),
+        ("quorum", &(sentinel_count / 2 + 1).to_string()),
+    ];
+    record(name, &view.master, &fields, reply);
+}
+
+/// § `more` must begin with `flags`, because predis reads the first five fields by position.
+fn record(name: &str, instance: &Instance, more: &[(&str, &str)], reply: &mut Reply) {
+    let (port, id) = (instance.address.port.to_string(), instance.node.to_string());
+    let first = [("name", name), ("ip", &instance.address.host), ("port", &port), ("runid", &id)];
+    reply.map(first.len() + more.len());
+    for (field, value) in first.iter().chain(more) {
+        reply.bulk(field.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+}
