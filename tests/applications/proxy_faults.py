@@ -1,0 +1,124 @@
+"""Runs redis-py, ioredis and Celery through a proxy, while three servers in turn are killed, paused and cut off.
+
+No client may see an error or lose a connection, and every write and task must happen exactly once. A fault begins
+while all loads are running, and lasts until each of them has made progress without the server.
+"""
+
+import argparse
+import itertools
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack
+
+from checking import print_logs, read, until
+from network import leave_machine_network
+from proxy_cluster import PORT, PROXY, SERVERS, Cluster, leads, page, take_lead
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+# Each load appends a line to the file LOAD.LOOP for every round of a loop, and ends when its input is closed.
+CLIENT_LOOPS = ["single", "pipeline", "multi", "script", "push", "pop"]
+LOADS = {
+    "redis-py": (sys.executable, "proxy_load.py", CLIENT_LOOPS),
+    "ioredis": ("node", "proxy_load.js", CLIENT_LOOPS),
+    "celery": (sys.executable, "proxy_celery.py", ["sent", "runs"]),
+}
+# More than one, because a reply may have been on its way when the fault began.
+PROGRESS_ROUNDS = 5
+# One fault in this many is aimed at a follower.
+FOLLOWER_PERIOD = 7
+
+
+class Loads:
+    def __init__(self, stack):
+        self.processes = {}
+        env = {**os.environ, "SERVER_PORT": str(PORT), "PYTHONPATH": HERE}
+        for name, (program, file, _) in LOADS.items():
+            with open(f"{name}.log", "a") as log:
+                command = [program, os.path.join(HERE, file)]
+                process = subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=log, stderr=log)
+            self.processes[name] = stack.enter_context(process)
+            stack.callback(process.terminate)
+
+    def rounds(self, file):
+        for name, process in self.processes.items():
+            assert process.poll() is None, f"{name} has failed:\n{read(f'{name}.log')[-2000:]}"
+        return read(file).count("\n")
+
+    def wait_for(self, file, count):
+        until(lambda: self.rounds(file) >= count, f"{file} has {count} rounds", lambda: self.rounds(file))
+
+    def wait_for_progress(self):
+        files = [f"{name}.{loop}" for name, (_, _, loops) in LOADS.items() for loop in loops]
+        for file, count in [(file, self.rounds(file)) for file in files]:
+            self.wait_for(file, count + PROGRESS_ROUNDS)
+
+    def finish(self):
+        """Returns the summaries of the loads' final checks."""
+        for process in self.processes.values():
+            process.stdin.close()
+        until(lambda: all(process.poll() is not None for process in self.processes.values()), "the loads have ended")
+        for name, process in self.processes.items():
+            assert process.returncode == 0, f"{name} has failed:\n{read(f'{name}.log')[-2000:]}"
+        return [f"{name}: {read(f'{name}.log').splitlines()[-1]}" for name in LOADS]
+
+
+def strike(number, fault, host, cluster, loads):
+    """Returns whether the fault hit the leader."""
+    others = [server for server in SERVERS if server != host]
+    leader = host if number % FOLLOWER_PERIOD else others[0]
+    until(lambda: take_lead(leader), f"{leader} leads")
+    loads.wait_for_progress()
+    was_leader = leads(host)
+    role, what = "leader" if was_leader else "follower", fault.__name__.replace("_", " ")
+    print(f"fault {number}: the {role} {host} is {what}", flush=True)
+    with fault(host):
+        until(lambda: any(map(leads, others)), "another server leads")
+        loads.wait_for_progress()
+    until(cluster.is_ready, f"{host} is back")
+    return was_leader
+
+
+def run(stack, options):
+    cluster = Cluster(stack, options.kvorum)
+    loads, leader_faults = Loads(stack), 0
+    # Four faults and three servers, so every twelve turns cover all pairs.
+    faults = itertools.cycle([cluster.killed, cluster.paused, cluster.cut_off, cluster.cut_off_from_servers])
+    for number, fault, host in zip(range(1, options.faults + 1), faults, itertools.cycle(SERVERS)):
+        loads.wait_for("celery.runs", options.tasks * number // options.faults)
+        leader_faults += strike(number, fault, host, cluster, loads)
+    loads.wait_for_progress()
+    summaries = loads.finish()
+    # Celery's pools replace a closed connection without a trace in its logs.
+    unknown = re.findall(r"^kvorum_unknown_outcomes_total\S* (\d+)", page(PROXY, "/metrics"), re.MULTILINE)
+    assert set(unknown) == {"0"}, f"the proxy's count of unknown outcomes is {unknown}"
+    assert 2 * leader_faults > options.faults, f"only {leader_faults} faults hit the leader"
+    print(f"{options.faults} faults, {leader_faults} at the leader", *summaries, sep="; ")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--kvorum", metavar="BINARY", type=os.path.abspath, required=True)
+    parser.add_argument("--faults", type=int, default=4, help="[default: 4, one of each kind]")
+    parser.add_argument("--tasks", type=int, default=200, help="the least number of Celery tasks [default: 200]")
+    options = parser.parse_args()
+    leave_machine_network()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    directory = tempfile.mkdtemp(prefix="kvorum-proxy-faults-")
+    os.chdir(directory)
+    with ExitStack() as stack:
+        try:
+            run(stack, options)
+        except BaseException:
+            print_logs()
+            print(f"the logs and data are kept in {directory}", file=sys.stderr)
+            raise
+    shutil.rmtree(directory)
+
+
+if __name__ == "__main__":
+    main()
