@@ -21,6 +21,9 @@ use crate::server::state::{
 
 /// How often an idle feed between two proxies gets an update. There is one for each pair, and servers carry them all.
 const RELAYED_INTERVAL_US: u64 = 450_000;
+/// While echoes are late, the interval grows up to this, so that overloaded servers can catch up. The peer keeps a silent
+/// feed for longer.
+const RELAYED_INTERVAL_US_MAX: u64 = 4_000_000;
 
 pub struct Feeds {
     shared: Arc<Shared>,
@@ -48,7 +51,8 @@ struct Feed {
     /// A new feed gets all subscription counts, a page at a time. This is where the next page starts.
     cursor: Option<CountCursor>,
     page_sent_us: u64,
-    update_sent_us: u64,
+    /// The probe of the last update.
+    sent: Probe,
 }
 
 impl Feeds {
@@ -88,11 +92,11 @@ impl Feeds {
             if shared.replication.is_relayed(*node)
                 && items.is_empty()
                 && outbox.for_all.is_empty()
-                && feed.can_skip(probe)
+                && feed.can_skip(probe, peer.echoed_us)
             {
                 continue;
             }
-            feed.update_sent_us = now_us;
+            feed.sent = probe;
             FeedItem::Probe(probe).append_to(&mut items);
             feed.update_count += 1;
             let header = FeedHeader { kind: RecordKind::Update, feed: feed.id, number: feed.update_count };
@@ -115,7 +119,7 @@ impl Feeds {
             peer.feed = None;
             return self.send_updates(&shared.replication.reachable_with_proxies());
         }
-        let mut observations = Vec::new();
+        let (mut observations, ticket_before) = (Vec::new(), feed.echo.ticket);
         for item in items {
             match item {
                 FeedItem::Probe(echo) => (feed.echo, peer.echoed_us) = (echo, echo.sent_us),
@@ -148,7 +152,10 @@ impl Feeds {
         if feed.cursor.is_some() && feed.echo.sent_us >= feed.page_sent_us {
             shared.relay.wake.notify_one();
         }
-        self.publish_progress();
+        // A proxy leads nothing, so only its tickets are waited for.
+        if !from.is_proxy() || feed.echo.ticket != ticket_before {
+            self.publish_progress();
+        }
     }
 
     /// § A leader that is paused reports nothing, not even that its lease has ended.
@@ -173,15 +180,7 @@ impl Feeds {
                 shared.tracker.invalidate_redirected_to(*node);
                 self.last_id = self.last_id.wrapping_add(1);
                 let (echo, cursor) = (Probe::default(), Some(CountCursor::default()));
-                Feed {
-                    id: self.last_id,
-                    update_count: 0,
-                    report_count: 0,
-                    echo,
-                    cursor,
-                    page_sent_us: 0,
-                    update_sent_us: 0,
-                }
+                Feed { id: self.last_id, update_count: 0, report_count: 0, echo, cursor, page_sent_us: 0, sent: echo }
             });
         }
     }
@@ -220,13 +219,14 @@ impl Feeds {
 }
 
 impl Feed {
-    /// Whether the peer has lately confirmed all that `probe` says. § Not while this node has tracking clients: the
+    /// Whether the peer was lately sent all that `probe` says. § Not while this node has tracking clients: the
     /// targets of their redirections drop all keys when updates are late.
-    fn can_skip(&self, probe: Probe) -> bool {
-        let is_confirmed = self.update_count > 0
-            && self.cursor.is_none()
-            && self.echo == Probe { sent_us: self.update_sent_us, ..probe };
-        is_confirmed && !probe.interests.tracking && probe.sent_us - self.update_sent_us < RELAYED_INTERVAL_US
+    fn can_skip(&self, probe: Probe, echoed_us: u64) -> bool {
+        let interval_us =
+            (probe.sent_us.saturating_sub(echoed_us) / 2).clamp(RELAYED_INTERVAL_US, RELAYED_INTERVAL_US_MAX);
+        let is_open = self.update_count > 0 && self.cursor.is_none();
+        let is_repeat = self.sent == Probe { sent_us: self.sent.sent_us, ..probe };
+        is_open && is_repeat && !probe.interests.tracking && probe.sent_us - self.sent.sent_us < interval_us
     }
 
     fn progress(&self) -> FeedProgress {
