@@ -2,7 +2,6 @@
 import json
 import os
 import signal
-import statistics
 import subprocess
 import threading
 import time
@@ -10,10 +9,8 @@ import urllib.request
 
 # What is promised of a release build: that no end of a node costs more, beside what the clients wait for without any fault.
 STOP_MS_PROMISED, KILL_MS_PROMISED = 100, 1000
-# What it costs in the median, beside the same; and what no single one may on a busy machine. In a debug build openraft checks itself at every step, and a
-# stop takes 65 to 150 ms on a slow processor; an election instead of a transfer takes 450.
-STOP_MS_MEDIAN, STOP_MS_MAX = 250, 2000
-KILL_MS_MEDIAN, KILL_MS_MAX = 1000, 4000
+# In a debug build on a busy machine the times mostly measure the client's own work and the disk, so these only catch a hang.
+STOP_MS_MAX, KILL_MS_MAX = 2000, 4000
 # Of the processor time that was wanted: a host that takes more makes nodes stand still, elect others and keep nobody's time.
 STOLEN_PERCENT_MAX = 25
 # For clients to work between two faults.
@@ -89,6 +86,10 @@ class Cluster:
             node.send_signal(signal.SIGTERM if how == "SIGTERM" else signal.SIGKILL)
         return node.wait(30)
 
+    def led_group_count(self):
+        infos = [subprocess.run(["redis-cli", "-p", str(port), "INFO"], capture_output=True, text=True).stdout for port in self.nodes]
+        return sum(info.count("role=leader") for info in infos)
+
     def close(self):
         for node in self.nodes.values():
             node.kill()
@@ -132,8 +133,7 @@ def in_time(how, longest, calm_ms, is_release):
     is_kill = how == "SIGKILL"
     if is_release:
         return max(longest) < (KILL_MS_PROMISED if is_kill else STOP_MS_PROMISED) + calm_ms
-    median_ms, most_ms = (KILL_MS_MEDIAN, KILL_MS_MAX) if is_kill else (STOP_MS_MEDIAN, STOP_MS_MAX)
-    return statistics.median(longest) < median_ms + calm_ms and max(longest) < most_ms
+    return max(longest) < (KILL_MS_MAX if is_kill else STOP_MS_MAX)
 
 
 def restart_checks(check, name, cluster, command, faults, is_release):
@@ -179,6 +179,9 @@ def restart(check, name, cluster, load, how, port):
     code = cluster.end(port, how)
     if how != "SIGKILL":
         check(f"{name}: {how} ends a node with 0", code == 0, str(code))
+        # An election would begin only now.
+        count = cluster.led_group_count()
+        check(f"{name}: the node has handed its groups over", count >= len(cluster.ports), f"{count} groups have a leader")
     time.sleep(CALM_S)
     cluster.start(port)
     cluster.wait_ready()
