@@ -60,6 +60,14 @@ pub enum Bug {
     WatchOutlivesLeadership,
     /// A forwarded write whose link has broken is sent again, like a read.
     ForwardedWriteSentAgain,
+    /// A replica answers *not done* for a call that may lie in a snapshot which it was sent.
+    NotDoneWithoutProof,
+    /// A leader proposes a call that was meant for an earlier ballot.
+    CallUnderAnotherBallot,
+    /// A leader answers *not done* for a call of its own ballot without fencing it off and waiting for its entries.
+    CallIsNotFenced,
+    /// A marker's reads are not answered, so the origin runs them again behind the call's writes.
+    ReadRunAgainBehindWrite,
     /// A watched EXEC runs although the remote session that held its watch has ended.
     WatchOutlivesRemoteSession,
     /// An origin goes on waiting for a silent leader although it knows a newer one.

@@ -1,6 +1,7 @@
 //! The types of values and their encodings.
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The log stores a type by its position (`raft/outcomes/marker.rs`), so new types go to the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ValueType {
     String,
     List,

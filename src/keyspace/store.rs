@@ -281,6 +281,14 @@ impl Keyspace {
         (self.context.hits.load(Relaxed), self.context.misses.load(Relaxed))
     }
 
+    /// Takes back the hits and misses since [`Self::lookups`] returned `before`, for reads that another node counts.
+    pub(crate) fn uncount_lookups(&self, before: (u64, u64)) {
+        if self.lookups() != before {
+            self.context.hits.store(before.0, Relaxed);
+            self.context.misses.store(before.1, Relaxed);
+        }
+    }
+
     /// Bytes that ops have computed on since the process started. Replaying those ops would take that work again.
     pub fn computed_bytes(&self) -> u64 {
         self.computed_bytes.load(Relaxed)

@@ -20,6 +20,7 @@ pub(super) const NET_INPUT_BYTES: &str = "kvorum_net_input_bytes_total";
 pub(super) const NET_OUTPUT_BYTES: &str = "kvorum_net_output_bytes_total";
 pub(super) const LIMIT_REACHED: &str = "kvorum_limit_reached_total";
 pub(super) const UNKNOWN_OUTCOMES: &str = "kvorum_unknown_outcomes_total";
+pub(super) const RECOVERED_OUTCOMES: &str = "kvorum_recovered_outcomes_total";
 pub(super) const FORWARDED_REQUESTS: &str = "kvorum_forwarded_requests_total";
 pub(super) const REMOTE_SESSIONS: &str = "kvorum_remote_sessions";
 pub(super) const MEMORY_RESIDENT_BYTES: &str = "kvorum_memory_resident_bytes";
@@ -105,6 +106,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (LIMIT_REACHED, Counter, "Times that a named limit was reached, by limit."),
     (FORWARDED_REQUESTS, Counter, "Commands, transactions and scripts that this node forwarded to a leader."),
     (REMOTE_SESSIONS, Gauge, "Clients of other nodes whose forwarded requests this node has served."),
+    (RECOVERED_OUTCOMES, Counter, "Forwarded writes that got no response, and whose outcome a replica could tell."),
     (UNKNOWN_OUTCOMES, Counter, "Writes whose outcome could not be told; their connections were closed."),
     (MEMORY_RESIDENT_BYTES, Gauge, "Resident memory of the process."),
     (MEMORY_KEYSPACE_BYTES, Gauge, "Memory of the data of all replicas on this node: INFO's used_memory."),

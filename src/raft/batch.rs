@@ -1,12 +1,14 @@
 //! The layout of one entry: a batch of ops with its stamp and its proposer's pending key. Hot path.
 //!
 //! ```text
-//! level u16 | kind u8 | flags u8 | count u32 | stamp i64 | replica u64 | nonce u64 | seq u64 | ops ...
+//! level u16 | kind u8 | flags u8 | count u32 | stamp i64 | replica u64 | nonce u64 | seq u64 | ops ... | trailer
 //! op:  code u16 | key slot u16 | body length u32 | body                     (see command/op.rs)
+//! trailer:  markers ... | their length u32                                  (see raft/outcomes/marker.rs)
 //! ```
 //! All integers are little-endian. `kind` is 1 for ops of a data group, 2 for a meta op (one postcard value), and from
 //! feature level 2 on 3 for the ops of transactions and scripts, which readers see all at once.
-//! `flags` bit 0: the log syncs the entry in every mode before it acknowledges it; the other bits are zero.
+//! `flags` bit 0: the log syncs the entry in every mode before it acknowledges it. Bit 1, from level 3 on: the entry
+//! has a trailer. The other bits are zero.
 //!
 //! § The pending key is (replica, nonce, committed leader id, seq): the first, second and last are here, the leader id is the
 //! entry's own log id, which `write(..).with_leader(L)` ties to the leadership the proposer meant. Without the boot nonce
@@ -27,6 +29,7 @@ pub const HEADER_BYTES: usize = 40;
 
 const FLAGS_AT: usize = 3;
 const DURABLE: u8 = 1;
+const MARKED: u8 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchKind {
@@ -58,7 +61,7 @@ pub struct Origin {
 
 #[derive(Debug, thiserror::Error)]
 pub enum BatchError {
-    #[error("an entry of {0} bytes is too short for its header")]
+    #[error("an entry of {0} bytes is too short for its header or trailer")]
     Short(usize),
     #[error("it was written by a newer Kvorum at feature level {0}, this version knows {known}: upgrade this node", known = known_level())]
     Level(u16),
@@ -67,19 +70,36 @@ pub enum BatchError {
 }
 
 pub fn encode(header: &BatchHeader, bodies: impl Iterator<Item = impl AsRef<[u8]>> + Clone) -> Batch {
+    encode_marked(header, bodies, &[])
+}
+
+pub fn encode_marked(
+    header: &BatchHeader,
+    bodies: impl Iterator<Item = impl AsRef<[u8]>> + Clone,
+    markers: &[u8],
+) -> Batch {
     let body_bytes: usize = bodies.clone().map(|body| body.as_ref().len()).sum();
-    let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body_bytes);
-    put_header(header, &mut bytes);
+    let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body_bytes + trailer_bytes(markers));
+    bytes.put_bytes(0, HEADER_BYTES);
     for body in bodies {
         bytes.put_slice(body.as_ref());
+    }
+    encode_in_place(header, bytes, markers)
+}
+
+/// For ops that already lie behind room for the header.
+pub fn encode_in_place(header: &BatchHeader, mut bytes: BytesMut, markers: &[u8]) -> Batch {
+    put_header(header, &mut &mut bytes[..HEADER_BYTES]);
+    if !markers.is_empty() {
+        bytes[FLAGS_AT] |= MARKED;
+        bytes.put_slice(markers);
+        bytes.put_u32_le(u32::try_from(markers.len()).expect("an entry is below 4 GiB"));
     }
     Batch(bytes.freeze())
 }
 
-/// Of ops that already lie behind room for the header.
-pub fn encode_in_place(header: &BatchHeader, mut bytes: BytesMut) -> Batch {
-    put_header(header, &mut &mut bytes[..HEADER_BYTES]);
-    Batch(bytes.freeze())
+pub fn trailer_bytes(markers: &[u8]) -> usize {
+    if markers.is_empty() { 0 } else { markers.len() + size_of::<u32>() }
 }
 
 fn put_header(header: &BatchHeader, bytes: &mut impl BufMut) {
@@ -97,7 +117,7 @@ fn put_header(header: &BatchHeader, bytes: &mut impl BufMut) {
     bytes.put_u64_le(header.seq);
 }
 
-/// The header and the bytes after it.
+/// The header and the ops.
 pub fn decode(batch: &Batch) -> Result<(BatchHeader, Bytes), BatchError> {
     let mut bytes = batch.0.clone();
     if bytes.len() < HEADER_BYTES {
@@ -118,7 +138,21 @@ pub fn decode(batch: &Batch) -> Result<(BatchHeader, Bytes), BatchError> {
     let stamp = Timestamp(bytes.get_i64_le());
     let origin = Origin { replica: bytes.get_u64_le(), nonce: bytes.get_u64_le() };
     let seq = bytes.get_u64_le();
+    bytes.truncate(bytes.len() - trailer_bytes(markers_of(batch)?));
     Ok((BatchHeader { level, kind, count, stamp, origin, seq, durable }, bytes))
+}
+
+/// Empty if the entry has no trailer.
+pub fn markers_of(batch: &Batch) -> Result<&[u8], BatchError> {
+    let find = || {
+        let (header, body) = batch.0.split_at_checked(HEADER_BYTES)?;
+        if header[FLAGS_AT] & MARKED == 0 {
+            return Some(&[][..]);
+        }
+        let (rest, length) = body.split_last_chunk()?;
+        rest.get(rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?..)
+    };
+    find().ok_or(BatchError::Short(batch.0.len()))
 }
 
 /// The entry's feature level, read without checking the rest of the header.
@@ -137,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_batch_decodes_to_what_was_encoded() {
-        for durable in [false, true] {
+        for (durable, markers) in [(false, &b""[..]), (true, b""), (false, b"markers")] {
             let header = BatchHeader {
                 level: known_level(),
                 kind: BatchKind::Ops,
@@ -147,13 +181,13 @@ mod tests {
                 seq: 11,
                 durable,
             };
-            let batch = encode(&header, [b"ab".as_slice(), b"c"].iter());
+            let batch = encode_marked(&header, [b"ab".as_slice(), b"c"].iter(), markers);
             let mut ops = BytesMut::zeroed(HEADER_BYTES);
             ops.put_slice(b"abc");
-            assert_eq!(encode_in_place(&header, ops), batch);
+            assert_eq!(encode_in_place(&header, ops, markers), batch);
             let (decoded, body) = decode(&batch).expect("decodes");
             assert_eq!((decoded, &body[..]), (header, &b"abc"[..]));
-            assert_eq!(is_durable(&batch), durable);
+            assert_eq!((is_durable(&batch), markers_of(&batch).unwrap()), (durable, markers));
         }
     }
 
@@ -167,6 +201,9 @@ mod tests {
         bytes[0] = 99;
         assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Level(99))));
         bytes[0] = 1;
-        assert!(matches!(decode(&Batch(Bytes::from(bytes))), Err(BatchError::Kind(0))));
+        assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Kind(0))));
+        (bytes[2], bytes[FLAGS_AT]) = (1, MARKED);
+        bytes.put_u32_le(1);
+        assert!(matches!(decode(&Batch(Bytes::from(bytes))), Err(BatchError::Short(_))));
     }
 }

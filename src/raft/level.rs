@@ -21,6 +21,7 @@
 //! | op code | `OpCode::level` | `Chunk::push_op` |
 //! | new option or meaning of a logged command | its function | `DbMut::require_level` |
 //! | value shape | `SHAPES` | the op that makes it; `DbMut` asserts that in debug builds |
+//! | marker of a forwarded call | `TICKET_LEVEL` | `Group::floor`, without which no call has a ticket |
 //! | meta op | `MetaOp::level` | `group/meta.rs`, before it is proposed |
 //! | frame, question to a peer | `Kind::level`, `ask_kinds!` | `Link::carries` |
 //! | variant of a stored or sent enum | the enum's `level`, which `tests/tidy/levels.rs` demands | its sender |

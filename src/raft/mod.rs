@@ -14,6 +14,7 @@
 //! | `snapshot` | snapshot files |
 //! | `log` | the node's write-ahead log, shared by all groups, and free disk space |
 //! | `proposal` | writes on their way into the log |
+//! | `outcomes` | what has become of forwarded writes |
 //! | `lease` | the leader lease |
 //! | `disk` | the data directory's small files |
 //! | `batch` `types` `runtime` `blocking` `failpoints` | the entry format, openraft's types, and tools for all folders |
@@ -31,6 +32,7 @@ mod lease;
 mod level;
 mod log;
 mod memory;
+mod outcomes;
 mod proposal;
 mod replication;
 mod runtime;
@@ -63,6 +65,7 @@ pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Re
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
 pub use memory::MemoryAccounts;
+pub(crate) use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, TICKET_LEVEL};
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,

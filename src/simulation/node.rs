@@ -123,6 +123,7 @@ impl Machine {
             replicas: Some(replicas),
             election_timeout_max_ms: election_ms_max,
             election_timeout_min_ms: election_ms_max / 2,
+            park_ms_max: self.scenario.park_ms_max,
             log_bytes_max: ByteSize(LOG_BYTES_MAX),
             ..Config::default()
         }

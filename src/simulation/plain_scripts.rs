@@ -63,8 +63,8 @@ fn broken_links(world: &mut World) -> Result<(), String> {
         world.clients.history.check(&key, &last)?;
     }
     match world.clients.history.count(Outcome::Unknown) {
-        0 => Err("too little has happened: no link broke with a write in flight".to_owned()),
-        _ => Ok(()),
+        0 => Ok(()),
+        closed => Err(format!("broken links cost {closed} connections")),
     }
 }
 

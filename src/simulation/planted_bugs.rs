@@ -9,6 +9,7 @@ use crate::simulation::eviction_scripts::EVICTIONS;
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::member_scripts::MEMBER_CRASHES;
 use crate::simulation::move_scripts::MOVE_CRASHES;
+use crate::simulation::outcome_scripts::{BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, OVERTAKEN_CALL};
 use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH};
 use crate::simulation::replica_reads::REPLICA_READS;
 use crate::simulation::scenario::{Scenario, is_long};
@@ -44,6 +45,8 @@ const DELIVERED_TWICE: &str = ": delivered twice: ";
 const UNBALANCED: &str = ": the accounts sum to ";
 /// Of forwarding.
 const STILL_WAITING: &str = ": (still waiting), not ";
+const RAISED_TWICE: &str = " got 3, not ";
+const READ_OUT_OF_PLACE: &str = "STRLEN piped got ";
 /// Of replicas.
 const OTHER_ENTRY: &str = " where (LogId";
 const OTHER_STATE: &str = " holds (";
@@ -115,6 +118,10 @@ const BUGS: &[Row] = &[
     row(Bug::EntryChangedAfterEvaluation, MOVING_BANK, 1, &[COUNTED_TWICE, DELIVERED_TWICE]),
     row(Bug::WatchOutlivesLeadership, RETURNING_WATCH, 1, &[UNBALANCED]),
     row(Bug::ForwardedWriteSentAgain, BROKEN_LINKS, 1, &[TWICE]),
+    row(Bug::NotDoneWithoutProof, BURIED_CALL, 1, &[RAISED_TWICE]),
+    row(Bug::CallUnderAnotherBallot, LATE_CALL, 1, &[RAISED_TWICE]),
+    row(Bug::CallIsNotFenced, OVERTAKEN_CALL, 1, &[RAISED_TWICE]),
+    row(Bug::ReadRunAgainBehindWrite, EXACT_OUTCOMES, 1, &[READ_OUT_OF_PLACE]),
     row(Bug::WatchOutlivesRemoteSession, BROKEN_WATCH, 1, &[UNBALANCED]),
     row(Bug::SilentLeaderIsAwaited, SILENT_LEADER, 1, &[STILL_WAITING]),
     row(Bug::WipedNodeFounds, WIPE, 1, &[OTHER_TOPOLOGY]),

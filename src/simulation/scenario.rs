@@ -18,6 +18,8 @@ pub struct Scenario {
     pub replicas: u32,
     pub clients: ClientKind,
     pub election_ms_max: u64,
+    /// 0 for the default.
+    pub park_ms_max: u64,
     pub storage: Storage,
     pub fsync: Fsync,
     pub read_mode: ReadMode,
@@ -64,6 +66,7 @@ impl Scenario {
             replicas: 3,
             clients: ClientKind::Cluster,
             election_ms_max: 400,
+            park_ms_max: 0,
             storage: Storage::Disk,
             fsync: Fsync::Always,
             read_mode: ReadMode::Lease,

@@ -15,6 +15,9 @@ use crate::simulation::load_scripts::HOT_SLOTS;
 use crate::simulation::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
 use crate::simulation::memory_scripts::{MEMORY_RESETS, MEMORY_RESTARTS, PLAIN_MEMORY_RESTARTS};
 use crate::simulation::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
+use crate::simulation::outcome_scripts::{
+    BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, STALE_USERS,
+};
 use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::simulation::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
 use crate::simulation::scenario::Scenario;
@@ -24,7 +27,7 @@ use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 50] = [
+pub const SCRIPTS: [Scenario; 58] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -70,6 +73,14 @@ pub const SCRIPTS: [Scenario; 50] = [
     BROKEN_WATCH,
     PLAIN_HAND_OVERS,
     SILENT_LEADER,
+    BURIED_CALL,
+    EXACT_OUTCOMES,
+    LATE_CALL,
+    LONG_WAIT,
+    MEMORY_OUTCOMES,
+    MOVING_OUTCOMES,
+    OVERTAKEN_CALL,
+    STALE_USERS,
     SLOW_DISKS,
     UNLEASED_SLOW_DISKS,
     MEMORY_RESTARTS,

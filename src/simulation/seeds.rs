@@ -11,6 +11,9 @@ use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTION
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
 use crate::simulation::memory_scripts::{MEMORY_RESETS, MEMORY_RESTARTS};
+use crate::simulation::outcome_scripts::{
+    BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, STALE_USERS,
+};
 use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::simulation::scenario::{ByLength, DRAWN, Scenario};
 use crate::simulation::scripts::SCRIPTS;
@@ -96,6 +99,25 @@ fn transactions_and_scripts_are_atomic_isolated_and_durable() {
 fn forwarded_requests_are_linearizable_and_done_at_most_once() {
     (1..=BANK_SEEDS.get()).for_each(|seed| FORWARDING.iter().for_each(|script| run_seed(seed, script.name)));
     print();
+}
+
+#[test]
+fn clients_of_a_living_node_get_exact_outcomes() {
+    for script in [EXACT_OUTCOMES, MOVING_OUTCOMES, MEMORY_OUTCOMES] {
+        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
+    }
+    print();
+}
+
+#[test]
+fn a_call_counts_as_not_done_only_with_proof_and_never_runs_afterwards() {
+    [BURIED_CALL, LATE_CALL, OVERTAKEN_CALL, LONG_WAIT].iter().for_each(|script| run_seed(1, script.name));
+    print();
+}
+
+#[test]
+fn a_leader_runs_no_call_that_was_checked_against_older_users() {
+    run_seed(1, STALE_USERS.name);
 }
 
 #[test]

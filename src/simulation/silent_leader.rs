@@ -1,8 +1,7 @@
 //! A script in which the leader is paused or cut off, and stays so, while plain clients of the other nodes wait for it.
 //!
 //! § Such a leader breaks no link. One election timeout after an origin has heard of the successor, each of its clients
-//! has been served or, if it had a write or a blocking pop in flight, closed. A link that stays silent is dropped in
-//! the end, but the script does not wait that long.
+//! has been served. A link that stays silent is dropped in the end, but the script does not wait that long.
 
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -57,7 +56,7 @@ fn fall_silent(world: &mut World, silence: Silence) -> Result<(), String> {
     };
 
     let mut idle = from_all(world, format!("SET {value} before"), "OK");
-    let mut waiting = from_all(world, format!("BLPOP {queue} 0"), CLOSED);
+    let mut waiting = from_all(world, format!("BLPOP {queue} 0"), &format!("{queue} job"));
     for id in ["1-0", "$"] {
         let command = format!("XREAD BLOCK 0 STREAMS {stream} {id}");
         waiting.extend(from_all(world, command, &format!("{stream} 2-0 entry new")));
@@ -70,7 +69,7 @@ fn fall_silent(world: &mut World, silence: Silence) -> Result<(), String> {
         Silence::Isolation => world.isolate(leader),
     }
     waiting.extend(from_all(world, format!("GET {value}"), "before"));
-    waiting.extend(from_all(world, format!("SET {value} lost"), CLOSED));
+    waiting.extend(from_all(world, format!("SET {value}later written"), "OK"));
     if !world.idle_until(LEADER_WAIT_MS_MAX, |world| known_successor(world, &origins).is_some())? {
         return Err("the other nodes do not agree on a new leader".to_owned());
     }
@@ -80,6 +79,7 @@ fn fall_silent(world: &mut World, silence: Silence) -> Result<(), String> {
         probe.send_next(format!("INCR {value}{}", probe.origin), "1");
     }
     waiting.push(Probe::send(world, origins[0], format!("XADD {stream} 2-0 entry new"), "2-0"));
+    waiting.push(Probe::send(world, origins[0], format!("RPUSH {queue} job job job"), "3"));
     world.idle(world.scenario.election_ms_max + ANSWER_MS_MAX)?;
     idle.iter_mut().chain(&mut waiting).try_for_each(Probe::check)?;
 
@@ -89,7 +89,7 @@ fn fall_silent(world: &mut World, silence: Silence) -> Result<(), String> {
     hand_over(world, FIRST, leader)?;
     world.ask(&[b"RPUSH", queue.as_bytes(), b"job"])?;
     match world.ask(&[b"LLEN", queue.as_bytes()])?.as_str() {
-        "0" => Err("the old leader has popped an element for a client that was closed".to_owned()),
+        "0" => Err("the old leader has popped an element for a client that has moved on".to_owned()),
         _ => Ok(()),
     }
 }

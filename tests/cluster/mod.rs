@@ -17,6 +17,7 @@ mod databases;
 pub mod disks;
 mod early_clients;
 mod eviction;
+mod exact_outcomes;
 mod failing_start;
 mod failing_sync;
 mod failures;

@@ -1,7 +1,7 @@
 //! Plain clients that keep nodes busy for `plain_restarts.rs`. Each is a thread that stays at its node and knows the
-//! exact value of every reply. An error reply or a wrong value makes it panic.
+//! exact value of every reply. An error reply, a wrong value or a closed connection makes it panic.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -65,7 +65,7 @@ pub enum Queue {
 
 pub struct Load {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<Tally>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 struct Shared {
@@ -77,15 +77,6 @@ struct Shared {
     numbers: Vec<AtomicU64>,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Tally {
-    role: Role,
-    /// How often the node closed the connection.
-    closed: u64,
-    /// Elements that a sender has tried to send, or that a receiver has got.
-    elements: u64,
-}
-
 struct Client {
     shared: Arc<Shared>,
     node: usize,
@@ -93,7 +84,7 @@ struct Client {
     key: String,
     /// The counter's value, or the last element.
     number: u64,
-    tally: Tally,
+    role: Role,
 }
 
 impl Load {
@@ -127,21 +118,17 @@ impl Load {
         assert!(!has_failed(), "a client has failed");
     }
 
-    /// Ends the clients and checks that the receivers have got every element whose outcome is known. Returns the role
-    /// of each connection that was closed.
-    pub fn finish(mut self) -> Vec<Role> {
+    /// Ends the clients and checks that the receivers have got every element.
+    pub fn finish(mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
-        let tallies: Vec<Tally> =
-            self.threads.drain(..).map(|thread| thread.join().expect("no client fails")).collect();
+        self.threads.drain(..).for_each(|thread| thread.join().expect("no client fails"));
+        let last = |node, role| self.shared.numbers[Shared::index(node, role)].load(Ordering::Acquire);
         for node in 0..self.shared.nodes.len() {
             for queue in [Queue::List, Queue::Stream, Queue::Channel] {
-                let sender = tallies[Shared::index(node, Role::Sender(queue))];
-                let receiver = tallies[Shared::index(self.shared.next(node), Role::Receiver(queue))];
-                let expected = sender.elements - sender.closed - receiver.closed..=sender.elements;
-                assert!(expected.contains(&receiver.elements), "{VIOLATION}{sender:?}, {receiver:?}");
+                let received = last(self.shared.next(node), Role::Receiver(queue));
+                assert_eq!(received, last(node, Role::Sender(queue)), "{VIOLATION}{queue:?}");
             }
         }
-        tallies.iter().flat_map(|tally| vec![tally.role; tally.closed as usize]).collect()
     }
 }
 
@@ -175,16 +162,16 @@ impl Client {
             Role::Sender(queue) => format!("{}:{queue:?}:{}", shared.name, shared.next(node)),
             Role::Receiver(queue) => format!("{}:{queue:?}:{node}", shared.name),
         };
-        let (connection, tally) = (shared.open(node), Tally { role, closed: 0, elements: 0 });
-        let mut client = Self { shared: shared.clone(), node, connection, key, number: 0, tally };
+        let connection = shared.open(node);
+        let mut client = Self { shared: shared.clone(), node, connection, key, number: 0, role };
         if role == Role::Receiver(Queue::Channel) {
             client.call("SUBSCRIBE @").expect("subscribes");
         }
         client
     }
 
-    fn run(mut self) -> Tally {
-        let role = self.tally.role;
+    fn run(mut self) {
+        let role = self.role;
         loop {
             let is_last = self.shared.stop.load(Ordering::Relaxed);
             let has_ended = match role {
@@ -193,49 +180,28 @@ impl Client {
                 Role::Sender(queue) if is_last => self.send(queue, END).map(|()| true),
                 Role::Sender(queue) => {
                     self.number += 1;
-                    self.tally.elements += 1;
                     self.send(queue, self.number).map(|()| false)
                 }
                 Role::Receiver(queue) => self.receive(queue).map(|element| element == END),
             };
-            match has_ended {
-                Ok(true) => return self.tally,
-                Ok(false) => (),
-                Err(error) => self.reconnect(&error),
-            }
             self.shared.numbers[Shared::index(self.node, role)].store(self.number, Ordering::Release);
+            if has_ended.unwrap_or_else(|error| panic!("{role:?} has lost its connection: {error}")) {
+                return;
+            }
             if !matches!(role, Role::Receiver(_)) {
                 std::thread::sleep(PAUSE);
             }
         }
     }
 
-    /// The request that was in flight may have happened, but not twice.
-    fn reconnect(&mut self, error: &io::Error) {
-        let role = self.tally.role;
-        assert!(!matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{role:?} gets no reply");
-        assert!(role.may_be_closed(), "{role:?} has lost its connection: {error}");
-        self.tally.closed += 1;
-        self.connection = self.shared.open(self.node);
-        if let Role::Counter(_) = role {
-            let found = number_of(&self.call("GET @").expect("a read is answered"));
-            assert!(
-                [self.number, self.number + 1].contains(&found),
-                "{VIOLATION}{role:?}: {found} after {}",
-                self.number
-            );
-            self.number = found;
-        }
-    }
-
     fn raise(&mut self, increment: Increment) -> io::Result<()> {
-        let (role, expected) = (self.tally.role, self.number + 1);
+        let (role, expected) = (self.role, self.number + 1);
         let reply = match increment {
             Increment::Pipeline => self.call("INCR @ ; GET @")?,
             Increment::Transaction => self.call("MULTI ; INCRBY @ 2 ; DECR @ ; EXEC")?,
             Increment::Script => self.call(&format!("EVAL {INCREMENT_SCRIPT} 1 @"))?,
             Increment::Watched => {
-                let before = self.call("WATCH @ ; GET @").expect("a connection with only reads in flight lives on");
+                let before = self.call("WATCH @ ; GET @")?;
                 assert_eq!(number_of(&before), self.number, "{VIOLATION}{role:?}");
                 match self.call("MULTI ; INCR @ ; EXEC")? {
                     // A change of leader breaks a watch.
@@ -278,9 +244,8 @@ impl Client {
             if element == END {
                 return Ok(END);
             }
-            assert!(element > self.number, "{VIOLATION}{queue:?}: {element} came after {}", self.number);
+            assert_eq!(element, self.number + 1, "{VIOLATION}{queue:?}");
             self.number = element;
-            self.tally.elements += 1;
         }
         Ok(self.number)
     }
@@ -296,13 +261,6 @@ impl Client {
             assert!(!matches!(last, Reply::Error(_)), "{lines}: {last:?}");
         }
         Ok(last)
-    }
-}
-
-impl Role {
-    /// Whether it sends writes or blocking pops, whose outcome a crash can leave unknown.
-    fn may_be_closed(self) -> bool {
-        matches!(self, Self::Counter(_) | Self::Sender(Queue::List | Queue::Stream) | Self::Receiver(Queue::List))
     }
 }
 

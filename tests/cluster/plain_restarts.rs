@@ -33,14 +33,19 @@ fn hand_overs_and_restarts_of_several_groups_cost_plain_clients_nothing() {
 }
 
 #[test]
-fn a_killed_leader_costs_only_the_connections_with_a_write_or_a_pop_in_flight() {
-    lose_leader(Node::kill);
+fn a_killed_leader_costs_the_clients_of_other_nodes_nothing() {
+    lose_leader(&[], Node::kill);
+}
+
+#[test]
+fn a_killed_leader_of_several_groups_in_memory_costs_the_clients_of_other_nodes_nothing() {
+    lose_leader(&["--groups", "3", "--storage", "memory"], Node::kill);
 }
 
 /// The leader is never resumed, so its links stay open and silent.
 #[test]
-fn a_paused_leader_costs_only_the_connections_with_a_write_or_a_pop_in_flight() {
-    lose_leader(|node| {
+fn a_paused_leader_costs_the_clients_of_other_nodes_nothing() {
+    lose_leader(&[], |node| {
         node.signal("STOP");
         node.wait_stopped();
     });
@@ -56,7 +61,7 @@ fn hand_over_and_restart(groups: &str) {
         take_leadership(&cluster.nodes[node]);
         load.wait_served();
     }
-    assert_eq!(load.finish(), [], "hand-overs have closed these");
+    load.finish();
 
     let load = Load::start("restarts", addresses_of_survivors(&cluster));
     for _ in 0..2 {
@@ -68,18 +73,15 @@ fn hand_over_and_restart(groups: &str) {
         wait_linked(&cluster);
     }
     load.wait_served();
-    assert_eq!(load.finish(), [], "restarts have closed these");
+    load.finish();
 
     for mut bystanders in bystanders {
         bystanders.check_served(&cluster.nodes[1]);
-        let queue = format!("queue{}", bystanders.port);
-        assert_eq!(say(&cluster.nodes[1], &format!("RPUSH {queue} job")), "1");
-        assert_eq!(next(&mut bystanders.list_waiter), format!("{queue} job"));
     }
 }
 
-fn lose_leader(fault: fn(&mut Node)) {
-    let mut cluster = start(&[]);
+fn lose_leader(flags: &[&str], fault: fn(&mut Node)) {
+    let mut cluster = start(flags);
     take_leadership(&cluster.nodes[VICTIM]);
     let bystanders: Vec<_> = survivors(&cluster).map(Bystanders::connect).collect();
     let load = Load::start("crash", addresses_of_survivors(&cluster));
@@ -88,13 +90,9 @@ fn lose_leader(fault: fn(&mut Node)) {
     load.wait_served();
     fault(&mut cluster.nodes[VICTIM]);
     load.wait_served();
-    // The load itself checks that only clients which write or pop are closed.
-    println!("closed: {:?}", load.finish());
+    load.finish();
     for mut bystanders in bystanders {
         bystanders.check_served(&cluster.nodes[1]);
-        // The old leader may have popped an element for it, so the pop must not be sent again.
-        eventually(WAIT_MAX, || "the blocked pop is closed".to_owned(), || bystanders.list_waiter.is_closed());
-        assert!(bystanders.list_waiter.receive().is_err(), "an unknown outcome has no reply");
     }
 }
 
@@ -106,7 +104,7 @@ fn start(flags: &[&str]) -> Cluster {
 }
 
 /// Messages are dropped for a node without a link, and a cluster is ready before all links are up.
-fn wait_linked(cluster: &Cluster) {
+pub fn wait_linked(cluster: &Cluster) {
     cluster.wait_ready();
     cluster.nodes.iter().for_each(|node| wait_for_info(node, "cluster_connections:2"));
 }
@@ -120,7 +118,7 @@ fn addresses_of_survivors(cluster: &Cluster) -> Vec<SocketAddr> {
 }
 
 /// A node that is catching up is refused at first.
-fn take_leadership(node: &Node) {
+pub fn take_leadership(node: &Node) {
     eventually(WAIT_MAX, || format!("the node leads\n{}", node.log()), || say(node, "CLUSTER FAILOVER") == "OK");
 }
 
@@ -136,7 +134,6 @@ impl Bystanders {
         Self { idle, subscriber, stream_waiter, list_waiter, port }
     }
 
-    /// Checks all but the list's waiter.
     fn check_served(&mut self, node: &Node) {
         let port = self.port;
         check(&mut self.idle, &format!("APPEND kept{port} ! ; GET kept{port}"), &["6", "value!"]);
@@ -144,5 +141,7 @@ impl Bystanders {
         assert_eq!(next(&mut self.subscriber), format!("message news{port} hello"));
         assert_eq!(say(node, &format!("XADD stream{port} 1-0 field value")), "1-0");
         assert_eq!(next(&mut self.stream_waiter), format!("stream{port} 1-0 field value"));
+        assert_eq!(say(node, &format!("RPUSH queue{port} job")), "1");
+        assert_eq!(next(&mut self.list_waiter), format!("queue{port} job"));
     }
 }

@@ -52,6 +52,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "batch",
             "disk",
             "lease",
+            "outcomes",
             "proposal",
             "log",
             "snapshot",

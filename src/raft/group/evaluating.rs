@@ -79,7 +79,7 @@ impl Proposer {
         let Some((entry, Evaluated { ops, done: mut parts, left, .. })) = formed else { return false };
         left.into_iter().for_each(|submission| self.put_back(submission));
         parts.insert(0, Submission::unanswered(ops));
-        self.add_attempts(&mut parts);
+        self.add_attempts(leadership, &mut parts);
         if planted::is(Bug::EntryChangedAfterEvaluation) {
             parts.splice(..0, submissions.drain(..));
         }

@@ -380,7 +380,7 @@ impl Group {
     }
 }
 
-fn chunk_without_effect() -> Chunk {
+pub(super) fn chunk_without_effect() -> Chunk {
     let mut chunk = Chunk::new(Protocol::Resp2);
     let key_slot = KeySlot::new(0).expect("0 is a key slot");
     chunk.push_silent(OpCode::EXPIRE_DUE, key_slot, |op| plan_expire_due(std::iter::empty::<&[u8]>(), op));

@@ -7,13 +7,15 @@
 //! log segments and directories. `room` keeps the proposer's entries within the memory limit, and `evaluating`
 //! forms those of transactions and scripts. `waiting` and `watching` serve blocking commands and WATCH. `meta` is the
 //! group that holds the topology. `replica_reads` and `read_rounds` let a follower answer reads. `trimming` purges a
-//! log that is kept in memory. `liveness` decides whether the deadlines of requests run.
+//! log that is kept in memory. `liveness` decides whether the deadlines of requests run. `inquiry` tells what has
+//! become of a forwarded call.
 
 mod amplification;
 mod election;
 mod evaluating;
 mod handle;
 mod image;
+mod inquiry;
 pub mod leader_transfer;
 mod leadership;
 mod liveness;

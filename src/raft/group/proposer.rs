@@ -21,6 +21,7 @@ use crate::raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
 use crate::raft::group::room::RoomState;
 use crate::raft::log::Space;
 use crate::raft::memory::Evictor;
+use crate::raft::outcomes::{TICKET_LEVEL, ballot_of};
 use crate::raft::proposal::{Cohorts, Cycle, PendingEntry, Submission, Window, reroute};
 use crate::raft::state_machine::{GroupRaft, GroupState};
 use crate::raft::types::{Batch, Completion, LeaderId};
@@ -95,7 +96,7 @@ impl Forming {
 
     fn push(&mut self, submission: Submission) {
         self.ops += submission.chunk.op_count;
-        self.bytes += submission.chunk.op_bytes().len();
+        self.bytes += submission.chunk.logged_bytes();
         self.submissions.push(submission);
     }
 
@@ -179,6 +180,7 @@ impl Proposer {
                 reroute(submissions);
                 continue;
             };
+            reroute(submissions.extract_if(.., |submission| !self.admits(&leadership, submission)));
             if submissions.iter().any(|submission| submission.chunk.has_requests())
                 && !self.propose_evaluated(&leadership, &mut submissions, in_vain).await
             {
@@ -189,7 +191,7 @@ impl Proposer {
                 self.propose_within_limit(&leadership, submissions, in_vain).await;
                 continue;
             }
-            self.add_attempts(&mut submissions);
+            self.add_attempts(&leadership, &mut submissions);
             if !submissions.is_empty() {
                 self.propose(&leadership, submissions, in_vain).await;
             }
@@ -200,16 +202,26 @@ impl Proposer {
     /// § The disk may have become short since it was let in, and the log keeps too little in reserve for all that may wait. A chunk of reads alone passes: sent
     /// back, they would find the same keys past their time again.
     fn finds_no_space(&self, submission: &Submission) -> bool {
-        let bytes = submission.chunk.op_bytes().len();
+        let bytes = submission.chunk.logged_bytes();
         let passes = bytes < LARGE_BYTES_MIN || submission.chunk.only_reads();
         !passes && (self.state.is_short_of_space() || !self.space.still_fits(bytes as u64))
     }
 
+    /// § A forwarded call is proposed only in the group and under the ballot that it was meant for, and not after its
+    /// origin has asked what became of it.
+    fn admits(&self, leadership: &Leadership, submission: &Submission) -> bool {
+        submission.chunk.mark.as_ref().map(|mark| &mark.ticket).is_none_or(|ticket| {
+            let is_meant = ticket.group == self.state.id && ticket.floor.ballot == ballot_of(leadership.leader);
+            (is_meant || planted::is(Bug::CallUnderAnotherBallot)) && self.state.fences.admits(ticket)
+        })
+    }
+
     /// Adds the attempts of the blocked clients that are due, or that these submissions may serve.
-    pub(super) fn add_attempts(&self, submissions: &mut Vec<Submission>) {
+    pub(super) fn add_attempts(&self, leadership: &Leadership, submissions: &mut Vec<Submission>) {
         if self.state.waiters.is_in_use() {
             let (state, level) = (&self.state, self.state.level.load(Ordering::Relaxed));
             state.waiters.add_attempts(submissions, &state.keyspace, state.stamp(), level);
+            reroute(submissions.extract_if(.., |one| one.chunk.waiter.is_some() && !self.admits(leadership, one)));
         }
     }
 
@@ -336,12 +348,21 @@ impl Proposer {
 
 /// The entry that the chunks' ops live on in.
 fn encode(header: &BatchHeader, submissions: &mut [Submission]) -> Batch {
-    if let [only] = submissions
-        && let Some(ops) = only.chunk.take_roomy_ops()
-    {
-        return batch::encode_in_place(header, ops);
+    let (mut markers, mut first_op) = (Vec::new(), 0);
+    for Submission { chunk, .. } in submissions.iter_mut() {
+        if let Some(marker) = chunk.make_marker(first_op) {
+            assert!(header.level >= TICKET_LEVEL, "a leader hands out no floor below this level");
+            marker.append_to(&mut markers);
+        }
+        first_op += chunk.op_count;
     }
-    let batch = batch::encode(header, submissions.iter().map(|submission| submission.chunk.op_bytes()));
+    if let [only] = submissions
+        && let Some(ops) = only.chunk.take_roomy_ops(batch::trailer_bytes(&markers))
+    {
+        return batch::encode_in_place(header, ops, &markers);
+    }
+    let batch =
+        batch::encode_marked(header, submissions.iter().map(|submission| submission.chunk.op_bytes()), &markers);
     submissions.iter_mut().for_each(|submission| drop(submission.chunk.take_ops()));
     batch
 }

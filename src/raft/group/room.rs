@@ -66,7 +66,7 @@ impl Proposer {
         let Some(unannounced_bytes) = self.limit_amplification(leadership, &mut submissions).await else {
             return reroute(submissions);
         };
-        self.add_attempts(&mut submissions);
+        self.add_attempts(leadership, &mut submissions);
         let growth_of = |submission: &Submission| growth_bytes(submission.chunk.op_bytes());
         let (keyspace, stamp) = (&self.state.keyspace, self.state.stamp());
         let replaced_by = |submission: &Submission| replaced_bytes(submission.chunk.op_bytes(), keyspace, stamp);

@@ -2,11 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::command::WireError;
 use crate::raft::group::handle::Group;
+use crate::raft::outcomes::CallTicket;
 use crate::raft::proposal::{AwaitedKeys, BlockingRequest, Chunk, ChunkOutcome, WaiterId};
 
 /// A client's place among a group's waiters. Dropping it gives the place up.
@@ -28,9 +30,19 @@ impl Group {
 
     /// Makes the first attempt, and returns when it has an outcome or has registered the waiter.
     pub async fn begin_waiting(&self, request: BlockingRequest) -> Result<Waiting<'_>, WireError> {
-        let (id, registered) = self.state.waiters.add(request.clone());
+        self.begin_waiting_for(request, None).await
+    }
+
+    /// The same for a command that may have been forwarded with a ticket.
+    pub(crate) async fn begin_waiting_for(
+        &self,
+        request: BlockingRequest,
+        ticket: Option<CallTicket>,
+    ) -> Result<Waiting<'_>, WireError> {
+        let (id, registered) = self.state.waiters.add(request.clone(), ticket);
         let mut waiting = Waiting { group: self, id, outcome: None, timeout_ms: None, first_outcome: None };
-        let chunk = Chunk::of_attempt(id, &request, self.state.level.load(Ordering::Relaxed), self.time().clock)?;
+        let mut chunk = Chunk::of_attempt(id, &request, self.state.level.load(Ordering::Relaxed), self.time().clock)?;
+        chunk.mark(ticket, Bytes::new);
         let since = Instant::now();
         waiting.outcome = self.liveness.in_time(since, self.queue.enqueue(chunk)).await.flatten();
         let outage = self.liveness.in_time(since, std::future::pending::<()>());

@@ -1,6 +1,6 @@
 //! A chunk: a run of one connection's commands for one group, proposed together and answered together. Hot path.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use crate::clock::Timestamp;
 use crate::cluster::FIRST_LEVEL;
@@ -9,6 +9,7 @@ use crate::command::{Job, OpCode, Outline, Row, Target, WireError};
 use crate::keyspace::Marking;
 use crate::protocol::{Args, OwnedArgs, Protocol, Replies};
 use crate::raft::batch;
+use crate::raft::outcomes::{Awaited, CallTicket};
 use crate::raft::proposal::cue::Cue;
 use crate::raft::proposal::evaluation::Evaluation;
 use crate::slot::KeySlot;
@@ -17,6 +18,8 @@ use crate::slot::KeySlot;
 const ENTRY_BYTES_MIN: usize = 32 << 10;
 /// What an op may have beside what the request had: its header and times. The words' lengths take less than in the request.
 const OP_OVERHEAD_BYTES: usize = 24;
+/// Room behind a large op for the marker of a forwarded call.
+const TRAILER_BYTES: usize = 48;
 /// The most memory that is taken for ops which may not come.
 const RESERVED_BYTES_MAX: usize = 4 << 10;
 
@@ -55,6 +58,9 @@ pub struct Chunk {
     pub(in crate::raft) database: u8,
     /// The chunk is one attempt of this waiter.
     pub(in crate::raft) waiter: Option<WaiterId>,
+    /// Set for a later attempt, unless a key of another type ends the command.
+    pub(in crate::raft) awaited: Option<Box<Awaited>>,
+    pub(in crate::raft) mark: Option<Box<Mark>>,
     pub(in crate::raft) op_count: u32,
     pub(in crate::raft) items: Vec<Item>,
     /// Its entry is synced in every mode.
@@ -65,6 +71,16 @@ pub struct Chunk {
     requests: Option<Requests>,
     /// The entry that last answered a chunk of the same connection; see `raft/proposal/group_commit.rs`.
     pub follows: Option<u64>,
+}
+
+/// The forwarded call that a chunk runs; see `mark.rs`.
+#[derive(Debug)]
+pub(in crate::raft) struct Mark {
+    pub ticket: CallTicket,
+    /// `None` if it is too large to be logged.
+    pub note: Option<Bytes>,
+    /// How many of the chunk's replies make up the call's outcome. Known once the chunk is proposed.
+    pub reply_count: usize,
 }
 
 /// What the proposer does for a chunk of transactions and scripts.
@@ -120,6 +136,8 @@ impl Chunk {
             room: 0,
             database: 0,
             waiter: None,
+            awaited: None,
+            mark: None,
             op_count: 0,
             items: Vec::new(),
             durable: false,
@@ -185,6 +203,11 @@ impl Chunk {
     pub(in crate::raft) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) {
         if let Some(Requests::Evaluate { run, .. }) = self.requests.take() {
             run(evaluation);
+            // Requests that have changed nothing leave no note. They need no marker, since they can be run again.
+            self.mark = self.mark.take().zip(evaluation.take_note()).map(|(mut mark, note)| {
+                mark.note = note;
+                mark
+            });
             self.read_bytes = 0;
         }
     }
@@ -224,7 +247,7 @@ impl Chunk {
         let needed = bytes + OP_OVERHEAD_BYTES;
         if self.ops.is_empty() && bytes >= ENTRY_BYTES_MIN {
             self.room = batch::HEADER_BYTES;
-            self.ops.reserve(self.room + needed);
+            self.ops.reserve(self.room + needed + TRAILER_BYTES);
             self.ops.resize(self.room, 0);
         } else {
             self.ops.reserve(needed);
@@ -315,10 +338,11 @@ impl Chunk {
         &self.ops[self.room..]
     }
 
-    /// The ops behind room for an entry's header; `None` if there is none, or if memory that they do not need would stay with the entry.
-    pub(in crate::raft) fn take_roomy_ops(&mut self) -> Option<BytesMut> {
+    /// The ops between room for an entry's header and trailer. `None` if that room is lacking, or if
+    /// memory that they do not need would stay with the entry.
+    pub(in crate::raft) fn take_roomy_ops(&mut self, trailer_bytes: usize) -> Option<BytesMut> {
         let spare = self.ops.capacity() - self.ops.len();
-        (self.room > 0 && spare <= self.ops.len() / 8).then(|| self.take_ops())
+        (self.room > 0 && (trailer_bytes..=self.ops.len() / 8).contains(&spare)).then(|| self.take_ops())
     }
 
     pub(in crate::raft) fn take_ops(&mut self) -> BytesMut {
@@ -366,10 +390,15 @@ mod tests {
         assert!(small.bytes() <= small.ops.capacity() && small.ops.capacity() < 150, "{}", small.ops.capacity());
         assert_eq!(chunk.bytes(), op::HEADER_BYTES + 4 + 3 + 4 + value.len() + 8 + 1);
         let (begin, bytes) = (chunk.ops.as_ptr(), chunk.op_bytes().to_vec());
-        let ops = chunk.take_roomy_ops().expect("there is room");
+        let ops = chunk.take_roomy_ops(TRAILER_BYTES).expect("there is room");
         assert_eq!((ops.as_ptr(), &ops[batch::HEADER_BYTES..]), (begin, &bytes[..]));
-        assert!(ops.capacity() <= ops.len() + OP_OVERHEAD_BYTES, "{} for {}", ops.capacity(), ops.len());
-        assert!(chunk.bytes() == 0 && small.take_roomy_ops().is_none());
+        assert!(
+            ops.capacity() <= ops.len() + OP_OVERHEAD_BYTES + TRAILER_BYTES,
+            "{} for {}",
+            ops.capacity(),
+            ops.len()
+        );
+        assert!(chunk.bytes() == 0 && small.take_roomy_ops(0).is_none());
     }
 
     #[test]
@@ -377,7 +406,7 @@ mod tests {
         let mut chunk = Chunk::new(Protocol::Resp2);
         push(&mut chunk, &[7; ENTRY_BYTES_MIN]);
         push(&mut chunk, &[7; 100]);
-        assert_eq!((chunk.take_roomy_ops(), chunk.op_count), (None, 2));
+        assert_eq!((chunk.take_roomy_ops(0), chunk.op_count), (None, 2));
         assert!(chunk.bytes() > ENTRY_BYTES_MIN);
     }
 

@@ -54,6 +54,9 @@ pub struct Evaluation<'a> {
     cue_bytes: usize,
     /// Like `kept`, for the cues.
     kept_cues: (usize, usize),
+    /// What [`Self::leave_note`] was given for the chunk under way.
+    note: Option<Option<Bytes>>,
+    note_bytes: usize,
     began: Boottime,
     is_brief: bool,
     has_overrun: bool,
@@ -103,6 +106,8 @@ impl<'a> Evaluation<'a> {
             cues: Vec::new(),
             cue_bytes: 0,
             kept_cues: (0, 0),
+            note: None,
+            note_bytes: 0,
             began: Boottime::now(),
             is_brief,
             has_overrun: false,
@@ -129,7 +134,7 @@ impl<'a> Evaluation<'a> {
         self.is_spoiled
             || self.is_abandoned()
             || self.kept.0 >= OPS_MAX
-            || self.kept.1 >= BYTES_MAX
+            || self.kept.1 + self.note_bytes >= BYTES_MAX
             || self.growth_bytes() > self.allowance.entry_bytes
             || self.has_run_long()
     }
@@ -235,6 +240,16 @@ impl<'a> Evaluation<'a> {
     /// Has `action` run on this node when the ops so far are applied. § Only for a request that is kept. It must not wait.
     pub fn at_apply(&mut self, action: impl FnOnce() + Send + Sync + 'static) {
         self.cues.push((self.op_count(), Cue::Action(Action(Box::new(action)))));
+    }
+
+    /// Has the answers of a forwarded call logged in its marker. `None` says that they are too large for that.
+    pub(crate) fn leave_note(&mut self, note: Option<Bytes>) {
+        self.note_bytes += note.as_ref().map_or(0, Bytes::len);
+        self.note = Some(note);
+    }
+
+    pub(super) fn take_note(&mut self) -> Option<Option<Bytes>> {
+        self.note.take()
     }
 
     pub fn op_count(&self) -> u32 {

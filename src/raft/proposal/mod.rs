@@ -4,7 +4,7 @@
 //! `pending` until its outcome is known. `inflights` limits the entries in flight, and `group_commit` decides which
 //! clients the next entry waits for. `cycle` keeps a node's groups in step. `waiters` holds the clients of blocking
 //! commands, and `wait_queues` picks those that a key can serve. `evaluation` turns transactions and scripts into ops,
-//! and `watches` holds the keys that clients WATCH.
+//! and `watches` holds the keys that clients WATCH. `mark` ties a chunk to a forwarded call.
 
 mod chunk;
 mod cue;
@@ -12,6 +12,7 @@ mod cycle;
 mod evaluation;
 mod group_commit;
 mod inflights;
+mod mark;
 mod pending;
 pub mod submissions;
 mod wait_queues;

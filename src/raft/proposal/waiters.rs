@@ -23,6 +23,7 @@ use crate::clock::Timestamp;
 use crate::command::{Feed, Outline, Target, Wait, WireError};
 use crate::keyspace::Keyspace;
 use crate::protocol::{OwnedArgs, Protocol};
+use crate::raft::outcomes::{Awaited, CallTicket};
 use crate::raft::proposal::chunk::{Chunk, ChunkOutcome, WaiterId};
 use crate::raft::proposal::submissions::Submission;
 use crate::raft::proposal::wait_queues::{KeyQueues, Seat, Stock};
@@ -71,6 +72,8 @@ struct Registry {
 #[derive(Debug)]
 struct Waiter {
     request: BlockingRequest,
+    /// § All attempts of a forwarded command carry its ticket.
+    ticket: Option<CallTicket>,
     /// Told the timeout when the first attempt has found nothing.
     registered: Option<oneshot::Sender<u64>>,
     /// `Some` while the waiter stands in the queues of its keys.
@@ -94,10 +97,11 @@ struct Round<'a> {
 
 impl Waiters {
     /// Adds a waiter whose first attempt the caller submits. The receiver gets the timeout if that finds nothing.
-    pub fn add(&self, request: BlockingRequest) -> (WaiterId, oneshot::Receiver<u64>) {
+    pub fn add(&self, request: BlockingRequest, ticket: Option<CallTicket>) -> (WaiterId, oneshot::Receiver<u64>) {
         let (id, (sender, receiver)) = (WaiterId(self.next_id.fetch_add(1, Ordering::Relaxed)), oneshot::channel());
         let waiter = Waiter {
             request,
+            ticket,
             registered: Some(sender),
             wait: None,
             timeout_reply: BytesMut::new(),
@@ -169,15 +173,6 @@ impl Waiters {
         }
         registry.leave_if_idle(id);
         self.publish(registry);
-    }
-
-    /// Whether a later attempt that failed with WRONGTYPE has only met an awaited key of another type, which leaves a
-    /// client waiting.
-    pub fn ignores_wrong_type(&self, id: WaiterId, keyspace: &Keyspace, stamp: Timestamp) -> bool {
-        let registry = self.registry.lock();
-        let Some(Waiter { wait: Some(wait), request, .. }) = registry.waiters.get(&id) else { return false };
-        let stock = Stock { keyspace, stamp };
-        !wait.needs_keys && wait.keys.iter().all(|key| stock.get(key, request.database, wait.value_type).is_none())
     }
 
     /// To be called when an op has been applied, unless it is an attempt that found nothing.
@@ -296,7 +291,15 @@ impl Registry {
         // § Nothing is taken for a client that is known to have gone.
         let Some(outcome) = waiter.idle.take_if(|outcome| !outcome.is_closed()) else { return };
         let chunk = Chunk::of_attempt(id, &waiter.request, round.level, round.stock.stamp);
-        let chunk = chunk.expect("the first attempt was planned from the same request");
+        let mut chunk = chunk.expect("the first attempt was planned from the same request");
+        chunk.mark(waiter.ticket, Bytes::new);
+        chunk.awaited = waiter.wait.as_ref().filter(|wait| !wait.needs_keys).map(|wait| {
+            Box::new(Awaited {
+                keys: wait.keys.clone(),
+                database: waiter.request.database,
+                value_type: wait.value_type,
+            })
+        });
         // BLMOVE feeds its destination, for which others may wait.
         let (sources, mut fed) =
             (waiter.wait.as_ref().map(|wait| wait.keys.clone()).unwrap_or_default(), BTreeMap::new());
@@ -306,6 +309,15 @@ impl Registry {
         }
         round.bytes += chunk.bytes();
         round.attempts.push(Submission::new(chunk, outcome));
+    }
+}
+
+impl Awaited {
+    /// Whether an attempt with this reply has only met an awaited key of another type, which leaves a client waiting.
+    pub(in crate::raft) fn ignores(&self, reply: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> bool {
+        let stock = Stock { keyspace, stamp };
+        reply.starts_with(b"-WRONGTYPE")
+            && self.keys.iter().all(|key| stock.get(key, self.database, self.value_type).is_none())
     }
 }
 

@@ -3,6 +3,8 @@
 //! Runs on every replica, reads no clock and is deterministic: everything it needs is in the entry. A panic here ends the process (see `node.rs`): a
 //! replica that may have diverged must stop.
 
+mod marked;
+
 use std::io;
 
 use bytes::Bytes;
@@ -15,6 +17,7 @@ use crate::planted::{self, Bug};
 use crate::protocol::{OwnedArgs, REPLY_BYTES_MAX, Reply};
 use crate::raft::batch::{self, BatchKind};
 use crate::raft::log::READ_BYTES_MAX;
+use crate::raft::outcomes::{Awaited, CallOutcome, Marker};
 use crate::raft::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
 use crate::raft::state_machine::group_op;
 use crate::raft::state_machine::group_state::GroupState;
@@ -108,6 +111,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
     }
     state.note_level(header.level);
     let stamp = state.advance_stamp(log_id.index, header.stamp);
+    state.outcomes.expire(stamp);
     let own = if header.origin == state.origin {
         state.pending.take_applied(log_id.leader_id, header.seq)
     } else {
@@ -129,10 +133,12 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
             }
         }
         None => {
-            let mut discard = Reply::discard();
-            while entry_run.next_op < header.count {
-                entry_run.apply_next(&mut discard).map_err(|error| corrupt(log_id, &error))?;
+            let mut markers = batch::markers_of(batch).map_err(|error| corrupt(log_id, &error))?;
+            while !markers.is_empty() {
+                let marker = Marker::take(&mut markers).map_err(|error| corrupt(log_id, &error))?;
+                entry_run.apply_marked(marker).map_err(|error| corrupt(log_id, &error))?;
             }
+            entry_run.apply_until(header.count).map_err(|error| corrupt(log_id, &error))?;
         }
     }
     Ok(header.count)
@@ -186,7 +192,8 @@ impl<'a> EntryRun<'a> {
 
     /// Rule (b): applies a chunk proposed here and answers it.
     fn answer(&mut self, submission: Submission) -> Result<(), DecodeError> {
-        let Submission { chunk: Chunk { items, protocol, database, waiter, .. }, outcome, .. } = submission;
+        let Submission { chunk: Chunk { items, protocol, database, waiter, awaited, mark, .. }, outcome, .. } =
+            submission;
         let mut reply = Reply::new(protocol);
         let answered_count = items.iter().filter(|item| !matches!(item, Item::Silent | Item::Cue(_))).count();
         if answered_count > 0 {
@@ -225,25 +232,35 @@ impl<'a> EntryRun<'a> {
         }
         self.report.send();
         let (waiters, wait) = (&self.state.waiters, self.wait.take());
-        // The connection may be gone; the ops stand.
         match (waiter, wait) {
-            _ if reply.is_discarded() => drop(outcome.send(ChunkOutcome::Unknown)),
             (Some(id), Some(wait)) => waiters.keep_waiting(id, outcome, Some((*wait, reply.take()))),
-            (Some(id), None)
-                if reply.buffer().starts_with(b"-WRONGTYPE")
-                    && waiters.ignores_wrong_type(id, &self.state.keyspace, self.facts.stamp) =>
-            {
-                waiters.keep_waiting(id, outcome, None);
-            }
+            (Some(id), None) if self.ignores(awaited.as_deref(), &reply) => waiters.keep_waiting(id, outcome, None),
             (_, _) => {
                 waiter.into_iter().for_each(|id| waiters.note_served(id));
-                drop(outcome.send(ChunkOutcome::Replied {
-                    entry: self.facts.seq,
-                    replies: reply.into_replies(),
-                    ends,
-                    jobs,
-                }));
+                let (is_lost, replies) = (reply.is_discarded(), reply.into_replies());
+                if let Some(mark) = mark {
+                    let known_count = if is_lost { 0 } else { jobs.first().map_or(ends.len(), |job| job.item) };
+                    let kept = CallOutcome::new(mark.note, &replies, &ends[..known_count], mark.reply_count);
+                    self.state.outcomes.record(mark.ticket.id, self.index, self.facts.stamp, kept);
+                }
+                let replied = ChunkOutcome::Replied { entry: self.facts.seq, replies, ends, jobs };
+                // The connection may be gone; the ops stand.
+                drop(outcome.send(if is_lost { ChunkOutcome::Unknown } else { replied }));
             }
+        }
+        Ok(())
+    }
+
+    /// Whether a waiter goes on waiting although its attempt has failed.
+    fn ignores(&self, awaited: Option<&Awaited>, reply: &Reply) -> bool {
+        awaited.is_some_and(|awaited| awaited.ignores(reply.buffer(), &self.state.keyspace, self.facts.stamp))
+    }
+
+    /// Applies the ops ahead of op number `end`, and builds no replies.
+    fn apply_until(&mut self, end: u32) -> Result<(), DecodeError> {
+        let mut discard = Reply::discard();
+        while self.next_op < end {
+            self.apply_next(&mut discard)?;
         }
         Ok(())
     }

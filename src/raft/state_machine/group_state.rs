@@ -16,6 +16,7 @@ use crate::metrics::GroupMetrics;
 use crate::planted::{self, Bug};
 use crate::raft::batch::Origin;
 use crate::raft::lease::{LeaseCell, Progress};
+use crate::raft::outcomes::{Fences, OutcomeTable};
 use crate::raft::proposal::{Pending, Waiters, Watches};
 use crate::raft::state_machine::observer::Reporter;
 use crate::raft::state_machine::slots::SlotTable;
@@ -33,6 +34,8 @@ pub struct GroupState {
     /// One permit, held while an entry is applied or a backup takes its image.
     pub apply_turn: Semaphore,
     pub pending: Pending,
+    pub outcomes: OutcomeTable,
+    pub fences: Fences,
     pub waiters: Waiters,
     pub watches: Watches,
     /// Woken when an entry of a new leader id is applied: a new leader's lease may start.
@@ -117,6 +120,8 @@ impl GroupState {
             progress: Arc::default(),
             apply_turn: Semaphore::new(1),
             pending: Pending::default(),
+            outcomes: OutcomeTable::default(),
+            fences: Fences::default(),
             waiters: Waiters::default(),
             watches: Watches::default(),
             leader_applied: Notify::new(),

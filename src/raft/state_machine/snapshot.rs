@@ -64,6 +64,7 @@ impl Head {
     }
 
     fn restore(self, state: &GroupState) {
+        state.outcomes.note_snapshot(newest_bucket(state).max(self.last_log_id.map_or(0, |last| last.index)));
         state.restore_stamp(self.stamp);
         state.update_applied(|applied| {
             applied.log_id = self.last_log_id;
@@ -178,8 +179,7 @@ pub(super) async fn replace_state(
 /// § What some bucket holds of later entries is committed: it is applied before anybody asks how far this replica is. The log has it, and had it on disk before
 /// the snapshot was published.
 fn apply_through_buckets(state: &GroupState, log: &GroupLog, directory: &Path) -> io::Result<()> {
-    let newest =
-        KeySlot::all().map(|key_slot| state.keyspace.read(key_slot, Bucket::position).index).max().unwrap_or(0);
+    let newest = newest_bucket(state);
     loop {
         let applied = state.applied_id().map(|applied| applied.index);
         if applied.unwrap_or(0) >= newest {
@@ -196,6 +196,11 @@ fn apply_through_buckets(state: &GroupState, log: &GroupLog, directory: &Path) -
         }
         entries.iter().try_for_each(|entry| apply_entry(state, entry).map(drop))?;
     }
+}
+
+/// The index of the last entry that any bucket reflects.
+fn newest_bucket(state: &GroupState) -> u64 {
+    KeySlot::all().map(|key_slot| state.keyspace.read(key_slot, Bucket::position).index).max().unwrap_or(0)
 }
 
 /// A snapshot whose buckets are loaded.

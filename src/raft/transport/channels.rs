@@ -88,6 +88,11 @@ impl Channel {
         &self.sender
     }
 
+    /// Ascends in the order in which a node has opened its channels on one link.
+    pub(crate) fn number(&self) -> u64 {
+        self.sender.id.number
+    }
+
     /// Whether the peer's release knows this feature level.
     pub(crate) fn carries(&self, level: u16) -> bool {
         self.sender.link.carries(level)

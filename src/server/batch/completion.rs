@@ -31,7 +31,7 @@ impl RequestBatch {
                 *deadline = of_reads;
             }
             let began = deadline.has_begun().then(Instant::now);
-            let forwarded = if self.has_forwarded { self.forward(pass) } else { Vec::new() };
+            let forwarded = if self.has_forwarded { Box::pin(self.forward(pass)).await } else { Vec::new() };
             let has_answers = self.submit(pass.session).await;
             self.finish_jobs(pass).await;
             if (!forwarded.is_empty() && Box::pin(self.await_forwarded(forwarded, pass)).await) || has_answers {
@@ -64,6 +64,7 @@ impl RequestBatch {
     /// Makes one attempt for the steps of local groups. Those that have not happened stay pending.
     pub async fn settle_once(&mut self, pass: &mut Pass<'_>) {
         self.dispel_doubts(pass, &mut Deadline::default()).await;
+        self.mark(pass);
         self.submit(pass.session).await;
         self.finish_jobs(pass).await;
     }
@@ -170,6 +171,7 @@ impl RequestBatch {
     /// Gives each of these steps a new route, waiting where there is none yet. A step that now belongs elsewhere is answered.
     async fn route_again(&mut self, again: &[usize], pass: &mut Pass<'_>, deadline: &mut Deadline) {
         self.close_loads();
+        pass.session.refresh_permissions(pass.shared);
         // § All by the same routes; see `Pipeline::collect`.
         loop {
             let version = pass.shared.replication.version();
@@ -214,7 +216,9 @@ impl RequestBatch {
             let refusal = if let Ok(Leader::Local(group)) = &found {
                 refusal_at(group, target, &args, pass.shared)
             } else {
-                None
+                // § The next call claims that it was checked against the users as they are now.
+                let denial = pass.session.permissions.check(target.row, &args).err();
+                denial.inspect(|denial| pass.session.note_refusal(denial, pass.shared)).map(Into::into)
             };
             if self.cut_for_split(step, target, pass.shared) {
                 return;

@@ -1,15 +1,20 @@
 //! The commands of a request batch whose leaders are other nodes. Hot path.
 //!
-//! Each such node gets one call with its commands in their order. What it has not done stays pending, and is routed again
-//! like a chunk that a local group has refused.
+//! Each such node gets one call for each group that the batch writes to, and one for the reads of its other groups. What
+//! it has not done stays pending, and is routed again like a chunk that a local group has refused.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
 
-use crate::cluster::NodeId;
+use crate::cluster::{GroupId, NodeId};
 use crate::protocol::Replies;
+use crate::server::batch::marking::recovered_response;
 use crate::server::batch::request_batch::{Pass, RequestBatch, Step, Task};
 use crate::server::client::ReplyLocation;
-use crate::server::leader::{Call, CallWriter, Exchange, Remainder, Response, Subject, note_written};
+use crate::server::leader::{Call, CallWriter, Exchange, Purpose, Remainder, Response, Subject, note_written};
+
+/// The most calls, and so the most channels, that one client has to one node. Further groups wait for the next round.
+const CALLS_PER_NODE_MAX: usize = 8;
 
 /// A call that is under way, and the steps that it is for.
 #[derive(Debug)]
@@ -20,23 +25,43 @@ pub struct Forwarded {
 
 impl RequestBatch {
     /// Sends all pending steps that are to be forwarded. Those whose node cannot be reached stay pending.
-    pub fn forward(&self, pass: &mut Pass<'_>) -> Vec<Forwarded> {
-        let mut calls: Vec<(NodeId, Vec<usize>, bool)> = Vec::new();
-        for (index, step) in self.steps.iter().enumerate().filter(|(_, step)| step.location == ReplyLocation::Pending) {
-            let Task::Forwarded { node, .. } = step.task else { continue };
-            let at = calls.iter().position(|(other, ..)| *other == node).unwrap_or_else(|| {
-                calls.push((node, Vec::with_capacity(self.steps.len() - index), false));
-                calls.len() - 1
-            });
-            calls[at].1.push(index);
-            calls[at].2 |= !step.changes_nothing();
-        }
-        let send = |(node, steps, has_write): (NodeId, Vec<usize>, bool)| {
+    pub async fn forward(&self, pass: &mut Pass<'_>) -> Vec<Forwarded> {
+        let mut sent = Vec::new();
+        for (node, purpose, steps) in self.divide_into_calls(pass) {
+            let Some(exchange) = Exchange::begin(node, purpose, pass.shared, pass.session).await else { continue };
             let commands = steps.iter().map(|step| pass.requests.get(self.steps[*step].request, pass.bytes));
-            let exchange = Exchange::begin(node, has_write, pass.shared, pass.session)?;
-            Some(Forwarded { exchange: exchange.send(Call::Batch, CallWriter::of(commands), pass.session)?, steps })
-        };
-        calls.into_iter().filter_map(send).collect()
+            let exchange = exchange.send(Call::Batch, CallWriter::of(commands), pass.session);
+            sent.extend(exchange.map(|exchange| Forwarded { exchange, steps }));
+        }
+        sent
+    }
+
+    fn divide_into_calls(&self, pass: &Pass<'_>) -> Vec<(NodeId, Purpose, Vec<usize>)> {
+        let topology = pass.shared.replication.topology();
+        let pending = self.steps.iter().enumerate().filter_map(|(index, step)| match (&step.task, step.location) {
+            (Task::Forwarded { target, node }, ReplyLocation::Pending) => {
+                Some((index, *node, topology.group_of(target.key_slot.slot())))
+            }
+            (_, _) => None,
+        });
+        let mut written = SmallVec::<[GroupId; 8]>::new();
+        for (index, _, group) in pending.clone() {
+            if !written.contains(&group) && !self.steps[index].changes_nothing() {
+                written.push(group);
+            }
+        }
+        let mut calls: Vec<(NodeId, Purpose, Vec<usize>)> = Vec::new();
+        for (index, node, group) in pending {
+            let purpose = if written.contains(&group) { Purpose::Write(group) } else { Purpose::Read };
+            if let Some((.., steps)) = calls.iter_mut().find(|call| (call.0, call.1) == (node, purpose)) {
+                steps.push(index);
+            } else if calls.iter().filter(|call| call.0 == node).count() < CALLS_PER_NODE_MAX {
+                let mut steps = Vec::with_capacity(self.steps.len() - index);
+                steps.push(index);
+                calls.push((node, purpose, steps));
+            }
+        }
+        calls
     }
 
     /// Waits for the responses, and places their replies. Returns whether any step was answered.
@@ -55,7 +80,12 @@ impl RequestBatch {
                     self.buffers.push(Replies::default());
                     (data, Response::Batch { ends, remainder, written })
                 }
-                received => exchange.end(received, pass.session),
+                received => match exchange.end(received, pass.session) {
+                    (_, Response::Recovered(outcome)) => {
+                        recovered_response(&outcome).unwrap_or((Bytes::new(), Response::Unknown))
+                    }
+                    received => received,
+                },
             };
             let unknown = match response {
                 Response::NotDone => continue,
@@ -72,6 +102,9 @@ impl RequestBatch {
                 | Response::Long { .. }
                 | Response::LongBatch { .. }
                 | Response::Waiting { .. }
+                | Response::StillWaiting { .. }
+                | Response::Floor(_)
+                | Response::Recovered(_)
                 | Response::FoundNothing => &steps[..],
             };
             unknown.iter().for_each(|step| self.steps[*step].location = ReplyLocation::Unknown);

@@ -5,6 +5,7 @@
 //! | `request_batch`, `at_replicas` | one synchronous pass that answers reads and plans writes |
 //! | `completion` | waiting for commits, ReadIndex and leaders |
 //! | `forwarding`, `remote_batch` | sending commands to other leaders, and running them there |
+//! | `marking` | logging a forwarded batch so that its replies can be recovered |
 //! | `large_reads`, `long_replies` | building large replies as there is room; passing forwarded ones on in pieces |
 
 mod at_replicas;
@@ -12,6 +13,7 @@ mod completion;
 mod forwarding;
 mod large_reads;
 mod long_replies;
+mod marking;
 mod remote_batch;
 mod request_batch;
 

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use crate::clock::Boottime;
 use crate::command::{self, Run, WireError};
 use crate::protocol::REPLY_BYTES_MAX;
-use crate::raft::CHANNEL_BYTES_MAX;
+use crate::raft::{CHANNEL_BYTES_MAX, OUTCOME_BYTES_MAX};
 use crate::server::batch::request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
 use crate::server::client::ReplyLocation;
 use crate::server::dispatch::{Dispatch, dispatch_keyed, is_splittable};
@@ -55,6 +55,9 @@ impl RequestBatch {
         if self.steps.is_empty() {
             Box::pin(await_long_work(pass)).await;
         }
+        if pass.session.ticket.is_some() {
+            self.prepare_marking();
+        }
         let mut ran = self.begin(pass);
         if pass.reply.len() >= ADMITTED_BYTES_MIN {
             ran = Box::pin(self.admit_last_read(ran, pass)).await;
@@ -65,7 +68,11 @@ impl RequestBatch {
             self.note_writes(pass.session);
         }
         self.note_slot_requests(Boottime::now(), pass.shared);
-        let replies = self.join_replies(pass, whole_bytes_max);
+        // § A reply that has begun to reach the client cannot be recovered, so the origin gathers the replies first.
+        let reply_bytes = self.buffers.iter().map(|replies| replies.total_len_of(&(0..replies.bytes().len())));
+        let is_gathered =
+            self.loads.iter().any(|load| load.logs_reads) && reply_bytes.sum::<usize>() <= OUTCOME_BYTES_MAX;
+        let replies = self.join_replies(pass, if is_gathered { usize::MAX } else { whole_bytes_max });
         self.clear();
         replies
     }
@@ -88,6 +95,11 @@ impl RequestBatch {
                 // A delete ahead of it may make the room.
                 Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => return,
                 Dispatch::Refused { row, error } => self.push(request, Task::Refused { row, error }),
+                Dispatch::Keyed(keyed)
+                    if pass.session.ticket.is_some_and(|ticket| ticket.group != keyed.group.id()) =>
+                {
+                    return;
+                }
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
                     self.push_keyed(request, keyed, pass.shared, pass.session);

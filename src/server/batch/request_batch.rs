@@ -96,6 +96,8 @@ pub struct Load {
     pub wrote: bool,
     /// A write needs a higher feature level, so the next pass should wait for a rise that is under way.
     pub needs_level: bool,
+    /// All reads ride along, also those ahead of the first write; see `marking.rs`.
+    pub logs_reads: bool,
     protocol: Protocol,
     database: u8,
 }
@@ -198,6 +200,7 @@ impl RequestBatch {
             trust,
             wrote: false,
             needs_level: false,
+            logs_reads: false,
             protocol,
             database,
         });
@@ -373,7 +376,7 @@ impl Load {
     /// the connection's own earlier write would undo it.
     #[cold]
     fn add_cues(&mut self, cueing: &Cueing, row: &'static Row, args: &Args<'_>) {
-        let is_local = self.chunk.is_empty();
+        let is_local = self.chunk.is_empty() && !self.logs_reads;
         for cue in cueing.cues(row, args, self.database) {
             match cue {
                 Cue::Read { .. } | Cue::Lookup { .. } if is_local => self.group.report_cue(cue),
@@ -474,7 +477,7 @@ fn run_keyed<'g>(
         }
         Run::Read(_) => {
             // § A read behind a write of the same pipeline to the same group rides along with it, answered at apply in order.
-            if !load.chunk.is_empty() && !planted::is(Bug::ReadOvertakesWrite) {
+            if load.logs_reads || (!load.chunk.is_empty() && !planted::is(Bug::ReadOvertakesWrite)) {
                 return ride_along(keyed, load);
             }
             if !lease.take(group) {

@@ -11,7 +11,7 @@ use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
 use crate::server::batch::compute_reply;
 use crate::server::client::Session;
 use crate::server::leader::{
-    Attempt, Call, CallWriter, Exchange, Received, Response, Subject, read_commands, refusal_at,
+    Attempt, Call, CallWriter, Exchange, Purpose, Received, Response, Subject, read_commands, refusal_at,
 };
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
@@ -29,7 +29,7 @@ pub struct Waiter<'g> {
 #[derive(Debug)]
 enum WaiterPlace<'g> {
     Here { group: &'g Arc<Group>, leadership: Option<(u64, u64)>, waiting: Waiting<'g> },
-    Remote(Exchange),
+    Remote(Box<Exchange>),
 }
 
 /// How a wait has ended, before [`Waiter::finish`] has looked at it.
@@ -62,7 +62,7 @@ impl<'g> Waiter<'g> {
         };
         refusal_at(group, target, &request.args.args(), shared).map_or(Ok(()), Err).map_err(refused)?;
         shared.replication.slot_requests().note(target.key_slot.slot(), 1);
-        let mut waiting = group.begin_waiting(request.clone()).await.map_err(refused)?;
+        let mut waiting = group.begin_waiting_for(request.clone(), session.ticket).await.map_err(refused)?;
         let Some(timeout_ms) = waiting.timeout_ms else {
             return Err(attempt_of_outcome(waiting.outcome().await, group, shared, session).await);
         };
@@ -79,7 +79,9 @@ impl<'g> Waiter<'g> {
         session: &mut Session,
     ) -> Result<Self, Attempt<Waited>> {
         let (target, command) = (request.target, CallWriter::of([request.args.args()].into_iter()));
-        let exchange = Exchange::begin(node, target.code().is_some(), shared, session);
+        let group = shared.replication.topology().group_of(target.key_slot.slot());
+        let purpose = if target.code().is_some() { Purpose::Write(group) } else { Purpose::Read };
+        let exchange = Exchange::begin(node, purpose, shared, session).await;
         let mut exchange =
             exchange.and_then(|exchange| exchange.send(Call::Block, command, session)).ok_or(Attempt::NotDone)?;
         shared.stats.node.forwarded_requests.increment(1);
@@ -89,7 +91,7 @@ impl<'g> Waiter<'g> {
                 let mut commands = Requests::default();
                 read_commands(&data, &mut commands).filter(|()| commands.len() == 1).ok_or(Attempt::Unknown)?;
                 request.args = OwnedArgs::copy(&commands.get(0, &data));
-                let place = WaiterPlace::Remote(exchange);
+                let place = WaiterPlace::Remote(Box::new(exchange));
                 Ok(Self { timeout_ms, place, key_slot: target.key_slot, is_joint: target.is_joint })
             }
             received => Err(attempt_of_response(exchange.end(received, session))),
@@ -178,7 +180,13 @@ fn attempt_of_response((data, response): Received) -> Attempt<Waited> {
         Response::Replied { .. } => Attempt::Done(Waited::Served(data.into())),
         Response::FoundNothing => Attempt::Done(Waited::InVain(data.into())),
         Response::NotDone => Attempt::NotDone,
+        Response::Recovered(outcome) if !outcome.is_complete => Attempt::Unknown,
+        // The slot had left the group.
+        Response::Recovered(outcome) if outcome.replies.is_empty() => Attempt::NotDone,
+        Response::Recovered(outcome) => Attempt::Done(Waited::Served(outcome.replies.into())),
         Response::Unknown
+        | Response::Floor(_)
+        | Response::StillWaiting { .. }
         | Response::Batch { .. }
         | Response::Evaluated { .. }
         | Response::Waiting { .. }

@@ -9,10 +9,10 @@ use tokio::sync::broadcast;
 use crate::acl::{DEFAULT_USER, Permissions};
 use crate::clock::Boottime;
 use crate::cluster::{Address, GroupId, NodeId};
-use crate::command::AclError;
+use crate::command::{AclError, Row};
 use crate::keyspace::Marking;
-use crate::protocol::Protocol;
-use crate::raft::{Callee, Channel};
+use crate::protocol::{Args, Protocol};
+use crate::raft::{CallTicket, Callee, Channel};
 use crate::server::client::tracking::SessionTracking;
 use crate::server::client::transaction::{Transaction, Watched};
 use crate::server::state::{Client, ClientNames, Shared, Signal, SyncOptions};
@@ -48,6 +48,10 @@ pub struct Session {
     pub permissions: Arc<Permissions>,
     /// The generation of the node's users that `permissions` is from, or 0.
     users_generation: u64,
+    /// The version of the cluster's users that `permissions` is from.
+    pub(crate) users_version: u64,
+    /// In a remote session: the ticket of the call that is being answered.
+    pub(crate) ticket: Option<CallTicket>,
     pub reply_mode: ReplyMode,
     pub protocol: Protocol,
     /// SELECT.
@@ -89,6 +93,8 @@ impl Session {
             authenticated: !password_needed,
             permissions: Permissions::none(),
             users_generation: 0,
+            users_version: 0,
+            ticket: None,
             reply_mode: ReplyMode::On,
             protocol: Protocol::Resp2,
             database: 0,
@@ -131,6 +137,16 @@ impl Session {
         }
     }
 
+    /// § Comes before a command is forwarded again, since a leader takes no call that was checked against older users.
+    pub(crate) fn check_again(&mut self, row: &Row, args: &Args<'_>, shared: &Shared) -> Result<(), AclError> {
+        let before = self.permissions.clone();
+        self.refresh_permissions(shared);
+        if Arc::ptr_eq(&before, &self.permissions) {
+            return Ok(());
+        }
+        self.permissions.check(row, args).inspect_err(|error| self.note_refusal(error, shared))
+    }
+
     pub fn switch_user(&mut self, name: &[u8], shared: &Shared) {
         self.client.become_user(name);
         self.look_up_permissions(shared);
@@ -139,6 +155,7 @@ impl Session {
     #[cold]
     fn look_up_permissions(&mut self, shared: &Shared) {
         self.users_generation = shared.users.generation();
+        self.users_version = shared.users.version();
         if let Some(account) = shared.users.get(&self.client.user()) {
             self.permissions = account.permissions.clone();
         } else {

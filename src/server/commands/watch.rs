@@ -8,7 +8,7 @@ use crate::protocol::{Args, OwnedArgs};
 use crate::raft::Group;
 use crate::server::client::{RemoteWatch, Session};
 use crate::server::commands::context::CommandContext;
-use crate::server::leader::{Call, CallWriter, Detour, Exchange, Leader, Response, Retry, Subject, target_of};
+use crate::server::leader::{Call, CallWriter, Detour, Exchange, Leader, Purpose, Response, Retry, Subject, target_of};
 use crate::server::per_group::read_leading;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
@@ -35,7 +35,7 @@ pub async fn watch_here(group: &Group, keys: &[Bytes], session: &mut Session) ->
 }
 
 async fn watch_at(node: NodeId, keys: &[Bytes], shared: &Shared, session: &mut Session) -> bool {
-    let Some(exchange) = Exchange::begin(node, false, shared, session) else { return false };
+    let Some(exchange) = Exchange::begin(node, Purpose::Read, shared, session).await else { return false };
     let (sender, words) = (exchange.sender().clone(), OwnedArgs::from_words(keys));
     let Some(exchange) = exchange.send(Call::Watch, CallWriter::of([words.args()].into_iter()), session) else {
         return false;
@@ -50,7 +50,8 @@ async fn watch_at(node: NodeId, keys: &[Bytes], shared: &Shared, session: &mut S
 }
 
 async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Result<(), WireError> {
-    let key_slot = target_of(table::resolve(args)?, args, shared)?.key_slot;
+    let row = table::resolve(args)?;
+    let key_slot = target_of(row, args, shared)?.key_slot;
     let keys = session.watched.get_or_insert_default().new_keys(args.iter().skip(1), session.database)?;
     if keys.is_empty() {
         return Ok(());
@@ -65,5 +66,6 @@ async fn register(args: &Args<'_>, shared: &Shared, session: &mut Session) -> Re
             session.client.watched_keys.add(&keys, session.database);
             return Ok(());
         }
+        session.check_again(row, args, shared)?;
     }
 }

@@ -3,16 +3,18 @@
 //! § A message goes out only after the request's writes have been committed, and not at all if the request is discarded.
 //! The leader publishes it when it applies the entry, so messages leave in the order of the writes that they announce.
 
+use std::ops::RangeFrom;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::command::{ChannelKind, WireError};
 use crate::protocol::{Args, Reply};
-use crate::server::evaluate::request::Message;
+use crate::raft::Evaluation;
+use crate::server::evaluate::request::{Answer, Caller, Message};
 use crate::server::evaluate::run::Running;
 use crate::server::pubsub;
-use crate::server::state::Shared;
+use crate::server::state::{MessageId, Shared};
 
 /// Applying an entry must not take long, so a request with more messages leaves them to its connection.
 const MESSAGES_AT_APPLY_MAX: usize = 1024;
@@ -29,30 +31,44 @@ impl Running<'_, '_> {
             kind,
             channel: Bytes::copy_from_slice(channel),
             body: Bytes::copy_from_slice(body),
+            id: None,
         });
     }
+}
 
-    /// Hands the messages of a finished request to its entry. Returns those that the connection has to publish.
-    pub fn hand_over_messages(&mut self) -> Vec<Message> {
-        let messages = std::mem::take(&mut self.messages);
-        let Some(place) = self.place.as_mut().filter(|_| (1..=MESSAGES_AT_APPLY_MAX).contains(&messages.len())) else {
-            return messages;
-        };
+impl Answer {
+    /// Hands the messages of a request that was just kept to its entry, unless the connection has to publish them.
+    /// `places` numbers the messages of the call.
+    pub fn hand_over_messages(
+        &mut self,
+        places: &mut RangeFrom<u32>,
+        caller: &Caller,
+        evaluation: &mut Evaluation<'_>,
+    ) {
+        self.has_published = (1..=MESSAGES_AT_APPLY_MAX).contains(&self.messages.len());
+        if !self.has_published {
+            return;
+        }
+        let mut messages = std::mem::take(&mut self.messages);
+        if let Some(call) = caller.call {
+            messages.iter_mut().zip(places).for_each(|(message, place)| message.id = Some(MessageId::new(call, place)));
+            self.handed_over = messages.clone();
+        }
         // Weak, because an entry that is never applied must not keep the node's state alive.
-        let shared = Arc::downgrade(&self.caller.shared);
-        place.evaluation.at_apply(move || {
+        let shared = Arc::downgrade(&caller.shared);
+        evaluation.at_apply(move || {
             if let Some(shared) = shared.upgrade() {
                 messages.iter().for_each(|message| message.publish(&shared));
             }
         });
-        Vec::new()
+        evaluation.keep();
     }
 }
 
 impl Message {
     /// The publisher has its reply already, so a message that cannot be delivered is dropped.
     pub fn publish(&self, shared: &Shared) {
-        if pubsub::publish(shared, self.kind, &self.channel, &self.body).is_err() {
+        if pubsub::publish_as(self.id, shared, self.kind, &self.channel, &self.body).is_err() {
             shared.pubsub.metrics.messages_dropped.increment(1);
         }
     }

@@ -13,6 +13,7 @@ use crate::clock::{Boottime, Timestamp};
 use crate::protocol::{Protocol, Replies, Reply};
 use crate::raft::{Chunk, ChunkOutcome, Group};
 use crate::server::client::{Queued, Session};
+use crate::server::evaluate::note::Note;
 use crate::server::evaluate::proposal::Routable;
 use crate::server::evaluate::request::{Answer, Piece, Request, Work};
 use crate::server::evaluate::tally::Tally;
@@ -51,6 +52,7 @@ pub async fn propose_planned(
     let chunk = group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, plan_all);
     let Ok(mut chunk) = chunk else { return Attempt::NotDone };
     chunk.follows = session.answered_by(group.id());
+    chunk.mark(session.ticket, || Note::of_planned(count));
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, replies, ends, .. } => {
             session.note_answer(group.id(), entry);
@@ -96,7 +98,13 @@ fn plan((request, key_slot): &Routable, group: &Group, shared: &Shared, chunk: &
 }
 
 /// Reply `i` of `replies` ends at `ends[i]`.
-fn answers(requests: &[Routable], replies: &Replies, ends: &[u32], protocol: Protocol, took: Duration) -> Vec<Answer> {
+pub fn answers(
+    requests: &[Routable],
+    replies: &Replies,
+    ends: &[u32],
+    protocol: Protocol,
+    took: Duration,
+) -> Vec<Answer> {
     let (mut ends, mut start) = (ends.iter().map(|end| *end as usize), 0);
     let answer = |(request, _): &Routable| {
         let (mut reply, mut tally, first) = (Reply::new(protocol), Tally::default(), start);
@@ -108,7 +116,7 @@ fn answers(requests: &[Routable], replies: &Replies, ends: &[u32], protocol: Pro
         reply.array(request.commands().len());
         replies.append_to(reply.buffer_mut(), first..start);
         let pieces = vec![Piece::Reply(reply.into_bytes())];
-        Answer { pieces, messages: Vec::new(), has_published: false, tally, took }
+        Answer { pieces, tally, took, ..Answer::default() }
     };
     requests.iter().map(answer).collect()
 }

@@ -3,20 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::cluster::NodeId;
 use crate::planted::{self, Bug};
 use crate::protocol::Reply;
-use crate::raft::{ChunkOutcome, Group, Route};
+use crate::raft::{CallId, CallOutcome, ChunkOutcome, Group, Route};
 use crate::server::client::{Session, offload_if_long};
 use crate::server::evaluate::forwarded::{decode_answers, encode_requests};
-use crate::server::evaluate::planned::propose_planned;
+use crate::server::evaluate::note::{Note, answers_of};
+use crate::server::evaluate::planned::{self, propose_planned};
 use crate::server::evaluate::request::{Answer, Caller, Piece, Request};
 use crate::server::evaluate::run::answer_all;
-use crate::server::evaluate::tally::Tally;
-use crate::server::leader::{Attempt, Exchange, Response, Subject};
+use crate::server::leader::{Attempt, Exchange, Purpose, Response, Subject};
 use crate::server::per_group::await_earlier_messages;
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
@@ -81,6 +82,7 @@ async fn propose_once(
         }
     };
     chunk.follows = session.answered_by(group.id());
+    chunk.mark(session.ticket, Bytes::new);
     if *may_be_brief {
         chunk.allow_brief_evaluation();
     }
@@ -97,22 +99,26 @@ async fn propose_once(
     }
 }
 
-/// Forwards the first request to `node`, together with those behind it that go there too.
+/// Forwards the first request to `node`, together with those behind it that go to the same group.
 pub async fn forward(
     node: NodeId,
     mut requests: impl Iterator<Item = Routable>,
     shared: &Arc<Shared>,
     session: &mut Session,
 ) -> Attempt<Vec<Answer>> {
-    let goes_along = |(request, key_slot): &Routable| {
-        request.watched().is_none() && shared.replication.leader_of(*key_slot) == Some(node)
-    };
-    let requests: Arc<[Routable]> = requests.next().into_iter().chain(requests.take_while(goes_along)).collect();
+    let Some(first) = requests.next() else { return Attempt::NotDone };
+    let topology = shared.replication.topology();
+    let group = topology.group_of(first.1.slot());
+    let goes_along =
+        |(request, key_slot): &Routable| request.watched().is_none() && topology.group_of(key_slot.slot()) == group;
+    let requests: Arc<[Routable]> = [first].into_iter().chain(requests.take_while(goes_along)).collect();
     if requests.iter().any(|(request, _)| request.may_publish()) {
         await_earlier_messages(node, shared, session).await;
     }
     let may_write = requests.iter().any(|(request, _)| request.may_write());
-    let Some(exchange) = Exchange::begin(node, may_write, shared, session) else { return Attempt::NotDone };
+    let purpose = if may_write { Purpose::Write(group) } else { Purpose::Read };
+    let Some(exchange) = Exchange::begin(node, purpose, shared, session).await else { return Attempt::NotDone };
+    let ticket = exchange.ticket();
     // § The watched keys may have changed unseen, unless the leader has kept this very remote session.
     if requests[0].0.watched().is_some_and(|watched| !watched.is_kept_by(exchange.sender()))
         && !planted::is(Bug::WatchOutlivesRemoteSession)
@@ -131,16 +137,39 @@ pub async fn forward(
             let decode = move || decode_answers(&data, sent.iter().map(|(request, _)| &**request));
             let answers = offload_if_long(bytes, decode).await.flatten();
             shared.stats.node.forwarded_requests.increment(answers.as_ref().map_or(0, Vec::len) as u64);
-            let publishing = answers.iter().flatten().zip(&*requests).filter(|(answer, _)| answer.has_published);
-            for group in publishing.map(|(_, (_, key_slot))| shared.replication.topology().group_of(key_slot.slot())) {
-                if !session.publishers.contains(&group) {
-                    session.publishers.push(group);
-                }
+            if answers.iter().flatten().any(|answer| answer.has_published) && !session.publishers.contains(&group) {
+                session.publishers.push(group);
             }
             answers.map_or(Attempt::Unknown, Attempt::Done)
         }
+        (_, Response::Recovered(outcome)) if let Some(ticket) = ticket => {
+            recovered_answers(*outcome, ticket.id, &requests, session).map_or(Attempt::Unknown, Attempt::Done)
+        }
         (_, _) => Attempt::Unknown,
     }
+}
+
+/// `None` if the outcome is incomplete, or does not fit the requests.
+fn recovered_answers(
+    outcome: CallOutcome,
+    call: CallId,
+    requests: &[Routable],
+    session: &Session,
+) -> Option<Vec<Answer>> {
+    let CallOutcome { note, replies, ends, is_complete } = outcome;
+    let answers = match postcard::from_bytes(&note).ok().filter(|_| is_complete)? {
+        Note::Planned(count) => {
+            let replies = BytesMut::from(replies).into();
+            planned::answers(requests.get(..count)?, &replies, &ends, session.protocol, Duration::ZERO)
+        }
+        Note::Evaluated(logged) => answers_of(logged, call),
+    };
+    requests
+        .get(..answers.len())?
+        .iter()
+        .zip(&answers)
+        .all(|((request, _), answer)| answer.fits(request))
+        .then_some(answers)
 }
 
 pub fn caller(shared: &Arc<Shared>, session: &Session) -> Caller {
@@ -152,6 +181,7 @@ pub fn caller(shared: &Arc<Shared>, session: &Session) -> Caller {
         database: session.database,
         marking: session.marking(shared),
         cueing: session.cueing(shared),
+        call: session.ticket.map(|ticket| ticket.id),
     }
 }
 
@@ -159,11 +189,5 @@ pub fn caller(shared: &Arc<Shared>, session: &Session) -> Caller {
 pub fn answer_with(session: &Session, write: impl FnOnce(&mut Reply)) -> Answer {
     let mut reply = Reply::new(session.protocol);
     write(&mut reply);
-    Answer {
-        pieces: vec![Piece::Reply(reply.take())],
-        messages: Vec::new(),
-        has_published: false,
-        tally: Tally::default(),
-        took: Duration::ZERO,
-    }
+    Answer { pieces: vec![Piece::Reply(reply.take())], ..Answer::default() }
 }

@@ -10,9 +10,10 @@ use crate::acl::Permissions;
 use crate::command::{ChannelKind, Flag, NodeCommand, Row, Run};
 use crate::keyspace::Marking;
 use crate::protocol::Protocol;
+use crate::raft::CallId;
 use crate::server::client::{Cueing, Queued, QueuedList, Watched};
 use crate::server::evaluate::tally::Tally;
-use crate::server::state::{Client, Shared};
+use crate::server::state::{Client, MessageId, Shared};
 use crate::slot::KeySlot;
 
 #[derive(Debug)]
@@ -42,16 +43,21 @@ pub struct Caller {
     pub database: u8,
     pub marking: Marking,
     pub cueing: Option<Cueing>,
+    /// Set if the requests were forwarded with a ticket.
+    pub call: Option<CallId>,
 }
 
 /// § An answer from an evaluation is true, and may be acted on, only once its entry has been committed.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Answer {
     pub pieces: Vec<Piece>,
     /// Those that the connection has to publish; see `messages.rs`.
     pub messages: Vec<Message>,
     /// Whether it has messages that its leader publishes.
     pub has_published: bool,
+    /// Those messages, if the call has a ticket.
+    #[serde(skip)]
+    pub handed_over: Vec<Message>,
     pub tally: Tally,
     pub took: Duration,
 }
@@ -65,11 +71,13 @@ pub enum Piece {
     Command(usize),
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Message {
     pub kind: ChannelKind,
     pub channel: Bytes,
     pub body: Bytes,
+    #[serde(skip)]
+    pub id: Option<MessageId>,
 }
 
 impl Piece {

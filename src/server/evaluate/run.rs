@@ -11,6 +11,7 @@ use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::raft::{Evaluation, Group};
 use crate::script::{Origin, Stop};
 use crate::server::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
+use crate::server::evaluate::note::Note;
 use crate::server::evaluate::request::{Answer, Caller, Message, Piece, Request, Work};
 use crate::server::evaluate::tally::Tally;
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
@@ -76,8 +77,10 @@ pub fn answer_all<'r>(
     evaluation: &mut Evaluation<'_>,
 ) -> Vec<Answer> {
     let (mut answers, mut reply_bytes) = (Vec::new(), 0);
+    let (first_op, mut places) = (evaluation.op_count(), 0..);
     for (request, key_slot) in requests {
-        let Ok(answer) = answer(request, caller, Some(Place { group, key_slot, evaluation })) else { break };
+        let Ok(mut answer) = answer(request, caller, Some(Place { group, key_slot, evaluation })) else { break };
+        answer.hand_over_messages(&mut places, caller, evaluation);
         let bytes_of = |piece: &Piece| if let Piece::Reply(bytes) = piece { bytes.len() } else { 0 };
         reply_bytes += answer.pieces.iter().map(bytes_of).sum::<usize>();
         // § The messages of later requests must not overtake those that are left to the connection.
@@ -86,6 +89,9 @@ pub fn answer_all<'r>(
         if has_messages || evaluation.is_full() || reply_bytes >= REPLIES_BYTES_MAX {
             break;
         }
+    }
+    if caller.call.is_some() && (evaluation.op_count() > first_op || places.start > 0) {
+        evaluation.leave_note(Note::of_evaluated(&answers));
     }
     answers
 }
@@ -115,15 +121,12 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
     let reply_bytes = running.pieces.iter().map(Piece::bytes).sum::<usize>() + reply.total_len();
     let result =
         result.and_then(|()| caller.client.account.try_admit(reply_bytes).then_some(()).ok_or(Interruption::Reroute));
-    let has_messages = result.is_ok() && !running.messages.is_empty();
-    let messages = if has_messages { running.hand_over_messages() } else { Vec::new() };
-    let has_published = has_messages && messages.is_empty();
-    let Running { place, mut pieces, tally, .. } = running;
+    let Running { place, mut pieces, mut messages, tally, .. } = running;
     if let Some(Place { evaluation, .. }) = place {
         if result.is_ok() { evaluation.keep() } else { evaluation.discard() }
     }
     if let Err(interruption) = result {
-        (pieces, reply) = (Vec::new(), Reply::new(caller.protocol));
+        (pieces, messages, reply) = (Vec::new(), Vec::new(), Reply::new(caller.protocol));
         match interruption {
             Interruption::NeedsKeys(key_slot) => return Err(Some(key_slot)),
             Interruption::Reroute => return Err(None),
@@ -133,7 +136,7 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         }
     }
     pieces.push(Piece::Reply(reply.into_bytes()));
-    Ok(Answer { pieces, messages, has_published, tally, took: Boottime::now().saturating_since(began) })
+    Ok(Answer { pieces, messages, tally, took: Boottime::now().saturating_since(began), ..Answer::default() })
 }
 
 impl Running<'_, '_> {

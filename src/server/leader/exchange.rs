@@ -1,75 +1,95 @@
 //! One call from an origin to a leader, from sending it to its response. Hot path.
 //!
 //! § A call is sent again only if it is known not to have happened, or if it changes nothing. If a write gets no
-//! response, its outcome is unknown and the client's connection is closed.
+//! response, the origin asks the group for the outcome (`inquiry.rs`). If that stays unknown, the client's connection
+//! is closed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::cluster::{GroupId, NodeId};
 use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
-use crate::raft::{Channel, ChannelSender, Route};
+use crate::raft::{CallTicket, Channel, ChannelSender, Finding, TICKET_LEVEL};
 use crate::server::client::Session;
-use crate::server::leader::incoming::Incoming;
-use crate::server::leader::messages::{Call, CallHead, CallWriter, Opening, Response, Written, seal, unseal};
-use crate::server::state::{Client, FeedMark, Shared};
-use crate::slot::KeySlot;
+use crate::server::leader::inquiry::{inquire, is_exact};
+use crate::server::leader::line::{Line, Received};
+use crate::server::leader::messages::{Call, CallHead, CallWriter, Response, Terms, Written, seal_extended};
+use crate::server::leader::route::Subject;
+use crate::server::state::{Client, IssuedTicket, Shared};
 
-/// A call that is under way. It holds the session's channel to the leader, so dropping it ends the remote session, and a
-/// late response can never be taken for the response to a later call.
+/// A leader that has handed over responds within this time, which saves the inquiry.
+const HAND_OVER_WAIT: Duration = Duration::from_millis(50);
+
+/// A call that is under way. It holds one of the session's channels.
 #[derive(Debug)]
 pub struct Exchange {
-    node: NodeId,
-    channel: Channel,
-    is_write: bool,
-    client: Arc<Client>,
-    /// A response that waits for the pushes that its call has caused.
-    arrived: Option<(Bytes, (Response, FeedMark))>,
-    /// The data of a long response, as far as it has been pulled.
-    gathering: Option<Box<(Incoming, BytesMut)>>,
+    line: Line,
+    purpose: Purpose,
+    /// For a write, once the cluster's feature level allows it.
+    issued: Option<IssuedTicket>,
+    /// The origin no longer waits for the leader's response.
+    is_lost: bool,
 }
 
-/// What a call was routed by.
-#[derive(Debug, Clone, Copy)]
-pub enum Subject {
-    KeySlot(KeySlot),
-    Group(GroupId),
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Asks for a group's state, and neither reads nor writes keys.
+    Status,
+    Read,
+    /// § A call that may write is for one group.
+    Write(GroupId),
 }
-
-/// A response and its data.
-pub type Received = (Bytes, Response);
 
 impl Exchange {
-    /// Takes the session's channel to `node`, or opens one. `None` if there is no connection to that node.
-    pub fn begin(node: NodeId, is_write: bool, shared: &Shared, session: &mut Session) -> Option<Self> {
+    /// `None` if `node` cannot be reached, or has turned out not to lead.
+    pub async fn begin(node: NodeId, purpose: Purpose, shared: &Shared, session: &mut Session) -> Option<Self> {
         session.last_forwarded = None;
-        let known = session.channels.iter().position(|(other, _)| *other == node);
-        let channel = match known.map(|at| session.channels.swap_remove(at).1).filter(|channel| !channel.is_closed()) {
-            Some(channel) => channel,
-            None => {
-                let channel = shared.replication.open_channel(node)?;
-                channel
-                    .sender()
-                    .send(seal(BytesMut::new(), &Opening { id: session.client.id, address: session.client.addr }));
-                session.channels.retain(|(_, other)| !other.is_closed());
-                channel
+        let mut exchange = Self { line: Line::take(node, shared, session)?, purpose, issued: None, is_lost: false };
+        if let Purpose::Write(group) = purpose {
+            exchange.issued = shared.tickets.issue(group, node);
+            if exchange.issued.is_none() && shared.replication.topology().level() >= TICKET_LEVEL {
+                Box::pin(exchange.fetch_ticket(group, shared)).await?;
             }
+        }
+        Some(exchange)
+    }
+
+    /// Every response to a write brings a floor, so only the first write after a pause needs this round trip.
+    async fn fetch_ticket(&mut self, group: GroupId, shared: &Shared) -> Option<()> {
+        let node = self.line.node;
+        self.line.ask(Call::Floor(group))?;
+        let received = tokio::select! {
+            biased;
+            received = self.line.receive(shared) => received?,
+            () = Subject::all_left([Subject::Group(group)].into_iter(), node, shared) => return None,
         };
-        Some(Self { node, channel, is_write, client: session.client.clone(), arrived: None, gathering: None })
+        let ((_, Response::Floor(floor)), _) = received else { return None };
+        if let Some(floor) = floor {
+            shared.tickets.learn_floor(group, node, floor);
+            self.issued = Some(shared.tickets.issue(group, node)?);
+        }
+        Some(())
     }
 
     /// Identifies the remote session.
     pub fn sender(&self) -> &ChannelSender {
-        self.channel.sender()
+        self.line.channel.sender()
+    }
+
+    pub fn ticket(&self) -> Option<CallTicket> {
+        self.issued.as_ref().map(|issued| issued.ticket)
     }
 
     /// `None` if the call was not sent.
     pub fn send(self, call: Call, commands: CallWriter, session: &Session) -> Option<Self> {
-        self.channel.carries(call.level()).then_some(())?;
-        self.sender().send(seal(commands.into_data(), &head(call, session))).then_some(self)
+        self.line.channel.carries(call.level()).then_some(())?;
+        let users_version = (self.purpose != Purpose::Status).then_some(session.users_version);
+        let terms = self.line.channel.carries(TICKET_LEVEL).then(|| Terms { users_version, ticket: self.ticket() });
+        self.sender().send(seal_extended(commands.into_data(), &head(call, session), terms)).then_some(self)
     }
 
     /// Ends the wait of a blocking command. Its response is still to be received.
@@ -77,72 +97,70 @@ impl Exchange {
         self.sender().send(Call::Withdraw.alone());
     }
 
-    /// Whether another node, or this one, is known to lead by now.
+    /// Whether the leader is lost, or another node is known to lead by now.
     pub fn is_superseded(&self, subject: Subject, shared: &Shared) -> bool {
-        let (route, leader) = match subject {
-            Subject::KeySlot(key_slot) => (shared.replication.route(key_slot), shared.replication.leader_of(key_slot)),
-            Subject::Group(group) => (shared.replication.route_group(group), shared.replication.leader_of_group(group)),
-        };
-        match route {
-            Route::Local(_) | Route::Down => true,
-            Route::Moved(_) | Route::Park => leader.is_some_and(|leader| leader != self.node),
-        }
+        self.is_lost || subject.has_left(self.line.node, shared)
     }
 
-    /// Waits for the next response. `None` if it will never come. Cancel-safe.
+    /// Waits for the next response, or recovers it. `None` if it will never come. Cancel-safe.
     pub async fn receive(
         &mut self,
         subjects: impl Iterator<Item = Subject> + Clone,
         shared: &Shared,
     ) -> Option<Received> {
-        if self.arrived.is_none() {
-            self.arrived = self.next_message(subjects, shared).await.and_then(unseal);
-        }
-        if let (_, (Response::Long { bytes }, _)) = *self.arrived.as_ref()? {
-            Box::pin(self.gather(bytes as usize)).await?;
-        }
-        let (_, (_, mark)) = self.arrived.as_ref()?;
-        shared.catch_up(self.node, *mark, &self.client).await;
-        self.arrived.take().map(|(data, (response, _))| (data, response))
-    }
-
-    /// Replaces the announcement of a long response by that response, once this node has room for it. Cancel-safe.
-    async fn gather(&mut self, bytes: usize) -> Option<()> {
-        let open = || Box::new((Incoming::open(bytes, &self.channel, &self.client), BytesMut::new()));
-        let (incoming, data) = &mut **self.gathering.get_or_insert_with(open);
-        if data.capacity() == 0 {
-            incoming.park(&self.channel);
-            self.client.account.admit(bytes).await;
-        }
-        incoming.fill(data, bytes, &mut self.channel).await?;
-        let ((_, data), (announced, (_, mark))) = (*self.gathering.take()?, self.arrived.take()?);
-        self.arrived = Some((data.freeze(), (unseal(announced)?.1, mark)));
-        Some(())
-    }
-
-    /// § A leader that is paused or cut off does not break its links. Once all subjects have a newer leader, a write
-    /// waits only while the former leader is responsive, since that node may still be applying the write and bounds
-    /// its own wait. A read does not wait at all.
-    async fn next_message(
-        &mut self,
-        subjects: impl Iterator<Item = Subject> + Clone,
-        shared: &Shared,
-    ) -> Option<Bytes> {
-        let mut changes = shared.replication.changes();
-        while !subjects.clone().all(|subject| self.is_superseded(subject, shared))
-            || planted::is(Bug::SilentLeaderIsAwaited)
-        {
-            tokio::select! {
+        while !self.is_lost {
+            let node = self.line.node;
+            let arrival = tokio::select! {
                 biased;
-                message = self.channel.receive() => return message,
-                Ok(()) = changes.changed() => (),
+                arrival = self.line.arrival() => arrival.ok_or(None),
+                () = Subject::all_left(subjects.clone(), node, shared) => Box::pin(self.await_former_leader(shared)).await,
+            };
+            if let Err(found) = arrival {
+                self.is_lost = true;
+                let Some(found) = found else { break };
+                return self.recovered(found, shared);
+            }
+            match (self.line.receive(shared).await, &mut self.issued) {
+                (None, _) | (Some(((_, Response::Unknown), _)), Some(_)) => self.is_lost = true,
+                (Some(((_, Response::StillWaiting { index }), _)), Some(issued)) => issued.ticket.floor.index = index,
+                (Some((received, floor)), issued) => {
+                    if let (Some(floor), Some(issued)) = (floor, issued) {
+                        shared.tickets.learn_floor(issued.ticket.group, node, floor);
+                    }
+                    return Some(received);
+                }
             }
         }
-        let silence = async { while self.is_write && Box::pin(shared.replication.is_responsive(self.node)).await {} };
+        let ticket = self.ticket().filter(|_| !planted::is(Bug::ForwardedWriteSentAgain))?;
+        self.recovered(Box::pin(inquire(ticket, shared, &self.line.client)).await, shared)
+    }
+
+    /// § A leader that is paused or cut off does not break its links. Once it has a successor, a read does not wait for
+    /// it at all. A write waits while that node is responsive, since it may still be applying the write and bounds its
+    /// own wait. The error holds the outcome if the successor has told it meanwhile.
+    async fn await_former_leader(&mut self, shared: &Shared) -> Result<(), Option<Finding>> {
+        let (node, ticket, client) = (self.line.node, self.ticket(), self.line.client.clone());
+        let is_write = matches!(self.purpose, Purpose::Write(_));
+        let silence = async { while is_write && shared.replication.is_responsive(node).await {} };
         tokio::select! {
             biased;
-            message = self.channel.receive() => message,
-            () = silence => None,
+            arrival = self.line.arrival() => arrival.ok_or(None),
+            Some(found) = ask_successor(ticket, node, shared, &client) => Err(Some(found)),
+            () = silence => Err(None),
+        }
+    }
+
+    #[cold]
+    fn recovered(&self, found: Finding, shared: &Shared) -> Option<Received> {
+        shared.stats.node.recovered_outcomes.increment(u64::from(is_exact(&found)));
+        // § No leader tracks the keys of recovered reads.
+        if self.line.client.switches.tracking.load(Ordering::Relaxed) {
+            shared.tracker.invalidate_for(&self.line.client, None);
+        }
+        match found {
+            Finding::Logged(outcome) => Some((Bytes::new(), Response::Recovered(Box::new(outcome)))),
+            Finding::NotDone => Some((Bytes::new(), Response::NotDone)),
+            Finding::Unknown | Finding::Undecided => None,
         }
     }
 
@@ -160,7 +178,7 @@ impl Exchange {
     /// Takes in the call's last response, and gives the channel back to the session if there is one.
     pub fn end(self, received: Option<Received>, session: &mut Session) -> Received {
         let Some(received) = received else {
-            let is_unknown = self.is_write && !planted::is(Bug::ForwardedWriteSentAgain);
+            let is_unknown = matches!(self.purpose, Purpose::Write(_)) && !planted::is(Bug::ForwardedWriteSentAgain);
             return (Bytes::new(), if is_unknown { Response::Unknown } else { Response::NotDone });
         };
         if let (_, Response::Replied { written } | Response::Batch { written, .. } | Response::Evaluated { written }) =
@@ -168,29 +186,37 @@ impl Exchange {
         {
             note_written(written, session);
         }
-        self.keep(session);
+        if let ((_, Response::Recovered(_)), Purpose::Write(group)) = (&received, self.purpose) {
+            session.note_write(group);
+        }
+        if !self.is_lost {
+            self.keep(session);
+        }
         received
     }
 
     /// For the tails of a `LongBatch`.
     pub fn into_channel(self) -> (NodeId, Channel) {
-        (self.node, self.channel)
+        (self.line.node, self.line.channel)
     }
 
     /// Gives the channel back to the session. § No response must be outstanding.
     pub fn keep(self, session: &mut Session) {
-        session.channels.push((self.node, self.channel));
+        session.channels.push(self.into_channel());
     }
 }
 
-impl Call {
-    /// The message of a call that needs neither commands nor the session's settings.
-    pub fn alone(self) -> Bytes {
-        seal(
-            BytesMut::new(),
-            &CallHead { call: self, database: 0, is_resp3: false, no_touch: false, tracking: None, permissions: None },
-        )
-    }
+/// The exact outcome of a call to `former`, once its group has another leader.
+async fn ask_successor(
+    ticket: Option<CallTicket>,
+    former: NodeId,
+    shared: &Shared,
+    client: &Arc<Client>,
+) -> Option<Finding> {
+    let ticket = ticket?;
+    Subject::all_left([Subject::Group(ticket.group)].into_iter(), former, shared).await;
+    tokio::time::sleep(HAND_OVER_WAIT).await;
+    Some(inquire(ticket, shared, client).await).filter(is_exact)
 }
 
 fn head(call: Call, session: &Session) -> CallHead {

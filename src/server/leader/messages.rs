@@ -10,6 +10,9 @@
 //!
 //! From protocol 8 on, a response may announce more bytes than it holds. The origin then asks for them with [`Pull`], and
 //! each piece comes as a bare message, without a trailer.
+//!
+//! Also from protocol 8 on, a trailer may be followed by an *extension*, which counts towards its length: the [`Terms`] of
+//! a call, or the leader's present `Floor` in the response to a call with a ticket.
 
 use std::net::SocketAddr;
 
@@ -19,6 +22,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cluster::GroupId;
 use crate::protocol::{ArgRange, Args, Requests};
+use crate::raft::{CallOutcome, CallTicket, Floor, TICKET_LEVEL};
 use crate::server::client::SessionTracking;
 
 /// The feature level of `Response::Long`, `Response::LongBatch` and `Call::Pull`. Older origins get whole responses.
@@ -50,6 +54,15 @@ pub struct CallHead {
     pub permissions: Option<Bytes>,
 }
 
+/// The conditions under which a leader may run a call.
+#[derive(Debug, Default, Serialize, serde::Deserialize)]
+pub struct Terms {
+    /// § The version of the users that the origin has checked the commands against. A leader that knows a newer version
+    /// answers `NotDone`, so an origin that has missed a change cannot let a withdrawn user in.
+    pub users_version: Option<u64>,
+    pub ticket: Option<CallTicket>,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub enum Call {
     /// Commands with keys, none of which blocks.
@@ -70,6 +83,10 @@ pub enum Call {
     Backup,
     /// Only while a long response is incomplete.
     Pull(Pull),
+    /// Asks the group's leader for a `Response::Floor`.
+    Floor(GroupId),
+    /// Asks any replica what has become of a call. The data of the response is a `Finding`, encoded by postcard.
+    Inquire(Box<CallTicket>),
 }
 
 /// What an origin says about the rest of a long response. Only `Next` is answered.
@@ -117,6 +134,12 @@ pub enum Response {
     Long { bytes: u32 },
     /// Like `Batch`. The tails are to be pulled, one after the other.
     LongBatch { ends: Vec<u32>, remainder: Remainder, written: Written, tails: Vec<Tail> },
+    /// `None` if the leader takes no tickets yet.
+    Floor(Option<Floor>),
+    /// A blocking command has no outcome up to this index, which becomes its floor. Another response follows.
+    StillWaiting { index: u64 },
+    /// Never sent: it stands for a lost response whose outcome a replica has told.
+    Recovered(Box<CallOutcome>),
 }
 
 /// What has become of a batch's commands behind the last one in `ends`.
@@ -127,12 +150,21 @@ pub enum Remainder {
 }
 
 impl Call {
+    /// The message of a call that needs neither commands nor the session's settings.
+    pub fn alone(self) -> Bytes {
+        seal(
+            BytesMut::new(),
+            &CallHead { call: self, database: 0, is_resp3: false, no_touch: false, tracking: None, permissions: None },
+        )
+    }
+
     /// The feature level that introduced the call. § A leader of an older release is not sent it.
     pub fn level(&self) -> u16 {
         match self {
             Self::Batch | Self::Evaluate(_) | Self::Watch | Self::Block | Self::Group(_) => 2,
             Self::Withdraw | Self::Unwatch | Self::Backup => 2,
             Self::Pull(_) => LONG_LEVEL,
+            Self::Floor(_) | Self::Inquire(_) => TICKET_LEVEL,
         }
     }
 }
@@ -144,6 +176,7 @@ impl Response {
             Self::NotDone | Self::Unknown | Self::Replied { .. } | Self::Batch { .. } | Self::Evaluated { .. } => 2,
             Self::Waiting { .. } | Self::FoundNothing => 2,
             Self::Long { .. } | Self::LongBatch { .. } => LONG_LEVEL,
+            Self::Floor(_) | Self::StillWaiting { .. } | Self::Recovered(_) => TICKET_LEVEL,
         }
     }
 }
@@ -198,13 +231,25 @@ pub fn seal(mut data: BytesMut, trailer: &impl Serialize) -> Bytes {
     data.freeze()
 }
 
+pub fn seal_extended(data: BytesMut, trailer: &impl Serialize, extension: Option<impl Serialize>) -> Bytes {
+    match extension {
+        Some(extension) => seal(data, &(trailer, extension)),
+        None => seal(data, trailer),
+    }
+}
+
 /// A message's data and trailer. `None` if it is damaged.
-pub fn unseal<T: DeserializeOwned>(mut message: Bytes) -> Option<(Bytes, T)> {
+pub fn unseal<T: DeserializeOwned>(message: Bytes) -> Option<(Bytes, T)> {
+    unseal_extended::<T, ()>(message).map(|(data, trailer, _)| (data, trailer))
+}
+
+pub fn unseal_extended<T: DeserializeOwned, E: DeserializeOwned>(mut message: Bytes) -> Option<(Bytes, T, Option<E>)> {
     let (rest, length) = message.split_last_chunk()?;
     let start = rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?;
-    let trailer = postcard::from_bytes(&rest[start..]).ok()?;
+    let (trailer, rest) = postcard::take_from_bytes(&rest[start..]).ok()?;
+    let extension = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose().ok()?;
     message.truncate(start);
-    Some((message, trailer))
+    Some((message, trailer, extension))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 //! | `route`, `redirects`, `deadline` | finding the leader; MOVED or forwarding; how long a request may look |
 //! | `admission` | whether a group can take a command now |
 //! | `messages`, `exchange` | the format of calls; sending one, and when to give up on it |
+//! | `line`, `inquiry` | receiving responses; finding the outcome of a write whose response was lost |
 //! | `outgoing`, `incoming` | a long response, in pieces |
 
 mod admission;
@@ -16,6 +17,8 @@ mod attempt;
 mod deadline;
 mod exchange;
 mod incoming;
+mod inquiry;
+mod line;
 mod messages;
 mod outgoing;
 mod redirects;
@@ -25,12 +28,14 @@ mod route;
 pub use admission::{argument_bytes, refusal_at, refusal_of_flush, target_of};
 pub use attempt::Attempt;
 pub use deadline::{Deadline, route_after_long_work, route_group_after_long_work};
-pub use exchange::{Exchange, Received, Subject, note_written};
+pub use exchange::{Exchange, Purpose, note_written};
 pub use incoming::Incoming;
+pub use inquiry::inquire_here;
+pub use line::Received;
 pub use messages::{
-    Call, CallHead, CallWriter, LONG_LEVEL, Opening, Remainder, Response, Tail, WHOLE_BYTES_MAX, read_commands, seal,
-    unseal,
+    Call, CallHead, CallWriter, LONG_LEVEL, Opening, Remainder, Response, Tail, Terms, WHOLE_BYTES_MAX, read_commands,
+    seal, seal_extended, unseal, unseal_extended,
 };
 pub use outgoing::Outgoing;
 pub use retry::{Backoff, Retry};
-pub use route::{Detour, Leader, find_leader, moved};
+pub use route::{Detour, Leader, Subject, find_leader, moved};

@@ -60,7 +60,14 @@ impl Outgoing {
                 // The command has ended by itself meanwhile.
                 Call::Withdraw => (),
                 Call::Unwatch => session.watched = None,
-                Call::Batch | Call::Evaluate(_) | Call::Watch | Call::Block | Call::Group(_) | Call::Backup => {
+                Call::Batch
+                | Call::Evaluate(_)
+                | Call::Watch
+                | Call::Block
+                | Call::Group(_)
+                | Call::Backup
+                | Call::Floor(_)
+                | Call::Inquire(_) => {
                     return None;
                 }
             }

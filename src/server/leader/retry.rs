@@ -10,8 +10,7 @@ use tokio::time::Instant;
 
 use crate::command::WireError;
 use crate::server::leader::deadline::Deadline;
-use crate::server::leader::exchange::Subject;
-use crate::server::leader::route::{Detour, Leader, find_leader};
+use crate::server::leader::route::{Detour, Leader, Subject, find_leader};
 use crate::server::state::Shared;
 use crate::slot::KeySlot;
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::NodeId;
+use crate::cluster::{GroupId, NodeId};
 use crate::command::WireError;
+use crate::planted::{self, Bug};
 use crate::raft::{Group, Replication, Route};
 use crate::server::leader::deadline::Deadline;
-use crate::server::leader::exchange::Subject;
 use crate::server::state::{Client, Shared};
 use crate::server::stats::LatencyEvent;
 use crate::slot::KeySlot;
@@ -19,11 +19,42 @@ pub enum Leader {
     Remote(NodeId),
 }
 
+/// What a call was routed by.
+#[derive(Debug, Clone, Copy)]
+pub enum Subject {
+    KeySlot(KeySlot),
+    Group(GroupId),
+}
+
 /// What becomes of a request for a key slot that another node leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detour {
     Redirect,
     Forward,
+}
+
+impl Subject {
+    /// Whether a node other than `leader` is known to lead by now.
+    pub fn has_left(self, leader: NodeId, shared: &Shared) -> bool {
+        let (route, known) = match self {
+            Self::KeySlot(key_slot) => (shared.replication.route(key_slot), shared.replication.leader_of(key_slot)),
+            Self::Group(group) => (shared.replication.route_group(group), shared.replication.leader_of_group(group)),
+        };
+        match route {
+            Route::Local(_) | Route::Down => true,
+            Route::Moved(_) | Route::Park => known.is_some_and(|known| known != leader),
+        }
+    }
+
+    /// Waits until all subjects have left `leader`.
+    pub async fn all_left(subjects: impl Iterator<Item = Self> + Clone, leader: NodeId, shared: &Shared) {
+        let mut changes = shared.replication.changes();
+        while !subjects.clone().all(|subject| subject.has_left(leader, shared))
+            || planted::is(Bug::SilentLeaderIsAwaited)
+        {
+            changes.changed().await.expect("`shared` holds the sender");
+        }
+    }
 }
 
 impl Detour {

@@ -12,7 +12,7 @@ use crate::protocol::Args;
 use crate::raft::{self, Group, NoLeader};
 use crate::server::client::Session;
 use crate::server::leader::{Attempt, refusal_of_flush};
-use crate::server::per_group::keyed::{Failure, run_command, submit};
+use crate::server::per_group::keyed::{Failure, run_command, submit_write};
 use crate::server::per_group::progress::progress_of;
 use crate::server::per_group::question::{Covered, DatabaseCounts, Drawn, Question, Task, encode_answer, owned_among};
 use crate::server::per_group::reads::{draw_key, read_leading, read_led};
@@ -109,7 +109,7 @@ async fn flush(
         chunk = group.new_chunk(session.protocol);
         chunk.push_flush_slots(&slots, database)?;
     }
-    submit(session, group, chunk).await?;
+    submit_write(session, group, chunk, &slots).await?;
     Ok(Covered { slots, value: () })
 }
 

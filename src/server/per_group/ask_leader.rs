@@ -6,11 +6,13 @@ use bytes::BytesMut;
 
 use crate::cluster::GroupId;
 use crate::protocol::Args;
+use crate::raft::CallOutcome;
 use crate::server::client::Session;
 use crate::server::leader::{
-    Attempt, Call, CallWriter, Deadline, Detour, Exchange, Leader, Response, Subject, find_leader,
+    Attempt, Call, CallWriter, Deadline, Detour, Exchange, Leader, Purpose, Response, Subject, find_leader,
 };
 use crate::server::per_group::answer::answer_for_group;
+use crate::server::per_group::question::{Covered, check_reply, encode_answer};
 use crate::server::state::Shared;
 
 /// Makes one attempt to run [`answer_for_group`] at the group's leader, and waits for a leader within `deadline`.
@@ -19,7 +21,7 @@ pub async fn ask_leader(
     session: &mut Session,
     group: GroupId,
     args: &Args<'_>,
-    is_write: bool,
+    purpose: Purpose,
     mut deadline: Deadline,
 ) -> Attempt<BytesMut> {
     let subject = Subject::Group(group);
@@ -28,13 +30,25 @@ pub async fn ask_leader(
         Ok(Leader::Remote(node)) => node,
         Err(_) => return Attempt::NotDone,
     };
-    let (exchange, words) = (Exchange::begin(node, is_write, shared, session), CallWriter::of([*args].into_iter()));
+    let (exchange, words) =
+        (Exchange::begin(node, purpose, shared, session).await, CallWriter::of([*args].into_iter()));
     let Some(exchange) = exchange.and_then(|exchange| exchange.send(Call::Group(group), words, session)) else {
         return Attempt::NotDone;
     };
     match exchange.complete([subject].into_iter(), shared, session).await {
         (reply, Response::Replied { .. }) => Attempt::Done(reply.into()),
+        (_, Response::Recovered(outcome)) => recovered_answer(*outcome),
         (_, Response::NotDone) => Attempt::NotDone,
         (_, _) => Attempt::Unknown,
+    }
+}
+
+/// The answer to a write whose note holds the covered slots. The answer to a flush has no value, and the decoder ignores
+/// the reply that stands in its place.
+fn recovered_answer(CallOutcome { note, replies, is_complete, .. }: CallOutcome) -> Attempt<BytesMut> {
+    match postcard::from_bytes(&note).ok().filter(|_| is_complete) {
+        None => Attempt::Unknown,
+        Some(_) if replies.is_empty() => Attempt::NotDone,
+        Some(slots) => Attempt::Done(encode_answer(check_reply(&replies).map(|()| Covered { slots, value: replies }))),
     }
 }

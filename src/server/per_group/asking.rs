@@ -11,13 +11,13 @@ use serde::de::DeserializeOwned;
 use crate::cluster::{GroupId, NodeId};
 use crate::protocol::OwnedArgs;
 use crate::server::client::Session;
-use crate::server::leader::{Attempt, Deadline};
+use crate::server::leader::{Attempt, Deadline, Purpose};
 use crate::server::per_group::ask_leader::ask_leader;
 use crate::server::per_group::question::{Question, decode_answer};
 use crate::server::state::Shared;
 
-/// Questions that are asked one after another. A client has one channel to each other node, which carries one call at a
-/// time, so the groups that such a node leads share a lane. Every other group has its own.
+/// Questions that are asked one after another. A channel carries one call at a time, so the groups that another
+/// node leads share a lane. Every other group has its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Lane {
     Node(NodeId),
@@ -33,7 +33,8 @@ pub async fn ask_once<T: DeserializeOwned>(
     wait: Duration,
 ) -> Option<T> {
     let (words, deadline) = (question.words(&[]), Deadline::default());
-    match tokio::time::timeout(wait, ask_leader(shared, session, group, &words.args(), false, deadline)).await {
+    match tokio::time::timeout(wait, ask_leader(shared, session, group, &words.args(), Purpose::Status, deadline)).await
+    {
         Ok(Attempt::Done(reply)) => decode_answer(&reply).ok(),
         Ok(Attempt::NotDone | Attempt::Unknown) | Err(_) => None,
     }
@@ -47,8 +48,9 @@ pub async fn ask_each(
     is_write: bool,
     deadline: Deadline,
 ) -> Vec<(GroupId, Attempt<BytesMut>)> {
+    let purpose = move |group| if is_write { Purpose::Write(group) } else { Purpose::Read };
     if let [(group, words)] = &questions[..] {
-        return vec![(*group, ask_leader(shared, session, *group, &words.args(), is_write, deadline).await)];
+        return vec![(*group, ask_leader(shared, session, *group, &words.args(), purpose(*group), deadline).await)];
     }
     // § As after any forwarded call, a later read at a replica must be no older than these answers.
     session.last_forwarded = None;
@@ -62,8 +64,10 @@ pub async fn ask_each(
         async move {
             let mut outcomes = Vec::new();
             for (group, words) in questions {
-                outcomes
-                    .push((group, ask_leader(shared, &mut borrowed, group, &words.args(), is_write, deadline).await));
+                outcomes.push((
+                    group,
+                    ask_leader(shared, &mut borrowed, group, &words.args(), purpose(group), deadline).await,
+                ));
             }
             (lane, borrowed, outcomes)
         }
@@ -82,6 +86,7 @@ impl Lane {
         let mut borrowed = Session::new(session.client.clone(), false);
         (borrowed.protocol, borrowed.database) = (session.protocol, session.database);
         (borrowed.tracking, borrowed.written) = (session.tracking, session.written.clone());
+        borrowed.users_version = session.users_version;
         borrowed.channels.extend(session.channels.extract_if(.., |(node, _)| self == Self::Node(*node)));
         borrowed
     }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::GroupId;
-use crate::command::WireError;
-use crate::protocol::OwnedArgs;
+use crate::command::{Row, WireError};
+use crate::protocol::{Args, OwnedArgs};
 use crate::server::client::Session;
 use crate::server::leader::{Attempt, Detour, Retry, Subject, find_leader};
 use crate::server::per_group::asking::ask_each;
@@ -28,35 +28,36 @@ pub enum WriteError {
     Unknown,
 }
 
-/// `words` makes the question for one group's share of the slots.
+/// `command` is what the user must be allowed to run. `words` makes the question for one group's share of the slots.
 pub async fn read_slots<T: DeserializeOwned>(
     shared: &Arc<Shared>,
     session: &mut Session,
+    command: (&'static Row, &Args<'_>),
     slots: SlotSet,
     words: impl Fn(SlotSet) -> OwnedArgs,
 ) -> Result<Vec<Covered<T>>, WireError> {
     let mut parts = Vec::new();
-    match gather(shared, session, slots, words, false, &mut parts).await {
+    match gather(shared, session, command, slots, words, false, &mut parts).await {
         Ok(()) => Ok(parts),
         Err(WriteError::Refused(error)) => Err(error),
         Err(WriteError::Unknown) => unreachable!("a lost read is tried again"),
     }
 }
 
-/// Like [`read_slots`]. `command` is the name for the error of a write that has happened in part.
+/// Like [`read_slots`].
 pub async fn write_slots<T: DeserializeOwned>(
     shared: &Arc<Shared>,
     session: &mut Session,
-    command: &'static str,
+    command: (&'static Row, &Args<'_>),
     slots: SlotSet,
     words: impl Fn(SlotSet) -> OwnedArgs,
 ) -> Result<Vec<Covered<T>>, WriteError> {
     let mut parts = Vec::new();
-    match gather(shared, session, slots, words, true, &mut parts).await {
+    match gather(shared, session, command, slots, words, true, &mut parts).await {
         Ok(()) => Ok(parts),
         // § Clients take OOM or CLUSTERDOWN to mean that nothing has happened.
         Err(WriteError::Refused(reason)) if !parts.is_empty() => {
-            Err(WriteError::Refused(WireError::PartlyDone { command, reason: reason.into() }))
+            Err(WriteError::Refused(WireError::PartlyDone { command: command.0.name, reason: reason.into() }))
         }
         Err(WriteError::Refused(error)) => Err(WriteError::Refused(error)),
         Err(WriteError::Unknown) => {
@@ -70,6 +71,7 @@ pub async fn write_slots<T: DeserializeOwned>(
 async fn gather<T: DeserializeOwned>(
     shared: &Arc<Shared>,
     session: &mut Session,
+    (row, args): (&'static Row, &Args<'_>),
     mut left: SlotSet,
     words: impl Fn(SlotSet) -> OwnedArgs,
     is_write: bool,
@@ -113,6 +115,7 @@ async fn gather<T: DeserializeOwned>(
             true => retry.pause().await.map_err(WriteError::Refused)?,
             false => retry = Retry::new(shared),
         }
+        session.check_again(row, args, shared).map_err(|error| WriteError::Refused(error.into()))?;
     }
 }
 

@@ -108,19 +108,20 @@ pub(super) async fn run_command(
     let reply = if matches!(row.run, Run::Read(_)) {
         read(shared, session, group, target, &args).await?
     } else {
-        write(shared, session, group, target, &args).await?
+        let chunk = plan_write(shared, session, group, target, &args).await?;
+        submit_write(session, group, chunk, &slots).await?
     };
     check_reply(&reply)?;
     Ok(Covered { slots, value: reply.freeze() })
 }
 
-async fn write(
+async fn plan_write(
     shared: &Shared,
-    session: &mut Session,
+    session: &Session,
     group: &Group,
     target: Target,
     args: &Args<'_>,
-) -> Result<BytesMut, Failure> {
+) -> Result<Chunk, WireError> {
     let plan = || {
         let mut chunk = group.new_chunk(session.protocol).in_database(session.database);
         let cues =
@@ -128,14 +129,13 @@ async fn write(
         cues.for_each(|cue| chunk.push_cue(cue));
         chunk.push_write(target, args, group.time().clock).map(|()| chunk)
     };
-    let chunk = match plan() {
+    match plan() {
         Err(WireError::FeatureLevel { .. }) => {
             shared.replication.wait_for_level_rise(Instant::now() + shared.config.park_time_max()).await;
-            plan()?
+            plan()
         }
-        planned => planned?,
-    };
-    submit(session, group, chunk).await
+        planned => planned,
+    }
 }
 
 async fn read(
@@ -184,8 +184,19 @@ async fn read(
     submit(session, group, chunk).await.map_err(|_| Failure::NotDone)
 }
 
+/// Like [`submit`], for a write that covers `slots`.
+pub(super) async fn submit_write(
+    session: &mut Session,
+    group: &Group,
+    mut chunk: Chunk,
+    slots: &SlotSet,
+) -> Result<BytesMut, Failure> {
+    chunk.mark(session.ticket, || postcard::to_stdvec(slots).expect("plain data encodes").into());
+    submit(session, group, chunk).await
+}
+
 /// Proposes a chunk that has one answered item, and returns that item's reply.
-pub(super) async fn submit(session: &mut Session, group: &Group, mut chunk: Chunk) -> Result<BytesMut, Failure> {
+async fn submit(session: &mut Session, group: &Group, mut chunk: Chunk) -> Result<BytesMut, Failure> {
     chunk.follows = session.answered_by(group.id());
     match group.submit(chunk).await {
         // An empty reply means that a slot had left the group, and nothing happened.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
+use crate::acl::Permissions;
 use crate::clock::Boottime;
 use crate::command::{self, Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
 use crate::protocol::{Args, OwnedArgs, Reply};
@@ -38,6 +39,8 @@ struct Waiting {
     request: Arc<Request>,
     /// A script without keys gets one at its first command with keys.
     key_slot: Option<KeySlot>,
+    /// What its commands were checked against.
+    permissions: Arc<Permissions>,
 }
 
 impl<'a> Pipeline<'a, '_> {
@@ -61,8 +64,14 @@ impl<'a> Pipeline<'a, '_> {
             if let Some(request) = self.admit(index, current, is_full.then_some(WireError::OutOfMemory), &mut replies) {
                 bytes += request.bytes;
                 is_last |= request.is_barrier() || bytes >= CHUNK_BYTES_MAX;
-                let key_slot = request.key_slot;
-                waiting.push_back(Waiting { before: replies.take(), index, request: Arc::new(request), key_slot });
+                let (key_slot, permissions) = (request.key_slot, self.session.permissions.clone());
+                waiting.push_back(Waiting {
+                    before: replies.take(),
+                    index,
+                    request: Arc::new(request),
+                    key_slot,
+                    permissions,
+                });
             }
             let following = || {
                 dispatch(&self.requests.get(next, self.bytes), self.shared, self.session, self.shared.pause.paused())
@@ -270,7 +279,11 @@ impl<'a> Pipeline<'a, '_> {
                 return Attempt::Done(vec![answer_with(self.session, |reply| error.reply(reply))]);
             }
         };
-        let requests = waiting.iter().map_while(|waiting| Some((waiting.request.clone(), waiting.key_slot?)));
+        if let Err(error) = self.check_again(&mut waiting[0]) {
+            return Attempt::Done(vec![answer_with(self.session, |reply| error.reply(reply))]);
+        }
+        let checked = waiting.iter().take_while(|waiting| Arc::ptr_eq(&waiting.permissions, &self.session.permissions));
+        let requests = checked.map_while(|waiting| Some((waiting.request.clone(), waiting.key_slot?)));
         let requests = requests.collect::<Vec<_>>().into_iter();
         let outcome = match leader {
             Leader::Local(group) => propose(&group, requests, self.shared, self.session).await,
@@ -284,6 +297,23 @@ impl<'a> Pipeline<'a, '_> {
             *retry = Retry::new(self.shared);
         }
         outcome
+    }
+
+    /// § A leader takes no call that was checked against older users than its own.
+    fn check_again(&mut self, Waiting { request, permissions, .. }: &mut Waiting) -> Result<(), WireError> {
+        self.session.refresh_permissions(self.shared);
+        if Arc::ptr_eq(permissions, &self.session.permissions) {
+            return Ok(());
+        }
+        *permissions = self.session.permissions.clone();
+        let checked =
+            request.commands().iter().try_for_each(|Queued { row, args }| permissions.check(row, &args.args()));
+        let Err(denial) = checked else { return Ok(()) };
+        self.session.note_refusal(&denial, self.shared);
+        Err(match request.work {
+            Work::Transaction { .. } => TransactionError::AbortedBy(Box::new(denial.into())).into(),
+            Work::Script(_) => denial.into(),
+        })
     }
 
     /// Sends an answer that is known to be true, and does what had to wait for that.

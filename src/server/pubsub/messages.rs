@@ -5,21 +5,23 @@
 //! ```text
 //! kind u8 (0 plain, 1 shard) | channel length u32, little-endian | channel | message
 //! ```
+//! From feature level 3 on, that may follow the byte 128 and an id of 20 bytes (`server/state/seen_messages.rs`).
 
 use crate::command::{ChannelKind, PubsubError};
 use crate::raft::PUBLISHED_BYTES_MAX;
 use crate::server::pubsub::shards::ReplicaNodes;
-use crate::server::state::{NAME_BYTES_MAX, Shared};
+use crate::server::state::{MessageId, NAME_BYTES_MAX, Shared};
 use crate::slot::KeySlot;
 
 /// The largest message.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const PLAIN: u8 = 0;
 const SHARD: u8 = 1;
+const WITH_ID: u8 = 128;
 /// Peers' messages are delivered on the thread of the peer links, so in bursts this much shorter than a client's.
 const RELAY_BURST_DIVISOR: usize = 16;
 
-const _: () = assert!(1 + 4 + NAME_BYTES_MAX + MESSAGE_BYTES_MAX <= PUBLISHED_BYTES_MAX);
+const _: () = assert!(1 + size_of::<MessageId>() + 1 + 4 + NAME_BYTES_MAX + MESSAGE_BYTES_MAX <= PUBLISHED_BYTES_MAX);
 
 /// The peers' messages that have been delivered since other tasks last ran.
 #[derive(Debug, Default)]
@@ -32,17 +34,29 @@ pub struct Burst {
 ///
 /// § The caller must wait until the writes that precede the message on its connection have committed.
 pub fn publish(shared: &Shared, kind: ChannelKind, channel: &[u8], message: &[u8]) -> Result<usize, PubsubError> {
+    publish_as(None, shared, kind, channel, message)
+}
+
+/// The same for a message that may have an id. Each node delivers the first message with that id only.
+pub fn publish_as(
+    id: Option<MessageId>,
+    shared: &Shared,
+    kind: ChannelKind,
+    channel: &[u8],
+    message: &[u8],
+) -> Result<usize, PubsubError> {
     check_message(channel, message)?;
-    let count = shared.pubsub.deliver(kind, channel, message)?;
+    let count = if shared.seen_messages.admit(id) { shared.pubsub.deliver(kind, channel, message)? } else { 0 };
+    let [tag, id]: [&[u8]; 2] = id.as_ref().map_or([&[], &[]], |id| [&[WITH_ID], &id.0]);
     shared.pubsub.metrics.messages_published.increment(1);
     let length = (channel.len() as u32).to_le_bytes();
     match kind {
-        ChannelKind::Plain => shared.replication.publish(&[&[PLAIN], &length, channel, message], |_| true),
+        ChannelKind::Plain => shared.replication.publish(&[tag, id, &[PLAIN], &length, channel, message], |_| true),
         ChannelKind::Shard => {
             let nodes = ReplicaNodes::of(KeySlot::of_key(channel), shared);
             let plain_nodes = shared.remote_listeners.origins();
             let is_for = |node| !shared.config.cluster_enabled || nodes.contains(node) || plain_nodes.contains(&node);
-            shared.replication.publish(&[&[SHARD], &length, channel, message], is_for);
+            shared.replication.publish(&[tag, id, &[SHARD], &length, channel, message], is_for);
         }
     }
     Ok(count + shared.remote_listeners.sum(|counts| counts.receiver_count(kind, channel)))
@@ -68,6 +82,12 @@ impl Burst {
             tokio::task::yield_now().await;
         }
     }
+}
+
+/// The id at the start of a record's body, if there is one, and the rest.
+pub fn split_id(body: &[u8]) -> (Option<MessageId>, &[u8]) {
+    let split = body.strip_prefix(&[WITH_ID]).and_then(<[u8]>::split_first_chunk);
+    split.map_or((None, body), |(id, rest)| (Some(MessageId(*id)), rest))
 }
 
 /// `None` for anything but a published message.

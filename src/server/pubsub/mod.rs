@@ -8,6 +8,6 @@ mod messages;
 mod relay;
 mod shards;
 
-pub use messages::{check_message, publish};
+pub use messages::{check_message, publish, publish_as};
 pub use relay::relay_messages;
 pub use shards::{ShardRoute, end_moved_subscriptions, route_shard_command};

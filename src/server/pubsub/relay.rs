@@ -7,7 +7,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::clock::until_tick;
 use crate::raft::Records;
 use crate::server::pubsub::feeds::Feeds;
-use crate::server::pubsub::messages::{Burst, decode};
+use crate::server::pubsub::messages::{Burst, decode, split_id};
 use crate::server::state::{FeedRecord, RecordKind, Relay, Shared};
 
 /// After so many bytes of records, the peer links, which share the thread, go next.
@@ -42,9 +42,11 @@ pub async fn relay_messages(shared: Arc<Shared>) {
 }
 
 async fn receive(records: &Records, feeds: &mut Feeds, burst: &mut Burst, shared: &Shared) {
-    for body in records.bodies().filter_map(|body| shared.replication.open_record(body)) {
+    for (id, body) in records.bodies().filter_map(|body| shared.replication.open_record(body)).map(split_id) {
         if let Some((kind, channel, message)) = decode(body) {
-            shared.pubsub.deliver_or_drop(kind, channel, message);
+            if shared.seen_messages.admit(id) {
+                shared.pubsub.deliver_or_drop(kind, channel, message);
+            }
             burst.count(channel, shared).await;
         } else if let Some(record) = FeedRecord::decode(body) {
             match record.header.kind {

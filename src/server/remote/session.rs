@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
+use tokio::time::Instant;
 
 use crate::acl::Permissions;
 use crate::cluster::{GroupId, NodeId};
 use crate::command::{Flag, table};
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
-use crate::raft::{BlockingRequest, CHANNEL_BYTES_MAX, Channel, Route};
+use crate::raft::{BlockingRequest, CHANNEL_BYTES_MAX, CallTicket, Channel, Group, Route};
 use crate::server::backup::serve_part;
 use crate::server::batch::{BatchReplies, Pass, RequestBatch};
 use crate::server::blocking::{QUORUM_CHECK_INTERVAL, Waited, Waiter};
@@ -21,11 +22,12 @@ use crate::server::client::{Session, offload_if_long};
 use crate::server::commands;
 use crate::server::evaluate::{Answer, Request, WatchLost, answer_with, decode_requests, encode_answers, propose};
 use crate::server::leader::{
-    Attempt, Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Response, WHOLE_BYTES_MAX, read_commands,
-    route_after_long_work, route_group_after_long_work, seal, target_of, unseal,
+    Attempt, Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Remainder, Response, Terms, WHOLE_BYTES_MAX,
+    inquire_here, read_commands, route_after_long_work, route_group_after_long_work, seal, seal_extended, target_of,
+    unseal, unseal_extended,
 };
 use crate::server::per_group::answer_for_group;
-use crate::server::state::{Buffer, Client, LARGE_BYTES_MIN, Shared};
+use crate::server::state::{Buffer, Client, FLOOR_AGE_MAX, LARGE_BYTES_MIN, Shared};
 use crate::slot::KeySlot;
 
 /// A response and its data.
@@ -63,8 +65,8 @@ pub async fn serve(mut channel: Channel, shared: Arc<Shared>) {
         outgoing: None,
     };
     let mut commands = Requests::default();
-    while let Some((data, head)) = remote.channel.receive().await.and_then(unseal::<CallHead>) {
-        if remote.answer(head, &mut commands, data).await.is_none() {
+    while let Some((data, head, terms)) = remote.channel.receive().await.and_then(unseal_extended) {
+        if remote.answer(head, terms.unwrap_or_default(), &mut commands, data).await.is_none() {
             return;
         }
         remote.session.client.account.set(Buffer::Requests, 0);
@@ -90,12 +92,13 @@ impl Drop for Counted<'_> {
 
 impl RemoteSession<'_> {
     /// `None` ends the session: the call is damaged, or was a backup.
-    async fn answer(&mut self, head: CallHead, commands: &mut Requests, data: Bytes) -> Option<()> {
+    async fn answer(&mut self, head: CallHead, terms: Terms, commands: &mut Requests, data: Bytes) -> Option<()> {
         let protocol = if head.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
         (self.session.protocol, self.session.database, self.session.tracking) =
             (protocol, head.database, head.tracking);
         self.session.client.switches.no_touch.store(head.no_touch, Ordering::Relaxed);
         self.reply.set_protocol(protocol);
+        self.session.ticket = terms.ticket;
         if let Some(encoded) = head.permissions.filter(|encoded| encoded != self.session.permissions.encoded()) {
             self.session.permissions = Arc::new(Permissions::decode(&encoded));
         }
@@ -108,6 +111,7 @@ impl RemoteSession<'_> {
         // The rare calls are boxed, because their state would make every session's task larger.
         let responded = match head.call {
             _ if usize::from(head.database) >= DATABASE_COUNT => return None,
+            _ if terms.users_version.is_some_and(|version| version < self.shared.users.version()) => not_done(),
             Call::Batch => {
                 self.batch(commands, &data).await;
                 return Some(());
@@ -116,6 +120,8 @@ impl RemoteSession<'_> {
             Call::Watch => Box::pin(self.watch(&only?)).await,
             Call::Block => Box::pin(self.block(&only?)).await,
             Call::Group(group) => Box::pin(self.ask_group(group, &only?)).await,
+            Call::Floor(group) => Box::pin(self.floor(group)).await,
+            Call::Inquire(ticket) => Box::pin(self.inquire(*ticket)).await,
             Call::Backup => {
                 Box::pin(serve_part(&mut self.channel, self.shared)).await;
                 return None;
@@ -149,7 +155,8 @@ impl RemoteSession<'_> {
 
     fn respond(&self, (data, response): Responded) {
         let mark = self.origin.map(|origin| self.shared.remote_listeners.mark(origin)).unwrap_or_default();
-        let message = self.channel.carries(response.level()).then(|| seal(data, &(response, mark)));
+        let floor = self.session.ticket.and_then(|ticket| self.shared.replication.group(ticket.group)?.floor());
+        let message = self.channel.carries(response.level()).then(|| seal_extended(data, &(response, mark), floor));
         let message = message.filter(|message| message.len() <= CHANNEL_BYTES_MAX);
         // An origin that is gone needs no response.
         self.channel.sender().send(message.unwrap_or_else(|| seal(BytesMut::new(), &(Response::Unknown, mark))));
@@ -167,7 +174,10 @@ impl RemoteSession<'_> {
             self.batch.answer_forwarded(&mut pass, whole_bytes_max).await;
         let written = self.session.written.clone();
         let Some((tails, outgoing)) = long else {
-            return self.respond((data, Response::Batch { ends, remainder, written }));
+            // The group's next leader may know more.
+            let is_open = remainder == Remainder::Unknown && self.session.ticket.is_some();
+            let answered = (data, Response::Batch { ends, remainder, written });
+            return self.respond_in_pieces(if is_open { (BytesMut::new(), Response::Unknown) } else { answered });
         };
         self.respond((data, Response::LongBatch { ends, remainder, written, tails }));
         self.outgoing = Some(Box::new(outgoing));
@@ -211,6 +221,19 @@ impl RemoteSession<'_> {
         }
     }
 
+    async fn floor(&mut self, group: GroupId) -> Responded {
+        let Route::Local(group) = route_group_after_long_work(group, self.shared).await else { return not_done() };
+        match group.floor() {
+            None if group.takes_tickets() => not_done(),
+            floor => (BytesMut::new(), Response::Floor(floor)),
+        }
+    }
+
+    async fn inquire(&mut self, ticket: CallTicket) -> Responded {
+        let found = postcard::to_stdvec(&inquire_here(ticket, self.shared).await).expect("plain data encodes");
+        self.replied(Bytes::from(found).into())
+    }
+
     /// The origin has checked the keys, and sends only those that are not watched yet.
     async fn watch(&mut self, args: &Args<'_>) -> Responded {
         let keys: Vec<Bytes> = args.iter().map(Bytes::copy_from_slice).collect();
@@ -241,7 +264,7 @@ impl RemoteSession<'_> {
             Ok(waiter) => {
                 let command = CallWriter::of([request.args.args()].into_iter());
                 self.respond((command.into_data(), Response::Waiting { timeout_ms: waiter.timeout_ms }));
-                self.wait(waiter).await
+                self.wait(waiter, &group).await
             }
             Err(attempt) => attempt,
         };
@@ -254,9 +277,18 @@ impl RemoteSession<'_> {
     }
 
     /// Waits until the command has found something, the origin withdraws it or has gone, or this node stops leading.
-    async fn wait(&mut self, mut waiter: Waiter<'_>) -> Attempt<Waited> {
+    async fn wait(&mut self, mut waiter: Waiter<'_>, group: &Group) -> Attempt<Waited> {
         let (shared, mut changes) = (self.shared, self.shared.replication.changes());
+        let mut raised = Instant::now();
         let ending = loop {
+            // Without this, a long wait would outlast the replicas' proof that it has taken nothing.
+            if let Some(ticket) = self.session.ticket.as_mut().filter(|_| raised.elapsed() >= FLOOR_AGE_MAX)
+                && group.raise_floor(ticket)
+            {
+                let index = ticket.floor.index;
+                self.respond((BytesMut::new(), Response::StillWaiting { index }));
+                raised = Instant::now();
+            }
             if !waiter.is_home(shared) {
                 break waiter.withdraw(shared).await;
             }

@@ -9,6 +9,7 @@
 //! `functions` finds a function by its name, and `running_scripts` lists the scripts that KILL can stop.
 //! `client_ids` numbers the clients, and `script_flushes` remembers the latest SCRIPT FLUSH of any node.
 //! `saves` knows of the backups under way. `users` holds the ACL users that are in force.
+//! `tickets` numbers the writes that this node forwards, and `seen_messages` drops second copies of their messages.
 
 mod budget;
 mod client_ids;
@@ -26,9 +27,11 @@ mod running_scripts;
 mod saves;
 mod scan_marks;
 mod script_flushes;
+mod seen_messages;
 mod shared;
 mod slot_intents;
 mod subscriptions;
+mod tickets;
 mod tracked_keys;
 mod tracker;
 mod users;
@@ -49,8 +52,10 @@ pub use running_scripts::{RunningFunction, RunningScript, ScriptKind};
 pub use saves::{SaveFigures, SyncOptions};
 pub use scan_marks::{LedGroup, ScanMarks};
 pub use script_flushes::FlushStamp;
+pub(crate) use seen_messages::MessageId;
 pub use shared::{Meeting, Shared};
 pub use slot_intents::Stay;
 pub use subscriptions::{Confirm, CountCursor, NAME_BYTES_MAX, SubscriptionFigures};
+pub(crate) use tickets::{FLOOR_AGE_MAX, IssuedTicket};
 pub use tracker::{Redirect, TrackingFigures, TrackingMode, TrackingOptions};
 pub(crate) use watched_keys::WatchedKeys;

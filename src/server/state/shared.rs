@@ -30,8 +30,10 @@ use crate::server::state::running_scripts::RunningScripts;
 use crate::server::state::saves::Saves;
 use crate::server::state::scan_marks::ScanMarks;
 use crate::server::state::script_flushes::ScriptFlushes;
+use crate::server::state::seen_messages::SeenMessages;
 use crate::server::state::slot_intents::SlotIntents;
 use crate::server::state::subscriptions::Subscriptions;
+use crate::server::state::tickets::Tickets;
 use crate::server::state::tracker::Tracker;
 use crate::server::state::users::Users;
 use crate::server::stats::{AclLog, Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
@@ -72,6 +74,8 @@ pub struct Shared {
     pub latency: Latency,
     pub pause: Pause,
     pub parking: Parking,
+    pub(crate) tickets: Arc<Tickets>,
+    pub(crate) seen_messages: SeenMessages,
     pub saves: Saves,
     pub scan_marks: ScanMarks,
     pub large_requests: LargeRequests,
@@ -151,6 +155,8 @@ impl Shared {
             slowlog: SlowLog::default(),
             latency: Latency::default(),
             pause: Pause::default(),
+            tickets: Arc::default(),
+            seen_messages: SeenMessages::default(),
             saves: Saves::default(),
             scan_marks: ScanMarks::default(),
             large_requests: LargeRequests::default(),

@@ -25,6 +25,7 @@ type Accounts = BTreeMap<Vec<u8>, Arc<Account>>;
 pub struct Users {
     accounts: ArcSwap<Accounts>,
     generation: AtomicU64,
+    version: AtomicU64,
     /// Locked for the whole of an update, so that older users never replace newer ones.
     sources: Mutex<Sources>,
     /// One permit: this node makes one change at a time.
@@ -51,6 +52,7 @@ impl Default for Users {
         Self {
             accounts: ArcSwap::from_pointee(accounts_of(&StoredUsers::default(), &Accounts::new())),
             generation: AtomicU64::new(1),
+            version: AtomicU64::new(0),
             sources: Mutex::default(),
             changing: Semaphore::new(1),
         }
@@ -62,6 +64,11 @@ impl Users {
     #[inline]
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
+    }
+
+    /// The version of the stored users that are in force. Unlike the generation, it means the same on all nodes.
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
     }
 
     pub fn get(&self, name: &[u8]) -> Option<Arc<Account>> {
@@ -101,6 +108,7 @@ impl Shared {
         let before = self.users.all();
         let after = Arc::new(accounts_of(edited.as_ref().unwrap_or(&stored), &before));
         self.users.accounts.store(after.clone());
+        self.users.version.store(stored.version(), Ordering::Release);
         self.users.generation.fetch_add(1, Ordering::Release);
         let created = |account: &Account| account.stored.as_ref().map(|stored| stored.created);
         for client in self.clients.select(&ClientFilter::default()) {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use crate::command::WireError;
-use crate::protocol::Reply;
+use crate::command::{Row, WireError, table};
+use crate::protocol::{OwnedArgs, Reply};
 use crate::random;
 use crate::server::client::{Flow, Session, whole_reply_bytes_max};
 use crate::server::commands::context::CommandContext;
@@ -34,7 +34,7 @@ pub async fn scan_slice(
     filter: KeyFilter<'_>,
 ) -> Result<Slice, WireError> {
     let count = count.div_ceil(shared.replication.topology().groups().len().max(1));
-    Ok(merge(read_all(shared, session, Task::Scan { position, count, filter }).await?))
+    Ok(merge(read_all(shared, session, "scan", Task::Scan { position, count, filter }).await?))
 }
 
 /// Returns the number of matching keys, and the keys as bulk strings.
@@ -66,7 +66,7 @@ pub async fn find_keys(
 }
 
 pub async fn count_keys(shared: &Arc<Shared>, session: &mut Session) -> Result<DatabaseCounts, WireError> {
-    Ok(sum(read_all(shared, session, Task::Count).await?))
+    Ok(sum(read_all(shared, session, "dbsize", Task::Count).await?))
 }
 
 /// Like [`count_keys`], but if a leader does not answer soon, returns what this node's own replicas hold.
@@ -98,7 +98,7 @@ fn sum(parts: impl IntoIterator<Item = DatabaseCounts>) -> DatabaseCounts {
 
 /// Every group draws a key. One of those is chosen, weighted by the groups' numbers of keys.
 pub async fn random_key(shared: &Arc<Shared>, session: &mut Session) -> Result<Option<Bytes>, WireError> {
-    let mut drawn: Vec<Drawn> = read_all(shared, session, Task::Draw { seed: random::draw_u64() }).await?;
+    let mut drawn: Vec<Drawn> = read_all(shared, session, "randomkey", Task::Draw { seed: random::draw_u64() }).await?;
     drawn.retain(|drawn| drawn.key.is_some());
     let counts: Vec<u64> = drawn.iter().map(|drawn| drawn.key_count).collect();
     Ok(drawn.into_iter().nth(drawn_index(&counts, random::draw_u64())).and_then(|drawn| drawn.key))
@@ -108,9 +108,9 @@ pub async fn random_key(shared: &Arc<Shared>, session: &mut Session) -> Result<O
 ///
 /// § Each slot is emptied once. A second time would delete writes that were acknowledged after the first.
 pub async fn flush(database: Option<u8>, context: &mut CommandContext<'_>) -> Flow {
-    let command = if database.is_some() { "flushdb" } else { "flushall" };
+    let (row, args) = bare_command(if database.is_some() { "flushdb" } else { "flushall" });
     let words = |slots| Question::Slots(slots, Task::Flush { database }).words(&[]);
-    match write_slots::<()>(context.shared, context.session, command, SlotSet::ALL, words).await {
+    match write_slots::<()>(context.shared, context.session, (row, &args.args()), SlotSet::ALL, words).await {
         Ok(_) => context.reply.ok(),
         Err(WriteError::Refused(error)) => error.reply(context.reply),
         Err(WriteError::Unknown) => return Flow::Close,
@@ -121,8 +121,15 @@ pub async fn flush(database: Option<u8>, context: &mut CommandContext<'_>) -> Fl
 async fn read_all<T: DeserializeOwned>(
     shared: &Arc<Shared>,
     session: &mut Session,
+    command: &str,
     task: Task<'_>,
 ) -> Result<Vec<T>, WireError> {
-    let parts = read_slots(shared, session, SlotSet::ALL, |slots| Question::Slots(slots, task).words(&[])).await?;
+    let ((row, args), words) = (bare_command(command), |slots| Question::Slots(slots, task).words(&[]));
+    let parts = read_slots(shared, session, (row, &args.args()), SlotSet::ALL, words).await?;
     Ok(parts.into_iter().map(|Covered { value, .. }| value).collect())
+}
+
+/// What is checked if the user's rules change while a task runs.
+fn bare_command(name: &str) -> (&'static Row, OwnedArgs) {
+    (table::lookup(name.as_bytes()).expect("the table has this command"), OwnedArgs::from_words(&[name]))
 }

@@ -32,9 +32,9 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
     let slots = command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();
     let words = |slots: SlotSet| Question::Slots(slots, Task::Command).words(&merge.part(args, &slots));
     let parts: Vec<Covered<Bytes>> = if matches!(row.run, Run::Read(_)) {
-        read_slots(context.shared, context.session, slots, words).await.map_err(WriteError::Refused)?
+        read_slots(context.shared, context.session, (row, args), slots, words).await.map_err(WriteError::Refused)?
     } else {
-        write_slots(context.shared, context.session, row.name, slots, words).await?
+        write_slots(context.shared, context.session, (row, args), slots, words).await?
     };
     match merge {
         Merge::Ok => context.reply.ok(),

@@ -1,0 +1,232 @@
+//! The outcomes of recent forwarded calls, as one replica has applied them. Hot path.
+//!
+//! The table is not replicated state: it is in no snapshot, and replaying the log fills it again.
+//!
+//! § *Not done* needs proof. A missing outcome counts only if this replica has itself applied every entry above the
+//! call's floor, and has forgotten no outcome of those entries.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::clock::Timestamp;
+use crate::planted::{self, Bug};
+use crate::protocol::Replies;
+use crate::raft::outcomes::ticket::{CallId, CallTicket};
+
+/// The most that is kept of one call's replies, and the largest note.
+pub const OUTCOME_BYTES_MAX: usize = 4 << 20;
+/// Beyond this the largest outcomes are emptied, and become unknown.
+const TABLE_BYTES_MAX: usize = 16 << 20;
+/// Beyond this the oldest outcomes are forgotten.
+const OUTCOME_COUNT_MAX: usize = 1 << 16;
+/// By the log's stamps. An origin stops asking long before.
+const AGE_MS_MAX: i64 = 60_000;
+const SWEEP_INTERVAL_MS: i64 = 5_000;
+
+/// The default value says nothing but that the call was logged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallOutcome {
+    /// See `Marker::note`.
+    pub note: Bytes,
+    pub replies: Bytes,
+    /// The end of each reply. A command whose reply is empty has not happened.
+    pub ends: Vec<u32>,
+    /// If true, the commands behind the last reply have changed nothing. Otherwise their outcome is unknown.
+    pub is_complete: bool,
+}
+
+/// What a replica can tell of a call. § All but `Undecided` are final.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Finding {
+    Logged(CallOutcome),
+    NotDone,
+    /// Another replica may know more.
+    Unknown,
+    /// The call may yet be applied.
+    Undecided,
+}
+
+#[derive(Debug, Default)]
+pub struct OutcomeTable {
+    state: Mutex<State>,
+    next_sweep_ms: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// By origin and cell.
+    cells: BTreeMap<(u64, u32), Kept>,
+    bytes: usize,
+    /// Outcomes of the entries up to this index may be missing.
+    horizon: u64,
+    /// The entries up to this index are applied, if at all, to data that is newer than they are.
+    snapshot_index: u64,
+}
+
+#[derive(Debug)]
+struct Kept {
+    number: u64,
+    index: u64,
+    stamp: Timestamp,
+    outcome: CallOutcome,
+}
+
+impl CallOutcome {
+    /// Keeps those of the first replies that fit the limit. A complete outcome has `count` replies.
+    pub(in crate::raft) fn new(note: Option<Bytes>, replies: &Replies, ends: &[u32], count: usize) -> Self {
+        let Some(note) = note else { return Self::default() };
+        let (mut start, mut bytes, mut kept_ends) = (0, 0, Vec::with_capacity(count));
+        for end in ends.iter().take(count).map(|end| *end as usize) {
+            bytes += replies.total_len_of(&(start..end));
+            if bytes > OUTCOME_BYTES_MAX {
+                break;
+            }
+            kept_ends.push(bytes as u32);
+            start = end;
+        }
+        // A copy, because a large value could keep much more memory alive than its own.
+        let mut kept = BytesMut::with_capacity(kept_ends.last().map_or(0, |end| *end as usize));
+        replies.append_to(&mut kept, 0..start);
+        Self { note, replies: kept.freeze(), is_complete: kept_ends.len() == count, ends: kept_ends }
+    }
+
+    fn bytes(&self) -> usize {
+        self.note.len() + self.replies.len() + size_of::<u32>() * self.ends.capacity()
+    }
+}
+
+impl OutcomeTable {
+    /// To be called while the entry `index` is applied.
+    pub fn record(&self, call: CallId, index: u64, stamp: Timestamp, outcome: CallOutcome) {
+        let (mut state, cell) = (self.state.lock(), (call.origin, call.cell));
+        // A call that its origin has given up on may come after the cell's next call.
+        if index <= state.snapshot_index || state.cells.get(&cell).is_some_and(|kept| kept.number > call.number) {
+            return;
+        }
+        state.bytes += outcome.bytes();
+        let replaced = state.cells.insert(cell, Kept { number: call.number, index, stamp, outcome });
+        state.bytes -= replaced.map_or(0, |kept| kept.outcome.bytes());
+        if state.bytes > TABLE_BYTES_MAX {
+            state.empty_largest();
+        }
+        if state.cells.len() > OUTCOME_COUNT_MAX {
+            let mut indexes: Vec<u64> = state.cells.values().map(|kept| kept.index).collect();
+            let last = *indexes.select_nth_unstable(OUTCOME_COUNT_MAX / 8).1;
+            state.forget(|kept| kept.index <= last);
+        }
+    }
+
+    /// To be called with each entry's stamp.
+    #[inline]
+    pub fn expire(&self, stamp: Timestamp) {
+        if stamp.0 >= self.next_sweep_ms.load(Ordering::Relaxed) {
+            self.next_sweep_ms.store(stamp.0.saturating_add(SWEEP_INTERVAL_MS), Ordering::Relaxed);
+            self.state.lock().forget(|kept| stamp.0.saturating_sub(kept.stamp.0) > AGE_MS_MAX);
+        }
+    }
+
+    /// § To be called before a snapshot counts as applied, with the newest entry that any part of it reflects. Replies
+    /// that are built while those entries are replayed could be wrong.
+    pub fn note_snapshot(&self, index: u64) {
+        let mut state = self.state.lock();
+        (state.horizon, state.snapshot_index) = (state.horizon.max(index), index);
+    }
+
+    /// What the entries applied so far say. The caller decides whether `NotDone` is final.
+    pub fn find(&self, CallTicket { id, floor, .. }: &CallTicket) -> Finding {
+        let state = self.state.lock();
+        match state.cells.get(&(id.origin, id.cell)).filter(|kept| kept.number >= id.number) {
+            Some(kept) if kept.number == id.number => Finding::Logged(kept.outcome.clone()),
+            None if state.horizon <= floor.index || planted::is(Bug::NotDoneWithoutProof) => Finding::NotDone,
+            Some(_) | None => Finding::Unknown,
+        }
+    }
+}
+
+impl State {
+    fn forget(&mut self, is_old: impl Fn(&Kept) -> bool) {
+        for (_, kept) in self.cells.extract_if(.., |_, kept| is_old(kept)) {
+            self.horizon = self.horizon.max(kept.index);
+            self.bytes -= kept.outcome.bytes();
+        }
+    }
+
+    /// The cells stay, so one client's large replies cost other clients neither their outcomes nor their proofs. Of
+    /// outcomes of about the same size, the oldest go first.
+    #[cold]
+    fn empty_largest(&mut self) {
+        let mut all: Vec<&mut Kept> = self.cells.values_mut().collect();
+        all.sort_unstable_by_key(|kept| (kept.outcome.bytes().leading_zeros(), kept.index));
+        for kept in all {
+            self.bytes -= std::mem::take(&mut kept.outcome).bytes();
+            if self.bytes <= TABLE_BYTES_MAX / 4 * 3 {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outcome(bytes: usize) -> CallOutcome {
+        CallOutcome::new(Some(Bytes::new()), &BytesMut::zeroed(bytes).into(), &[bytes as u32], 1)
+    }
+
+    fn record(table: &OutcomeTable, origin: u64, number: u64, index: u64, bytes: usize) {
+        table.record(CallTicket::example(origin, number, 0).id, index, Timestamp(index as i64), outcome(bytes));
+    }
+
+    fn find(table: &OutcomeTable, origin: u64, number: u64, floor: u64) -> Finding {
+        table.find(&CallTicket::example(origin, number, floor))
+    }
+
+    #[test]
+    fn a_cell_holds_the_outcome_of_its_latest_call() {
+        let table = OutcomeTable::default();
+        for (number, index) in [(1, 10), (3, 11), (2, 12)] {
+            record(&table, 7, number, index, number as usize);
+        }
+        let expected = [Finding::Unknown, Finding::Logged(outcome(3)), Finding::NotDone];
+        assert_eq!([2, 3, 4].map(|number| find(&table, 7, number, 9)), expected);
+        assert_eq!(table.state.lock().bytes, outcome(3).bytes());
+    }
+
+    #[test]
+    fn entries_that_a_snapshot_reflects_yield_neither_replies_nor_proof() {
+        let table = OutcomeTable::default();
+        table.note_snapshot(10);
+        record(&table, 7, 1, 10, 5);
+        assert_eq!([find(&table, 7, 1, 9), find(&table, 7, 2, 10)], [Finding::Unknown, Finding::NotDone]);
+    }
+
+    #[test]
+    fn an_outcome_that_was_forgotten_is_unknown() {
+        let (aged, crowded) = (OutcomeTable::default(), OutcomeTable::default());
+        record(&aged, 1, 1, 1, 5);
+        aged.expire(Timestamp(AGE_MS_MAX + 2));
+        assert_eq!([find(&aged, 1, 1, 0), find(&aged, 1, 2, 1)], [Finding::Unknown, Finding::NotDone]);
+        let last = OUTCOME_COUNT_MAX as u64 + 1;
+        (1..=last).for_each(|origin| record(&crowded, origin, 1, origin, 5));
+        assert_eq!(
+            [1, last].map(|origin| find(&crowded, origin, 1, 0)),
+            [Finding::Unknown, Finding::Logged(outcome(5))]
+        );
+    }
+
+    #[test]
+    fn large_replies_cost_only_their_own_outcomes() {
+        let table = OutcomeTable::default();
+        record(&table, 1, 1, 1, 5);
+        (2..10).for_each(|origin| record(&table, origin, 1, origin, OUTCOME_BYTES_MAX));
+        assert!(table.state.lock().bytes <= TABLE_BYTES_MAX);
+        let expected = [Finding::Logged(outcome(5)), Finding::Logged(CallOutcome::default()), Finding::NotDone];
+        assert_eq!([1, 2, 10].map(|origin| find(&table, origin, 1, 0)), expected);
+        assert!(outcome(OUTCOME_BYTES_MAX).is_complete && !outcome(OUTCOME_BYTES_MAX + 1).is_complete);
+    }
+}
