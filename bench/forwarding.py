@@ -5,6 +5,8 @@ once on another node (forwarded). The cases take turns, and each ratio is the me
 
 Then the leader is killed and started again several times, while a client on each other node repeats a SET, and another
 a GET. A kill's figure is the time until all four have had a reply to a request that they sent after the kill.
+
+With --baseline, a second cluster runs that binary, and its SETs take turns with the first cluster's instead.
 """
 
 import argparse
@@ -24,7 +26,7 @@ CLIENTS = 50
 KEYS = 100_000
 CASES = [(command, pipeline) for pipeline in (1, 16) for command in ("GET", "SET")]
 RATIO_TARGET = 0.6
-OUTAGE_MS_TARGET = 1000
+OUTAGE_MS_TARGET = 600
 PATIENCE_SECONDS = 60
 # A probe's request and its reply, which is one line: the key that the GET reads does not exist.
 PROBES = [(encode(b"SET", b"probe", b"1"), b"+OK\r\n"), (encode(b"GET", b"absent"), b"$-1\r\n")]
@@ -80,6 +82,20 @@ def compare_rates(nodes: list[Node], rounds: int, seconds: float) -> None:
         forwarded, direct = (statistics.median(side) for side in zip(*rates, strict=True))
         spread = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f}), target {RATIO_TARGET}"
         print(f"{command} P={pipeline:<2} {forwarded:8.0f}/s forwarded against {direct:8.0f}/s direct: {spread}")
+
+
+def compare_builds(nodes: list[Node], baseline: list[Node], rounds: int, seconds: float) -> None:
+    for each in (nodes, baseline):
+        rate(roles(each)[0].port, ["--fill", "yes", "--pipeline", "16"])
+    for case in (case for case in CASES if case[0] == "SET"):
+        ratios = []
+        for turn in range(rounds):
+            step = -1 if turn // 2 % 2 else 1
+            new, old = [measure_pair(each, case, seconds, turn) for each in [nodes, baseline][::step]][::step]
+            ratios.append((new[0] / old[0], new[1] / old[1]))
+        for name, side in zip(("forwarded", "direct"), zip(*ratios, strict=True), strict=True):
+            spread = f"{statistics.median(side):.2f} ({min(side):.2f} to {max(side):.2f})"
+            print(f"SET P={case[1]:<2} {name} against the baseline: {spread}", flush=True)
 
 
 class Probe(threading.Thread):
@@ -142,6 +158,7 @@ def measure_kill(nodes: list[Node]) -> float:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kvorum", required=True, help="the binary")
+    parser.add_argument("--baseline", help="another binary to compare with")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3, help="of each case, direct and forwarded, in each round")
     parser.add_argument("--kills", type=int, default=10)
@@ -153,7 +170,11 @@ def main() -> None:
         # The scheduler would hand the leadership back to a node that has returned.
         pause = [options.binary, "cluster", "pause-rebalance", "--node", f"127.0.0.1:{options.port}"]
         subprocess.run(pause, stdout=subprocess.DEVNULL, check=True)
-        if given.rounds:
+        if given.baseline:
+            other = Options(os.path.abspath(given.baseline), given.port + 10, 0, "noeviction", 0, [])
+            with cluster(other, 3, ["--cluster-enabled", "no"], has_slot_map=False) as baseline:
+                compare_builds(nodes, baseline, given.rounds, given.seconds)
+        elif given.rounds:
             compare_rates(nodes, given.rounds, given.seconds)
         if outages := [measure_kill(nodes) for _ in range(given.kills)]:
             spread = f"{statistics.median(outages):.0f} ms ({min(outages):.0f} to {max(outages):.0f})"
