@@ -23,6 +23,11 @@ def runs():
     return [int(number) for number in read("runs").split()]
 
 
+def is_redis():
+    with redis.Redis.from_url(url(0)) as broker:
+        return "kvorum_version" not in broker.info("server")
+
+
 def workers_answer():
     return len(app.control.ping(WORKERS, timeout=2)) == len(WORKERS)
 
@@ -81,6 +86,7 @@ def main():
     )
     assert len(acknowledged) > KILLED_BEFORE, "too few tasks were acknowledged for the check to mean much"
     assert cut_off or not SENTINELS, "the workers' node was not killed"
+    assert SENTINELS or not cut_off or is_redis(), "a worker has lost its connection to a node that stayed up"
     assert len(lost) <= cut_off, f"VIOLATION: acknowledged tasks did not run: {sorted(lost)}"
 
 

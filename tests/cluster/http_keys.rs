@@ -153,18 +153,21 @@ fn requests_that_wait_leave_room_for_probes() {
 }
 
 #[test]
-fn a_write_whose_leader_falls_silent_has_an_unknown_outcome() {
+fn a_write_whose_leader_loses_its_quorum_has_an_unknown_outcome() {
     let cluster = Cluster::start(3, FLAGS);
-    // The write succeeds instead if an election comes first.
+    // The write is refused instead if an election comes first.
     eventually(
         WAIT,
         || "an unknown outcome".to_owned(),
         || {
             let leader = cluster.leader_of("k");
-            cluster.nodes[leader].signal("STOP");
-            cluster.nodes[leader].wait_stopped();
-            let response = call(&cluster.nodes[(leader + 1) % 3], "PUT k", &[], b"v");
-            cluster.nodes[leader].signal("CONT");
+            let followers = [1, 2].map(|offset| &cluster.nodes[(leader + offset) % 3]);
+            for follower in followers {
+                follower.signal("STOP");
+                follower.wait_stopped();
+            }
+            let response = call(&cluster.nodes[leader], "PUT k", &[], b"v");
+            followers.iter().for_each(|follower| follower.signal("CONT"));
             response.status == 504 && response.json()["error"] == "outcome_unknown"
         },
     );

@@ -17,6 +17,8 @@ mod databases;
 pub mod disks;
 mod early_clients;
 mod eviction;
+// Only builds with debug assertions have failpoints.
+#[cfg(debug_assertions)]
 mod exact_outcomes;
 mod failing_start;
 mod failing_sync;

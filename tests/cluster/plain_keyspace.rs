@@ -352,6 +352,7 @@ fn a_part_whose_outcome_is_unknown_closes_the_connection() {
     let has_local_part = |node: &Node| say(node, "INFO keyspace").contains("keys=2,");
     send(client, &format!("MSET {{{a}}}2 1 {{{b}}}2 1"));
     eventually(LIMIT, || "the local part is done".to_owned(), || has_local_part(&cluster.nodes[0]));
+    client.set_timeout(LIMIT);
     cluster.nodes[1].kill();
     assert_eq!(client.receive().expect_err("no reply is true").kind(), std::io::ErrorKind::UnexpectedEof);
 }

@@ -125,7 +125,6 @@ fn requests_wait_for_a_new_leader_that_has_much_to_apply() {
     let others = [1, 2].map(|offset| (first + offset) % 3);
     let work = others.map(|node| LongWork::at(&cluster.nodes[node]));
     cluster.nodes[first].kill();
-    // A write that is forwarded before the loss is noticed has an unknown outcome.
     let reached = || work.iter().any(|work| work.0.with_extension("reached").exists());
     eventually(LIMIT, || "a new leader applies".to_owned(), reached);
     std::thread::sleep(Duration::from_millis(500));
