@@ -53,6 +53,8 @@ fn each_kind_of_write_happens_once_and_gets_its_reply() {
     let (cluster, mut client) = start();
     let large = "x".repeat(1 << 20);
     check(&mut client, &format!("SELECT 2 ; RPUSH q a {large} c ; SET n 0"), &["OK", "3", "OK"]);
+    let many = ["e"; 20_000].join(" ");
+    check(&mut client, &format!("RPUSH many {many}"), &["20000"]);
     for (requests, expected) in [
         (
             "GET n ; SET n a b ; INCR n ; MGET n q ; INCR n ; GET n",
@@ -66,6 +68,7 @@ fn each_kind_of_write_happens_once_and_gets_its_reply() {
         ("EVAL return(redis.call('INCR','n')) 0 ; GET n", &["5", "5"]),
         ("BLPOP q 0", &["q a"]),
         ("LPOP q ; LLEN q", &[&large, "1"]),
+        ("LRANGE many 0 -1 ; DEL many", &[&many, "1"]),
         ("FLUSHDB ; DBSIZE", &["OK", "0"]),
     ] {
         lose_reply(&cluster, &mut client, requests, |client| {

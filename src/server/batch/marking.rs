@@ -9,21 +9,34 @@
 
 use bytes::BytesMut;
 
+use crate::command::keys_of;
 use crate::raft::CallOutcome;
-use crate::server::batch::request_batch::{Pass, RequestBatch};
+use crate::server::batch::request_batch::{Pass, RequestBatch, Step};
 use crate::server::client::ReplyLocation;
 use crate::server::leader::{Received, Remainder, Response};
 
-/// More reads ahead of the first write are answered on their own, which costs a round trip instead of room in the log.
-const LEADING_READS_MAX: usize = 64;
+/// The reads ahead of the first write are logged only if they and their keys' values are this small. Otherwise they are
+/// answered on their own, for a round trip. § At apply, a large reply could neither wait for room nor be recovered.
+const LEADING_READ_BYTES_MAX: usize = 8 << 10;
 
 impl RequestBatch {
     /// To be called before the first pass.
-    pub fn prepare_marking(&mut self) {
-        match self.steps.iter().position(|step| !step.changes_nothing()) {
-            Some(..=LEADING_READS_MAX) => self.loads.iter_mut().for_each(|load| load.logs_reads = true),
-            Some(first_write) => self.steps.truncate(first_write),
-            None => (),
+    pub fn prepare_marking(&mut self, pass: &Pass<'_>) {
+        let Some(first_write) = self.steps.iter().position(|step| !step.changes_nothing()) else { return };
+        let (load, mut bytes) = (&mut self.loads[0], 0);
+        let is_small = |step: &Step| {
+            let Some(target) = step.task.target() else { return true };
+            let args = pass.requests.get(step.request, pass.bytes);
+            bytes += args.span();
+            target.row.check_reach.is_none()
+                && keys_of(target.row, &args).all(|key| {
+                    bytes += load.group.keyspace().stored_bytes(key, pass.session.database);
+                    bytes <= LEADING_READ_BYTES_MAX
+                })
+        };
+        load.logs_reads = self.steps[..first_write].iter().all(is_small);
+        if !load.logs_reads {
+            self.steps.truncate(first_write);
         }
     }
 

@@ -56,7 +56,7 @@ impl RequestBatch {
             Box::pin(await_long_work(pass)).await;
         }
         if pass.session.ticket.is_some() {
-            self.prepare_marking();
+            self.prepare_marking(pass);
         }
         let mut ran = self.begin(pass);
         if pass.reply.len() >= ADMITTED_BYTES_MIN {
