@@ -72,15 +72,7 @@ pub(super) async fn serve(
     tracing::info!(port = shared.config.port, node = %replication.node(), "serving clients as a proxy");
     service.report_started();
 
-    let mut shutdown_command = shared.stop_requested.subscribe();
-    let (end, reason) = tokio::select! {
-        reason = &mut signal => (End::Stop, reason),
-        _ = shutdown_command.wait_for(|requested| *requested) => (End::Stop, "SHUTDOWN"),
-        Some(Ok(reason)) = routing.join_next() => {
-            tracing::warn!(reason, "this proxy closes its connections and joins anew");
-            (End::StartAgain(None), "a new start")
-        }
-    };
+    let (end, reason) = await_end(&shared, &mut signal, &mut routing).await;
     tracing::info!(reason, "stopping");
     shared.stop_requested.send_replace(true);
     let orderly = async {
@@ -94,7 +86,27 @@ pub(super) async fn serve(
     if tokio::time::timeout(shared.config.shutdown_time_max(), orderly).await.is_err() {
         tracing::warn!("the time for an orderly stop is over");
     }
-    Ok(end)
+    end
+}
+
+/// What the process does after the proxy has stopped, and why it stops.
+async fn await_end(
+    shared: &Shared,
+    signal: impl Future<Output = &'static str>,
+    routing: &mut JoinSet<String>,
+) -> (Result<End, NodeError>, &'static str) {
+    let mut shutdown_command = shared.stop_requested.subscribe();
+    tokio::select! {
+        reason = signal => (Ok(End::Stop), reason),
+        _ = shutdown_command.wait_for(|requested| *requested) => (Ok(End::Stop), "SHUTDOWN"),
+        () = shared.replication.password_withdrawn(|| shared.users.is_default_open()) => {
+            (Err("the servers' password has changed: start the proxy with their --requirepass".into()), "a new password")
+        }
+        Some(Ok(reason)) = routing.join_next() => {
+            tracing::warn!(reason, "this proxy closes its connections and joins anew");
+            (Ok(End::StartAgain(None)), "a new start")
+        }
+    }
 }
 
 /// Starts the transport, which listens nowhere, and the task that answers the servers' questions.

@@ -58,6 +58,25 @@ fn a_proxy_needs_the_password_asks_for_it_and_admits_no_node() {
 }
 
 #[test]
+fn a_proxy_stops_when_its_servers_gain_a_password() {
+    let mut cluster = Cluster::start(1, &["--requirepass", ""]);
+    let mut proxy = start_proxy(&cluster, &[]);
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+    cluster.nodes[0].replace_flag("--requirepass", "sesame");
+    cluster.nodes[0].start();
+    assert!(proxy.wait(WAIT) == Some(1) && proxy.log().contains("password has changed"), "{}", proxy.log());
+}
+
+#[test]
+fn a_proxy_joins_although_one_address_refuses_it() {
+    let cluster = Cluster::start(1, &[]);
+    let (first, mut second) = (start_proxy(&cluster, &[]), prepare_proxy(&cluster, &[]));
+    second.replace_flag("--join", &format!("{},{}", first.address(), cluster.nodes[0].address()));
+    second.start();
+    wait_for_reply(&second, "SET k 1", "OK");
+}
+
+#[test]
 fn a_proxy_ignores_a_servers_environment_and_writes_no_file() {
     let cluster = Cluster::start(1, &[]);
     let mut proxy = prepare_proxy(&cluster, &[]);
@@ -71,7 +90,7 @@ fn a_proxy_ignores_a_servers_environment_and_writes_no_file() {
         ("SET k 1", "OK"),
         ("CONFIG GET maxmemory", "maxmemory 0"),
         ("SAVE", "ERR"),
-        ("CONFIG SET requirepass p", "OK"),
+        ("CONFIG SET requirepass p", "ERR"),
     ];
     acl::check(&mut proxy.connect(), &requests);
     assert_eq!(proxy.stop(), Some(0));

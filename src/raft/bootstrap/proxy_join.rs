@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::select_all;
+use futures_util::future::{select_all, select_ok};
 use serde::{Deserialize, Serialize};
 
 use super::formation::is_about_password;
@@ -14,6 +14,8 @@ use crate::raft::level::check_level;
 /// Longer than a server tries to log the request, so that its reason for a failure arrives.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// After one server's refusal, the others have this long to admit the proxy. Passwords differ while they are changed.
+const OTHERS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The beginnings of the errors that only an operator can remedy.
 const REFUSALS: [&str; 3] = ["NOPERM", "DENIED", NOT_KVORUM];
 
@@ -46,7 +48,7 @@ impl ProxyRequest {
     }
 }
 
-/// Asks all the given servers side by side, until one admits a new proxy or refuses it for good.
+/// Asks all the given servers side by side, until one admits a new proxy. A refusal counts only if no other does.
 pub(crate) async fn join_as_proxy(config: &FormationConfig) -> Result<ProxyWelcome, String> {
     let request = ProxyRequest { node: NodeId::random_proxy(), port: config.info.port, tag: None };
     let caller = Caller { may_call_0_1: false, ..config.caller(KeyState::Missing) };
@@ -65,7 +67,15 @@ pub(crate) async fn join_as_proxy(config: &FormationConfig) -> Result<ProxyWelco
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     };
-    select_all(config.intent.addresses.iter().map(|address| Box::pin(keep_asking(address)))).await.0
+    match select_all(config.intent.addresses.iter().map(|address| Box::pin(keep_asking(address)))).await {
+        (Err(refusal), _, others) if !others.is_empty() => {
+            match tokio::time::timeout(OTHERS_WAIT_MAX, select_ok(others)).await {
+                Ok(Ok((welcome, _))) => Ok(welcome),
+                Ok(Err(_)) | Err(_) => Err(refusal),
+            }
+        }
+        (first, ..) => first,
+    }
 }
 
 async fn ask(request: ProxyRequest, caller: &Caller, address: &Address) -> Result<ProxyWelcome, JoinFailure> {

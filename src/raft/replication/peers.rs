@@ -91,7 +91,7 @@ pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc
         let (answering, count_max) = match kind {
             Ask::Move | Ask::MovePart => (&mut steps, ANSWERED_AT_ONCE),
             Ask::ReadIndex => (&mut reads, READ_INDEXES_AT_ONCE),
-            Ask::Topology | Ask::Relay => (&mut for_proxies, PROXY_QUESTIONS_AT_ONCE),
+            Ask::Topology | Ask::Relay | Ask::SharesPassword => (&mut for_proxies, PROXY_QUESTIONS_AT_ONCE),
             _ => (&mut others, ANSWERED_AT_ONCE),
         };
         while answering.try_join_next().is_some() {}
@@ -124,6 +124,7 @@ async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<
         Ask::SlotRates => replication.encoded_slot_rates(),
         Ask::Topology => encode(&replication.topology_copies.answer(body, &replication.newest_topology())),
         Ask::Relay => encode(&replication.pass_question_on(body).await),
+        Ask::SharesPassword => encode(&(postcard::from_bytes(body) == Ok(replication.transport.password_digest()))),
         Ask::Server => unreachable!("the server layer answers it"),
     }
 }

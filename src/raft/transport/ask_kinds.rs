@@ -69,4 +69,6 @@ ask_kinds! {
     Topology = 60, level 3;
     /// A proxy asks a server to pass a question on to another proxy; see `proxies/relaying.rs`.
     Relay = 61, level 3;
+    /// The body is postcard of the digest of a proxy's `requirepass`: is it the same there? See `proxies/password.rs`.
+    SharesPassword = 62, level 3;
 }

@@ -276,6 +276,11 @@ impl Transport {
         self.shared.link(node).is_some_and(|link| link.carries(level))
     }
 
+    /// Of this node's present `requirepass`, as the handshake sends it.
+    pub(crate) fn password_digest(&self) -> u64 {
+        self.shared.hello().password_digest
+    }
+
     /// Whether `node` shows within `wait` that it runs and can be reached.
     pub(crate) async fn answers_within(&self, node: NodeId, wait: Duration) -> bool {
         let Some(link) = self.shared.link(node) else { return false };

@@ -93,7 +93,7 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
         }
         shared.parameters.set(&own.iter().map(|(name, value)| (&**name, &**value)).collect::<Vec<_>>())?;
         shared.tracker.trim();
-        if password.is_some() && !shared.replication.is_proxy() {
+        if password.is_some() {
             if shared.replication.topology().nodes().len() > 1 {
                 tracing::warn!("set requirepass on the other nodes too; each admits new nodes by its own value");
             }

@@ -1,17 +1,21 @@
-//! The commands that a proxy refuses: those that write a file, and those that change the cluster's layout.
+//! The commands that a proxy refuses: those that write a file, and those that change the cluster's layout or
+//! password.
 
 use crate::command::{ClusterChange, ClusterCommand, ConfigCommand, NodeCommand};
 use crate::protocol::Args;
 
 const NO_FILES: &str = "ERR a proxy writes no files; send this command to a server";
 const NO_LAYOUT: &str = "ERR a proxy does not manage the cluster; send this command to a server";
+const NO_PASSWORD: &str = "ERR servers admit proxies by their own requirepass; send this command to every server";
 /// The questions of `CLUSTER KVORUM` that a proxy answers.
 const REPORTS: [&str; 6] = ["info", "nodes", "slots", "myid", "status", "events"];
 
 /// The error that a proxy gives for this command, if any.
 pub fn refusal(command: NodeCommand, args: &Args<'_>) -> Option<&'static str> {
     let is_report = |word: &[u8]| REPORTS.iter().any(|report| word.eq_ignore_ascii_case(report.as_bytes()));
+    let names_password = || args.iter().skip(2).step_by(2).any(|name| name.eq_ignore_ascii_case(b"requirepass"));
     match command {
+        NodeCommand::Config(ConfigCommand::Set) if names_password() => Some(NO_PASSWORD),
         NodeCommand::Save | NodeCommand::Bgsave | NodeCommand::Config(ConfigCommand::Rewrite) => Some(NO_FILES),
         NodeCommand::Cluster(ClusterCommand::Kvorum) if !args.get(2).is_some_and(is_report) => Some(NO_LAYOUT),
         NodeCommand::Cluster(

@@ -8,10 +8,12 @@
 //! | `roster` | servers | lists a proxy, and forgets one that has gone |
 //! | `routing` | proxies | starts a proxy, and keeps its routes current |
 //! | `rejoining` | proxies | finds the cluster again after an absence |
+//! | `password` | proxies | notices that the servers have another `requirepass` |
 //! | `topology_copies` | both | carries the topology from a server to a proxy |
 //! | `relaying`, `arrivals` | both | carries records and questions between two proxies |
 
 mod arrivals;
+mod password;
 mod rejoining;
 mod relaying;
 mod roster;
