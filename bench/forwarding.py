@@ -171,7 +171,7 @@ def main() -> None:
         pause = [options.binary, "cluster", "pause-rebalance", "--node", f"127.0.0.1:{options.port}"]
         subprocess.run(pause, stdout=subprocess.DEVNULL, check=True)
         if given.baseline:
-            other = Options(os.path.abspath(given.baseline), given.port + 10, 0, "noeviction", 0, [])
+            other = Options(os.path.abspath(given.baseline), given.port + 100, 0, "noeviction", 0, [])
             with cluster(other, 3, ["--cluster-enabled", "no"], has_slot_map=False) as baseline:
                 compare_builds(nodes, baseline, given.rounds, given.seconds)
         elif given.rounds:
