@@ -402,16 +402,7 @@ impl Progress {
 
 /// `2026-01-31T12:00:00Z`. Howard Hinnant's days-from-civil, backwards.
 fn utc(at: Timestamp) -> String {
-    let seconds = at.as_ms().div_euclid(1000);
-    let (days, time) = (seconds.div_euclid(86_400) + 719_468, seconds.rem_euclid(86_400));
-    let (era, day_of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", time / 3600, time / 60 % 60, time % 60)
+    chrono::DateTime::from_timestamp_millis(at.as_ms()).unwrap_or_default().format("%FT%TZ").to_string()
 }
 
 #[cfg(test)]
