@@ -34,6 +34,11 @@ impl Timestamp {
     }
 }
 
+/// `2026-01-31T12:00:00Z`. Howard Hinnant's days-from-civil, backwards.
+pub(crate) fn utc(at: Timestamp) -> String {
+    chrono::DateTime::from_timestamp_millis(at.as_ms()).unwrap_or_default().format("%FT%TZ").to_string()
+}
+
 /// On macOS, unlike on Linux, CLOCK_MONOTONIC keeps counting while the machine sleeps.
 #[cfg(any(target_os = "macos", test))]
 const MACOS_CLOCK: ClockId = ClockId::Monotonic;
@@ -206,6 +211,19 @@ mod tests {
     use super::*;
 
     const SECOND: u64 = 1_000_000_000;
+
+    #[test]
+    fn times_are_written_as_dates() {
+        let table = [
+            (0, "1970-01-01T00:00:00Z"),
+            (951_827_696_123, "2000-02-29T12:34:56Z"),
+            (1_798_761_599_000, "2026-12-31T23:59:59Z"),
+            (-1000, "1969-12-31T23:59:59Z"),
+        ];
+        for (ms, expected) in table {
+            assert_eq!(utc(Timestamp(ms)), expected);
+        }
+    }
 
     #[test]
     fn the_clock_of_each_platform_counts_at_least_the_time_that_passed() {

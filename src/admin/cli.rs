@@ -90,6 +90,10 @@ enum ClusterCommand {
     Status(StatusFlags),
     /// List the changes made to the cluster and their reasons, oldest first.
     Events(StatusFlags),
+    /// Record that a backup from `kvorum backup -` has been stored, for the metric of the last good backup.
+    ///
+    /// Run it after every program of the pipe has succeeded. A backup to a file records itself.
+    RecordBackup(NodeFlags),
     /// Add a running, empty node to the cluster.
     ///
     /// The new node must hold no keys and have no peers. It sets its data directory's contents aside and restarts in
@@ -279,6 +283,7 @@ impl ClusterCommand {
             | Self::ReplaceNode(ReplaceNodeFlags { node, .. })
             | Self::Rebalance(RebalanceFlags { node, .. })
             | Self::SetGroups(SetGroupsFlags { node, .. })
+            | Self::RecordBackup(node)
             | Self::PauseRebalance(node)
             | Self::ResumeRebalance(node)
             | Self::MoveSlots(MoveSlotsFlags { node, .. }) => Some(node),
@@ -366,6 +371,9 @@ fn run_cluster(command: ClusterCommand, access: &Access) -> Result<String, Strin
     match command {
         ClusterCommand::Status(StatusFlags { node, json }) => cluster_status(&node.node, access, json),
         ClusterCommand::Events(StatusFlags { node, json }) => operate::events(&members(node), json),
+        ClusterCommand::RecordBackup(flags) => transfer::record_backup(&flags.node, access)
+            .map(|()| "Recorded the time of the backup.\n".to_owned())
+            .map_err(|error| error.to_string()),
         ClusterCommand::AddNode(AddNodeFlags { node, address }) => operate::add_node(members(node), &address),
         ClusterCommand::RemoveNode(RemoveNodeFlags { node, leaving, cancel: true, .. }) => {
             operate::keep_node(members(node), &leaving)

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use crate::client::{Access, ClientError, Connection, progress, say};
-use crate::clock::Timestamp;
+use crate::clock::utc;
 use crate::cluster::{Address, ClusterStatus, Event, GroupCount, NodeState, NodeStatus};
 use crate::config::HostPort;
 use crate::rebalance::{Plan, REST_MAX};
@@ -400,29 +400,11 @@ impl Progress {
     }
 }
 
-/// `2026-01-31T12:00:00Z`. Howard Hinnant's days-from-civil, backwards.
-fn utc(at: Timestamp) -> String {
-    chrono::DateTime::from_timestamp_millis(at.as_ms()).unwrap_or_default().format("%FT%TZ").to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::rebalance::PlannedStep;
     use crate::web::example;
-
-    #[test]
-    fn times_are_written_as_dates() {
-        let table = [
-            (0, "1970-01-01T00:00:00Z"),
-            (951_827_696_123, "2000-02-29T12:34:56Z"),
-            (1_798_761_599_000, "2026-12-31T23:59:59Z"),
-            (-1000, "1969-12-31T23:59:59Z"),
-        ];
-        for (ms, expected) in table {
-            assert_eq!(utc(Timestamp(ms)), expected);
-        }
-    }
 
     #[test]
     fn what_is_left_to_move_is_counted() {

@@ -107,17 +107,17 @@ impl Topology {
     /// the very end. Empty below [`CONFIG_LEVEL`].
     pub fn encode_trailer(&self) -> Vec<u8> {
         let Self { config, libraries, group_policy, key_rollout, users, losses, proxies, .. } = self;
-        let has_had_proxies = *proxies != Proxies::default();
+        let uses_level_3 = *proxies != Proxies::default() || self.last_backup.is_some();
         if *config == ClusterConfig::default()
             && *group_policy == GroupPolicy::default()
             && *losses == Losses::default()
-            && !has_had_proxies
+            && !uses_level_3
         {
             return Vec::new();
         }
         let mut bytes = postcard::to_stdvec(&(config, &**libraries, group_policy, key_rollout, &**users, losses));
-        if has_had_proxies {
-            bytes = bytes.and_then(|bytes| postcard::to_extend(proxies, bytes));
+        if uses_level_3 {
+            bytes = bytes.and_then(|bytes| postcard::to_extend(&(proxies, self.last_backup), bytes));
         }
         bytes.expect("numbers and texts encode")
     }
@@ -128,7 +128,7 @@ impl Topology {
             let ((config, libraries, group_policy, key_rollout, users, losses), rest) =
                 postcard::take_from_bytes(bytes)?;
             if !rest.is_empty() {
-                self.proxies = postcard::from_bytes(rest)?;
+                (self.proxies, self.last_backup) = postcard::from_bytes(rest)?;
             }
             (self.key_rollout, self.losses) = (key_rollout, losses);
             (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);

@@ -180,6 +180,8 @@ impl Topology {
             }
             // Proxies come and go with their applications, and would crowd out all other events.
             MetaOp::ConfirmMove { .. } | MetaOp::AddProxy { .. } | MetaOp::ForgetProxies { .. } => return None,
+            // Hourly backups would do the same.
+            MetaOp::RecordBackup { .. } => return None,
             MetaOp::AbortMove { id, again } => self.given_up(*id, *again)?,
             MetaOp::FinishMove { id, .. } => (self.ended(before, *id)?, ""),
             MetaOp::MakeGroup { why, .. } => {

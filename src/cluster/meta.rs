@@ -15,6 +15,7 @@ use super::{
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
+use crate::cluster::last_backup::LAST_BACKUP_LEVEL;
 use crate::cluster::proxies::{PROXY_COUNT_MAX, PROXY_LEVEL};
 use crate::cluster::topology::NODE_COUNT_MAX;
 use crate::planted::{self, Bug};
@@ -199,6 +200,10 @@ pub enum MetaOp {
     ForgetProxies {
         nodes: BTreeSet<NodeId>,
     },
+    /// A backup was verified and stored at this time.
+    RecordBackup {
+        at: Timestamp,
+    },
 }
 
 /// What an applied entry did.
@@ -340,6 +345,7 @@ impl MetaOp {
             | Self::ResetGroup { .. }
             | Self::WriteOff { .. } => 2,
             Self::AddProxy { .. } | Self::ForgetProxies { .. } => PROXY_LEVEL,
+            Self::RecordBackup { .. } => LAST_BACKUP_LEVEL,
         }
     }
 
@@ -441,6 +447,7 @@ impl Topology {
             MetaOp::WriteOff { node } => self.write_off(*node)?,
             MetaOp::AddProxy { node, address, tag } => self.add_proxy(*node, address, *tag)?,
             MetaOp::ForgetProxies { nodes } => self.forget_proxies(nodes),
+            MetaOp::RecordBackup { at } => self.record_backup(*at),
         };
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);

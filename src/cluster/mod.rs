@@ -14,6 +14,7 @@ mod group_count;
 mod hints;
 mod ids;
 mod key;
+mod last_backup;
 mod libraries;
 mod losses;
 mod meta;
@@ -47,6 +48,7 @@ pub use group_count::GroupCount;
 pub use hints::{Ballot, DiskSpace, Hints, HintsError, LeaderHint, News};
 pub use ids::{ClusterId, Epoch, GroupId, MoveId, NodeId, ReplicaId};
 pub use key::{ClusterKey, KEY_LEVEL, KeyRollout, KeyState};
+pub(crate) use last_backup::LAST_BACKUP_LEVEL;
 pub use libraries::{
     LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, Repeat,
     StoredFunction, StoredLibrary,

@@ -233,6 +233,7 @@ fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed
         key_rollout: None,
         losses: Losses::default(),
         proxies: Default::default(),
+        last_backup: None,
     };
     for node in &order {
         let replica = topology.draw_replica_id();

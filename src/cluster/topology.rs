@@ -14,6 +14,7 @@ use super::{
     Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, KeyRollout, Libraries, Move, MoveId, NodeId,
     ReplicaId, Settings, StoredUsers,
 };
+use crate::clock::Timestamp;
 use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
 use crate::cluster::proxies::Proxies;
@@ -126,9 +127,12 @@ pub struct Topology {
     /// Encoded behind `users`.
     #[serde(skip)]
     pub(super) losses: Losses,
-    /// Encoded behind `losses`, once there has been a proxy.
+    /// Encoded behind `losses`, once this field or a later one is in use.
     #[serde(skip)]
     pub(super) proxies: Proxies,
+    /// Encoded behind `proxies`.
+    #[serde(skip)]
+    pub(super) last_backup: Option<Timestamp>,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

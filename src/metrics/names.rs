@@ -40,6 +40,7 @@ pub(super) const PROXIES: &str = "kvorum_proxies";
 pub(super) const GROUPS_WITHOUT_LEADER: &str = "kvorum_groups_without_leader";
 pub(super) const REPLICAS_STALLED: &str = "kvorum_replicas_stalled";
 pub(super) const SLOTS_MOVING: &str = "kvorum_slots_moving";
+pub(super) const LAST_BACKUP: &str = "kvorum_last_backup_timestamp_seconds";
 pub(super) const REBALANCE_PAUSED: &str = "kvorum_rebalance_paused";
 pub(super) const KEYS: &str = "kvorum_keys";
 pub(super) const KEYS_WITH_TTL: &str = "kvorum_keys_with_ttl";
@@ -129,6 +130,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (GROUPS_WITHOUT_LEADER, Gauge, "Groups for which this node knows no leader, the meta group included."),
     (REPLICAS_STALLED, Gauge, "Replicas that are behind and store nothing, in the groups that this node leads."),
     (SLOTS_MOVING, Gauge, "Slots that are moving to another group, or waiting to."),
+    (LAST_BACKUP, Gauge, "Unix time at which a backup of the cluster was last verified and stored; 0 if never."),
     (REBALANCE_PAUSED, Gauge, "1 while an operator has paused rebalancing."),
     (KEYS, Gauge, "Keys, by group."),
     (KEYS_WITH_TTL, Gauge, "Keys with a time to live, by group."),

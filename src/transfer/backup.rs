@@ -1,57 +1,99 @@
-//! `kvorum backup`. The node assembles the file (`server/backup/`); this command verifies and stores it.
+//! `kvorum backup`. The node assembles the file (`server/backup/`); this command verifies and stores it, and then tells
+//! the cluster so.
 
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use indicatif::HumanBytes;
 
+use super::destination::{Destination, is_stream};
 use super::download::{Downloaded, SILENCE_MAX, receive_file, request_file};
 use super::error::{TransferError, keys};
-use crate::client::{Access, AccessFlags, Connection};
+use super::series::Series;
+use crate::client::{Access, AccessFlags, ClientError, Connection};
 use crate::config::HostPort;
-use crate::files::{PartialFile, is_backup};
 use crate::rdb::file::Version;
+
+const RECORD_WAIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub struct BackupFlags {
-    /// The file to write. An earlier backup is replaced once the new one is complete.
-    #[arg(value_name = "FILE.rdb")]
+    /// The file to write, or - for standard output. An earlier backup is replaced once the new one is complete.
+    #[arg(value_name = "PATH")]
     file: PathBuf,
     /// Client address of any node of the cluster.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
     node: HostPort,
+    /// Also save the ACL users, with their password hashes, and the cluster-wide settings.
+    #[arg(long)]
+    with_settings: bool,
+    /// PATH is a directory: add a backup that is named by the time, and then delete all but the newest COUNT.
+    #[arg(long, value_name = "COUNT")]
+    keep: Option<NonZeroUsize>,
     #[command(flatten)]
     pub access: AccessFlags,
 }
 
-/// Returns the text to print.
+/// Returns the text to print. If the backup itself goes to standard output, that text goes to standard error instead.
 pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
-    let Downloaded { key_count, bytes, version } =
-        write_file(&flags.file, &flags.node, access).map_err(|error| format!("{error}\nNo backup was written."))?;
-    let readers = match version {
+    let result =
+        if is_stream(&flags.file) { "The output is incomplete; discard it." } else { "No backup was written." };
+    let failed = |error: TransferError| format!("{error}\n{result}");
+    let series = flags.keep.map(|keep_count| Series { directory: &flags.file, keep_count });
+    let path = series.as_ref().map_or_else(|| Ok(flags.file.clone()), Series::prepare).map_err(failed)?;
+    let mut destination = Destination::open(&path).map_err(failed)?;
+    let downloaded = download(flags, access, &mut destination).map_err(failed)?;
+    let mut text = report(flags, &downloaded, &destination.name());
+    destination.complete().map_err(failed)?;
+    if is_stream(&path) {
+        // § The reader of a pipe can still fail, so only the caller knows whether the backup was stored.
+        eprintln!("{text}Once it is stored, run `kvorum cluster record-backup`.");
+        return Ok(String::new());
+    }
+    if let Err(error) = record_backup(&flags.node, access) {
+        eprintln!("warning: the backup is good, but the cluster has not recorded its time: {error}");
+    }
+    if let Some(series) = series {
+        let untrimmed = |error| format!("cannot delete old backups: {error}\n{}", text.trim_end());
+        let deleted = series.trim(&path).map_err(untrimmed)?;
+        text.extend(deleted.iter().map(|old| format!("Deleted {}.\n", old.display())));
+    }
+    Ok(text)
+}
+
+/// Tells the cluster that a backup has just been verified and stored.
+pub(crate) fn record_backup(node: &HostPort, access: &Access) -> Result<(), ClientError> {
+    let mut connection = Connection::open(node, access, RECORD_WAIT_MAX)?;
+    connection.require_kvorum()?;
+    connection.request(&["REPLCONF", "rdb-stored", "1"]).map(drop)
+}
+
+fn download(flags: &BackupFlags, access: &Access, destination: &mut Destination) -> Result<Downloaded, TransferError> {
+    let mut connection = Connection::open(&flags.node, access, SILENCE_MAX)?;
+    connection.require_kvorum()?;
+    if flags.with_settings {
+        connection.request(&["REPLCONF", "rdb-settings", "1"])?;
+    }
+    request_file(&mut connection)?;
+    let name = destination.name();
+    receive_file(connection, destination, &name)
+}
+
+fn report(flags: &BackupFlags, downloaded: &Downloaded, name: &Path) -> String {
+    let readers = match downloaded.version {
         Version::REDIS_5_0 => "Valkey, and Redis 5",
         Version::REDIS_7_0 => "Valkey, and Redis 7.0",
         Version::REDIS_7_2 => "Valkey, and Redis 7.2",
         Version::REDIS_7_4 => "Redis 7.4",
         Version(_) => "Redis 8.8",
     };
-    let (keys, size, file) = (keys(key_count), HumanBytes(bytes), flags.file.display());
-    Ok(format!("Saved {keys} ({size}) to {file}.\nThe file also loads in {readers} or later.\n"))
-}
-
-fn write_file(path: &Path, node: &HostPort, access: &Access) -> Result<Downloaded, TransferError> {
-    if path == Path::new("-") {
-        return Err(TransferError::StandardOutput);
-    }
-    // § `import` takes the same arguments, so one wrong word would otherwise destroy a dump of Redis.
-    if path.metadata().is_ok_and(|found| found.is_file() && found.len() > 0) && !is_backup(path) {
-        return Err(TransferError::ForeignFile(path.to_owned()));
-    }
-    let mut file = PartialFile::create(path.to_owned()).map_err(TransferError::of_file(path))?;
-    let mut connection = Connection::open(node, access, SILENCE_MAX)?;
-    connection.require_kvorum()?;
-    request_file(&mut connection)?;
-    let downloaded = receive_file(connection, &mut file, path)?;
-    file.complete().map_err(TransferError::of_file(path))?;
-    Ok(downloaded)
+    let settings = if flags.with_settings {
+        "It includes the ACL users and the cluster-wide settings."
+    } else {
+        "It leaves out ACL users and settings; --with-settings includes them."
+    };
+    let (keys, size, name) = (keys(downloaded.key_count), HumanBytes(downloaded.bytes), name.display());
+    format!("Saved {keys} ({size}) to {name}.\nThe file also loads in {readers} or later.\n{settings}\n")
 }

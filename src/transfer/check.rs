@@ -8,6 +8,7 @@ use super::target::{Batch, Outcome, Target};
 use crate::clock::Timestamp;
 use crate::cluster::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX};
 use crate::command::op::KEY_BYTES_MAX;
+use crate::files::SETTINGS_FIELD;
 use crate::keyspace::DATABASE_COUNT;
 use crate::protocol::Frame;
 use crate::rdb::file::{Record, StoredKey, shown_key};
@@ -32,6 +33,8 @@ pub struct Findings {
     /// Each source once: all primaries of a Redis Cluster have the same libraries.
     pub libraries: BTreeSet<Vec<u8>>,
     pub modules_with_state: BTreeSet<String>,
+    /// The field with users and settings, from the first source that has one.
+    pub settings: Option<Vec<u8>>,
     /// For each reason, the number of keys and the first of them.
     unsupported: BTreeMap<String, (u64, String)>,
 }
@@ -61,6 +64,9 @@ pub fn check(dumps: &[Dump], existing: Existing, target: &mut Target) -> Result<
                 }
                 Record::Field { name, value } if name == b"aof-base" && value == b"1" => {
                     return Err(TransferError::AofBase(dump.name.clone()));
+                }
+                Record::Field { name, value } if name == SETTINGS_FIELD => {
+                    findings.settings.get_or_insert(value);
                 }
                 Record::ModuleState(_) | Record::Field { .. } => (),
             }

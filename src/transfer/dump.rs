@@ -1,10 +1,12 @@
 //! An RDB file to import. It stays open, so both passes read the same data even if Redis saves a new file meanwhile.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek};
+use std::io::{self, BufReader, IsTerminal, Read, Seek};
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use super::destination::is_stream;
 use super::error::TransferError;
 use crate::client::progress;
 use crate::files::temporary_file;
@@ -30,12 +32,22 @@ pub struct Dump {
 
 impl Dump {
     pub fn open(path: &Path, temp_dir: &Path) -> Result<Self, TransferError> {
+        if is_stream(path) {
+            if io::stdin().is_terminal() {
+                return Err(TransferError::Terminal("input"));
+            }
+            let descriptor = io::stdin().as_fd().try_clone_to_owned().map_err(TransferError::of_file(path))?;
+            return Self::of_file(descriptor.into(), "standard input".to_owned(), temp_dir);
+        }
         let name = path.display().to_string();
         if let Ok(entries) = path.read_dir() {
             let is_append_only = entries.flatten().any(|entry| has_append_only_name(&entry.path()));
             return Err(if is_append_only { TransferError::AppendOnly(name) } else { TransferError::Directory(name) });
         }
-        let mut file = File::open(path).map_err(TransferError::of_file(path))?;
+        Self::of_file(File::open(path).map_err(TransferError::of_file(path))?, name, temp_dir)
+    }
+
+    fn of_file(mut file: File, name: String, temp_dir: &Path) -> Result<Self, TransferError> {
         if file.rewind().is_err() {
             // A pipe cannot be read twice.
             let copied = temporary_file(temp_dir).and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
@@ -43,7 +55,7 @@ impl Dump {
         }
         let start = first_bytes(&file);
         let starts_with = |starts: &[&[u8]]| starts.iter().any(|other| start.starts_with(other));
-        if starts_with(&APPEND_ONLY_STARTS) || (start.is_empty() && has_append_only_name(path)) {
+        if starts_with(&APPEND_ONLY_STARTS) || (start.is_empty() && has_append_only_name(Path::new(&name))) {
             Err(TransferError::AppendOnly(name))
         } else if starts_with(&COMPRESSED_STARTS) {
             Err(TransferError::Compressed(name))

@@ -7,6 +7,7 @@ use indicatif::HumanCount;
 
 use crate::client::ClientError;
 use crate::config::HostPort;
+use crate::files::CarriedError;
 use crate::rdb::file::{FileError, shown_key};
 use crate::tls::TlsError;
 
@@ -39,8 +40,14 @@ pub enum TransferError {
     DetachedReplica(HostPort),
     #[error("{} exists and is not a Kvorum backup; move it away or choose another name", .0.display())]
     ForeignFile(PathBuf),
-    #[error("a backup needs a file name; `redis-cli --rdb -` writes to standard output")]
-    StandardOutput,
+    #[error("standard {0} is a terminal; use a pipe, or name a file")]
+    Terminal(&'static str),
+    #[error("--keep needs a directory that exists, and {} is none", .0.display())]
+    NoDirectory(PathBuf),
+    #[error("the source has no users and settings; only a file from `kvorum backup --with-settings` has them")]
+    NoSettings,
+    #[error("cannot restore the backup's users and settings: {0}")]
+    Settings(#[from] CarriedError),
     /// Does not repeat the address, which may hold a password.
     #[error("the source's address must have the form redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]")]
     Url,

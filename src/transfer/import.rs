@@ -8,16 +8,19 @@ use super::check::{Existing, Findings, check};
 use super::dump::Dump;
 use super::error::{TransferError, keys};
 use super::load::{Tally, load_keys, load_libraries};
+use super::settings::restore_settings;
 use super::source::{SourceFlags, fetch_dumps};
 use super::target::Target;
 use super::url::SourceUrl;
 use crate::client::{Access, AccessFlags};
 use crate::config::HostPort;
+use crate::files::CarriedSettings;
 
 #[derive(Debug, Args)]
 pub struct ImportFlags {
     #[arg(value_name = "SOURCE", required = true)]
-    #[arg(help = "An RDB file, or a running server or cluster: redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]")]
+    #[arg(help = "An RDB file, - for standard input, or a running server or cluster: \
+                  redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]")]
     sources: Vec<String>,
     /// Client address of any node of the cluster to write to.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
@@ -31,6 +34,9 @@ pub struct ImportFlags {
     /// Leave out the keys that Kvorum cannot store, such as those of modules.
     #[arg(long)]
     skip_unsupported: bool,
+    /// Also restore the ACL users and cluster-wide settings of a backup, in place of those with the same names.
+    #[arg(long)]
+    with_settings: bool,
     /// Check the source and write nothing.
     #[arg(long)]
     dry_run: bool,
@@ -46,10 +52,13 @@ pub struct ImportFlags {
 /// Returns the text to print.
 pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
     let untouched = |error: TransferError| format!("{error}\nNo keys were imported.");
-    let (mut target, dumps, findings) = prepare(flags, access).map_err(untouched)?;
+    let (mut target, dumps, mut findings) = prepare(flags, access).map_err(untouched)?;
+    let settings = flags.with_settings.then(|| take_settings(&mut findings)).transpose().map_err(untouched)?;
     if flags.dry_run {
         let tally = Tally { written: findings.key_count, kept: 0 };
-        return Ok(report("Nothing was written. Ready to import", &tally, findings.libraries.len(), &findings));
+        let mut text = report("Nothing was written. Ready to import", &tally, findings.libraries.len(), &findings);
+        text.extend(settings.map(|settings| report_settings("Ready to restore", &settings)));
+        return Ok(text);
     }
     let library_count = load_libraries(&findings, flags.existing(), &mut target).map_err(untouched)?;
     let mut tally = Tally::default();
@@ -62,6 +71,13 @@ pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
     let mut text = report("Imported", &tally, library_count, &findings);
     if tally.kept > 0 && flags.existing() == Existing::Refuse {
         text += "The kept keys came twice, or were written during the import. Each has its first value.\n";
+    }
+    if let Some(settings) = settings {
+        restore_settings(&settings, access, &mut target).map_err(|error| {
+            let advice = "Remove the cause, then run the import again with --keep-existing.";
+            format!("{error}\n{text}Some users or settings may be missing. {advice}")
+        })?;
+        text += &report_settings("Restored", &settings);
     }
     Ok(text)
 }
@@ -94,6 +110,16 @@ fn prepare(flags: &ImportFlags, access: &Access) -> Result<(Target, Vec<Dump>, F
     }
 }
 
+fn take_settings(findings: &mut Findings) -> Result<CarriedSettings, TransferError> {
+    Ok(CarriedSettings::decode(&findings.settings.take().ok_or(TransferError::NoSettings)?)?)
+}
+
+fn report_settings(opening: &str, settings: &CarriedSettings) -> String {
+    let counted = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    let (users, values) = (counted(settings.users.len(), "ACL user"), counted(settings.values.len(), "setting"));
+    format!("{opening} {users} and {values}.\n")
+}
+
 pub(super) fn report(opening: &str, tally: &Tally, library_count: usize, findings: &Findings) -> String {
     let libraries = match library_count {
         0 => String::new(),
@@ -109,6 +135,9 @@ pub(super) fn report(opening: &str, tally: &Tally, library_count: usize, finding
     }
     if let Some(kinds) = findings.unsupported() {
         text += &format!("Left out what Kvorum cannot store:\n{kinds}\n");
+    }
+    if findings.settings.is_some() {
+        text += "Left out the backup's ACL users and settings; `kvorum import --with-settings` restores them.\n";
     }
     for module in &findings.modules_with_state {
         text += &format!("Left out the state of the module {module}.\n");

@@ -3,8 +3,10 @@
 //! | file | holds |
 //! |---|---|
 //! | `backup`, `import` | the two commands |
+//! | `destination`, `series` | where a backup goes: a file or standard output; a directory with retention |
 //! | `in_process` | the import that a new node runs for itself |
 //! | `check`, `load` | an import's two passes over its dumps |
+//! | `settings` | restoring the users and settings that a backup carries |
 //! | `large` | loading a large value in pieces |
 //! | `dump` | an RDB file on disk, read with a progress bar |
 //! | `url`, `source`, `survey` | getting dumps from a running Redis or Redis Cluster |
@@ -14,6 +16,7 @@
 
 mod backup;
 mod check;
+mod destination;
 mod download;
 mod dump;
 mod error;
@@ -22,11 +25,14 @@ mod in_process;
 mod large;
 mod load;
 mod scan;
+mod series;
+mod settings;
 mod source;
 mod survey;
 mod target;
 mod url;
 
+pub(crate) use backup::record_backup;
 pub use backup::{BackupFlags, backup};
 pub use import::{ImportFlags, import};
 pub use in_process::import_in_process;

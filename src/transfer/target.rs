@@ -12,6 +12,7 @@ use crate::clock::Timestamp;
 use crate::command::{FunctionError, parse_integer};
 use crate::config::HostPort;
 use crate::protocol::Frame;
+use crate::raft::{ConfigureError, UserFailure};
 use crate::slot::{KeySlot, SLOT_COUNT};
 
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(20);
@@ -210,9 +211,16 @@ fn is_final(error: &ClientError) -> bool {
 
 fn is_passing(message: &str) -> bool {
     // A failover of the meta group has no code of its own. These texts end with a reason in parentheses.
-    let of_meta_group = [FunctionError::NoQuorum, FunctionError::Unknown].into_iter().map(|error| error(String::new()));
+    let of_meta_group = [
+        FunctionError::NoQuorum(String::new()).to_string(),
+        FunctionError::Unknown(String::new()).to_string(),
+        UserFailure::NoQuorum(String::new()).to_string(),
+        UserFailure::Unknown(String::new()).to_string(),
+        ConfigureError::NoQuorum(String::new()).to_string(),
+        ConfigureError::Unknown(String::new()).to_string(),
+    ];
     message.split_once(' ').is_some_and(|(code, _)| code == "MOVED" || PASSING_ERRORS.contains(&code))
-        || of_meta_group.map(|error| error.to_string()).any(|text| message.starts_with(text.trim_end_matches(')')))
+        || of_meta_group.iter().any(|text| message.contains(text.trim_end_matches(')')))
 }
 
 fn moved_to(message: &str) -> Option<HostPort> {

@@ -116,7 +116,6 @@ fn a_running_valkey_is_a_source_unless_it_has_lost_its_primary_and_is_never_a_ta
     assert_same(&contents(&cluster.ports()), &contents(&[source.port()]), "SYNC");
     ask(&mut source.connect(), &format!("REPLICAOF 127.0.0.1 {}", free_ports(1)[0]));
     fail(&cluster, &["import", &url, "--scan"], "has lost its primary");
-    fail(&cluster, &["backup", "-"], "needs a file name");
     cluster.nodes[0].port = source.port();
     for command in ["import", "backup"] {
         fail(&cluster, &[command, "b.rdb"], "is not a Kvorum node");

@@ -7,5 +7,7 @@ mod formats;
 mod imports;
 mod migrations;
 mod sample;
+mod settings;
 mod sources;
 mod tools;
+mod unattended;

@@ -18,4 +18,10 @@ pub enum BackupError {
     File { path: String, reason: String },
     #[error("ERR the node is stopping")]
     Stopping,
+    #[error("NOPERM a backup with users and settings needs the permissions for ACL LIST and CONFIG GET")]
+    SettingsDenied,
+    #[error("ERR recording a backup needs feature level {0}, which the cluster reaches when all nodes are upgraded")]
+    RecordLevel(u16),
+    #[error("ERR the meta group did not confirm the time of the backup ({0})")]
+    RecordUnknown(String),
 }

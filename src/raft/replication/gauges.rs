@@ -20,6 +20,7 @@ impl Replication {
         let is_open = |state: &MoveState| matches!(state, MoveState::Started | MoveState::Aborted { again: true });
         metrics.slots_moving.set(topology.moves().filter(|(_, slot_move)| is_open(&slot_move.state)).count() as f64);
         metrics.rebalance_paused.set(u8::from(topology.is_paused()));
+        metrics.last_backup.set(topology.last_backup().map_or(0, |at| at.as_ms() / 1000) as f64);
         for group in self.groups() {
             let metrics = &group.state().metrics;
             metrics.slots.set(topology.slots_of(group.id()).count() as f64);

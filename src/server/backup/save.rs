@@ -52,7 +52,7 @@ async fn write_file(path: &Path, shared: &Shared) -> Result<(), BackupError> {
     let failed = |error: io::Error| BackupError::File { path: path.display().to_string(), reason: error.to_string() };
     let (target, data_dir) = (path.to_owned(), shared.config.data_dir.clone());
     let mut file = blocking(move || create(target, &data_dir)).await.flatten().map_err(failed)?;
-    let mut backup = Backup::begin(SlotSet::ALL, shared).await?;
+    let mut backup = Backup::begin(SlotSet::ALL, None, shared).await?;
     let error = loop {
         match backup.next_piece().await {
             // § The log needs the remaining space more than a backup does.

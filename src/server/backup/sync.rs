@@ -4,12 +4,18 @@
 //! reply to SYNC     "$EOF:" | mark of 40 random hex digits | CR LF | the file | the mark
 //! ```
 //! The connection is then closed. § A backup that fails ends without the mark, so no client takes it for complete.
+//!
+//! Two options are Kvorum's own. `rdb-settings 1` adds users and settings to the file. `rdb-stored 1` reports that a file
+//! has been verified and stored; as an option of REPLCONF it needs no permission that a backup's user lacks.
 
 use std::io;
 use std::time::Duration;
 
-use crate::command::{BackupError, WireError};
-use crate::protocol::{Args, Reply};
+use crate::clock::Timestamp;
+use crate::cluster::{LAST_BACKUP_LEVEL, MetaOp};
+use crate::command::{BackupError, WireError, table};
+use crate::files::settings_field;
+use crate::protocol::{Args, OwnedArgs, Reply};
 use crate::random;
 use crate::server::backup::whole::Backup;
 use crate::server::client::{Flow, Output, Session};
@@ -19,11 +25,11 @@ use crate::slot::{KeySlot, SlotSet};
 /// A client that reads nothing for so long is closed, because the images hold memory.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
-pub fn replconf(args: &Args<'_>, session: &mut Session, reply: &mut Reply) {
+pub async fn replconf(args: &Args<'_>, shared: &Shared, session: &mut Session, reply: &mut Reply) {
     if args.len().is_multiple_of(2) {
         return WireError::Syntax.reply(reply);
     }
-    let mut options = session.sync_options;
+    let (mut options, mut is_stored) = (session.sync_options, false);
     for at in (1..args.len()).step_by(2) {
         let is = |offset: usize, word: &str| args[at + offset].eq_ignore_ascii_case(word.as_bytes());
         if is(0, "capa") {
@@ -32,9 +38,16 @@ pub fn replconf(args: &Args<'_>, session: &mut Session, reply: &mut Reply) {
             options.is_file_only = is(1, "1");
         } else if is(0, "rdb-filter-only") && is(1, "functions") {
             options.omits_keys = true;
+        } else if is(0, "rdb-settings") && (is(1, "0") || is(1, "1")) {
+            options.wants_settings = is(1, "1");
+        } else if is(0, "rdb-stored") && is(1, "1") {
+            is_stored = true;
         } else {
             return reply.error(&BackupError::Option(WireError::echo(&args[at])).to_string());
         }
+    }
+    if is_stored && let Err(error) = record_backup(shared).await {
+        return reply.error(&error.to_string());
     }
     session.sync_options = options;
     reply.ok();
@@ -45,8 +58,9 @@ pub async fn sync(shared: &Shared, session: &Session, output: &mut Output<'_>) -
     let _blocked = session.client.postpone();
     let begun = async {
         let slots = wanted_slots(session).ok_or(BackupError::NoReplicas)?;
+        let settings = wanted_settings(shared, session).await?;
         let permit = shared.saves.admit_sync()?;
-        Ok::<_, BackupError>((permit, Backup::begin(slots, shared).await?))
+        Ok::<_, BackupError>((permit, Backup::begin(slots, settings, shared).await?))
     };
     match begun.await {
         Ok((_permit, backup)) => {
@@ -74,9 +88,34 @@ pub fn own_slots_in(reply: &[u8]) -> Option<SlotSet> {
     Some(ranges.flatten().map(KeySlot::slot).collect())
 }
 
+async fn record_backup(shared: &Shared) -> Result<(), BackupError> {
+    if shared.replication.newest_topology().level() < LAST_BACKUP_LEVEL {
+        return Err(BackupError::RecordLevel(LAST_BACKUP_LEVEL));
+    }
+    let op = MetaOp::RecordBackup { at: Timestamp::wall_now() };
+    shared.replication.propose_anywhere(&op).await.map_err(BackupError::RecordUnknown)
+}
+
+/// § The permission for SYNC reveals keys, and must not reveal password hashes too.
+async fn wanted_settings(shared: &Shared, session: &Session) -> Result<Option<(&'static [u8], String)>, BackupError> {
+    if !session.sync_options.wants_settings {
+        return Ok(None);
+    }
+    let may_run = |words: &[&str]| {
+        let request = OwnedArgs::from_words(words);
+        table::resolve(&request.args()).is_ok_and(|row| session.permissions.allows_command(row, &request.args()))
+    };
+    if !may_run(&["ACL", "LIST"]) || !may_run(&["CONFIG", "GET", "*"]) {
+        return Err(BackupError::SettingsDenied);
+    }
+    // Waits for a change that this node has heard of but not yet applied.
+    shared.replication.users().await;
+    Ok(Some(settings_field(&shared.replication.newest_topology())))
+}
+
 /// `None` if the client must not get a file.
 fn wanted_slots(session: &Session) -> Option<SlotSet> {
-    let SyncOptions { reads_to_mark, is_file_only, omits_keys } = session.sync_options;
+    let SyncOptions { reads_to_mark, is_file_only, omits_keys, wants_settings: _ } = session.sync_options;
     let slots = match (reads_to_mark, is_file_only) {
         (true, true) => SlotSet::ALL,
         // § A Redis replica would load the file and then serve it for ever, since no changes follow.

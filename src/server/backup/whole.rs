@@ -36,8 +36,12 @@ pub struct Backup<'a> {
 }
 
 impl<'a> Backup<'a> {
-    /// Fixes the contents: the function libraries, and the keys of `slots`.
-    pub async fn begin(slots: SlotSet, shared: &'a Shared) -> Result<Self, BackupError> {
+    /// Fixes the contents: the function libraries, the keys of `slots`, and the field of `settings`, if given.
+    pub async fn begin(
+        slots: SlotSet,
+        settings: Option<(&'static [u8], String)>,
+        shared: &'a Shared,
+    ) -> Result<Self, BackupError> {
         let (mut parts, mut missing) = (take_parts(slots, shared).await?, slots);
         let surveys = try_join_all(parts.iter_mut().map(|part| {
             let unwanted = part.slots.without(&missing);
@@ -47,6 +51,7 @@ impl<'a> Backup<'a> {
         let surveys = surveys.await?;
         let version = surveys.iter().map(|(_, version)| *version).fold(Version::REDIS_5_0, Version::max);
         let fields = own_fields(surveys.iter().map(|(key_count, _)| key_count).sum(), Timestamp::wall_now());
+        let fields: Vec<_> = fields.into_iter().chain(settings).collect();
         let libraries = shared.replication.libraries().await;
         let sources: Vec<&[u8]> = libraries.iter().map(|library| &library.source[..]).collect();
         let head = Some(file_head(version, &fields, &sources).into());

@@ -36,6 +36,8 @@ pub struct SyncOptions {
     /// It expects no stream of changes after the file.
     pub is_file_only: bool,
     pub omits_keys: bool,
+    /// It wants the ACL users and the cluster-wide settings in the file.
+    pub wants_settings: bool,
 }
 
 #[derive(Debug, Default)]
