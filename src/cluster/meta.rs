@@ -390,12 +390,10 @@ impl Topology {
             MetaOp::UpdateAddress { node, info } => self.update_address(*node, info)?,
             MetaOp::Forget { node } => self.forget(*node)?,
             MetaOp::Place { epoch, group, remove, add, why: _ } => {
-                self.check_epoch(*epoch)?;
-                self.place(*group, *remove, *add)?
+                self.check_epoch(*epoch).and_then(|()| self.place(*group, *remove, *add))?
             }
             MetaOp::Prefer { epoch, group, replica, why: _ } => {
-                self.check_epoch(*epoch)?;
-                self.prefer(*group, *replica)?
+                self.check_epoch(*epoch).and_then(|()| self.prefer(*group, *replica))?
             }
             MetaOp::Departed { group, replica } => self.departed(*group, *replica)?,
             MetaOp::Absent { node, counted_ms, given_up } => {

@@ -25,26 +25,23 @@ fn assert_ends(output: &Output, code: i32, texts: &[&str]) {
     assert!(output.status.code() == Some(code) && texts.iter().all(|text| said.contains(text)), "{said}");
 }
 
-/// Rises with every record, and unlike the metric does so at once.
-fn epoch(node: &Node) -> u64 {
+/// The metric, from a sample that is as new as the node's topology.
+fn last_backup(node: &Node) -> u64 {
+    let metric = |name: &str| node.ask_http("/metrics").lines().find_map(|line| line.strip_prefix(name)?.parse().ok());
     let status: serde_json::Value = node.ask(&["CLUSTER", "KVORUM", "STATUS"]).text().parse().expect("JSON");
-    status["epoch"].as_u64().expect("a number")
+    eventually(WAIT, || "a new sample".to_owned(), || metric("kvorum_topology_epoch ") >= status["epoch"].as_u64());
+    metric("kvorum_last_backup_timestamp_seconds ").expect("the metric exists")
 }
 
 fn await_last_backup(node: &Node) -> u64 {
-    let read = || {
-        let metrics = node.ask_http("/metrics");
-        metrics.lines().find_map(|line| line.strip_prefix("kvorum_last_backup_timestamp_seconds ")?.parse().ok())
-    };
-    eventually(WAIT, || "the time of a backup".to_owned(), || read() > Some(0));
-    read().expect("it was there")
+    eventually(WAIT, || "the time of a backup".to_owned(), || last_backup(node) > 0);
+    last_backup(node)
 }
 
 #[test]
 fn a_stream_carries_all_data_and_counts_as_stored_only_when_its_caller_says_so() {
     let (old, new) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
     fill(&mut old.nodes[0].connect());
-    let before = epoch(&old.nodes[0]);
     let backup = piped(&old, "backup").wait_with_output().unwrap();
     assert_ends(&backup, 0, &["to standard output", "leaves out ACL users and settings", "record-backup"]);
     for length in [0, 5, backup.stdout.len() / 2, backup.stdout.len() - 8, backup.stdout.len() - 1] {
@@ -53,10 +50,9 @@ fn a_stream_carries_all_data_and_counts_as_stored_only_when_its_caller_says_so()
     // This would be refused if a cut-off stream had left any key.
     assert_ends(&import_stream(&new, &backup.stdout), 0, &[]);
     assert_same(&contents(&new.ports()), &contents(&old.ports()), "the stream");
-    assert_eq!(epoch(&old.nodes[0]), before);
+    assert_eq!(last_backup(&old.nodes[0]), 0);
     succeed(&old, &["cluster", "record-backup"]);
     await_last_backup(&old.nodes[0]);
-    assert!(epoch(&old.nodes[0]) > before);
 }
 
 #[test]
