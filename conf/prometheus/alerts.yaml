@@ -138,3 +138,19 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 14 days left"
           description: Replace the files. If you have, the node's log says why it refuses the new ones.
+
+      - alert: KvorumBackupOld
+        expr: time() - max by (job) (kvorum_last_backup_timestamp_seconds > 0) > 26 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last good backup of {{ $labels.job }} is over 26 hours old"
+          description: Read the backup job's log. A job that uses a pipe must end with `kvorum cluster record-backup`.
+
+      - alert: KvorumNoBackup
+        expr: max by (job) (kvorum_last_backup_timestamp_seconds) == 0
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has never been backed up"
+          description: Schedule `kvorum backup`, or remove this rule if the data needs no backup.

@@ -166,3 +166,17 @@ tests:
       - expr: count by (job) (ALERTS{alertname="KvorumCertificateExpiring",alertstate="firing"})
         eval_time: 90m
         exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 5m
+    input_series:
+      - {series: 'kvorum_last_backup_timestamp_seconds{job="kvorum-good",instance="a"}', values: 60x288 86460x50}
+      - {series: 'kvorum_last_backup_timestamp_seconds{job="kvorum-good",instance="cut-off"}', values: 60x340}
+      - {series: 'kvorum_last_backup_timestamp_seconds{job="kvorum-bad"}', values: 60x340}
+      - {series: 'kvorum_last_backup_timestamp_seconds{job="kvorum-never"}', values: 0x340}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumBackupOld",alertstate="firing"})
+        eval_time: 27h
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+      - expr: count by (job) (ALERTS{alertname="KvorumNoBackup",alertstate="firing"})
+        eval_time: 27h
+        exp_samples: [{labels: '{job="kvorum-never"}', value: 1}]

@@ -1,6 +1,7 @@
 """What all deployment checks do: run programs, wait for conditions and ask nodes."""
 
 import json
+import ssl
 import subprocess
 import time
 import urllib.request
@@ -38,12 +39,16 @@ def wait(what, condition, *arguments):
 
 
 def get(url):
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=10) as response:
+    """Like the kubelet's probes, it accepts any certificate."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
+    with urllib.request.build_opener(*handlers).open(url, timeout=10) as response:
         return response.read().decode()
 
 
-def client(host, port):
-    return redis.Redis(host, port, password=PASSWORD, decode_responses=True, socket_timeout=15)
+def client(host, port, **options):
+    return redis.Redis(host, port, password=PASSWORD, decode_responses=True, socket_timeout=15, **options)
 
 
 def status(node):

@@ -1,27 +1,53 @@
-"""Verifies conf/systemd/kvorum.service, and runs its command with a notification socket like systemd's."""
+"""Verifies the units in conf/systemd, and runs their commands, with a notification socket like systemd's."""
 
 import configparser
 import shlex
 import socket
+from string import Template
 
 from checking import CONF, PASSWORD, WAIT_SECONDS_MAX, client, ok, run
-from containers import Container
+from containers import Container, Network
 
 USER = "999:999"
 
 
-def check(network):
-    text = (CONF / "systemd/kvorum.service").read_text()
+def verified(network: Network, name: str) -> configparser.ConfigParser:
+    text = (CONF / "systemd" / name).read_text()
+    # systemd-analyze wants the program to exist.
+    copy = network.directory / name
+    copy.write_text(text.replace("/usr/local/bin/kvorum", str(network.kvorum)))
+    run("systemd-analyze", "verify", "--recursive-errors=no", copy)
+    ok(f"systemd: systemd-analyze accepts {name}")
     unit = configparser.ConfigParser(interpolation=None)
     unit.read_string(text)
-    service = unit["Service"]
-    command = shlex.split(service["ExecStart"])
+    return unit
 
-    # systemd-analyze wants the program to exist.
-    copy = network.directory / "kvorum.service"
-    copy.write_text(text.replace(command[0], str(network.kvorum)))
-    run("systemd-analyze", "verify", "--recursive-errors=no", copy)
-    ok("systemd: systemd-analyze accepts the unit")
+
+def check_backups(network: Network, node: Container) -> None:
+    service = verified(network, "kvorum-backup.service")["Service"]
+    verified(network, "kvorum-backup.timer")
+    variables = dict(word.split("=") for word in service["Environment"].split())
+    variables |= {"NODE": f"{node.address}:6379", "KEEP": "1"}
+    command = Template(service["ExecStart"]).substitute(variables).split()
+    backups = network.volume("backups", USER, int(service["StateDirectoryMode"], 8))
+    mounts = {f"/var/lib/{service['StateDirectory']}": backups}
+
+    def back_up(password: str) -> int:
+        job = Container(network, "backup", command, {"KVORUM_REQUIREPASS": password}, USER, mounts)
+        return job.process.wait(WAIT_SECONDS_MAX)
+
+    assert back_up(PASSWORD) == 0
+    old = next(backups.iterdir()).rename(backups / "kvorum-20010101T000000Z.rdb")
+    assert back_up("wrong") == 1 and list(backups.iterdir()) == [old]
+    assert back_up(PASSWORD) == 0
+    (new,) = backups.iterdir()
+    assert new != old and b"starts" in new.read_bytes()
+    ok("systemd: a good backup replaces the oldest, and a failed one deletes nothing")
+
+
+def check(network):
+    service = verified(network, "kvorum.service")["Service"]
+    command = shlex.split(service["ExecStart"])
 
     settings, path = network.volume("settings", USER), network.directory / "notify"
     (settings / "kvorum.toml").write_text(f'bind = "0.0.0.0"\nrequirepass = "{PASSWORD}"\n')
@@ -39,6 +65,8 @@ def check(network):
         node = start()
         assert service["Type"] == "notify" and b"READY=1" in supervisor.recv(4096)
         assert client(node.address, 6379).incr("starts") == starts
+        if starts == 2:
+            check_backups(network, node)
         node.stop()
     ok("systemd: the node serves once it has reported its start, stops on SIGTERM and keeps its data")
 

@@ -1,0 +1,71 @@
+{{/* The name of the Service, and the start of all other names. The alerts rely on "kvorum" in it. */}}
+{{- define "kvorum.name" -}}
+{{ .Release.Name }}{{ if not (contains "kvorum" .Release.Name) }}-kvorum{{ end }}
+{{- end }}
+
+{{- define "kvorum.labels" -}}
+app.kubernetes.io/name: kvorum
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end }}
+
+{{/* The component keeps the backup's pods out of the Services and the disruption budget. */}}
+{{- define "kvorum.nodeLabels" -}}
+{{ include "kvorum.labels" . }}
+app.kubernetes.io/component: node
+{{- end }}
+
+{{- define "kvorum.passwordSecret" -}}
+{{ .Values.auth.existingSecret | default (include "kvorum.name" .) }}
+{{- end }}
+
+{{/* A value as an argument or a variable. Helm would print 1000000 as 1e+06, and Kubernetes would expand $(NAME). */}}
+{{- define "kvorum.word" -}}
+{{- if kindIs "string" . }}{{ replace "$" "$$" . | quote }}
+{{- else if kindIs "bool" . }}{{ ternary "yes" "no" . | quote }}
+{{- else }}{{ toJson . | quote }}
+{{- end }}
+{{- end }}
+
+{{/* What the pods of nodes and of backups share. */}}
+{{- define "kvorum.pod" -}}
+# The variables for a Service named kvorum, such as KVORUM_PORT, would look like settings.
+enableServiceLinks: false
+automountServiceAccountToken: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- range $field, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+{{- if $value }}
+{{ $field }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "kvorum.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* Takes values with `size` and `className`. */}}
+{{- define "kvorum.claim" -}}
+accessModes: [ReadWriteOnce]
+resources:
+  requests: {storage: {{ .size }}}
+{{- with .className }}
+storageClassName: {{ quote . }}
+{{- end }}
+{{- end }}

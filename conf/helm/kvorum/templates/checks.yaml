@@ -1,0 +1,20 @@
+{{- /* Refuses values that do not go together. values.schema.json checks each value by itself. */}}
+{{- if eq (empty .Values.auth.password) (empty .Values.auth.existingSecret) }}
+{{- fail "set either auth.password or auth.existingSecret" }}
+{{- end }}
+{{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
+{{- fail "tls.enabled needs tls.existingSecret" }}
+{{- end }}
+{{- if and .Values.sentinel.enabled (eq .Values.mode "cluster") }}
+{{- fail "sentinel.enabled needs mode=plain, because Sentinel clients cannot follow redirections" }}
+{{- end }}
+{{- if and .Values.history (eq .Values.storage.type "memory") }}
+{{- fail "history needs storage.type=disk" }}
+{{- end }}
+{{- if and .Values.zones.enabled (gt (int .Values.size) 3) (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}
+{{- fail "zones.enabled with more than three nodes needs Kubernetes 1.35, which tells pods their zone" }}
+{{- end }}
+{{- /* A CronJob's name has at most 52 characters, of which "-backup-shell" takes 13. */}}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,38}$" (include "kvorum.name" .)) }}
+{{- fail "the release's name must start with a letter, and have no dots and at most 32 characters" }}
+{{- end }}

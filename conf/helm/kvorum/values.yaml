@@ -1,0 +1,106 @@
+# The chart's values, with their defaults. docs/operate/deployment.md shows how to install, grow and shrink a cluster.
+
+image:
+  # Build the Dockerfile, push the image to your registry, and name it here.
+  repository: kvorum
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# Number of nodes: 1, or 3 to 256. Before you lower it, remove the last pods' nodes with `kvorum cluster remove-node`.
+size: 3
+
+# plain    any Redis client can use the Service, and one node leads all writes
+# cluster  cluster clients spread their writes over all nodes; they must run inside Kubernetes
+mode: plain
+
+# Set one of the two. There is no default password.
+auth:
+  password: ""
+  # A Secret with the key `password`.
+  existingSecret: ""
+
+# Fixed at the installation.
+storage:
+  # disk, or memory for a cache whose keys live only while a majority of their replicas runs. Both need a volume.
+  type: disk
+  size: 10Gi
+  # Default: the default StorageClass.
+  className: ""
+
+# How far back `kvorum backup --until` can go, such as 6h. It needs disk storage, and room for the writes of that time.
+history: ""
+
+memory:
+  # Each pod's request and limit.
+  limit: 2Gi
+  # The part for data, as a share of the limit or as a size such as 1gb. The rest is for the log, snapshots and clients.
+  maxmemory: 60%
+  # With noeviction a full node refuses writes. For a cache, choose allkeys-weighted.
+  policy: noeviction
+
+# Each pod's request. There is no limit, because throttling causes elections.
+cpu: 500m
+
+tls:
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt. The certificate must be for servers and clients, and name the hosts NAME
+  # and *.NAME-nodes.NAMESPACE.svc, where NAME is the Service.
+  existingSecret: ""
+
+zones:
+  # Spreads the pods evenly over at least three zones, and tells each node its zone. More than three nodes need
+  # Kubernetes 1.35, which is the first to label pods with their zone.
+  enabled: false
+
+sentinel:
+  # Answers Sentinel clients too. Needs plain mode.
+  enabled: false
+  port: 26379
+  masterName: mymaster
+  # Whether this port asks for the password too. It tells only addresses.
+  auth: false
+
+monitoring:
+  # A PodMonitor for the Prometheus Operator.
+  enabled: false
+  # A PrometheusRule. Its alerts cover every Kvorum cluster that Prometheus scrapes, so one release needs it.
+  alerts: false
+  # Alerts to leave out, such as KvorumNoBackup for a cache.
+  disabledAlerts: []
+  # A ConfigMap with the Grafana board, labelled grafana_dashboard.
+  dashboard: false
+  # The labels by which your Prometheus selects monitors and rules.
+  labels: {}
+
+backup:
+  # A CronJob that writes to a volume of its own. `helm uninstall` leaves that volume.
+  enabled: false
+  # In UTC.
+  schedule: "0 3 * * *"
+  # Number of backups to keep. The volume needs room for one more.
+  keep: 7
+  # Includes the ACL users, with their password hashes, and the cluster-wide settings.
+  withSettings: false
+  # A job that has not succeeded by then ends, so that the next one can start.
+  deadlineSeconds: 10800
+  # An ACL user in place of the default user, and a Secret with that user's `password`.
+  user: ""
+  existingSecret: ""
+  # Choose storage that survives the loss of the nodes' disks and of a zone.
+  size: 20Gi
+  className: ""
+  # A PersistentVolumeClaim to use instead.
+  existingClaim: ""
+
+# Further settings of conf/kvorum.toml, such as {maxclients: 20000, log-format: json}. They are passed as flags.
+settings: {}
+
+# Two pods on one machine would take a quorum down with it. Turn this off only to try Kvorum on a single machine.
+onePodPerMachine: true
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
