@@ -34,7 +34,7 @@ impl Timestamp {
     }
 }
 
-/// `2026-01-31T12:00:00Z`. Howard Hinnant's days-from-civil, backwards.
+/// `2026-01-31T12:00:00Z`.
 pub(crate) fn utc(at: Timestamp) -> String {
     chrono::DateTime::from_timestamp_millis(at.as_ms()).unwrap_or_default().format("%FT%TZ").to_string()
 }
