@@ -254,6 +254,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(crate::server::answer_peers(shared.clone()));
     let is_plain = !config.cluster_enabled;
     background.spawn(replication.clone().record_mode(is_plain));
+    background.spawn(replication.clone().record_zone(shared.parameters.clone()));
 }
 
 /// § Before anything is founded or joined: a node that then could not serve would be a member that is down. The ports are free again afterwards.

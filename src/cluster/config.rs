@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{MetaError, MetaOutcome, Topology};
+use super::{MetaError, MetaOutcome, Topology, Zones};
 use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
 use crate::cluster::proxies::Proxies;
@@ -106,8 +106,8 @@ impl Topology {
     /// The part of the topology that its `Serialize` form lacks. § Whoever stores or sends a topology appends this at
     /// the very end. Empty below [`CONFIG_LEVEL`].
     pub fn encode_trailer(&self) -> Vec<u8> {
-        let Self { config, libraries, group_policy, key_rollout, users, losses, proxies, .. } = self;
-        let uses_level_3 = *proxies != Proxies::default() || self.last_backup.is_some();
+        let Self { config, libraries, group_policy, key_rollout, users, losses, proxies, zones, .. } = self;
+        let uses_level_3 = *proxies != Proxies::default() || self.last_backup.is_some() || *zones != Zones::default();
         if *config == ClusterConfig::default()
             && *group_policy == GroupPolicy::default()
             && *losses == Losses::default()
@@ -117,7 +117,7 @@ impl Topology {
         }
         let mut bytes = postcard::to_stdvec(&(config, &**libraries, group_policy, key_rollout, &**users, losses));
         if uses_level_3 {
-            bytes = bytes.and_then(|bytes| postcard::to_extend(&(proxies, self.last_backup), bytes));
+            bytes = bytes.and_then(|bytes| postcard::to_extend(&(proxies, self.last_backup, zones), bytes));
         }
         bytes.expect("numbers and texts encode")
     }
@@ -128,7 +128,7 @@ impl Topology {
             let ((config, libraries, group_policy, key_rollout, users, losses), rest) =
                 postcard::take_from_bytes(bytes)?;
             if !rest.is_empty() {
-                (self.proxies, self.last_backup) = postcard::from_bytes(rest)?;
+                (self.proxies, self.last_backup, self.zones) = postcard::from_bytes(rest)?;
             }
             (self.key_rollout, self.losses) = (key_rollout, losses);
             (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);

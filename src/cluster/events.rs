@@ -208,6 +208,7 @@ impl Topology {
                 let value = if *is_plain { "no" } else { "yes" };
                 (format!("{} runs with --cluster-enabled {value}", self.name_of(*node)), "")
             }
+            MetaOp::SetZone { node, .. } => (self.zone_text(*node), ""),
             MetaOp::LoseReplicas { node, .. } => self.loss_text(*node),
             MetaOp::FenceGroup { group, .. } => (format!("group {group} is fenced"), "it cannot elect a leader"),
             MetaOp::ResetGroup { group, .. } => self.reset_text(*group)?,

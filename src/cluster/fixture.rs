@@ -31,7 +31,7 @@ pub(super) fn members(nodes: usize) -> BTreeMap<Address, Founder> {
     (1..=nodes as u8).map(founder).collect()
 }
 
-pub(super) fn plan(nodes: usize, groups: u32, replicas: u32) -> FoundingPlan {
+pub(crate) fn plan(nodes: usize, groups: u32, replicas: u32) -> FoundingPlan {
     FoundingPlan::new(1, node(1), intent(nodes, groups, replicas), &members(nodes), seed(1)).unwrap()
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Absence, Address, ClusterId, ClusterKey, ConfigChange, Epoch, FoundingPlan, GroupCount, GroupId, GroupInfo,
     LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, UserChange,
-    WantedSettings, events,
+    WantedSettings, ZONE_LEVEL, events,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
@@ -204,6 +204,11 @@ pub enum MetaOp {
     RecordBackup {
         at: Timestamp,
     },
+    /// A member names its availability zone; empty for none.
+    SetZone {
+        node: NodeId,
+        zone: String,
+    },
 }
 
 /// What an applied entry did.
@@ -346,6 +351,7 @@ impl MetaOp {
             | Self::WriteOff { .. } => 2,
             Self::AddProxy { .. } | Self::ForgetProxies { .. } => PROXY_LEVEL,
             Self::RecordBackup { .. } => LAST_BACKUP_LEVEL,
+            Self::SetZone { .. } => ZONE_LEVEL,
         }
     }
 
@@ -409,8 +415,7 @@ impl Topology {
             MetaOp::AbortMove { id, again } => self.abort_move(*id, *again)?,
             MetaOp::FinishMove { id, end } => self.finish_move(*id, *end)?,
             MetaOp::MakeGroup { epoch, homes, why: _ } => {
-                self.check_epoch(*epoch)?;
-                self.add_group(homes)?
+                self.check_epoch(*epoch).and_then(|()| self.add_group(homes))?
             }
             MetaOp::Dissolve { epoch, group, why: _ } => {
                 self.check_epoch(*epoch).and_then(|()| self.dissolve(*group))?
@@ -423,10 +428,7 @@ impl Topology {
                 self.node(*node).ok_or(MetaError::UnknownNode(*node))?;
                 self.check_known(groups)?
             }
-            MetaOp::Leaderless { epoch, groups } => {
-                self.check_epoch(*epoch)?;
-                self.check_known(groups)?
-            }
+            MetaOp::Leaderless { epoch, groups } => self.check_epoch(*epoch).and_then(|()| self.check_known(groups))?,
             MetaOp::Keep { epoch, group, replica, instead, why: _ } => {
                 self.check_epoch(*epoch)?;
                 self.keep(*group, *replica, *instead)?
@@ -446,6 +448,7 @@ impl Topology {
             MetaOp::AddProxy { node, address, tag } => self.add_proxy(*node, address, *tag)?,
             MetaOp::ForgetProxies { nodes } => self.forget_proxies(nodes),
             MetaOp::RecordBackup { at } => self.record_backup(*at),
+            MetaOp::SetZone { node, zone } => self.set_zone(*node, zone)?,
         };
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);
@@ -546,6 +549,7 @@ impl Topology {
         self.draining.remove(&node);
         self.group_policy.plain_nodes.remove(&node);
         self.losses.written_off.remove(&node);
+        self.zones.set(node, "");
         for draining in self.draining.values_mut() {
             draining.successor = draining.successor.filter(|new| *new != node);
         }

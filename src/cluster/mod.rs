@@ -34,13 +34,14 @@ mod status;
 mod topology;
 mod users;
 mod view;
+mod zones;
 
 pub use changes::{Absence, Draining};
 pub use config::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues};
 pub use events::{Event, SLOTS_NAMED};
 #[cfg(test)]
 pub(crate) use fixture::{
-    info as fixture_info, memory_topology as fixture_memory_topology, node as fixture_node,
+    info as fixture_info, memory_topology as fixture_memory_topology, node as fixture_node, plan as fixture_plan,
     topology as fixture_topology,
 };
 pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason};
@@ -73,3 +74,4 @@ pub use topology::{
 pub use users::{FileRecord, StoredUser, StoredUsers, USERS_BYTES_MAX, UserChange, UserEdits, UserOutcome, UserRules};
 pub(crate) use users::{REPLACED_PASSWORDS, REPLACED_PASSWORDS_LEVEL};
 pub use view::{Absent, ClusterShard, ClusterView, Leaderless, PeerTraffic, SlotRange};
+pub(crate) use zones::{ZONE_LEVEL, Zones};

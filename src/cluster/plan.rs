@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Address, ClusterConfig, ClusterId, Epoch, FIRST_LEVEL, GroupId, MoveId, NodeId, NodeInfo, ReplicaId, Settings,
-    Topology, TopologyError, WantedSettings,
+    Topology, TopologyError, WantedSettings, Zones,
 };
 use crate::cluster::group_count::GroupPolicy;
 use crate::cluster::losses::Losses;
@@ -126,7 +126,7 @@ impl FoundingPlan {
         members: &BTreeMap<Address, Founder>,
         seed: PlanSeed,
     ) -> Result<Self, PlanError> {
-        let topology = lay_out(&intent, members, seed)?;
+        let topology = lay_out(&intent, members, seed, &Zones::default())?;
         let members = members.iter().map(|(address, member)| (address.clone(), member.node)).collect();
         let plan = Self { number, founder, intent, members, topology };
         plan.validate()?;
@@ -136,6 +136,19 @@ impl FoundingPlan {
     /// Makes the cluster start at this feature level, which every founding node must know.
     pub fn set_level(&mut self, level: u16) {
         self.topology.level = level;
+    }
+
+    /// Lays the cluster out again, with its voters spread over these zones. The plan does not hold the zones: each node
+    /// logs its own once the cluster runs.
+    pub(crate) fn spread_over(&mut self, zones: &Zones) {
+        let Topology { cluster_id, hash_secret, level, ref nodes, .. } = self.topology;
+        if nodes.keys().any(|node| zones.of(*node).is_none()) {
+            return;
+        }
+        let founder = |node: &NodeId| Founder { node: *node, info: nodes[node].clone() };
+        let members = self.members.iter().map(|(address, node)| (address.clone(), founder(node))).collect();
+        let topology = lay_out(&self.intent, &members, PlanSeed { cluster_id, hash_secret }, zones);
+        self.topology = Topology { level, ..topology.expect("these members were laid out before") };
     }
 
     pub fn number(&self) -> u64 {
@@ -198,10 +211,15 @@ impl FoundingPlan {
 
 /// Nodes count in the order of their addresses. Group i starts at slot i x 1024 / groups, prefers to be led by node i mod
 /// nodes, and has its other replicas on the nodes after that one: each node leads, and holds, as many as any other give
-/// or take one.
-fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed) -> Result<Topology, PlanError> {
+/// or take one. With zones, the order takes a node of each zone in turn, and a group skips nodes to stay spread.
+fn lay_out(
+    intent: &Intent,
+    members: &BTreeMap<Address, Founder>,
+    seed: PlanSeed,
+    zones: &Zones,
+) -> Result<Topology, PlanError> {
     let settings = intent.settings()?;
-    let order: Vec<NodeId> = members.values().map(|member| member.node).collect();
+    let order = zones.interleave(members.values().map(|member| member.node));
     if order.is_empty() {
         return Err(PlanError::Members);
     }
@@ -234,6 +252,7 @@ fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed
         losses: Losses::default(),
         proxies: Default::default(),
         last_backup: None,
+        zones: Zones::default(),
     };
     for node in &order {
         let replica = topology.draw_replica_id();
@@ -242,8 +261,13 @@ fn lay_out(intent: &Intent, members: &BTreeMap<Address, Founder>, seed: PlanSeed
     let group_count = settings.groups.map_or(order.len(), |groups| groups as usize);
     let replica_count = order.len().min(settings.replicas as usize);
     for index in 0..group_count {
-        let homes = order.iter().cycle().skip(index % order.len()).take(replica_count);
-        let group = topology.make_group(homes.copied());
+        let mut homes = Vec::new();
+        zones.fill(
+            &mut homes,
+            order.iter().copied().cycle().skip(index % order.len()).take(order.len()),
+            replica_count,
+        );
+        let group = topology.make_group(homes.into_iter());
         let slot_end = (index + 1) * SLOT_COUNT / group_count;
         topology.slots.resize(slot_end, group);
     }

@@ -108,6 +108,9 @@ pub struct NodeStatus {
     /// `None` if the node does not answer, or runs release 0.1.
     #[serde(default)]
     pub memory: Option<NodeMemory>,
+    /// The availability zone, if the node names one.
+    #[serde(default)]
+    pub zone: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

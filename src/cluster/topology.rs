@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, GroupId, KeyRollout, Libraries, Move, MoveId, NodeId,
-    ReplicaId, Settings, StoredUsers,
+    ReplicaId, Settings, StoredUsers, Zones,
 };
 use crate::clock::Timestamp;
 use crate::cluster::group_count::GroupPolicy;
@@ -133,6 +133,9 @@ pub struct Topology {
     /// Encoded behind `proxies`.
     #[serde(skip)]
     pub(super) last_backup: Option<Timestamp>,
+    /// Encoded behind `last_backup`.
+    #[serde(skip)]
+    pub(super) zones: Zones,
 }
 
 /// Why bytes from the disk or a peer are not a topology.
@@ -237,6 +240,7 @@ impl Topology {
 
     /// The meta group's members: one replica per node. Voters are the smallest ids of nodes that stay and are not given up, then of
     /// those that are; those that leave come last. Ids only grow, so founding nodes come first, and a node that replaces a voter takes part again when it has caught up.
+    /// Among nodes of one rank, the spread over zones counts before the id.
     pub fn meta_members(&self) -> BTreeMap<ReplicaId, (NodeId, MetaRole)> {
         let rank = |node: NodeId| match (self.draining.contains_key(&node), self.is_given_up(node)) {
             (false, false) => 0,
@@ -246,15 +250,23 @@ impl Topology {
             (true, false) => 3,
             (true, true) => 4,
         };
-        let mut order: Vec<(u8, ReplicaId)> = self.meta.iter().map(|(replica, node)| (rank(*node), *replica)).collect();
+        let mut order: Vec<_> = self.meta.iter().map(|(replica, node)| (rank(*node), *replica, *node)).collect();
         order.sort_unstable();
         // § Lost nodes fill places only up to three. One that is wished to vote cannot be promoted, nor can any other in the same change: the dead would keep
         // their votes beside living learners.
         let living = self.staying().filter(|node| !self.is_given_up(*node)).count();
-        let voters = order.iter().take(meta_voter_count(self.staying().count().min(living.max(META_VOTER_COUNT_SAFE))));
-        let voters: BTreeSet<ReplicaId> = voters.map(|(_, replica)| *replica).collect();
-        let role = |replica| if voters.contains(replica) { MetaRole::Voter } else { MetaRole::Learner };
-        self.meta.iter().map(|(replica, node)| (*replica, (*node, role(replica)))).collect()
+        let count = meta_voter_count(self.staying().count().min(living.max(META_VOTER_COUNT_SAFE)));
+        let mut voters = Vec::new();
+        for equals in order.chunk_by(|one, other| one.0 == other.0) {
+            self.zones.fill(&mut voters, equals.iter().map(|(_, _, node)| *node), count);
+        }
+        // § With zones of 1, 1 and 3 nodes, five voters depend on the large zone and three do not.
+        let fewer = count.min(META_VOTER_COUNT_SAFE);
+        if self.zones.depend_on_one(&voters) && !self.zones.depend_on_one(&voters[..fewer]) {
+            voters.truncate(fewer);
+        }
+        let role = |node| if voters.contains(node) { MetaRole::Voter } else { MetaRole::Learner };
+        self.meta.iter().map(|(replica, node)| (*replica, (*node, role(node)))).collect()
     }
 
     /// What was decided, the oldest first.

@@ -59,7 +59,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
          cluster-enabled proto-max-bulk-len client-query-buffer-limit maxmemory maxmemory-policy maxmemory-samples
          maxmemory-clients tracking-table-max-keys slowlog-log-slower-than slowlog-max-len latency-monitor-threshold
          notify-keyspace-events logfile pidfile daemonize supervised tls-port tls-cert-file tls-key-file
-         tls-ca-cert-file tls-ca-cert-dir tls-auth-clients tls-client-cert-file tls-client-key-file",
+         tls-ca-cert-file tls-ca-cert-dir tls-auth-clients tls-client-cert-file tls-client-key-file availability-zone",
         Rule::Same,
     ),
     ("bind latency-tracking-info-percentiles initial-cluster join tls-protocols", Rule::List),
@@ -126,7 +126,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     // Without effect: Redis's replication and cluster bus, whose work Raft does.
     (
         "masterauth masteruser primaryauth primaryuser min-replicas-max-lag min-slaves-max-lag close-on-replica-write
-         dual-channel-replication-enabled propagation-error-behavior availability-zone
+         dual-channel-replication-enabled propagation-error-behavior
          slot-migration-max-failover-repl-bytes repl-backlog-size repl-backlog-ttl repl-timeout repl-mptcp
          repl-disable-tcp-nodelay repl-ping-replica-period repl-ping-slave-period repl-diskless-load repl-diskless-sync
          repl-diskless-sync-delay repl-diskless-sync-max-replicas repl-rdb-channel

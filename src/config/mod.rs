@@ -23,6 +23,7 @@ mod table;
 mod tls;
 mod translate;
 mod units;
+mod zone;
 
 pub use environment::{Environment, setting_in};
 pub use keyspace_events::KeyspaceEvents;

@@ -264,6 +264,10 @@ pub struct Config {
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=i64::from(REPLICAS_MAX)),
           help_heading = "Cluster")]
     pub replicas: Option<u32>,
+    /// The zone, rack or room that this node is in. Each group's replicas are spread over the zones [default: none].
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME",
+          value_parser = super::zone::parse_zone, help_heading = "Cluster")]
+    pub availability_zone: String,
     /// Number of Raft groups that share the slots. Used when the cluster is founded; `kvorum cluster set-groups`
     /// changes it later [default: one per node, adjusted as nodes join and leave; 1 with --cluster-enabled no].
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=1024), help_heading = "Cluster")]

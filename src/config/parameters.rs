@@ -35,6 +35,7 @@ pub(super) enum Kind {
     Text,
     /// The name of a file, without a directory.
     FileName,
+    Zone,
     /// The letters of `notify-keyspace-events`.
     KeyspaceEvents,
     /// Redis's classes of clients with a hard and a soft limit and seconds each.
@@ -267,6 +268,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
         config.initial_cluster.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }),
     started_with("join", |config| config.join.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")),
+    live("availability-zone", Kind::Zone, |config| config.availability_zone.clone()),
     started_with("node-down-after", |config| config.node_down_after.to_string()),
     started_with("log-segment-bytes", |config| config.log_segment_bytes.0.to_string()),
     started_with("log-bytes-max", |config| config.log_bytes_max.0.to_string()),

@@ -69,6 +69,8 @@ pub struct Tunables {
     pub maxmemory_samples: usize,
     /// 0 is no limit.
     pub tracking_table_max_keys: usize,
+    /// Empty for none.
+    pub availability_zone: String,
 }
 
 /// One class of `client-output-buffer-limit`. A size of 0 is no limit.
@@ -318,6 +320,7 @@ impl Kind {
             | Self::OneOf(_)
             | Self::Percentiles
             | Self::Text
+            | Self::Zone
             | Self::FileName
             | Self::KeyspaceEvents
             | Self::OutputLimits
@@ -351,6 +354,7 @@ impl Kind {
             Self::KeyspaceEvents => text.parse().map(|events: KeyspaceEvents| events.to_string()),
             Self::OutputLimits => output_limits(text, current),
             Self::Text if text.len() > TEXT_LEN_MAX => Err(format!("argument is longer than {TEXT_LEN_MAX} bytes")),
+            Self::Zone => super::zone::parse_zone(text),
             Self::FileName => check_file_name(text).map(|()| text.to_owned()),
             Self::Text => Ok(text.to_string()),
             Self::Only(value) if text.eq_ignore_ascii_case(value) => Ok(value.to_string()),
@@ -470,6 +474,7 @@ impl Tunables {
             eviction_policy: word(values, "maxmemory-policy"),
             maxmemory_bytes: maxmemory.bytes_of(memory_bytes),
             maxmemory_samples: number(values, "maxmemory-samples"),
+            availability_zone: values["availability-zone"].clone(),
             tracking_table_max_keys: values["tracking-table-max-keys"].parse().unwrap_or(usize::MAX),
         }
     }

@@ -68,6 +68,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
         intent,
         groups: config.groups,
         storage: config.storage,
+        zone: config.availability_zone.clone(),
         purpose,
         is_protected: config.protected_mode.is_yes() && password.is_none(),
         password,

@@ -1,7 +1,8 @@
 //! Which replica or leader should be elsewhere, and why. Pure: what is known of the cluster in, the next op of the meta group out.
 //!
 //! One step at a time, the most urgent first: away from nodes that are lost, away from nodes that leave, up to the number of replicas asked
-//! for, a group for each node, then evenness: replicas, and leaders, within one of each other; and slots (`slots.rs`). § A replica is never taken away before its successor holds the
+//! for, spread over the zones (`cluster/zones.rs`), a group for each node,
+//! then evenness: replicas, and leaders, within one of each other; and slots (`slots.rs`). § A replica is never taken away before its successor holds the
 //! group's data: the op only says what is wished, and the one that is to go serves until the group's leader has seen to it (`plan.rs`).
 //! Steps for evenness wait until every node is there, so that a restart moves nothing.
 
@@ -97,7 +98,7 @@ fn next_step(now: &Situation<'_>) -> Option<MetaOp> {
     if step.is_some() || now.absent.iter().any(|node| !now.is_lost(*node)) {
         return step;
     }
-    now.make_group().or_else(|| now.even_replicas()).or_else(|| now.even_leaders())
+    now.spread().or_else(|| now.make_group()).or_else(|| now.even_replicas()).or_else(|| now.even_leaders())
 }
 
 /// All steps from here on when slots are to be evened out, as if each came to its end at once, and were not paused.
@@ -212,14 +213,23 @@ impl Situation<'_> {
         self.topology.staying().count().min(self.topology.settings().replicas as usize)
     }
 
-    /// The fit node with the fewest replicas that has none of this group.
+    /// The neighbours that the group's replica on `from`, or a further one, would have on `to`.
+    fn neighbour_count(&self, info: &GroupInfo, from: Option<NodeId>, to: NodeId) -> usize {
+        let others = info.replicas.values().copied().filter(|home| Some(*home) != from);
+        self.topology.zones().neighbour_count(to, others)
+    }
+
+    /// A fit node without a replica of this group: in the best zone, and there the successor of `from` or else the node
+    /// with the fewest replicas.
     fn new_home(&self, info: &GroupInfo, from: Option<NodeId>) -> Option<NodeId> {
         let homes: BTreeSet<NodeId> = info.homes().collect();
-        let free = || self.fit_nodes().filter(|node| !homes.contains(node));
+        let free = self.fit_nodes().filter(|node| !homes.contains(node));
         let successor = from.and_then(|from| self.topology.draining(from)).and_then(|draining| draining.successor);
         let load = self.load();
-        let emptiest = || free().min_by_key(|node| (load.get(node).copied().unwrap_or_default(), *node));
-        free().find(|node| successor == Some(*node)).or_else(emptiest)
+        free.min_by_key(|node| {
+            let load = load.get(node).copied().unwrap_or_default();
+            (self.neighbour_count(info, from, *node), successor != Some(*node), load, *node)
+        })
     }
 
     fn place(&self, group: GroupId, remove: Option<ReplicaId>, add: Option<NodeId>, why: String) -> MetaOp {
@@ -400,7 +410,8 @@ impl Situation<'_> {
             .filter(|node| count != GroupCount::Auto || leads.get(node) == Some(&0))?;
         let mut others: Vec<NodeId> = self.fit_nodes().filter(|node| *node != leader).collect();
         others.sort_by_key(|node| (load.get(node).copied().unwrap_or_default(), *node));
-        let homes: Vec<NodeId> = std::iter::once(leader).chain(others).take(self.wished()).collect();
+        let mut homes = vec![leader];
+        self.topology.zones().fill(&mut homes, others.into_iter(), self.wished());
         // § Not with fewer copies than are asked for.
         if homes.len() < self.wished() {
             return None;
@@ -453,19 +464,53 @@ impl Situation<'_> {
         })
     }
 
+    /// Moves a replica to a zone in which it has fewer neighbours. This waits until every node names its zone, or the
+    /// first nodes to do so would be sent a replica of every group.
+    fn spread(&self) -> Option<MetaOp> {
+        let zones = self.topology.zones();
+        if self.fit_nodes().any(|node| zones.of(node).is_none()) {
+            return None;
+        }
+        let load = self.load();
+        self.lasting_groups().find_map(|(group, info)| {
+            let crowding = |home: NodeId| self.neighbour_count(info, Some(home), home);
+            let crowded = info.replicas.iter().map(|(id, home)| (*id, *home)).filter(|(_, home)| crowding(*home) > 0);
+            let (replica, from) =
+                crowded.max_by_key(|(id, home)| (crowding(*home), *id != info.preferred, load[home]))?;
+            let is_better = |to: &NodeId| self.neighbour_count(info, Some(from), *to) < crowding(from);
+            let to = self.fit_nodes().filter(|to| is_better(to) && info.homes().all(|home| home != *to));
+            let to = to.min_by_key(|to| (self.neighbour_count(info, Some(from), *to), load.get(to)))?;
+            let why = format!("{} of its replicas are in zone {}", crowding(from) + 1, zones.of(from)?);
+            Some(self.place(*group, Some(replica), Some(to), why))
+        })
+    }
+
+    /// Tries the fullest node of each zone with the emptiest of each zone.
     fn even_replicas(&self) -> Option<MetaOp> {
         let load = self.load();
         let of = |node: &NodeId| load.get(node).copied().unwrap_or_default();
-        let fullest = self.topology.staying().max_by_key(|node| (of(node), *node))?;
-        let emptiest = self.fit_nodes().min_by_key(|node| (of(node), *node))?;
-        let (most, least) = (of(&fullest).0, of(&emptiest).0);
+        let mut nodes: Vec<NodeId> = self.topology.staying().collect();
+        nodes.sort_by_key(|node| (of(node), *node));
+        let first_of_each_zone = |nodes: &mut dyn Iterator<Item = &NodeId>| {
+            let mut seen = BTreeSet::new();
+            let firsts = nodes.filter(|node| seen.insert(self.topology.zones().of(**node)));
+            firsts.map(|node| (*node, of(node).0)).collect::<Vec<_>>()
+        };
+        let givers = first_of_each_zone(&mut nodes.iter().rev());
+        let takers = first_of_each_zone(&mut nodes.iter().filter(|node| self.is_fit(**node)));
+        givers.iter().find_map(|giver| takers.iter().find_map(|taker| self.pass_replica(*giver, *taker)))
+    }
+
+    /// Each node comes with its number of replicas. § Evenness never costs a group its spread over the zones.
+    fn pass_replica(&self, (fullest, most): (NodeId, usize), (emptiest, least): (NodeId, usize)) -> Option<MetaOp> {
         if most < least + 2 {
             return None;
         }
         let movable = self.lasting_groups().filter_map(|(group, info)| {
             let replica = info.replicas.iter().find(|(_, home)| **home == fullest).map(|(replica, _)| *replica)?;
             let is_free = info.homes().all(|home| home != emptiest);
-            is_free.then_some((info.preferred == replica, self.weight(*group), *group, replica))
+            let [before, after] = [fullest, emptiest].map(|node| self.neighbour_count(info, Some(fullest), node));
+            (is_free && after <= before).then_some((info.preferred == replica, self.weight(*group), *group, replica))
         });
         // Rather one that leads nothing, rather a light one.
         let (_, _, group, replica) = movable.min()?;

@@ -7,6 +7,8 @@ use crate::cluster::{MoveEnd, WantedSettings, fixture_info as info, fixture_node
 
 #[path = "placement_leaving_tests.rs"]
 mod leaving;
+#[path = "placement_zone_tests.rs"]
+mod zones;
 
 fn apply(topology: &mut Topology, op: MetaOp) {
     topology.apply(&op).unwrap_or_else(|error| panic!("{op:?}: {error}"));

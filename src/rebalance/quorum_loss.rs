@@ -91,15 +91,14 @@ impl Survey {
 }
 
 /// The nodes of the group that replaces `old`: the same ones, with the first choice for leader in front. A node that
-/// is written off gives way to the connected node with the fewest replicas.
+/// is written off gives way to the connected node with the fewest replicas in the best zone.
 pub fn new_homes(topology: &Topology, old: &GroupInfo, connected: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let mut homes: Vec<NodeId> =
         old.replicas.values().copied().filter(|home| !topology.is_written_off(*home)).collect();
     let is_spare = |node: &NodeId| connected.contains(node) && !homes.contains(node);
     let mut spares: Vec<NodeId> = topology.staying().filter(is_spare).collect();
     spares.sort_by_cached_key(|node| topology.replicas_on(*node).count());
-    spares.truncate(old.replicas.len() - homes.len());
-    homes.extend(spares);
+    topology.zones().fill(&mut homes, spares.into_iter(), old.replicas.len());
     homes.sort_by_key(|home| (!connected.contains(home), *home != old.replicas[&old.preferred]));
     homes
 }

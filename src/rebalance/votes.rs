@@ -25,14 +25,17 @@ pub fn desired_of_meta(topology: &Topology, status: &MembershipStatus, reachable
     let present: BTreeSet<ReplicaId> = members.keys().copied().filter(votes).collect();
     let mut spare: Vec<ReplicaId> = others.into_iter().filter(|other| is_there(other) && stays(other)).collect();
     let mut away: Vec<ReplicaId> = voters.iter().copied().filter(|it| !is_there(it) && voters != present).collect();
-    spare.sort_by_key(|replica| !votes(replica));
     away.sort_by_key(votes);
+    let neighbour_count = |replica: &ReplicaId, voters: &BTreeSet<ReplicaId>| {
+        topology.zones().neighbour_count(node_of(replica), voters.iter().map(node_of))
+    };
     let one_leaves = !members.keys().all(stays);
     for replica in away {
         // § Of five voters with one away, three would be left with that one among them. And one that is away cannot get a vote, nor can any other in the same
         // change: the dead would keep theirs beside living learners.
         if !spare.is_empty() {
             voters.remove(&replica);
+            spare.sort_by_key(|spare| (neighbour_count(spare, &voters), !votes(spare), *spare));
             voters.insert(spare.remove(0));
         } else if !votes(&replica) && (count_there(&voters) >= META_VOTER_COUNT_SAFE || one_leaves && is_lost(&replica))
         {
@@ -41,7 +44,9 @@ pub fn desired_of_meta(topology: &Topology, status: &MembershipStatus, reachable
     }
     // Four outlast no more than three, and less if one of them is away.
     if voters.len() == META_VOTER_COUNT_SAFE + 1 {
-        let least = voters.iter().copied().min_by_key(|it| (is_there(it), stays(it), votes(it), Reverse(*it)));
+        let worth =
+            |it: &ReplicaId| (is_there(it), stays(it), Reverse(neighbour_count(it, &voters)), votes(it), Reverse(*it));
+        let least = voters.iter().copied().min_by_key(worth);
         voters.retain(|voter| Some(*voter) != least);
     }
     // § No change makes the next failure stop the group while the node that would prevent it may be back in a moment. One that leaves waits for that.

@@ -66,6 +66,7 @@ async fn cluster(shared: Arc<Shared>) -> Value {
     let status = shared.replication.status().await;
     let mut report = json!(status);
     report["health"] = json!(Verdict::of(&status));
+    report["zone_warnings"] = json!(super::status_table::zone_warnings(&status));
     report["version"] = json!(env!("CARGO_PKG_VERSION"));
     report
 }

@@ -37,9 +37,11 @@ pub fn table(status: &ClusterStatus) -> String {
             node.peer_address.clone(),
             id,
             node.memory.map_or("?".to_owned(), memory_text),
+            node.zone.clone().unwrap_or_default(),
         ]
     });
-    let titles = ["NODE", "STATE", "LEADS", "PEER ADDRESS", "ID", "MEMORY"];
+    let zone = if status.nodes.iter().any(|node| node.zone.is_some()) { "ZONE" } else { "" };
+    let titles = ["NODE", "STATE", "LEADS", "PEER ADDRESS", "ID", "MEMORY", zone];
     line(format_args!("{}", columns(&titles, nodes.collect())));
     for [one, other] in &status.cuts {
         line(format_args!("{one} and {other} are not connected to each other: their logs say why"));
@@ -63,7 +65,7 @@ pub fn table(status: &ClusterStatus) -> String {
     if status.storage == Storage::Memory {
         line(format_args!("storage is memory: a group that loses a majority of its replicas starts again empty"));
     }
-    stalls(status).for_each(|stall| line(format_args!("{stall}")));
+    stalls(status).chain(zone_warnings(status)).for_each(|warning| line(format_args!("{warning}")));
     if !status.moves.is_empty() {
         line(format_args!(""));
         line(format_args!("{}", columns(&["SLOTS", "FROM", "TO", "MOVE"], move_rows(status))));
@@ -253,6 +255,29 @@ fn stalls(status: &ClusterStatus) -> impl Iterator<Item = String> + '_ {
     })
 }
 
+/// The groups that the loss of each zone would stop, and the nodes that name no zone. Empty in a cluster without zones.
+pub(super) fn zone_warnings(status: &ClusterStatus) -> Vec<String> {
+    let zones: BTreeMap<_, _> = status.nodes.iter().filter_map(|node| Some((&node.id, node.zone.as_ref()?))).collect();
+    let mut stopped = BTreeMap::<&String, Vec<String>>::new();
+    for group in &status.groups {
+        let voters = || group.replicas.iter().filter(|replica| may_vote(group, replica));
+        let mut counts = BTreeMap::<&String, usize>::new();
+        voters().filter_map(|voter| zones.get(&voter.node)).for_each(|zone| *counts.entry(zone).or_default() += 1);
+        for (zone, _) in counts.into_iter().filter(|(_, count)| 2 * count >= voters().count()) {
+            stopped.entry(zone).or_default().push(if group.id == 0 { "meta".to_owned() } else { group.id.to_string() });
+        }
+    }
+    let risk =
+        |(zone, groups): (_, Vec<_>)| format!("the loss of zone {zone} would stop group(s) {}", groups.join(", "));
+    let mut warnings: Vec<String> = stopped.into_iter().map(risk).collect();
+    let unnamed: Vec<&str> =
+        status.nodes.iter().filter(|node| node.zone.is_none()).map(|node| &*node.address).collect();
+    if !zones.is_empty() && !unnamed.is_empty() {
+        warnings.push(format!("to spread replicas over zones, set availability-zone on {}", unnamed.join(", ")));
+    }
+    warnings
+}
+
 /// Why slots that are to move do not.
 pub fn troubles(status: &ClusterStatus) -> impl Iterator<Item = String> + '_ {
     let is_source = |id| {
@@ -354,6 +379,7 @@ pub fn example() -> ClusterStatus {
         address: format!("10.0.0.{number}:7001"),
         peer_address: format!("10.0.0.{number}:17001"),
         state,
+        zone: None,
         leaves: state == NodeState::Leaving,
         memory: (number < 3).then(|| NodeMemory { used_bytes: 3 << 19, max_bytes: u64::from(number - 1) << 21 }),
     };

@@ -87,3 +87,4 @@ mod upgrades;
 mod used_memory;
 mod user_text;
 mod withdrawn_access;
+mod zones;

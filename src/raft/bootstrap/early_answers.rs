@@ -94,13 +94,15 @@ impl EarlyAnswers {
         }
     }
 
-    /// The probe is followed by the highest feature level that this node knows, which release 0.1 ignores.
+    /// The probe is followed by the highest feature level that this node knows, and by its zone. Older releases ignore
+    /// the bytes behind what they know.
     async fn answer_probe(&self, origin: Origin, proof: Proof) -> Answer {
         if proof == Proof::None && self.config.is_protected && !origin.is_same_host() && !self.is_listed(origin).await {
             return Err(NOT_LISTED.to_owned()).into();
         }
         let (probe, key) = &*self.probe.lock();
-        let body = Ok(postcard::to_stdvec(&(probe, known_level())).expect("a probe's answer encodes"));
+        let body =
+            Ok(postcard::to_stdvec(&(probe, known_level(), &self.config.zone)).expect("a probe's answer encodes"));
         Answer { body, key: key.filter(|_| matches!(probe, Probe::Planned { .. })) }
     }
 

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use crate::cluster::{
     Action, Address, ClusterId, ClusterKey, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, KEY_LEVEL, KeyState,
-    MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings,
+    MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings, Zones,
 };
 use crate::raft::bootstrap::early_answers::EarlyAnswers;
 use crate::raft::bootstrap::early_port::{EarlyPort, OpenPort};
@@ -115,7 +115,7 @@ async fn drive(
     let mut refusals = Reporter::default();
     loop {
         let caller = Caller { may_call_0_1: true, ..config.caller(file.record.key_state()) };
-        let Round { probes, level, mut keys } = match probe_all(&node, &caller, &mut refusals).await {
+        let Round { probes, level, mut keys, mut zones } = match probe_all(&node, &caller, &mut refusals).await {
             Ok(round) => round,
             Err(error) => return refused(error).await,
         };
@@ -128,6 +128,8 @@ async fn drive(
         let mut action = node.step(&probes, draw_seed());
         if let Action::Found(plan) = &mut action {
             plan.set_level(level);
+            zones.set(node.node, &config.zone);
+            plan.spread_over(&zones);
             keys.extend((level >= KEY_LEVEL).then(|| (plan.cluster_id(), ClusterKey(random::draw()))));
         }
         match action {
@@ -236,11 +238,12 @@ fn draw_seed() -> PlanSeed {
     PlanSeed { cluster_id: ClusterId::random(), hash_secret }
 }
 
-/// A forming node's answer: the probe, then the highest feature level that the node knows. Release 0.1 neither sends
-/// nor reads the level.
-fn decode_probe(bytes: &[u8]) -> (Probe, u16) {
+/// A forming node's answer: the probe, the highest feature level that the node knows, and its zone. Release 0.1 sends
+/// only the probe, and 0.2 no zone.
+fn decode_probe(bytes: &[u8]) -> (Probe, u16, &str) {
     let (probe, rest) = postcard::take_from_bytes(bytes).unwrap_or((Probe::Unreachable, &[]));
-    (probe, postcard::from_bytes(rest).unwrap_or(FIRST_LEVEL))
+    let (level, rest) = postcard::take_from_bytes(rest).unwrap_or((FIRST_LEVEL, &[]));
+    (probe, level, postcard::from_bytes(rest).unwrap_or_default())
 }
 
 /// What one round of probes has found.
@@ -251,6 +254,7 @@ struct Round {
     level: u16,
     /// The keys of the plans that peers hold.
     keys: BTreeMap<ClusterId, ClusterKey>,
+    zones: Zones,
 }
 
 /// Fails if a peer refuses this node's password, because clients need one password for all nodes. Other refusals are
@@ -265,12 +269,16 @@ async fn probe_all(node: &FormingNode, caller: &Caller, refusals: &mut Reporter)
     if let Some(first) = peers.first().filter(|_| node.purpose == Purpose::Join && answers.iter().all(is_foreign)) {
         return Err(FormationError::NotKvorum(first.clone()));
     }
-    let mut round = Round { probes: BTreeMap::new(), level: known_level(), keys: BTreeMap::new() };
+    let mut round =
+        Round { probes: BTreeMap::new(), level: known_level(), keys: BTreeMap::new(), zones: Zones::default() };
     let mut refused = Vec::new();
     for (address, answer) in peers.into_iter().zip(answers) {
         match answer {
             Ok(Ok(Answer { body: Ok(bytes), key })) => {
-                let (probe, level) = decode_probe(&bytes);
+                let (probe, level, zone) = decode_probe(&bytes);
+                if let Probe::Empty { founder, .. } | Probe::Planned { founder, .. } = &probe {
+                    round.zones.set(founder.node, zone);
+                }
                 if let Probe::Planned { plan, .. } = &probe
                     && plan.topology().requires_key()
                 {

@@ -18,6 +18,8 @@ pub struct FormationConfig {
     pub groups: Option<u32>,
     /// `--storage`, likewise.
     pub storage: Option<Storage>,
+    /// `--availability-zone`; empty for none.
+    pub zone: String,
     pub purpose: Purpose,
     pub password: Option<Secret>,
     /// Protected mode is on, and there is no password.

@@ -8,6 +8,7 @@
 //! | nodes that join, leave or change address | `members`, `addresses`, `membership_discovery`, `discovered_peers` |
 //! | cluster-wide settings and function libraries | `cluster_config`, `group_count`, `libraries` |
 //! | proxies, and what they share with servers | `proxies`, `parts` |
+//! | this node's availability zone | `zone_record` |
 //! | ACL users | `users` |
 //! | the key of an upgraded cluster | `key_rollout` |
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
@@ -48,6 +49,7 @@ mod slot_requests;
 mod stalls;
 mod status;
 mod users;
+mod zone_record;
 
 pub use addresses::{announce_address, check_name, check_no_copy, check_no_copy_over, find_peers};
 pub use cluster_config::{ConfigureError, follow_config};

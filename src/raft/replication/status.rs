@@ -180,6 +180,7 @@ impl Replication {
             state: state(*node),
             leaves: topology.draining(*node).is_some(),
             memory: memory.get(node).copied(),
+            zone: topology.zones().of(*node).map(str::to_owned),
         };
         topology.nodes().iter().map(status).collect()
     }

@@ -9,11 +9,13 @@ export interface Cluster {
   nodes: Member[];
   groups: Group[];
   moves: Move[];
+  zone_warnings: string[];
 }
 
 export interface Member {
   id: string;
   address: string;
+  zone: string | null;
   state: 'up' | 'down' | 'full' | 'joining' | 'leaving' | 'lost' | 'returned';
   memory: { used_bytes: number; max_bytes: number } | null;
 }

@@ -56,7 +56,7 @@ function facts(cluster) {
   const moveCount = activeMoves(cluster).length;
   if (moveCount > 0) parts.push(`${plural(moveCount, 'slot')} moving`);
   if (cluster.paused) parts.push('rebalancing is paused');
-  return parts.join(' · ');
+  return [...parts, ...cluster.zone_warnings].join(' · ');
 }
 
 /** @type {(tone: string, summary: string, detail: string) => void} */

@@ -18,6 +18,7 @@ const TONES = {
 /** @type {(cluster: Cluster, traffic: Traffic) => void} */
 export function showNodes(cluster, traffic) {
   const nodes = [...cluster.nodes].sort((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
+  const hasZones = nodes.some((node) => node.zone);
   const rows = nodes.map((node) => {
     const figures = traffic.nodes.find(({ id }) => id === node.id);
     const led = cluster.groups.filter((group) => group.leader === node.id).map((group) => groupLabel(group.id));
@@ -30,9 +31,11 @@ export function showNodes(cluster, traffic) {
       memoryUse(node),
       optional(figures?.uptime_seconds, duration),
       figures?.version ?? '–',
+      ...(hasZones ? [node.zone ?? '–'] : []),
     ];
   });
-  showTable('nodes', ['Address', 'State', 'Leads', 'Requests/s', 'Clients', 'Memory', 'Uptime', 'Version'], rows);
+  const headings = ['Address', 'State', 'Leads', 'Requests/s', 'Clients', 'Memory', 'Uptime', 'Version'];
+  showTable('nodes', hasZones ? [...headings, 'Zone'] : headings, rows);
 }
 
 /** @type {(cluster: Cluster) => void} */

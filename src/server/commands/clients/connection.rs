@@ -166,7 +166,8 @@ fn try_hello(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), Wi
 }
 
 fn describe_server(shared: &Shared, session: &Session, reply: &mut Reply) {
-    reply.map(7);
+    let zone = &shared.parameters.tunables().availability_zone;
+    reply.map(7 + usize::from(!zone.is_empty()));
     reply.bulk(b"server");
     // Clients look for this word before they use what they know of Redis.
     reply.bulk(b"redis");
@@ -185,6 +186,10 @@ fn describe_server(shared: &Shared, session: &Session, reply: &mut Reply) {
     reply.bulk(b"master");
     reply.bulk(b"modules");
     reply.array(0);
+    if !zone.is_empty() {
+        reply.bulk(b"availability_zone");
+        reply.bulk(zone.as_bytes());
+    }
 }
 
 #[cfg(test)]

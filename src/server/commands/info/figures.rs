@@ -150,6 +150,7 @@ pub struct ServerFigures {
     pub hz: String,
     pub executable: String,
     pub config_file: String,
+    pub availability_zone: String,
 }
 
 #[derive(Debug, Default)]
@@ -327,6 +328,7 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
         uptime_seconds: Boottime::now().saturating_since(started_boottime).as_secs(),
         hz,
         executable: std::env::current_exe().map(|file| path(&file)).unwrap_or_default(),
+        availability_zone: shared.parameters.tunables().availability_zone.clone(),
         config_file: shared.config_file.as_deref().map(path).unwrap_or_default(),
     }
 }

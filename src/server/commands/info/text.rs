@@ -191,6 +191,7 @@ fn server(figures: &Figures, text: &mut Text) {
     text.field("executable", &server.executable);
     text.field("config_file", &server.config_file);
     text.field("io_threads_active", 0);
+    text.field("availability_zone", &server.availability_zone);
     for (number, bind) in server.binds.iter().enumerate() {
         text.line(format_args!("listener{number}:name=tcp,bind={bind},port={}", server.port));
     }
