@@ -43,7 +43,7 @@ use crate::raft::{
     Replication, Transport,
 };
 use crate::rebalance;
-use crate::server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
+use crate::server::{Meeting, Shared, end_moved_subscriptions, notify_clients, relay_messages};
 use crate::web::{Health, keep_metrics, responder, serve_pages, tell_waits, watch_health};
 use crate::workers::Workers;
 
@@ -151,6 +151,9 @@ async fn serve(
     };
     let (coordinator, replication, transport, mut background) = start_replication(&config, ground).await?;
     rollback::check_at_start(&config, suspect, &replication, &transport, &log).await?;
+    if is_restart {
+        replication.learn_ended_groups().await;
+    }
     flags.start(&replication, &mut background).await;
     let coordinating = tokio::spawn(coordinator.run(stopped.clone()));
     let shared = Arc::new(Shared::new(replication.clone(), config.clone(), loaded.file, parameters));
@@ -169,21 +172,31 @@ async fn serve(
     tracing::info!(port = config.port, address = %replication.address(), "serving clients");
     service.report_started();
 
-    let outcome = tokio::select! {
-        reason = &mut signal => {
-            tracing::info!(reason, "stopping");
-            Ok(None)
-        }
-        outcome = must_stop(&shared, &mut failures, &log) => outcome.map(|()| None),
-        meeting = meeting::asked(&shared) => Ok(Some(meeting)),
-        error = rollback::reported(&config, &replication) => Err(error),
-    };
+    let outcome = wait_for_end(&shared, &mut signal, &mut failures, &log).await;
     let running = RunningNode { shared, coordinating, serving, background, stop, transport, log };
     let alone = running.stop(outcome.is_ok(), &config).await;
     let Some(meeting) = outcome? else { return Ok(End::Stop) };
     tokio::select! {
         owed = meeting::meet(&config, &formation, meeting, alone) => Ok(End::StartAgain(owed)),
         _ = &mut signal => Ok(End::Stop),
+    }
+}
+
+/// Resolves when the node has to stop serving. `Some`: it is to join another cluster.
+async fn wait_for_end(
+    shared: &Shared,
+    signal: impl Future<Output = &'static str>,
+    failures: &mut mpsc::Receiver<String>,
+    log: &NodeLog,
+) -> Result<Option<Meeting>, NodeError> {
+    tokio::select! {
+        reason = signal => {
+            tracing::info!(reason, "stopping");
+            Ok(None)
+        }
+        outcome = must_stop(shared, failures, log) => outcome.map(|()| None),
+        meeting = meeting::asked(shared) => Ok(Some(meeting)),
+        error = rollback::reported(&shared.config, &shared.replication) => Err(error),
     }
 }
 
@@ -232,15 +245,14 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(raft::watch_membership(replication.clone()));
     background.spawn(raft::find_peers(replication.clone(), formation.intent.addresses.clone()));
     background.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
-    match replication.topology().storage() {
-        Storage::Disk => {
-            let (space, least) = (replication.space().clone(), config.disk_free_min.0);
-            background.spawn(raft::watch_space(space, config.data_dir.clone(), least))
-        }
-        Storage::Memory => {
-            background.spawn(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()))
-        }
-    };
+    background.spawn(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
+    if replication.topology().storage() == Storage::Disk {
+        background.spawn(raft::watch_space(
+            replication.space().clone(),
+            config.data_dir.clone(),
+            config.disk_free_min.0,
+        ));
+    }
     background.spawn(warn_of_loopback(config.clone(), replication.clone()));
     background.spawn(raft::watch_stalls(replication.clone()));
     background.spawn(raft::report_rollbacks(replication.clone()));

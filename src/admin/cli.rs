@@ -13,7 +13,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
-use super::{local, moving};
+use super::{local, moving, reset_groups};
 use crate::admin::cluster_status::cluster_status;
 use crate::client::{Access, AccessError, AccessFlags, check_health};
 use crate::config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo, proxy_help};
@@ -128,6 +128,12 @@ enum ClusterCommand {
     /// With one group, commands, transactions and scripts may use keys of any slots. With more, writes spread over the
     /// nodes. The command shows progress. Interrupting it does not stop the change; set another count for that.
     SetGroups(SetGroupsFlags),
+    /// Give the slots of groups that have lost their quorum for good to new, empty groups.
+    ///
+    /// This deletes the keys of those groups, also on the surviving nodes. Without --yes it only lists the groups, and
+    /// says how to save their keys first. The meta group must have a quorum, and the missing nodes must be stopped, not
+    /// just cut off.
+    ResetGroups(ResetGroupsFlags),
     /// Restart a cluster that may have lost writes in a power failure.
     ///
     /// This is needed only with --appendfsync everysec or no, or after a data directory was restored from an older
@@ -263,6 +269,15 @@ struct SetGroupsFlags {
 }
 
 #[derive(Debug, Args)]
+struct ResetGroupsFlags {
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Reset the groups and delete their keys.
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
 struct AcceptLossFlags {
     /// Data directory of the waiting node.
     #[arg(long, value_name = "DIR", default_value = "./kvorum-data")]
@@ -284,6 +299,7 @@ impl ClusterCommand {
             | Self::Rebalance(RebalanceFlags { node, .. })
             | Self::SetGroups(SetGroupsFlags { node, .. })
             | Self::RecordBackup(node)
+            | Self::ResetGroups(ResetGroupsFlags { node, .. })
             | Self::PauseRebalance(node)
             | Self::ResumeRebalance(node)
             | Self::MoveSlots(MoveSlotsFlags { node, .. }) => Some(node),
@@ -389,6 +405,8 @@ fn run_cluster(command: ClusterCommand, access: &Access) -> Result<String, Strin
         ClusterCommand::ResumeRebalance(node) => operate::resume(&members(node)),
         ClusterCommand::MoveSlots(flags) => move_slots(&flags, access),
         ClusterCommand::SetGroups(SetGroupsFlags { node, count }) => operate::set_groups(members(node), count),
+        ClusterCommand::ResetGroups(ResetGroupsFlags { node, yes: false }) => reset_groups::preview(members(node)),
+        ClusterCommand::ResetGroups(ResetGroupsFlags { node, yes: true }) => reset_groups::reset(members(node)),
         ClusterCommand::AcceptLoss(flags) => accept_loss(&flags),
     }
 }

@@ -8,6 +8,7 @@ mod local;
 mod local_directory;
 mod moving;
 mod operate;
+mod reset_groups;
 
 pub use cli::{RunNode, run, run_arguments};
 

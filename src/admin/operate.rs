@@ -17,7 +17,7 @@ use crate::web::{PAUSED, group_count_text, held, hindrance};
 
 /// A proposal may have to wait for an election.
 const REPLY_TIME_MAX: Duration = Duration::from_secs(15);
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Without any change for so long, the operator is told where to look.
 const STALL: Duration = Duration::from_secs(30);
 /// No member answers for so long: nothing can be watched any more.
@@ -42,12 +42,17 @@ impl Members {
         Self { addresses: vec![node], access }
     }
 
+    /// The node that the operator has named.
+    pub(super) fn first(&self) -> &HostPort {
+        &self.addresses[0]
+    }
+
     /// `CLUSTER KVORUM` with these words, of the node that was named.
     fn ask(&self, words: &[&str]) -> Result<String, ClientError> {
         ask_at(&self.addresses[0], &self.access, words)
     }
 
-    fn order(&self, words: &[&str]) -> Result<String, String> {
+    pub(super) fn order(&self, words: &[&str]) -> Result<String, String> {
         self.ask(words).map_err(|error| match error {
             ClientError::Refused { message, .. } => message.strip_prefix("ERR ").unwrap_or(&message).to_owned(),
             other => other.to_string(),
@@ -55,7 +60,7 @@ impl Members {
     }
 
     /// From whoever answers first.
-    fn status(&mut self) -> Result<ClusterStatus, String> {
+    pub(super) fn status(&mut self) -> Result<ClusterStatus, String> {
         self.status_without(None)
     }
 

@@ -204,14 +204,12 @@ impl Topology {
             MetaOp::ChangeLibraries(_) => (bounded(&self.libraries_changed(before)?), "a client asked for it"),
             MetaOp::ChangeUsers(_) => (self.users_changed(before)?, ON_REQUEST),
             MetaOp::SetGroups { count, .. } => (format!("the number of groups is set to {count}"), ON_REQUEST),
-            MetaOp::SetMode { node, is_plain } => {
-                let value = if *is_plain { "no" } else { "yes" };
-                (format!("{} runs with --cluster-enabled {value}", self.name_of(*node)), "")
-            }
+            MetaOp::SetMode { node, is_plain } => (self.mode_text(*node, *is_plain), ""),
             MetaOp::SetZone { node, .. } => (self.zone_text(*node), ""),
             MetaOp::LoseReplicas { node, .. } => self.loss_text(*node),
             MetaOp::FenceGroup { group, .. } => (format!("group {group} is fenced"), "it cannot elect a leader"),
             MetaOp::ResetGroup { group, .. } => self.reset_text(*group)?,
+            MetaOp::GiveUpGroups { groups, .. } => (format!("{} given up", named(groups)), ON_REQUEST),
             MetaOp::WriteOff { node } => self.drained(*node, None, true),
             MetaOp::Configure(change) => {
                 let (what, why) = self.configured(before, change)?;
@@ -219,6 +217,10 @@ impl Topology {
             }
         };
         Some(Event { at, epoch: self.epoch, what, why: bounded(why) })
+    }
+
+    fn mode_text(&self, node: NodeId, is_plain: bool) -> String {
+        format!("{} runs with --cluster-enabled {}", self.name_of(node), if is_plain { "no" } else { "yes" })
     }
 
     fn drained(&self, node: NodeId, successor: Option<NodeId>, gone: bool) -> (String, &'static str) {

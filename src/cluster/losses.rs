@@ -1,4 +1,4 @@
-//! What the meta group logs when a cluster with `--storage memory` loses replicas or whole groups.
+//! What the meta group logs when a cluster loses replicas or whole groups. With `--storage memory`:
 //!
 //! ```text
 //! a node restarts        LoseReplicas   its replicas get new ids, and are filled from the others
@@ -8,19 +8,25 @@
 //! ```
 //!
 //! `raft/replication/recovery.rs` proposes the first op, and `rebalance/resets.rs` the next two.
+//!
+//! On disk, only an operator can tell that a quorum is gone for good. `kvorum cluster reset-groups` logs `GiveUpGroups`
+//! in place of `WriteOff` and `FenceGroup` (`rebalance/lost_groups.rs`), and `ResetGroup` follows as above.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{GroupId, MetaError, MetaOutcome, MoveEnd, MoveId, MoveState, NodeId, ReplicaId, Topology};
+use super::{Absence, GroupId, MetaError, MetaOutcome, MoveEnd, MoveId, MoveState, NodeId, ReplicaId, Topology};
 use crate::config::Storage;
+
+/// The feature level from which groups on disk can be reset.
+pub(crate) const DISK_RESET_LEVEL: u16 = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Losses {
     /// Groups that wait for their reset.
     fenced: BTreeSet<GroupId>,
-    /// Nodes that were removed with `--force`.
+    /// Nodes that were removed with `--force`. On disk: the dead nodes of the fenced groups.
     pub written_off: BTreeSet<NodeId>,
 }
 
@@ -72,6 +78,24 @@ impl Topology {
         Ok(if self.losses.fenced.insert(group) { MetaOutcome::Changed } else { MetaOutcome::Unchanged })
     }
 
+    /// The dead nodes are given up at once, so that their other replicas are rebuilt. A late duplicate finds none of its
+    /// groups, whose ids are never reused, and changes nothing.
+    pub(super) fn give_up_groups(&mut self, groups: &BTreeSet<GroupId>, dead: &BTreeSet<NodeId>) -> MetaOutcome {
+        let before = self.losses.clone();
+        for (group, info) in self.groups.iter().filter(|(group, _)| groups.contains(group)) {
+            self.losses.fenced.insert(*group);
+            self.losses.written_off.extend(info.homes().filter(|home| dead.contains(home)));
+        }
+        if self.losses == before {
+            return MetaOutcome::Unchanged;
+        }
+        for node in self.losses.written_off.difference(&before.written_off) {
+            self.absent.entry(*node).or_insert(Absence { counted_ms: 0, given_up: true }).given_up = true;
+        }
+        self.name_initializers();
+        MetaOutcome::Changed
+    }
+
     /// § The new group has new replica ids and starts empty. A survivor's copy is not used, because it may lack
     /// acknowledged deletes.
     pub(super) fn reset_group(&mut self, old: GroupId, homes: &[NodeId]) -> Result<MetaOutcome, MetaError> {
@@ -92,6 +116,10 @@ impl Topology {
         self.groups.remove(&group);
         self.placed_by_hand.remove(&group);
         self.losses.fenced.remove(&group);
+        // § The operator's word was about these groups. A node that returns counts again in the next reset.
+        if self.storage() == Storage::Disk && self.losses.fenced.is_empty() {
+            self.losses.written_off.clear();
+        }
     }
 
     /// § A move that is decided keeps its outcome, and any other is aborted. The move stays in the topology until the
@@ -128,7 +156,11 @@ impl Topology {
         let new = *self.groups.keys().next_back()?;
         let count = self.slots_of(new).count();
         let what = format!("group {old} is reset: its keys are gone, and the new group {new} has its {count} slot(s)");
-        Some((what, "a majority of its replicas lost their memory"))
+        let why = match self.storage() {
+            Storage::Memory => "a majority of its replicas lost their memory",
+            Storage::Disk => "it had lost its quorum",
+        };
+        Some((what, why))
     }
 }
 

@@ -47,6 +47,17 @@ fn a_cluster_on_disk_loses_no_replica_and_no_group() {
 }
 
 #[test]
+fn giving_up_a_group_on_disk_writes_its_dead_nodes_off_until_the_reset() {
+    let mut topology = topology(7, 7, 3);
+    let op = MetaOp::GiveUpGroups { groups: [FIRST].into(), dead: [1, 2, 7].map(node).into() };
+    assert_eq!([topology.apply(&op), topology.apply(&op)], [Ok(MetaOutcome::Changed), Ok(MetaOutcome::Unchanged)]);
+    assert_eq!([1, 2, 3, 7].map(|number| topology.is_written_off(node(number))), [true, true, false, false]);
+    topology.apply(&MetaOp::ResetGroup { group: FIRST, homes: vec![node(3)] }).unwrap();
+    assert_eq!(topology.apply(&op), Ok(MetaOutcome::Unchanged));
+    assert!(topology.is_given_up(node(1)) && !topology.is_written_off(node(1)));
+}
+
+#[test]
 fn only_a_fenced_group_is_reset_and_only_once() {
     let mut topology = memory_topology(3, 3, 3);
     let op = MetaOp::ResetGroup { group: FIRST, homes: vec![node(1)] };

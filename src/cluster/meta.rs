@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Absence, Address, ClusterId, ClusterKey, ConfigChange, Epoch, FoundingPlan, GroupCount, GroupId, GroupInfo,
-    LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, UserChange,
+    Absence, Address, ClusterId, ClusterKey, ConfigChange, DISK_RESET_LEVEL, Epoch, FoundingPlan, GroupCount, GroupId,
+    GroupInfo, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, UserChange,
     WantedSettings, ZONE_LEVEL, events,
 };
 use crate::clock::Timestamp;
@@ -209,6 +209,11 @@ pub enum MetaOp {
         node: NodeId,
         zone: String,
     },
+    /// An operator gives up these groups on disk, which have no quorum without the `dead` nodes. They are fenced.
+    GiveUpGroups {
+        groups: BTreeSet<GroupId>,
+        dead: BTreeSet<NodeId>,
+    },
 }
 
 /// What an applied entry did.
@@ -352,6 +357,7 @@ impl MetaOp {
             Self::AddProxy { .. } | Self::ForgetProxies { .. } => PROXY_LEVEL,
             Self::RecordBackup { .. } => LAST_BACKUP_LEVEL,
             Self::SetZone { .. } => ZONE_LEVEL,
+            Self::GiveUpGroups { .. } => DISK_RESET_LEVEL,
         }
     }
 
@@ -445,6 +451,7 @@ impl Topology {
             MetaOp::FenceGroup { epoch, group } => self.check_epoch(*epoch).and_then(|()| self.fence_group(*group))?,
             MetaOp::ResetGroup { group, homes } => self.reset_group(*group, homes)?,
             MetaOp::WriteOff { node } => self.write_off(*node)?,
+            MetaOp::GiveUpGroups { groups, dead } => self.give_up_groups(groups, dead),
             MetaOp::AddProxy { node, address, tag } => self.add_proxy(*node, address, *tag)?,
             MetaOp::ForgetProxies { nodes } => self.forget_proxies(nodes),
             MetaOp::RecordBackup { at } => self.record_backup(*at),

@@ -54,6 +54,7 @@ pub use libraries::{
     LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, Repeat,
     StoredFunction, StoredLibrary,
 };
+pub(crate) use losses::DISK_RESET_LEVEL;
 pub use meta::{MetaError, MetaOp, MetaOutcome, apply_meta};
 #[cfg(test)]
 pub use moves::MOVE_TRIES_MAX;

@@ -1,4 +1,4 @@
-//! Whether a group in memory has lost its quorum for good, and whether it is safe to replace it. Pure.
+//! Whether a group has lost its quorum for good, and whether it is safe to replace it. Pure.
 //!
 //! The topology holds only the membership that a group should have. The memberships that it does have are in its
 //! replicas' logs, so the judgement rests on what the replicas report. A replica that is missing from the topology no
@@ -43,6 +43,12 @@ impl Survey {
             survey.running.insert(*replica, log);
         }
         survey
+    }
+
+    /// The survey as it would be if these nodes were written off.
+    pub fn without(mut self, dead: &BTreeSet<NodeId>) -> Self {
+        self.silent.retain(|replica| self.info.home_of(*replica).is_none_or(|home| !dead.contains(&home)));
+        self
     }
 
     /// § True only if no replica can be elected, whatever the silent ones hold. The reports are not of one instant, so

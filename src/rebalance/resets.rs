@@ -1,4 +1,6 @@
-//! Replaces groups in memory that have lost their quorum by empty ones. Acts on the node that leads the meta group.
+//! Replaces groups that have lost their quorum by empty ones. Acts on the node that leads the meta group.
+//!
+//! § A group on disk is never fenced here, only by an operator (`lost_groups.rs`).
 //!
 //! § A group is first fenced. It is reset only when enough of its replicas have confirmed that they have stopped
 //! (`quorum_loss.rs`), and any lease that the others hold has run out. So the old and the new group never serve a slot
@@ -11,7 +13,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::clock::until_tick;
-use crate::cluster::{GroupId, MetaOp};
+use crate::cluster::{GroupId, MetaOp, Topology};
+use crate::config::Storage;
 use crate::raft::{Replication, promise};
 use crate::rebalance::quorum_loss::{Survey, new_homes};
 use crate::rebalance::scheduler::propose;
@@ -34,14 +37,16 @@ pub async fn reset_lost_groups(replication: Arc<Replication>, election_timeout: 
     // A lease is half of its holder's timeout, which the handshake keeps within 1.5 times of this node's.
     let lease_wait = promise::wait_after_restart(election_timeout);
     let mut watch = Watch::default();
-    loop {
+    let mut topologies = replication.newest_topologies();
+    let has_fence = |topology: &Topology| topology.groups().keys().any(|group| topology.is_fenced(*group));
+    let needs_watch = |topology: &Topology| topology.storage() == Storage::Memory || has_fence(topology);
+    while topologies.wait_for(|known| known.as_deref().is_some_and(needs_watch)).await.is_ok() {
         if replication.leads_meta() && replication.is_founded() {
             watch.look(&replication, lease_wait).await;
         } else {
             watch = Watch::default();
         }
-        let topology = replication.newest_topology();
-        let is_busy = topology.groups().keys().any(|group| topology.is_fenced(*group));
+        let is_busy = has_fence(&replication.newest_topology());
         tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
     }
 }
@@ -64,7 +69,7 @@ impl Watch {
                     let homes = new_homes(&topology, info, &replication.reachable());
                     propose(replication, &MetaOp::ResetGroup { group, homes }).await;
                 }
-            } else if survey.has_lost_quorum() {
+            } else if topology.storage() == Storage::Memory && survey.has_lost_quorum() {
                 if survey.has_no_data() || earlier_suspects.get(&group) == Some(&survey) {
                     propose(replication, &MetaOp::FenceGroup { epoch: topology.epoch(), group }).await;
                 }

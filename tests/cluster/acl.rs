@@ -104,7 +104,9 @@ fn changing_the_cluster_needs_the_admin_category_and_reports_do_not() {
     for rules in ["+@all -@admin", "+@all -@dangerous", "+cluster|kvorum", "+@all -@admin +cluster|kvorum"] {
         let client = &mut user_with(&cluster.nodes[0], rules);
         check(client, &[("CLUSTER KVORUM STATUS", "{"), ("CLUSTER KVORUM info", "cluster_state:ok")]);
-        for question in ["PAUSE", "SET-GROUPS 2", "MOVE 1 1", "REMOVE x", "PROBE", "MEMBERS", "JOIN x"] {
+        for question in
+            ["PAUSE", "SET-GROUPS 2", "RESET-GROUPS 1", "MOVE 1 1", "REMOVE x", "PROBE", "MEMBERS", "JOIN x"]
+        {
             check(client, &[(&format!("CLUSTER KVORUM {question}"), "NOPERM")]);
         }
         check(client, &[("CLUSTER FORGET x", "NOPERM"), ("CLUSTER FAILOVER", "NOPERM")]);

@@ -65,6 +65,7 @@ mod redisraft;
 mod renamed_commands;
 mod replica_reads;
 mod request_limits;
+mod reset_groups;
 mod rollback;
 mod scan_cursors;
 mod scripts;

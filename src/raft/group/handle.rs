@@ -279,7 +279,7 @@ impl Group {
     ///
     /// § openraft counts an answer as of the newest request that ends at the same entry, also of one that was not answered, or not even sent, yet: two answers
     /// that sat in sockets while this leader stood still would confirm it after another was elected. What counts is what `raft/lease/acks.rs` has heard.
-    async fn confirm_by_quorum(&self) -> Result<Option<LogId>, NoLeader> {
+    pub(in crate::raft) async fn confirm_by_quorum(&self) -> Result<Option<LogId>, NoLeader> {
         let asked = Boottime::now();
         let read = async {
             while planted::leadership_goes_on() && !self.state.has_replayed() {

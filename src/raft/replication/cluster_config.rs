@@ -147,7 +147,7 @@ impl Replication {
     }
 
     /// Comes before a change that a client asked for. The error says why the meta group commits nothing.
-    pub(super) async fn check_meta_quorum(&self) -> Result<(), String> {
+    pub(crate) async fn check_meta_quorum(&self) -> Result<(), String> {
         wait_until(CHANGE_WAIT_MAX, || self.is_founded()).await;
         // § A leader without a quorum would keep the change in its log and commit it later. An entry without effect
         // goes first, so that the usual failure changes nothing for certain.

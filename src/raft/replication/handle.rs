@@ -383,6 +383,11 @@ impl Replication {
         connected.chain([self.node()]).collect()
     }
 
+    /// Whether `node` is this node, or is connected to it or to one of its peers.
+    pub(crate) fn has_any_link(&self, node: NodeId) -> bool {
+        self.reachable().contains(&node) || self.connected.lock().values().any(|peers| peers.contains(&node))
+    }
+
     /// Pairs of members that this node is connected to, and that both say that they have no connection to each other. The lesser comes first.
     pub fn cuts(&self) -> BTreeSet<(NodeId, NodeId)> {
         let (topology, connected) = (self.topology(), self.connected.lock());

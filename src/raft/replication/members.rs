@@ -103,7 +103,9 @@ impl Replication {
             if !away.is_empty() && away.len() >= there.len() {
                 let names: Vec<String> = away.into_iter().map(|node| topology.name_of(node)).collect();
                 let remedy = match topology.storage() {
-                    Storage::Disk => "first start a node again with its data directory, at any address",
+                    Storage::Disk => {
+                        "first start a node again with its data directory, at any address, or see `kvorum cluster reset-groups`"
+                    }
                     Storage::Memory => "if the node is dead, `kvorum cluster remove-node --force` gives up these keys",
                 };
                 return Err(format!(

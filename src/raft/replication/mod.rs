@@ -14,6 +14,7 @@
 //! | moving leaders and replicas | `hand_over`, `new_replicas` |
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
 //! | replicas in memory that a restart has lost | `recovery` |
+//! | groups that were reset while this node was away | `ended_groups` |
 //! | whether this node is ready | `node_readiness` |
 //! | moving slots | `move_calls`, `page_parts` |
 //! | figures for operators and the scheduler | `status`, `gauges`, `memory`, `slot_loads`, `slot_requests` |
@@ -23,6 +24,7 @@ mod addresses;
 mod cluster_config;
 mod coordinator;
 mod discovered_peers;
+mod ended_groups;
 mod gauges;
 mod group_count;
 mod hand_over;

@@ -260,9 +260,24 @@ impl Replication {
 
     /// Makes this node the leader of every group it has a replica of; `CLUSTER FAILOVER`.
     pub async fn take_leadership(&self) -> Result<(), String> {
-        let hints = self.hints();
-        for group in self.groups().iter().filter(|group| !group.leads()) {
-            let leader = hints.leader(group.id()).ok_or_else(|| format!("group {} has no leader now", group.id()))?;
+        let (hints, groups) = (self.hints(), self.groups());
+        if groups.is_empty() {
+            return Err("this node has no replica, so it cannot lead a group".to_owned());
+        }
+        for group in groups.iter() {
+            // § A leader that has lost its quorum still believes that it leads.
+            let confirmation = tokio::time::timeout(TRANSFER_WAIT_MAX, group.confirm_by_quorum());
+            if group.leads() && matches!(confirmation.await, Ok(Ok(_))) {
+                continue;
+            }
+            let leader = hints.leader(group.id()).filter(|leader| self.transport.is_connected(leader.node));
+            let leader = leader.ok_or_else(|| {
+                format!(
+                    "group {} has no leader with a quorum, and cannot be taken over without one; if its nodes are gone \
+                     for good, see `kvorum cluster reset-groups`",
+                    group.id()
+                )
+            })?;
             let body = postcard::to_stdvec(&(group.id(), group.replica())).expect("two numbers encode");
             let answer = self.ask(leader.node, Ask::Transfer, &body, TRANSFER_WAIT_MAX).await;
             let answer =

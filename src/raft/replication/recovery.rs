@@ -44,6 +44,8 @@ pub(super) struct Recovery {
     pub first_replica: watch::Sender<ReplicaId>,
     /// Fenced groups of which no replica runs here or will be started. The coordinator keeps this.
     pub stopped: ArcSwap<BTreeSet<GroupId>>,
+    /// Groups that have ended, although this node's topology may still list them; see `ended_groups.rs`.
+    pub ended: ArcSwap<BTreeSet<GroupId>>,
     /// All replicas that this node was given at its start have come to vote.
     is_complete: AtomicBool,
 }
@@ -54,6 +56,7 @@ impl Recovery {
         Self {
             first_replica: watch::Sender::new(ReplicaId(if has_lost { u64::MAX } else { 0 })),
             stopped: ArcSwap::default(),
+            ended: ArcSwap::default(),
             is_complete: AtomicBool::new(storage == Storage::Disk),
         }
     }
@@ -81,7 +84,8 @@ impl Replication {
     /// The data replicas that are to run on this node.
     pub(super) fn runnable_replicas(&self, topology: &Topology) -> BTreeMap<GroupId, ReplicaId> {
         let first = *self.recovery.first_replica.borrow();
-        topology.replicas_on(self.node).filter(|(group, id)| *id >= first && !topology.is_fenced(*group)).collect()
+        let has_ended = |group: &GroupId| topology.is_fenced(*group) || self.recovery.ended.load().contains(group);
+        topology.replicas_on(self.node).filter(|(group, id)| *id >= first && !has_ended(group)).collect()
     }
 
     /// The groups in which this node has yet to regain its vote after its start.

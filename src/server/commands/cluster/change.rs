@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::{Address, ClusterView, MetaOp, NodeId, Topology};
+use crate::cluster::{Address, ClusterView, GroupId, MetaOp, NodeId, Topology};
 use crate::command::{ClusterChange, WireError, integer_argument};
 use crate::protocol::Args;
 use crate::raft::Replication;
@@ -178,6 +178,17 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
             }
             return Some(());
         }
+        (b"LOST-GROUPS", []) => match rebalance::find_lost_groups(&replication).await {
+            Ok(found) => {
+                context.reply.bulk(&serde_json::to_vec(&found).expect("numbers encode"));
+                return Some(());
+            }
+            Err(error) => Err(error),
+        },
+        (b"RESET-GROUPS", groups) => match groups.iter().map(|group| group.parse().map(GroupId)).collect() {
+            Ok(parsed) if !groups.is_empty() => rebalance::give_up_groups(&replication, parsed).await,
+            Ok(_) | Err(_) => Err("RESET-GROUPS takes the numbers of the groups".to_owned()),
+        },
         (b"PAUSE", []) => replication.propose_anywhere(&MetaOp::PauseRebalance).await,
         (b"RESUME", []) => replication.propose_anywhere(&MetaOp::ResumeRebalance).await,
         (b"EVEN", []) => replication.propose_anywhere(&MetaOp::EvenSlots).await,

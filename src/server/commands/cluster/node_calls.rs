@@ -131,6 +131,7 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
         (b"TERMS", []) => Ok(replication.terms()),
         (b"HERE", [caller]) => replication.exchange_presence(caller, trust == Trust::Full),
         (b"MEMBERS", []) => Ok(replication.encoded_members()),
+        (b"GROUPS", []) => Ok(replication.encoded_live_groups()),
         (b"STANDING", [cluster, node]) => Ok(replication.standing_of(cluster, node).into()),
         (b"JOIN" | b"MEET" | ProxyRequest::WORD, _) if trust != Trust::Full => return Some(Err(PROTECTED.to_owned())),
         (b"JOIN", [op, held @ ..]) if held.len() <= 2 => join(op, held, replication).await,

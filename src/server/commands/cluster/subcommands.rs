@@ -132,10 +132,15 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
     }
 }
 
-/// Both words mean the same here: leadership never moves without a vote, whatever the client would rather force.
+/// Leadership never moves without a vote, even with FORCE or TAKEOVER. Operators send those words during an outage and
+/// take OK for a repair, so with them it is an error if no leadership moves.
 async fn failover(args: &Args<'_>, replication: &Replication, reply: &mut Reply) -> Result<(), WireError> {
     check_failover(args)?;
+    let leads_all = replication.groups().iter().all(|group| group.leads());
     match replication.take_leadership().await {
+        Ok(()) if leads_all && args.len() > 2 => {
+            reply.error("ERR nothing to take over: this node already leads every group that it has a replica of");
+        }
         Ok(()) => reply.ok(),
         Err(error) => reply.error(&format!("ERR {error}")),
     }

@@ -1,0 +1,65 @@
+//! The node's side of `kvorum cluster reset-groups`: finds the groups on disk that have no quorum, and gives them up.
+//! `resets.rs` then replaces them.
+//!
+//! § A group is lost only if no leader answers for it, and none of its replicas can be elected without the dead nodes. A
+//! node is dead if no member is connected to it and the meta leader has logged its absence, so a quick restart or one
+//! broken link does not count. That it will stay away is the operator's promise.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{DISK_RESET_LEVEL, GroupId, MetaError, MetaOp, NodeId};
+use crate::config::Storage;
+use crate::raft::Replication;
+use crate::rebalance::quorum_loss::Survey;
+
+/// What `CLUSTER KVORUM LOST-GROUPS` answers, as JSON.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct LostGroups {
+    pub lost: BTreeSet<GroupId>,
+    /// Groups without a leader that may yet elect one.
+    pub undecided: BTreeSet<GroupId>,
+    #[serde(skip)]
+    dead: BTreeSet<NodeId>,
+}
+
+/// Fails if this cluster cannot reset groups now.
+pub(crate) async fn find_lost_groups(replication: &Replication) -> Result<LostGroups, String> {
+    check_resettable(replication).await?;
+    let topology = replication.newest_topology();
+    let (led, reports) = tokio::join!(replication.led_everywhere(), replication.survey_replicas());
+    let is_dead = |node: &NodeId| topology.absence_of(*node).is_some() && !replication.has_any_link(*node);
+    let dead = topology.nodes().keys().copied().filter(is_dead).collect();
+    let is_lost =
+        |group: &GroupId| Survey::new(&topology, &topology.groups()[group], &reports).without(&dead).has_lost_quorum();
+    let (lost, undecided) = topology.groups_in_use().filter(|group| !led.contains_key(group)).partition(is_lost);
+    Ok(LostGroups { lost, undecided, dead })
+}
+
+/// Returns once the groups are fenced. Changes nothing unless all of them are lost.
+pub(crate) async fn give_up_groups(replication: &Replication, groups: BTreeSet<GroupId>) -> Result<(), String> {
+    let LostGroups { lost, dead, .. } = find_lost_groups(replication).await?;
+    if let Some(group) = groups.difference(&lost).next() {
+        return Err(format!("group {group} is not among those that have lost their quorum; nothing was changed"));
+    }
+    let unknown = |reason| format!("the meta group did not confirm the reset, so it may or may not happen ({reason})");
+    replication.propose_anywhere(&MetaOp::GiveUpGroups { groups, dead }).await.map_err(unknown)
+}
+
+async fn check_resettable(replication: &Replication) -> Result<(), String> {
+    const NEW_CLUSTER: &str = "If the missing nodes cannot return, save the keys with `kvorum backup FILE --data-dir DIR` \
+                               and import them into a new cluster";
+    let topology = replication.newest_topology();
+    if topology.storage() == Storage::Memory {
+        return Err("groups in memory are reset automatically, once their dead nodes are restarted or removed with \
+                    `kvorum cluster remove-node --force`"
+            .to_owned());
+    }
+    if topology.level() < DISK_RESET_LEVEL {
+        return Err(format!("{}. {NEW_CLUSTER}", MetaError::Level { needed: DISK_RESET_LEVEL }));
+    }
+    let no_quorum =
+        |_| format!("this node reaches no quorum of the meta group, so no group can be reset. {NEW_CLUSTER}");
+    replication.check_meta_quorum().await.map_err(no_quorum)
+}
