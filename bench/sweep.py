@@ -30,6 +30,8 @@ GROWTH_MAX = 30
 # Shorter times are mostly the idle node's.
 SECONDS_MIN = 0.02
 LIBRARY = b"#!lua name=sweep\nredis.register_function('one', function() return 1 end)"
+# Valkey lacks some commands, such as those of JSON.
+UNKNOWN = "ERR unknown command"
 PONG = b"+PONG\r\n"
 
 
@@ -171,7 +173,8 @@ class Sweep:
             for kind, template in loads:
                 requests, term = expand(template, kind, size, blobs), leader.groups("term")
                 for node in (leader, peer):
-                    if errors := send(node.port, [fill, encode(b"FUNCTION", b"FLUSH")]):
+                    errors = send(node.port, [fill, encode(b"FUNCTION", b"FLUSH")])
+                    if errors and (node is leader or not errors[0].startswith(UNKNOWN)):
                         sys.exit(f"sweep: cannot set up {name}: {errors[0]}")
                 own, peers = (measure(group, requests, is_pipelined) for group in ([leader, follower], [peer]))
                 own.error = own.error or ("" if leader.groups("term") == term else "an election")

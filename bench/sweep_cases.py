@@ -5,6 +5,7 @@ a count of elements. A part in square brackets stands for 1,000 copies, with `{j
 `{r}` is that number scattered over 1 to n, and `{d}` a bit offset scattered over a string of 64 n bytes. `{end}` is
 its length, and `{bits}` the same in bits. The words VALUE, BLOCK and PAYLOAD stand for 32 bytes, 64 KB and the
 DUMP of `k`; LIBRARY and LIBRARIES for a function library and its dump. `~` stands for a space within a word.
+A literal brace is written twice, and four times in a part that is copied.
 """
 
 from dataclasses import dataclass
@@ -161,6 +162,29 @@ FAMILIES = {
         amplifying="""
             GEOSEARCHSTORE c{i} k FROMLONLAT 1 1 BYRADIUS 999 km
             GEORADIUS k 1 1 999 km STORE c{i}; GEORADIUSBYMEMBER k place:1 999 km STOREDIST d{i}""",
+    ),
+    "json": Family(
+        'JSON.SET k $ {{"a":[],"o":{{}}}} NX; JSON.ARRAPPEND k $.a [{{{{"n":{j},"on":true,"s":"text"}}}}]',
+        small="""
+            JSON.SET k $.o.m{i} 1; JSON.MERGE k $.o {{"p{i}":2}}; JSON.DEL k $.o.m{i}; JSON.FORGET k $.o.p{i}
+            JSON.NUMINCRBY k $.a[{r}].n 1; JSON.NUMMULTBY k $.a[{r}].n 2; JSON.NUMPOWBY k $.a[{r}].n 1
+            JSON.TOGGLE k $.a[{r}].on; JSON.STRAPPEND k $.a[{r}].s "more"; JSON.CLEAR k $.a[{i}]
+            JSON.ARRINSERT k $.a {i} 1; JSON.ARRAPPEND k $.a 2; JSON.ARRPOP k $.a {r}; JSON.ARRTRIM k $.a 1 -1""",
+        bulk="""
+            JSON.MSET [k $.o.m{r} {j}]; JSON.MSET [a{j} $ {j}]
+            JSON.ARRINSERT k $.a {i} [{j}]; JSON.ARRTRIM k $.a 1000 -1""",
+        amplifying="""
+            JSON.STRAPPEND k $.a[*].s "sixteen~more~bytes"
+            COPY k c REPLACE; JSON.DEL c $.a[?@.n>9]
+            RESTORE c{i} 0 PAYLOAD""",
+    ),
+    "bloom": Family(
+        "BF.MADD k [{j}]",
+        small="BF.ADD k a{i}; BF.RESERVE a{i} 0.01 {n}; BF.LOADCHUNK a{i} 33 VALUE; BF.INSERT b{i} ITEMS 1",
+        bulk="BF.INSERT a CAPACITY {end} ITEMS [{j}]; BF.LOADCHUNK a 99999 BLOCK; BF.MADD k [a{j}]",
+        amplifying="""
+            BF.INSERT c{i} CAPACITY {bits} ITEMS [{j}]
+            RESTORE c{i} 0 PAYLOAD""",
     ),
     "hyperloglog": Family(
         "PFADD k [{j}]",

@@ -7,7 +7,8 @@ use bytes::{Bytes, BytesMut};
 
 use crate::clock::Timestamp;
 use crate::command::{ReadOutcome, Run, key_slot_of, op, parse_integer, table};
-use crate::keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time};
+use crate::keyspace::types::bloom::BloomFilter;
+use crate::keyspace::{Applied, Collection, HashSecret, Keyspace, MemberHasher, Position, SlotState, Time, ValueType};
 use crate::protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
 use crate::raft::fuzzing::contents;
 pub use crate::raft::fuzzing::{log, messages, snapshot};
@@ -44,6 +45,19 @@ pub fn rdb(input: &[u8]) {
 /// Bytes are refused, or read as an RDB file whose end every reader agrees on.
 pub fn rdb_file(input: &[u8]) {
     crate::rdb::file::check_any_bytes(input);
+}
+
+/// A path and a document are refused, or give the same matches in both stored forms.
+pub fn json(input: &[u8]) {
+    crate::command::check_json(input);
+}
+
+/// Bytes are refused, or are the header of a Bloom filter that keeps what it is given.
+pub fn bloom(input: &[u8]) {
+    let empty = Collection::new(ValueType::Bloom, MemberHasher::new(HashSecret([1; 4])));
+    let Some(mut filter) = BloomFilter::from(empty).with_header(input) else { return };
+    let added: Vec<_> = input.chunks(8).take(8).filter(|item| filter.add(item).is_ok()).collect();
+    assert!(added.iter().all(|item| filter.contains(item)));
 }
 
 thread_local! {

@@ -19,6 +19,8 @@ pub enum RuleError {
     NameLength,
     #[error("A user can have at most {RULE_COUNT_MAX} rules of {RULES_BYTES_MAX} bytes in total")]
     TooLarge,
+    #[error("The rule '{0}' needs feature level 3, which the cluster reaches when all nodes are upgraded")]
+    Level(String),
 }
 
 /// What is wrong with one rule, in Redis's words.

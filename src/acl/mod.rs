@@ -21,7 +21,7 @@ mod start;
 mod user;
 
 pub use commands::category_named;
-pub(crate) use commands::is_command;
+pub(crate) use commands::{check_level, is_command};
 pub use error::{FileError, RuleError};
 pub use file::{UserFile, user_line};
 pub use permissions::Permissions;

@@ -1,18 +1,20 @@
 //! Estimates what amplifying ops add to the data: those whose result can be far larger than their request.
 //!
-//! Such an op copies stored values (COPY, BITOP, the STORE commands), pads a string, or unpacks a payload. Its
-//! size follows from the keys as they are, and from the ops ahead of it in the same entry. The leader uses the estimate
-//! only to decide where an entry ends, so a high one costs a commit, and never a key or a refusal.
+//! Such an op copies stored values (COPY, BITOP, the STORE commands), pads a string, unpacks a payload, writes to many
+//! places in a JSON document, or touches new pages of a Bloom filter. Its size follows from the keys as they are, and
+//! from the ops ahead of it in the same entry. The leader uses the estimate only to decide where an entry ends, so a
+//! high one costs a commit, and never a key or a refusal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use crate::clock::Timestamp;
-use crate::command::families::{bitfield_offsets, found_bytes, range_bytes, restored_bytes_min};
+use crate::command::families::{Extent, bitfield_offsets, found_bytes, range_bytes, restored_bytes_min};
 use crate::command::outline::Outline;
 use crate::command::parse::{Argv, database_argument, parse_integer};
-use crate::command::spec::{Flag, KeyFlag, KeySpec, OpCode, Row};
+use crate::command::spec::{Category, Flag, KeyFlag, KeySpec, OpCode, Row};
 use crate::command::table;
+use crate::keyspace::types::bloom::{BloomFilter, HASH_COUNT_MAX, PAGE_BYTES};
 use crate::keyspace::{Entry, Keyspace, Lookup, Time, ValueType};
 use crate::protocol::{Args, OwnedArgs};
 use crate::slot::KeySlot;
@@ -26,7 +28,8 @@ const UNBOUNDED: u64 = u64::MAX;
 /// By op code. A command that needs memory and has a key which it only reads copies that key.
 static AMPLIFIES: LazyLock<[bool; OpCode::COUNT]> = LazyLock::new(|| {
     let amplifies = |row: &Row| {
-        matches!(row.name, "setrange" | "setbit" | "bitfield" | "restore")
+        matches!(row.name, "setrange" | "setbit" | "bitfield" | "restore" | "bf.add" | "bf.madd" | "bf.insert")
+            || (row.has(Flag::DenyOom) && row.categories.contains(&Category::Json))
             || (row.has(Flag::DenyOom) && row.key_specs.iter().any(is_source))
     };
     std::array::from_fn(|code| table::row_of(OpCode(code as u16)).is_some_and(amplifies))
@@ -45,8 +48,13 @@ pub(crate) struct Forecast<'a> {
     is_lost: bool,
 }
 
+/// Whether any op with this code amplifies.
 pub(crate) fn amplifies(code: OpCode) -> bool {
     AMPLIFIES.get(usize::from(code.0)) == Some(&true)
+}
+
+pub(crate) fn is_amplifying(op: Outline<'_>) -> bool {
+    amplifies(op.header.code) && op.extent().is_none_or(|extent| extent == Extent::Search)
 }
 
 impl<'a> Forecast<'a> {
@@ -66,9 +74,9 @@ impl<'a> Forecast<'a> {
         let database = op.header.database;
         self.is_lost |= op.body.len() > BODY_BYTES_MAX || row.name == "swapdb";
         if self.is_lost {
-            return if amplifies(op.header.code) { UNBOUNDED } else { 0 };
+            return if is_amplifying(op) { UNBOUNDED } else { 0 };
         }
-        if !amplifies(op.header.code) {
+        if !is_amplifying(op) {
             self.follow(row, op);
             return 0;
         }
@@ -85,6 +93,8 @@ impl<'a> Forecast<'a> {
             "setbit" => self.pad(database, key, parse_integer(word(2)).unwrap_or(0).max(0) as usize / 8),
             "bitfield" => self.pad(database, key, bitfield_offsets(&args).into_iter().max().unwrap_or(0)),
             "restore" => self.replace(database, key, restored_bytes_min(word(3)).saturating_mul(STORED_PER_BYTE)),
+            "bf.add" | "bf.madd" | "bf.insert" => self.touch_pages(database, key, args.len() - 2),
+            _ if op.extent().is_some() => self.repeat(database, op),
             _ => self.copy(database, row, &args),
         }
     }
@@ -110,6 +120,27 @@ impl<'a> Forecast<'a> {
         let padding = (end as u64).saturating_sub(size);
         self.note(database, key, padding);
         padding
+    }
+
+    /// Each bit of each item may be the first in its page.
+    fn touch_pages(&mut self, database: u8, key: &[u8], item_count: usize) -> u64 {
+        let stored = self.stored(database, key, |entry| entry.collection()).flatten();
+        let filter = stored.filter(|stored| stored.value_type() == ValueType::Bloom).map(BloomFilter::from);
+        let hash_count = filter.and_then(|filter| filter.layers().next_back()).map(|(_, layer)| layer.hash_count + 1);
+        let bytes = (item_count * PAGE_BYTES) as u64 * u64::from(hash_count.unwrap_or(HASH_COUNT_MAX));
+        self.note(database, key, bytes);
+        bytes
+    }
+
+    /// A JSON path may match about as many values as its document has bytes, and each match gets a copy of the value.
+    fn repeat(&mut self, database: u8, op: Outline<'_>) -> u64 {
+        let body_bytes = op.body.len() as u64;
+        let grow = |key| {
+            let bytes = self.size(database, key).saturating_add(body_bytes).saturating_mul(body_bytes);
+            self.note(database, key, bytes);
+            bytes
+        };
+        op.possible_keys().map(grow).reduce(u64::saturating_add).unwrap_or(UNBOUNDED)
     }
 
     /// Unless the command says more, a result is taken to be as large as its sources together.

@@ -32,6 +32,7 @@ mod forecast;
 mod growth;
 mod introspection;
 mod listing;
+mod modules;
 mod names;
 pub mod op;
 mod outline;
@@ -46,14 +47,18 @@ pub use errors::{
     ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, TrackingError, TransactionError,
     WireError,
 };
+pub(crate) use families::JSON_PATH_BYTES_MAX;
+#[cfg(fuzzing)]
+pub(crate) use families::check_json;
 pub use families::{dump_libraries, eviction_code, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option};
 pub(crate) use feed::Feed;
-pub(crate) use forecast::{Forecast, amplifies};
+pub(crate) use forecast::{Forecast, amplifies, is_amplifying};
 pub(crate) use growth::grows;
 pub use growth::{growth_bytes, needed_bytes, replaced_bytes};
 pub(crate) use introspection::command_reply_with;
 pub use introspection::{command_reply, help_reply};
 pub(crate) use listing::listed_bytes;
+pub(crate) use modules::{MODULE_VERSION, MODULES, modules_reply};
 pub(crate) use names::CommandNames;
 pub use outline::Outline;
 pub use parse::{

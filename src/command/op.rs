@@ -10,8 +10,8 @@ use smallvec::SmallVec;
 
 use crate::clock::Timestamp;
 use crate::cluster::LATEST_LEVEL;
-use crate::command::families;
-use crate::command::forecast::amplifies;
+use crate::command::families::{self, Extent};
+use crate::command::forecast::is_amplifying;
 use crate::command::outline::Outline;
 use crate::command::parse::Argv;
 pub use crate::command::spec::{
@@ -110,7 +110,7 @@ pub(crate) fn extra_bytes_in(batch: &[u8], keyspace: &Keyspace) -> usize {
     // § Such ops could put a large value under a key that is small now.
     let brings_values = |op: Outline<'_>| {
         let code = op.header.code;
-        amplifies(code) || table::moves_values(code) || code.is_group_wide() || op.concerns_all_keys()
+        is_amplifying(op) || table::moves_values(code) || code.is_group_wide() || op.concerns_all_keys()
     };
     if bytes < usize::MAX || batch.len() > MEASURED_BATCH_BYTES_MAX || Outline::all(batch).any(brings_values) {
         return bytes;
@@ -126,6 +126,11 @@ pub(crate) fn extra_bytes_in(batch: &[u8], keyspace: &Keyspace) -> usize {
 /// `None` if the work depends on stored values.
 #[inline]
 fn extra_bytes_of(op: Outline<'_>) -> Option<usize> {
+    match op.extent() {
+        Some(Extent::Search) => return Some(usize::MAX),
+        Some(Extent::Value) => return None,
+        Some(Extent::Request) | None => (),
+    }
     Some(match table::applier(op.header.code) {
         Some(Applier::Logged { duration: Duration::Long, .. }) => return None,
         Some(Applier::Logged { duration: Duration::LongBeyond(count), .. }) if op.words().nth(count).is_some() => {

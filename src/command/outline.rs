@@ -1,6 +1,7 @@
 //! What can be told about an op without applying it. The waiters of blocking commands are woken by this.
 
-use crate::command::spec::{HEADER_BYTES, Op, OpCode, OpHeader};
+use crate::command::families::Extent;
+use crate::command::spec::{Applier, Duration, HEADER_BYTES, Op, OpCode, OpHeader};
 use crate::command::table;
 use crate::slot::KeySlot;
 
@@ -53,6 +54,13 @@ impl<'a> Outline<'a> {
     /// Whether the op can give a key new elements, or a consumer group new entries to read.
     pub fn may_feed(self) -> bool {
         table::may_feed(self.header.code)
+    }
+
+    /// How much of a JSON document the op may touch; `None` for an op without paths.
+    #[inline]
+    pub(super) fn extent(self) -> Option<Extent> {
+        let Applier::Logged { duration: Duration::ByPath, .. } = table::applier(self.header.code)? else { return None };
+        Some(Extent::of(table::row_of(self.header.code)?.name, self.words()))
     }
 
     /// The byte strings with which the body begins. Every key that the op names is among them.

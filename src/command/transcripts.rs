@@ -144,6 +144,8 @@ fn every_change_in_the_transcripts_has_a_modification_event() {
         "bitmaps",
         "sorted_sets",
         "geo",
+        "json",
+        "bloom",
         "conditions",
         "streams",
         "lists",

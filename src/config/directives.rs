@@ -24,6 +24,7 @@ pub(super) enum Rule {
     Databases,
     Dbfilename,
     OutputLimits,
+    LoadModule,
     NoEffect,
     /// Refused with this advice, unless the value is `harmless`, which turns the feature off.
     Refused {
@@ -37,6 +38,16 @@ pub(super) fn is_stock_user(values: &[String]) -> bool {
     values.join(" ").replace(" sanitize-payload", "") == "default on nopass ~* &* +@all"
 }
 
+/// Accepts the values of a `loadmodule` line for a module whose commands are built in.
+pub(super) fn check_module(values: &[String]) -> Result<(), &'static str> {
+    let file = values.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default().to_ascii_lowercase();
+    match file.trim_start_matches("lib").split('.').next() {
+        Some("redisbloom" | "rebloom" | "valkey_bloom") if values.len() > 1 => Err(BLOOM_DEFAULTS),
+        Some("redisbloom" | "rebloom" | "valkey_bloom" | "rejson" | "redisjson" | "json") => Ok(()),
+        Some(_) | None => Err(NO_MODULES),
+    }
+}
+
 const fn refused(advice: &'static str) -> Rule {
     Rule::Refused { harmless: None, advice }
 }
@@ -48,6 +59,7 @@ const fn refused_unless(harmless: &'static str, advice: &'static str) -> Rule {
 const CIPHERS: &str =
     "Kvorum offers only AES-GCM and ChaCha20 with forward secrecy, and the list is fixed; remove this";
 const NO_MODULES: &str = "Kvorum cannot load modules; remove this, or keep the data that needs the module in Redis";
+const BLOOM_DEFAULTS: &str = "the defaults of Bloom filters are fixed; remove this, and size filters with BF.RESERVE";
 const ONE_ADDRESS: &str = "clients and nodes are told the same address; set it with announce-host and announce-port";
 
 /// Names, separated by white space, and their rule. The first match counts; a name that ends in `*` is a prefix.
@@ -92,7 +104,11 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
         ),
     ),
     ("sentinel", refused("Kvorum needs no Sentinel process; run three nodes with cluster-enabled no and sentinel-port")),
-    ("loadmodule search-* bf-* cf-* ts-*", refused(NO_MODULES)),
+    ("loadmodule", Rule::LoadModule),
+    ("bf-error-rate", refused_unless("0.01", BLOOM_DEFAULTS)),
+    ("bf-initial-size", refused_unless("100", BLOOM_DEFAULTS)),
+    ("bf-expansion-factor", refused_unless("2", BLOOM_DEFAULTS)),
+    ("search-* bf-* cf-* ts-*", refused(NO_MODULES)),
     ("tls-key-file-pass tls-client-key-file-pass", refused_unless("", "decrypt the key with `openssl pkey`")),
     ("tls-ciphers tls-ciphersuites", refused_unless("", CIPHERS)),
     ("tls-auth-clients-user", refused_unless("off", "a certificate does not select a user; have clients send AUTH")),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::directives::{Rule, directive_names, is_stock_user, rule_of};
+use super::directives::{Rule, check_module, directive_names, is_stock_user, rule_of};
 use super::load::{ConfigError, ConfigFile, checked_flag, nearest, setting_names};
 use super::options::parse_yes_no;
 use super::parameters::OUTPUT_LIMITS;
@@ -205,6 +205,7 @@ impl<'a> Translator<'a> {
                     return Err(format!("Kvorum has {DATABASES} databases; give 1 to {DATABASES}").into());
                 }
             },
+            Rule::LoadModule => check_module(values).map_err(str::to_owned)?,
             Rule::OutputLimits => self.set_output_limits(&values.join(" "))?,
             Rule::Dbfilename => {
                 // Some files turn Redis's dumps off with an empty name. The default name then stays.

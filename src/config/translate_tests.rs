@@ -152,6 +152,7 @@ fn one_warning_names_all_that_has_no_effect() {
 fn a_refusal_names_the_file_the_line_and_what_to_do() {
     for (line, expected) in [
         ("replicaof 127.0.0.1 1", "replicaof: Kvorum nodes have no fixed primary; give all nodes the same initial-"),
+        ("loadmodule redisbloom.so ERROR_RATE 0.1", "loadmodule: the defaults of Bloom filters are fixed"),
         ("loadmodule a.so", "loadmodule: Kvorum cannot load modules"),
         ("tls-ciphers HIGH", "tls-ciphers: Kvorum offers only"),
         ("tls-key-file-pass sesame", "tls-key-file-pass: decrypt the key"),

@@ -14,6 +14,7 @@ pub enum EventClass {
     Evicted,
     New,
     KeyMiss,
+    Module,
 }
 
 macro_rules! events {
@@ -55,6 +56,11 @@ events! {
     Stream: Xadd "xadd", Xtrim "xtrim", Xdel "xdel", Xsetid "xsetid", XgroupCreate "xgroup-create",
         XgroupDestroy "xgroup-destroy", XgroupSetid "xgroup-setid", XgroupCreateconsumer "xgroup-createconsumer",
         XgroupDelconsumer "xgroup-delconsumer";
+    Module: JsonSet "json.set", JsonMset "json.mset", JsonMerge "json.merge", JsonDel "json.del",
+        JsonClear "json.clear", JsonNumincrby "json.numincrby", JsonNummultby "json.nummultby",
+        JsonNumpowby "json.numpowby", JsonToggle "json.toggle", JsonStrappend "json.strappend",
+        JsonArrappend "json.arrappend", JsonArrinsert "json.arrinsert", JsonArrpop "json.arrpop",
+        JsonArrtrim "json.arrtrim";
     Expired: Expired "expired";
     Evicted: Evicted "evicted";
     New: New "new";

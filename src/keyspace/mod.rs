@@ -28,6 +28,7 @@ mod isolation;
 mod journal;
 mod locked;
 mod memory;
+mod murmur;
 mod scan;
 mod scratch;
 mod shape;
@@ -53,6 +54,7 @@ pub use locked::{LockedBuckets, ReadBuckets};
 #[cfg(test)]
 pub use memory::draw_anew;
 pub use memory::{DefragmentCursor, MarkSettings, Relocation, Turnover};
+pub(crate) use murmur::murmur_hash_64a;
 pub use scan::ScanCursor;
 pub use scratch::{NotOwned, Scratch};
 pub use shape::{Encoding, ValueType};

@@ -9,6 +9,8 @@ pub enum ValueType {
     SortedSet,
     Hash,
     Stream,
+    Json,
+    Bloom,
 }
 
 /// What OBJECT ENCODING shows. The names are Redis's, because tools look for them.
@@ -32,8 +34,9 @@ pub enum Encoding {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Shape(u8);
 
-/// By number, each with the feature level that introduced it. New shapes go to the end.
-const SHAPES: [(ValueType, Encoding, u16); 12] = [
+/// By number, each with the feature level that introduced it. New shapes go to the end. Number 15 is kept as an
+/// escape to further shapes.
+const SHAPES: [(ValueType, Encoding, u16); 14] = [
     (ValueType::String, Encoding::Raw, 1),
     (ValueType::List, Encoding::Listpack, 2),
     (ValueType::List, Encoding::Quicklist, 2),
@@ -46,6 +49,8 @@ const SHAPES: [(ValueType, Encoding, u16); 12] = [
     (ValueType::Hash, Encoding::ListpackEx, 2),
     (ValueType::Hash, Encoding::Hashtable, 2),
     (ValueType::Stream, Encoding::Stream, 2),
+    (ValueType::Json, Encoding::Raw, 3),
+    (ValueType::Bloom, Encoding::Raw, 3),
 ];
 
 impl Shape {
@@ -98,6 +103,8 @@ impl ValueType {
             Self::SortedSet => "zset",
             Self::Hash => "hash",
             Self::Stream => "stream",
+            Self::Json => "ReJSON-RL",
+            Self::Bloom => "MBbloom--",
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::acl::{DEFAULT_USER, FileError, GivenUsers, UserFile, is_command};
+use crate::acl::{DEFAULT_USER, FileError, GivenUsers, RuleError, UserFile, check_level, is_command};
 use crate::cluster::{FileRecord, StoredUsers, UserEdits};
 use crate::command::CommandNames;
 use crate::config::Config;
@@ -99,9 +99,11 @@ impl Change {
     /// Logs the change, for as long as that takes.
     async fn commit(self) {
         loop {
-            let plan = |stored: &StoredUsers| self.edits(stored).map_err(NodeError::from);
+            let level = self.shared.replication.newest_topology().level();
+            let plan = |stored: &StoredUsers| check_level(self.edits(stored)?, level).map_err(NodeError::from);
             let Err(error) = self.shared.replication.change_users(self.record.clone(), plan).await else { break };
-            if matches!(error.downcast_ref(), Some(UserFailure::TooLarge) | None) {
+            let awaits_level = matches!(error.downcast_ref(), Some(RuleError::Level(_)));
+            if matches!(error.downcast_ref(), Some(UserFailure::TooLarge) | None) && !awaits_level {
                 return tracing::error!(%error, "this node's users hold on this node only; correct them and restart it");
             }
             tracing::debug!(%error, "this node's users are not the cluster's yet");

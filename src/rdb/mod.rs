@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `kinds` | the type bytes and versions |
 //! | `read`, `read_stream`, `write` | values |
+//! | `modules`, `cbor` | JSON documents and Bloom filters |
 //! | `input`, `output` | lengths, strings and times |
 //! | `packed` | listpacks, ziplists and intsets |
 //! | `trailer`, `file/` | the payloads of DUMP; whole files |
@@ -12,6 +13,7 @@
 //! § Reading runs at apply on a client's bytes. It never panics, and allocates only for bytes that it has read, never
 //! by a size that the input announces.
 
+mod cbor;
 mod crc;
 mod error;
 pub mod file;
@@ -20,6 +22,7 @@ mod fuzzing;
 mod input;
 mod kinds;
 mod lzf;
+mod modules;
 mod output;
 mod packed;
 mod read;
@@ -34,6 +37,7 @@ pub use error::DumpError;
 pub use fuzzing::check_round_trip;
 pub use input::Input;
 pub use kinds::Version;
+pub use modules::is_module_payload;
 pub use output::Output;
 pub use read::read_value;
 pub use trailer::{check_trailer, stated_version, with_trailer};

@@ -15,6 +15,7 @@ use crate::keyspace::{AnyValue, Collection, CollectionType, MemberHasher};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::kinds::{self, Version};
+use crate::rdb::modules;
 use crate::rdb::packed::{Items, Packing};
 use crate::rdb::read_stream::read_stream;
 
@@ -62,6 +63,7 @@ pub fn read_possibly_empty(
         | kinds::STREAM_ACTIVE_TIMES
         | kinds::STREAM_PRODUCERS
         | kinds::STREAM_RELEASED => build(hasher, |stream| read_stream(kind, input, stream)),
+        kinds::MODULE => modules::read(input, hasher),
         _ => Err(DumpError::Format),
     }?;
     Ok(AnyValue::Collection(collection))

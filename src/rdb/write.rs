@@ -5,6 +5,7 @@
 //! | a stream with a consumer whose active time is not its seen time | Redis 7.2 and later, Valkey |
 //! | a stream with a name or value of 16,378, 2,097,146 or 268,435,450 bytes (see `packed.rs`) | Redis 8.8 |
 //! | a hash with expiring fields | Redis 7.4 and later; Valkey has a type of its own that Redis does not read |
+//! | a JSON document, a Bloom filter | Redis 8, and other servers with the module |
 //! | any other | Redis 7.0 and later, Valkey |
 
 use std::ops::Range;
@@ -17,6 +18,7 @@ use crate::keyspace::types::stream::{ConsumerGroup, Stream, StreamEntry, StreamI
 use crate::keyspace::types::zset::SortedSet;
 use crate::keyspace::{AnyValue, ValueType};
 use crate::rdb::kinds::{self, Version};
+use crate::rdb::modules::{write_document, write_filter};
 use crate::rdb::output::Output;
 use crate::rdb::packed::Listpack;
 
@@ -46,6 +48,8 @@ pub fn append_value(key: Option<&[u8]>, value: AnyValue, output: &mut Output) ->
             ValueType::Set => write_strings(kinds::SET, Set::from(collection).iter(), key, output),
             ValueType::SortedSet => write_zset(&collection.into(), key, output),
             ValueType::Hash => write_hash(collection.next_expiry(), &collection.into(), key, output),
+            ValueType::Json => write_document(&collection.into(), key, output),
+            ValueType::Bloom => write_filter(&collection.into(), key, output),
             ValueType::Stream => write_stream(&collection.into(), key, output),
         },
     }

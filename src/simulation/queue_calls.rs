@@ -14,6 +14,7 @@ const EDITED_DATABASES: [u64; 3] = [0, 1, 5];
 
 /// Commands on keys that belong to no queue; only the comparison of replicas checks their effects. `@name` is one of
 /// two keys, `#` a number, `#*` an even count of numbers that is often too large to stay packed, and `~` a long string.
+/// `[#,]` is a JSON array that is too large to stay text.
 const EDITS: &[&str] = &[
     "HSET @hash # # # ~",
     "HSET @hash #*",
@@ -24,6 +25,21 @@ const EDITS: &[&str] = &[
     "HDEL @hash # # # #",
     "HGETALL @hash",
     "RENAME @hash @hash",
+    r#"JSON.MERGE @json $ {"n":1,"on":true,"s":"","list":[]}"#,
+    r#"JSON.MSET @json $ {"n":2,"on":false,"s":"","list":[#,]} @json $ {"n":0,"list":[]}"#,
+    "JSON.SET @json $.list[0] [#,] XX",
+    "JSON.ARRAPPEND @json $.list #*",
+    "JSON.ARRINSERT @json $.list 0 [#,]",
+    "JSON.ARRTRIM @json $.list 3 #",
+    "JSON.ARRPOP @json $..*",
+    "JSON.NUMINCRBY @json $.n 0.1",
+    "JSON.TOGGLE @json $.on",
+    r#"JSON.STRAPPEND @json $.s "more""#,
+    "JSON.DEL @json $.list[?@>900]",
+    "JSON.CLEAR @json $.list[:2]",
+    "BF.ADD @bloom #",
+    "BF.MADD @bloom #*",
+    "BF.INSERT @bloom CAPACITY 9000 ITEMS # ~",
     "SADD @set # ~",
     "SADD @set #*",
     "SPOP @set",
@@ -199,6 +215,7 @@ fn fill_in(word: &str, tag: &str, chance: &mut Chance) -> String {
             (0..count).map(|_| chance.below(1000).to_string()).collect::<Vec<_>>().join(" ")
         }
         ("~", None) => format!("{:x<LONG_BYTES$}", chance.below(10)),
+        (_, None) if word.contains("[#,]") => word.replace("#,", &vec![chance.draw().to_string(); 200].join(",")),
         (_, None) => word.to_owned(),
     }
 }

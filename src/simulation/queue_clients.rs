@@ -18,6 +18,8 @@ const ROLES: [(Role, usize, u64); 4] =
 /// A cluster without faults answers within this time.
 const ASK_MS_MAX: u64 = 20_000;
 const RETRY_PAUSE_MS: u64 = 50;
+const NO_KEY_ERRORS: [&str; 2] =
+    ["ERR no such key", "ERR could not perform this operation on a key that doesn't exist"];
 /// No fault explains these errors.
 const WRONG_ERRORS: [&str; 5] = ["ERR", "WRONGTYPE", "CROSSSLOT", "NOGROUP", "UNBLOCKED"];
 
@@ -160,7 +162,7 @@ impl Sent {
         };
         let mut values = Vec::new();
         let outcome = match decode_frame(&bytes) {
-            Ok(Some((Frame::Error(error), _))) if error == "ERR no such key" => Outcome::Refused,
+            Ok(Some((Frame::Error(error), _))) if NO_KEY_ERRORS.contains(&error.as_str()) => Outcome::Refused,
             Ok(Some((Frame::Error(error), _))) if error.starts_with("BUSYGROUP") => Outcome::Done,
             Ok(Some((Frame::Error(error), _))) if WRONG_ERRORS.iter().any(|code| error.starts_with(code)) => {
                 return Err(self.describe(&error));

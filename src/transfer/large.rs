@@ -6,8 +6,10 @@
 
 use super::check::Existing;
 use super::error::TransferError;
+use super::pieces::{PIECE_BYTES_MAX, PIECE_WORDS_MAX, send_document, send_filter};
 use super::target::{Batch, Outcome, Target};
 use crate::keyspace::types::hash::Hash;
+use crate::keyspace::types::json::Document;
 use crate::keyspace::types::list::List;
 use crate::keyspace::types::set::Set;
 use crate::keyspace::types::stream::{Figures, Stream, StreamId};
@@ -18,8 +20,6 @@ use crate::random;
 use crate::rdb::file::{StoredKey, payload_of};
 use crate::slot::KeySlot;
 
-const PIECE_BYTES_MAX: usize = 512 << 10;
-const PIECE_WORDS_MAX: usize = 4096;
 const ATTEMPTS_MAX: usize = 8;
 const TEMPORARY_KEY_SECONDS: &[u8] = b"600";
 
@@ -123,6 +123,11 @@ impl Draft<'_> {
                 self.flush()
             }
             ValueType::Stream => self.build_stream(collection),
+            ValueType::Json => {
+                let (key, document) = (self.temporary_key.clone(), Document::from(collection));
+                send_document(key.as_bytes(), document.root(), &mut |command, words| self.send(command, words))
+            }
+            ValueType::Bloom => send_filter(&collection.into(), &mut |command, words| self.send(command, words)),
         }
     }
 
@@ -160,8 +165,7 @@ impl Draft<'_> {
                 words.extend(element);
                 count += 1;
             }
-            self.queue(add_command, &words.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
-            self.flush()?;
+            self.send(add_command, &words)?;
         }
         self.measure(length_command, count)
     }
@@ -179,6 +183,11 @@ impl Draft<'_> {
         };
         let reply = self.call(if existing == Existing::Replace { b"RENAME" } else { b"RENAMENX" }, &[&key.name])?;
         Ok(if reply == Frame::Integer(0) { Loaded::Kept } else { Loaded::Written })
+    }
+
+    fn send(&mut self, command: &[u8], arguments: &[Vec<u8>]) -> Result<(), Setback> {
+        self.queue(command, &arguments.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+        self.flush()
     }
 
     fn queue(&mut self, command: &[u8], arguments: &[&[u8]]) -> Result<(), Setback> {

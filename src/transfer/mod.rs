@@ -24,6 +24,7 @@ mod import;
 mod in_process;
 mod large;
 mod load;
+mod pieces;
 mod scan;
 mod series;
 mod settings;

@@ -65,6 +65,21 @@ fn a_pipeline_of_amplifying_writes_gets_oom_once_the_limit_is_reached() {
 }
 
 #[test]
+fn wildcard_paths_and_new_pages_of_filters_get_oom_once_the_limit_is_reached() {
+    let cluster = start(1, "noeviction");
+    let mut connection = cluster.nodes[0].connect();
+    let items: String = (0..100).map(|item| format!(" #:{item}")).collect();
+    for (setup, template) in [
+        (format!("JSON.SET k $ [{}[]]", "[],".repeat(999)), format!("JSON.ARRAPPEND k $[*] \"{}\"", "x".repeat(600))),
+        ("BF.RESERVE k 0.0001 100000000".to_owned(), format!("BF.MADD k{items}")),
+    ] {
+        run(&mut connection, &format!("FLUSHALL; {setup}"));
+        assert_eq!(run(&mut connection, &repeated(&template, 40))[39].text(), OOM, "{setup:.20}");
+        assert_near_limit(&mut connection, &template);
+    }
+}
+
+#[test]
 fn deferred_commands_run_once_and_in_order_at_any_node() {
     let cluster = start(3, "noeviction");
     for node in &cluster.nodes {

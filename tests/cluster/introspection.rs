@@ -12,10 +12,12 @@ const PLAIN: &[&str] = &["--cluster-enabled", "no"];
 fn questions_about_modules_roles_and_versions_get_true_answers() {
     let cluster = Cluster::start(1, PLAIN);
     let node = &cluster.nodes[0];
-    check(&mut node.connect(), "MODULE LIST ; SELECT 3 ; SET a 1", &["", "OK", "OK"]);
+    check(&mut node.connect(), "SELECT 3 ; SET a 1", &["OK", "OK"]);
     for (line, expected) in [
+        ("MODULE LIST", "name ReJSON ver 80800"),
+        ("HELLO", "name bf ver 80800"),
         ("MODULE HELP", "MODULE <subcommand>"),
-        ("MODULE LOAD x.so", "ERR Kvorum has no modules"),
+        ("MODULE LOAD x.so", "ERR Kvorum cannot load or unload modules"),
         ("LOLWUT VERSION 5", "Redis ver. 7.4"),
         ("LOLWUT VERSION x", "ERR value is not an integer"),
         ("REPLICAOF no one", "OK"),

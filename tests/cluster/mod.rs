@@ -33,6 +33,8 @@ pub mod harness;
 mod http_client;
 mod http_keys;
 mod introspection;
+mod json_and_bloom;
+mod json_model;
 mod long_work;
 mod low_disk;
 #[cfg(target_os = "linux")]

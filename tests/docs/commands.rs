@@ -19,7 +19,8 @@ added the command.
 fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
     for group in Group::ALL {
-        let (first, rest) = group.text().split_at(1);
+        let title = group.text().replace("json", "JSON").replace("bf", "Bloom filters");
+        let (first, rest) = title.split_at(1);
         page += &format!("\n## {}{rest}\n\n| command | what it does | since |\n|---|---|---|\n", first.to_uppercase());
         let is_listed = |row: &&Row| row.docs.group == *group && !matches!(row.run, Run::Container);
         let mut rows: Vec<&Row> = table::rows_and_subcommands().filter(is_listed).collect();

@@ -74,6 +74,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "families",
             "table",
             "names",
+            "modules",
             "introspection",
             "outline",
             "feed",
@@ -195,7 +196,8 @@ fn facade_offences(source: &Source) -> Vec<String> {
                 continue;
             }
             let Ok(facade) = fs::read_to_string(root().join(&folder).join("mod.rs")) else { continue };
-            if !facade.contains(&format!("pub mod {file};")) || (depth > 1 && re_exports(&facade, file, item)) {
+            let is_offered = ["pub", "pub(crate)"].iter().any(|scope| facade.contains(&format!("{scope} mod {file};")));
+            if !is_offered || (depth > 1 && re_exports(&facade, file, item)) {
                 offences.push(format!("{}:{}: {}", source.path, import.line, import.path.join("::")));
             }
         }

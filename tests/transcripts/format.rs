@@ -30,12 +30,14 @@ pub enum Runner {
 }
 
 /// The transcripts, by name.
-pub const TRANSCRIPTS: [(&str, &str); 16] = [
+pub const TRANSCRIPTS: [(&str, &str); 18] = [
     ("strings", include_str!("strings.txt")),
     ("numbers", include_str!("numbers.txt")),
     ("bitmaps", include_str!("bitmaps.txt")),
     ("sorted_sets", include_str!("sorted_sets.txt")),
     ("geo", include_str!("geo.txt")),
+    ("json", include_str!("json.txt")),
+    ("bloom", include_str!("bloom.txt")),
     ("conditions", include_str!("conditions.txt")),
     ("hashes", include_str!("hashes.txt")),
     ("sets", include_str!("sets.txt")),

@@ -5,6 +5,7 @@ mod cluster_backup;
 mod first_load;
 mod formats;
 mod imports;
+mod json_and_bloom;
 mod migrations;
 mod sample;
 mod settings;

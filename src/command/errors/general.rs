@@ -6,8 +6,8 @@ use crate::cluster::NodeId;
 use crate::command::errors::acl::AclError;
 use crate::command::errors::tracking::TrackingError;
 use crate::command::errors::{
-    EvalError, FunctionError, GeoError, HashError, HyperLogLogError, ListError, PubsubError, SetError, SortError,
-    SortedSetError, StreamError, TransactionError,
+    BloomError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError, JsonError, ListError, PubsubError,
+    SetError, SortError, SortedSetError, StreamError, TransactionError,
 };
 use crate::protocol::{Args, Reply, byte_char};
 use crate::rdb::DumpError;
@@ -165,6 +165,10 @@ pub enum WireError {
     HyperLogLog(#[from] HyperLogLogError),
     #[error(transparent)]
     List(#[from] ListError),
+    #[error(transparent)]
+    Json(#[from] JsonError),
+    #[error(transparent)]
+    Bloom(#[from] BloomError),
     #[error(transparent)]
     Pubsub(#[from] PubsubError),
     #[error(transparent)]
@@ -409,7 +413,7 @@ pub enum WireError {
     #[error("ERR FAILOVER is not supported; send CLUSTER FAILOVER to the node that should lead")]
     UseClusterFailover,
     /// Our own.
-    #[error("ERR Kvorum has no modules")]
+    #[error("ERR Kvorum cannot load or unload modules; JSON and Bloom filters are built in")]
     NoModules,
 }
 

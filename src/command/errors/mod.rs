@@ -2,11 +2,13 @@
 
 mod acl;
 mod backup;
+mod bloom;
 mod function;
 mod general;
 mod geo;
 mod hash;
 mod hyperloglog;
+mod json;
 mod list;
 mod pubsub;
 mod sentinel;
@@ -19,11 +21,13 @@ mod zset;
 
 pub use acl::{AclError, Denial, DenialReason};
 pub use backup::BackupError;
+pub use bloom::BloomError;
 pub use function::FunctionError;
 pub use general::WireError;
 pub use geo::GeoError;
 pub use hash::HashError;
 pub use hyperloglog::HyperLogLogError;
+pub use json::JsonError;
 pub use list::ListError;
 pub use pubsub::PubsubError;
 pub(crate) use sentinel::SentinelError;

@@ -2,11 +2,13 @@
 //! family documents them in its `docs.txt`. `spec/declare.rs` explains the form.
 
 mod bitmap;
+mod bloom;
 mod dump;
 mod generic;
 mod geo;
 mod hash;
 mod hyperloglog;
+mod json;
 mod list;
 mod node;
 mod set;
@@ -21,6 +23,9 @@ pub use bitmap::bitfield_offsets;
 pub use dump::{dump_libraries, open_libraries, restored_bytes_min};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
 pub use geo::found_bytes;
+#[cfg(fuzzing)]
+pub use json::fuzzing::check_json;
+pub use json::{Extent, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
 pub use string::{SET_IF_EQUAL, large_patch};
 pub use zset::range_bytes;
@@ -35,6 +40,8 @@ pub const FAMILIES: &[Family] = &[
     stream::FAMILY,
     hyperloglog::FAMILY,
     geo::FAMILY,
+    json::FAMILY,
+    bloom::FAMILY,
     generic::FAMILY,
     sort::FAMILY,
     dump::FAMILY,

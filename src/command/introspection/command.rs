@@ -2,6 +2,7 @@
 
 use crate::command::errors::WireError;
 use crate::command::introspection::docs::{self, reply_words};
+use crate::command::modules::is_in_module;
 use crate::command::names::CommandNames;
 use crate::command::parse::{GLOB_STEPS_MAX, Keyword, glob_matches_ignoring_case};
 use crate::command::spec::{CommandCommand, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec, NodeCommand, Row, Run};
@@ -144,8 +145,7 @@ fn listed_names(commands: &CommandNames, args: &Args<'_>) -> Result<Vec<&'static
 
 enum ListFilter<'a> {
     None,
-    /// There are no modules, so nothing passes.
-    Module,
+    Module(&'a [u8]),
     Category(&'a [u8]),
     Pattern(&'a [u8]),
 }
@@ -158,7 +158,7 @@ fn list_filter<'a>(args: &Args<'a>) -> Result<ListFilter<'a>, WireError> {
         return Err(WireError::Syntax);
     }
     match Keyword::new(kind).as_bytes() {
-        b"module" => Ok(ListFilter::Module),
+        b"module" => Ok(ListFilter::Module(value)),
         b"aclcat" => Ok(ListFilter::Category(value)),
         b"pattern" => Ok(ListFilter::Pattern(value)),
         _ => Err(WireError::Syntax),
@@ -170,7 +170,7 @@ impl ListFilter<'_> {
     fn lets_through(&self, row: &Row, steps: &mut usize) -> Result<bool, WireError> {
         Ok(match self {
             Self::None => true,
-            Self::Module => false,
+            Self::Module(name) => is_in_module(row, name),
             Self::Category(name) => {
                 row.categories.iter().any(|category| category.text().as_bytes()[1..].eq_ignore_ascii_case(name))
             }

@@ -21,6 +21,7 @@
 //! | `edit(code, function)` | the same, for a function that calls `DbMut::edit_string` at a client's offsets |
 //! | `long_write(code, function)` | the same, for work that grows with the stored values |
 //! | `counted_write(code, function, n)` | the same, if that is so only with more than `n` arguments, such as a count |
+//! | `path_write(code, function)` | the same, for a JSON command, whose work depends on its paths |
 //! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
 //! | `joint(code, function)` | beside `planned`: a `write` function for keys of several key slots |
@@ -125,6 +126,9 @@ macro_rules! clause {
     };
     ($line:ident $name:literal counted_write($code:literal, $function:path, $count:literal)) => {
         clause!($line $name logged($code, $function, LongBeyond($count)))
+    };
+    ($line:ident $name:literal path_write($code:literal, $function:path)) => {
+        clause!($line $name logged($code, $function, ByPath))
     };
     ($line:ident $name:literal joint($code:literal, $function:path)) => {
         $line.joint(spec::OpCode($code), $function)
@@ -279,6 +283,8 @@ impl Declaration {
             | Category::Hash
             | Category::HyperLogLog
             | Category::Geo
+            | Category::Json
+            | Category::Bloom
             | Category::Stream => false,
         };
         is_implied || (self.categories.contains(&category) && !matches!(self.run, Run::Container))

@@ -54,6 +54,8 @@ pub enum Group {
     HyperLogLog,
     Geo,
     Transactions,
+    Json,
+    Bloom,
 }
 
 /// One command's line of a `docs.txt`.
@@ -80,6 +82,8 @@ impl Group {
         Self::Stream,
         Self::HyperLogLog,
         Self::Geo,
+        Self::Json,
+        Self::Bloom,
         Self::Pubsub,
         Self::Generic,
         Self::Transactions,
@@ -106,6 +110,8 @@ impl Group {
             Self::Pubsub => "pubsub",
             Self::HyperLogLog => "hyperloglog",
             Self::Geo => "geo",
+            Self::Json => "json",
+            Self::Bloom => "bf",
             Self::Transactions => "transactions",
         }
     }

@@ -48,6 +48,8 @@ pub enum Category {
     Pubsub,
     Stream,
     Transaction,
+    Json,
+    Bloom,
 }
 
 /// Advice to cluster clients and proxies: <https://redis.io/docs/latest/develop/reference/command-tips/>.
@@ -126,6 +128,8 @@ impl Category {
         Self::Connection,
         Self::Transaction,
         Self::Scripting,
+        Self::Json,
+        Self::Bloom,
     ];
 
     /// As `COMMAND` prints it, with the `@`.
@@ -152,6 +156,8 @@ impl Category {
             Self::Geo => "@geo",
             Self::Pubsub => "@pubsub",
             Self::Stream => "@stream",
+            Self::Json => "@json",
+            Self::Bloom => "@bloom",
         }
     }
 }

@@ -68,6 +68,8 @@ pub enum Duration {
     Long,
     /// Short with at most this many arguments, else long. The further ones ask for more than one element.
     LongBeyond(usize),
+    /// Short or long, depending on its JSON paths.
+    ByPath,
 }
 
 /// What applies the ops of one code.

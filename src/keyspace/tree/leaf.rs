@@ -80,6 +80,12 @@ impl Leaf {
         self.elements().get(index)
     }
 
+    pub fn get_mut(&mut self, index: usize) -> &mut [u8] {
+        let elements = self.elements();
+        let (range, used) = (elements.start_of(index)..elements.start_of(index + 1), elements.bytes());
+        &mut self.body_for(used)[range]
+    }
+
     pub fn memory_bytes(&self) -> usize {
         allocated(ARC_BYTES + self.0.len())
     }

@@ -55,6 +55,13 @@ impl Tree {
         self.get(rank).filter(is_match).map_or((path, None), |element| (self.path_to(rank), Some(element)))
     }
 
+    /// Like [`Self::locate`], in a tree whose elements start with distinct big-endian numbers of eight bytes.
+    #[inline]
+    pub(crate) fn locate_number(&self, number: u64) -> (Path, Option<&[u8]>) {
+        let (path, element) = self.descend(None, |child| child.first <= number, |element| prefix_of(element) < number);
+        (path, element.filter(|element| prefix_of(element) == number))
+    }
+
     /// The rank of the first element for which `is_before` is false. It must be false for all later elements too.
     pub fn partition_point(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
         self.rank_of(&self.descend(None, |child| child.first().is_some_and(&is_before), &is_before).0)

@@ -100,6 +100,19 @@ impl Tree {
         }
     }
 
+    /// Overwrites a part of the element that `path` leads to.
+    pub(crate) fn overwrite_at(&mut self, path: &Path, offset: usize, bytes: &[u8]) {
+        self.edit(path.turns(), &mut |lowest| {
+            let element = match lowest {
+                Node::Leaf(leaf) => leaf.get_mut(path.index),
+                Node::Single(element) => Arc::make_mut(element).as_mut_slice(),
+                Node::Empty | Node::Inner(_) => unreachable!("the path leads to an element"),
+            };
+            element[offset..][..bytes.len()].copy_from_slice(bytes);
+            true
+        });
+    }
+
     /// Appends bytes to the element at `rank`, which is how a long element arrives in parts.
     pub(in crate::keyspace) fn extend_element(&mut self, rank: usize, bytes: &[u8]) {
         let Some(element) = self.get(rank) else { return };

@@ -4,9 +4,13 @@
 //! § The elements' bytes are stored in snapshots, and the order and the encoding are functions of the commands alone.
 //! The limits of the small encodings are constants, because replicas must agree on them.
 
+pub(crate) mod bloom;
+
 pub mod hash;
 
 mod intset;
+
+pub(crate) mod json;
 
 pub mod list;
 

@@ -4,7 +4,7 @@
 //! runs if there is room before it, whatever it then adds. So an entry ends with the op that may take its unannounced
 //! growth beyond a small part of the limit, and the next writes are judged by what that entry has really added.
 
-use crate::command::{Forecast, Outline, amplifies};
+use crate::command::{Forecast, Outline, is_amplifying};
 use crate::raft::group::proposer::{Leadership, Proposer};
 use crate::raft::proposal::{Allowance, Submission};
 
@@ -23,7 +23,7 @@ impl Proposer {
         leadership: &Leadership,
         submissions: &mut Vec<Submission>,
     ) -> Option<u64> {
-        let has_amplifier = |ops| Outline::all(ops).any(|op| amplifies(op.header.code));
+        let has_amplifier = |ops| Outline::all(ops).any(is_amplifying);
         if !submissions.iter().map(|submission| submission.chunk.op_bytes()).any(has_amplifier) {
             return Some(0);
         }

@@ -8,9 +8,9 @@ use super::format::{FileError, VALUE_BYTES_MAX};
 use crate::rdb::crc::extend_crc64;
 use crate::rdb::input::Input;
 use crate::rdb::kinds::{self, Version};
+use crate::rdb::modules;
 
 const READ_BYTES_MAX: u64 = 64 << 10;
-const MODULE_NAME_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 pub struct Cursor<R> {
     source: R,
@@ -111,23 +111,22 @@ impl<R: Read> Cursor<R> {
             | kinds::STREAM_ACTIVE_TIMES
             | kinds::STREAM_PRODUCERS
             | kinds::STREAM_RELEASED => self.pass_stream(kind),
+            kinds::MODULE => self.pass_module_value().map(drop),
             _ => Err(FileError::UnknownRecord { kind, offset: self.offset }),
         }
     }
 
-    /// Passes a module's value, and returns the name of its type. The value is an id, whose upper 54 bits are nine
-    /// letters, and then tagged items up to the tag 0.
+    /// Passes a module's value, as `modules.rs` draws it, and returns the name of its type.
     pub fn pass_module_value(&mut self) -> Result<String, FileError> {
         let id = self.length()?;
-        let letter = |index: u32| char::from(MODULE_NAME_ALPHABET[(id >> (58 - 6 * index) & 63) as usize]);
-        self.pass_module_items().map(|()| (0..9).map(letter).collect())
+        self.pass_module_items().map(|()| modules::type_name(id))
     }
 
     pub fn pass_key_metadata(&mut self) -> Result<(), FileError> {
         (0..self.length()?).try_for_each(|_| self.advance(4).and_then(|()| self.pass_module_items()))
     }
 
-    fn pass_module_items(&mut self) -> Result<(), FileError> {
+    pub fn pass_module_items(&mut self) -> Result<(), FileError> {
         loop {
             let item = match self.length()? {
                 0 => return Ok(()),

@@ -9,6 +9,7 @@ use crate::clock::Timestamp;
 use crate::keyspace::{AnyValue, HashSecret, MemberHasher};
 use crate::rdb::input::Input;
 use crate::rdb::kinds::{self, Version};
+use crate::rdb::modules;
 use crate::rdb::read::{read_possibly_empty, read_value};
 use crate::rdb::trailer::with_trailer;
 
@@ -147,7 +148,6 @@ impl<R: Read> FileReader<R> {
         }
         let name = cursor.string()?;
         let (expanded_bytes, body) = match kind {
-            kinds::MODULE => return Ok(Record::ForeignKey { database, name, type_name: cursor.pass_module_value()? }),
             kinds::ARRAY => {
                 return cursor.pass_array().map(|()| Record::ForeignKey {
                     database,
@@ -164,7 +164,15 @@ impl<R: Read> FileReader<R> {
                     cursor.keep();
                     cursor.kept.push(kind);
                 }
-                cursor.pass_value(kind, version)?;
+                match (kind == kinds::MODULE).then(|| cursor.length()).transpose()? {
+                    None => cursor.pass_value(kind, version)?,
+                    Some(id) if modules::is_readable(id) => cursor.pass_module_items()?,
+                    Some(id) => {
+                        cursor.discard();
+                        cursor.pass_module_items()?;
+                        return Ok(Record::ForeignKey { database, name, type_name: modules::type_name(id) });
+                    }
+                }
                 (cursor.expanded_bytes, if self.keeps_values { std::mem::take(&mut cursor.kept) } else { Vec::new() })
             }
         };

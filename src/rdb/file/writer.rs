@@ -91,9 +91,13 @@ pub fn version_needed(key: &ImageKey<'_>) -> Version {
         ValueType::Hash if matches!(key.value(), AnyValue::Collection(hash) if hash.next_expiry().is_some()) => {
             Version::REDIS_7_4
         }
-        ValueType::String | ValueType::List | ValueType::Set | ValueType::SortedSet | ValueType::Hash => {
-            Version::REDIS_5_0
-        }
+        ValueType::String
+        | ValueType::List
+        | ValueType::Set
+        | ValueType::SortedSet
+        | ValueType::Hash
+        | ValueType::Json
+        | ValueType::Bloom => Version::REDIS_5_0,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Which function answers which command, and when: inline or as a barrier. Hot path: PING.
 
-use crate::command::{self, ChannelKind, ClusterCommand, NodeCommand, PubsubError, WireError};
+use crate::command::{self, ChannelKind, ClusterCommand, NodeCommand, PubsubError, WireError, modules_reply};
 use crate::protocol::Args;
 use crate::server::backup;
 use crate::server::client::Flow;
@@ -35,7 +35,7 @@ fn inline_function(command: NodeCommand) -> Option<fn(&Args<'_>, &mut CommandCon
         },
         NodeCommand::Migrate => |_, context| WireError::MigrateNotNeeded.reply(context.reply),
         NodeCommand::Lolwut => info::lolwut,
-        NodeCommand::ModuleList => |_, context| context.reply.array(0),
+        NodeCommand::ModuleList => |_, context| modules_reply(context.reply),
         NodeCommand::ModuleChange => |_, context| WireError::NoModules.reply(context.reply),
         NodeCommand::Replicaof => info::replica_of,
         NodeCommand::Failover => |_, context| WireError::UseClusterFailover.reply(context.reply),

@@ -74,5 +74,6 @@ fn letter_of(class: EventClass) -> char {
         EventClass::Evicted => 'e',
         EventClass::New => 'n',
         EventClass::KeyMiss => 'm',
+        EventClass::Module => 'd',
     }
 }

@@ -6,8 +6,9 @@ use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::parse::{Argv, integer_argument};
 use crate::command::spec::{Db, DbMut, Expiry, commands, reply_or_error};
+use crate::keyspace::types::bloom::BloomFilter;
 use crate::keyspace::types::list::List;
-use crate::keyspace::{AnyValue, Collection, Event, MemberHasher};
+use crate::keyspace::{AnyValue, Collection, Entry, Event, MemberHasher, ValueType};
 use crate::protocol::{REPLY_BYTES_MAX, Reply};
 use crate::rdb::{self, DumpError, Input, Version, check_trailer, stated_version, with_trailer};
 
@@ -18,7 +19,7 @@ commands! { [Keyspace]
 
 /// What a payload may expand to, as `Input` counts it. § Replicas must agree on it.
 const EXPANDED_BYTES_MAX: u64 = 2 << 30;
-/// § Release 0.2 refuses the payloads of Redis 8.10, Valkey 9.2 and later.
+/// § Release 0.2 refuses the payloads of Redis 8.10, Valkey 9.2 and later, and those of modules.
 const LATER_VERSIONS_LEVEL: u16 = 3;
 /// Serializing a byte of memory, or restoring a byte of a payload, takes about as long as copying this many.
 const DUMP_WORK_PER_BYTE: usize = 8;
@@ -46,7 +47,7 @@ fn dump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
     };
     match entry.zip(value) {
         None => reply.null(),
-        Some((entry, value)) => db.compute(entry.memory_bytes().saturating_mul(DUMP_WORK_PER_BYTE), reply, |reply| {
+        Some((entry, value)) => db.compute(dumped_bytes(entry).saturating_mul(DUMP_WORK_PER_BYTE), reply, |reply| {
             reply_or_error(reply, |reply| {
                 let payload = seal(value)?;
                 reply.bulk_pieces(payload.len(), [payload.into()]);
@@ -69,7 +70,7 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         ms if options.is_ttl_absolute => Expiry::At(Timestamp(ms)),
         ms => Expiry::At(now.saturating_add(Duration::from_millis(ms.unsigned_abs()))),
     };
-    if stated_version(payload).is_some_and(Version::is_later) {
+    if stated_version(payload).is_some_and(Version::is_later) || rdb::is_module_payload(payload) {
         db.require_level(LATER_VERSIONS_LEVEL)?;
     }
     let hasher = Collection::from(db.empty::<List>()).hasher();
@@ -112,6 +113,12 @@ impl Options {
         }
         Ok(options)
     }
+}
+
+/// A Bloom filter's payload also holds the pages that are not stored.
+fn dumped_bytes(entry: Entry<'_>) -> usize {
+    let filter = (entry.value_type() == ValueType::Bloom).then(|| entry.collection()).flatten();
+    filter.map_or(entry.memory_bytes(), |filter| BloomFilter::from(filter).bitmap_bytes())
 }
 
 fn seal(value: AnyValue) -> Result<Vec<u8>, WireError> {

@@ -1,5 +1,9 @@
 //! The registers of a sketch, and the register that an element raises. Hot path.
 
+use crate::keyspace::murmur_hash_64a;
+
+/// § Redis's seed. It is a part of the format: another hash would count old elements again.
+const SEED: u64 = 0xADC8_3B19;
 /// The low bits of an element's hash choose its register.
 const INDEX_BITS: u32 = 14;
 pub const REGISTER_COUNT: usize = 1 << INDEX_BITS;
@@ -34,20 +38,8 @@ impl Registers {
 
 impl Observation {
     pub fn of(element: &[u8]) -> Self {
-        let hash = murmur_hash_64a(element);
+        let hash = murmur_hash_64a(element, SEED);
         let value = ((hash >> INDEX_BITS).trailing_zeros() as usize + 1).min(VALUE_MAX);
         Self { index: hash as usize % REGISTER_COUNT, value: value as u8 }
     }
-}
-
-/// § MurmurHash64A with Redis's seed. It is a part of the format: another hash would count old elements again.
-fn murmur_hash_64a(bytes: &[u8]) -> u64 {
-    const SEED: u64 = 0xADC8_3B19;
-    let scale = |word: u64| word.wrapping_mul(0xC6A4_A793_5BD1_E995);
-    let fold = |word: u64| word ^ (word >> 47);
-    let (words, tail) = bytes.as_chunks();
-    let mixed = words.iter().map(|word| scale(fold(scale(u64::from_le_bytes(*word)))));
-    let last = tail.iter().rev().map(|byte| u64::from(*byte)).reduce(|word, byte| word << 8 | byte);
-    let hash = mixed.chain(last).fold(SEED ^ scale(bytes.len() as u64), |hash, word| scale(hash ^ word));
-    fold(scale(fold(hash)))
 }

@@ -97,7 +97,9 @@ impl Source {
             ValueType::List => Ok(Self::List(collection.into())),
             ValueType::Set => Ok(Self::Set(collection.into())),
             ValueType::SortedSet => Ok(Self::SortedSet(collection.into())),
-            ValueType::String | ValueType::Hash | ValueType::Stream => Err(WireError::WrongType),
+            ValueType::String | ValueType::Hash | ValueType::Stream | ValueType::Json | ValueType::Bloom => {
+                Err(WireError::WrongType)
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::SemaphorePermit;
 
-use crate::acl::{DEFAULT_USER, FileError, RuleError, User, UserFile, check_name};
+use crate::acl::{DEFAULT_USER, FileError, RuleError, User, UserFile, check_level, check_name};
 use crate::cluster::{
     CONFIG_LEVEL, FileRecord, REPLACED_PASSWORDS, REPLACED_PASSWORDS_LEVEL, StoredUsers, UserEdits, UserRules,
 };
@@ -205,6 +205,9 @@ async fn change(
     plan: impl Fn(&StoredUsers) -> Result<UserEdits, Failure>,
 ) -> Result<Arc<StoredUsers>, Failure> {
     let _turn = take_turn(shared).await?;
+    let plan = move |stored: &StoredUsers| {
+        Ok::<_, Failure>(check_level(plan(stored)?, shared.replication.newest_topology().level())?)
+    };
     let before = shared.replication.change_users(file.map(UserFile::record), plan).await?;
     shared.update_users();
     let peers = shared.replication.responsive_peers();

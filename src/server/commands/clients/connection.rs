@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::acl::DEFAULT_USER;
-use crate::command::{Denial, DenialReason, WireError, database_argument, parse_integer};
+use crate::command::{Denial, DenialReason, WireError, database_argument, modules_reply, parse_integer};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::server::client::Session;
 use crate::server::commands::context::{CommandContext, REDIS_VERSION};
@@ -185,7 +185,7 @@ fn describe_server(shared: &Shared, session: &Session, reply: &mut Reply) {
     reply.bulk(b"role");
     reply.bulk(b"master");
     reply.bulk(b"modules");
-    reply.array(0);
+    modules_reply(reply);
     if !zone.is_empty() {
         reply.bulk(b"availability_zone");
         reply.bulk(zone.as_bytes());

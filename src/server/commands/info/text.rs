@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 
+use crate::command::{MODULE_VERSION, MODULES};
 use crate::config::Storage;
 use crate::keyspace::DATABASE_COUNT;
 use crate::server::commands::context::REDIS_VERSION;
@@ -96,8 +97,7 @@ pub fn render(sections: &BTreeSet<Section>, figures: &Figures) -> String {
             Section::Stats => stats(figures, &mut text),
             Section::Replication => replication(figures, &mut text),
             Section::Cpu => cpu(figures, &mut text),
-            // There are none.
-            Section::Modules => (),
+            Section::Modules => modules(&mut text),
             Section::Commandstats => command_stats(figures, &mut text),
             Section::Errorstats => error_stats(figures, &mut text),
             Section::Latencystats => latency_stats(figures, &mut text),
@@ -343,6 +343,14 @@ fn replication(figures: &Figures, text: &mut Text) {
     text.field("master_replid2", "0".repeat(40));
     text.field("master_repl_offset", figures.replication_offset());
     text.fields(REPLICATION_REST);
+}
+
+fn modules(text: &mut Text) {
+    for (name, _) in MODULES {
+        text.line(format_args!(
+            "module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]"
+        ));
+    }
 }
 
 fn cpu(figures: &Figures, text: &mut Text) {

@@ -1,0 +1,148 @@
+//! Creating filters and adding items. Hot path.
+
+use std::ops::RangeInclusive;
+
+use super::read::lookup_bytes;
+use crate::command::errors::{BloomError, WireError};
+use crate::command::parse::{Argv, parse_double, parse_integer};
+use crate::command::spec::{DbMut, commands};
+use crate::keyspace::Event;
+use crate::keyspace::types::bloom::{BloomFilter, Growth, Refusal};
+use crate::protocol::Reply;
+
+commands! { [Bloom]
+    "bf.reserve" -4 [Write DenyOom Fast] key(1, Grow) write(340, bf_reserve);
+    "bf.add"      3 [Write DenyOom]      key(1, Grow) write(341, bf_add);
+    "bf.madd"    -3 [Write DenyOom]      key(1, Grow) write(342, bf_madd);
+    "bf.insert"  -4 [Write DenyOom]      key(1, Grow) write(343, bf_insert);
+}
+
+/// § Redis's defaults. They are no settings here, because replicas must agree on them.
+const DEFAULTS: Sizing = Sizing { capacity: 100, error_rate: 0.01, expansion: 2 };
+const CAPACITIES: RangeInclusive<u32> = 1..=1 << 30;
+const EXPANSIONS: RangeInclusive<u32> = 0..=32768;
+/// As in Redis, a higher rate is lowered to this.
+const ERROR_RATE_MAX: f64 = 0.25;
+
+#[derive(Debug, Clone, Copy)]
+struct Sizing {
+    capacity: u32,
+    error_rate: f64,
+    /// 0 if the filter does not scale.
+    expansion: u32,
+}
+
+fn bf_reserve(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, error_rate) = (args.word()?, error_rate_of(args.word()?)?);
+    let capacity = bounded("capacity", args.word()?, CAPACITIES)?;
+    let (mut expansion, mut scales) = (None, true);
+    while let Some(keyword) = args.keyword() {
+        match keyword.as_bytes() {
+            b"nonscaling" => scales = false,
+            b"expansion" => {
+                expansion = Some(bounded("expansion", args.next().ok_or(BloomError::NoExpansion)?, EXPANSIONS)?);
+            }
+            _ => return Err(WireError::Syntax),
+        }
+    }
+    let expansion = match (scales, expansion) {
+        (true, _) => expansion.unwrap_or(DEFAULTS.expansion),
+        (false, None | Some(0)) => 0,
+        (false, Some(_)) => return Err(BloomError::NonScalingExpansion.into()),
+    };
+    if db.get::<BloomFilter>(key)?.is_some() {
+        return Err(BloomError::Exists.into());
+    }
+    db.update(key, |filter| Sizing { capacity, error_rate, expansion }.create(filter))?;
+    db.notify(Event::Silent, key);
+    reply.ok();
+    Ok(())
+}
+
+fn bf_add(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, item) = (args.word()?, args.word()?);
+    let is_new = db.update(key, |filter| DEFAULTS.create(filter).and_then(|()| filter.add(item).map_err(refused)))?;
+    db.notify_if(is_new, Event::Silent, key);
+    reply.boolean(is_new);
+    Ok(())
+}
+
+fn bf_madd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    add_all(args.word()?, args, DEFAULTS, db, reply)
+}
+
+fn bf_insert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    const ARITY: WireError = WireError::WrongArity("bf.insert");
+    let (key, mut sizing, mut creates, mut scales) = (args.word()?, DEFAULTS, true, true);
+    loop {
+        let keyword = args.keyword().filter(|_| !args.is_empty()).ok_or(ARITY)?;
+        let integer = |name, word, range| bounded(name, word, range).or(Err(BloomError::InsertOption(name)));
+        match keyword.as_bytes() {
+            b"capacity" => sizing.capacity = integer("capacity", args.word()?, CAPACITIES)?,
+            b"expansion" => sizing.expansion = integer("expansion", args.word()?, EXPANSIONS)?,
+            b"error" => {
+                sizing.error_rate = error_rate_of(args.word()?).or(Err(BloomError::InsertOption("error rate")))?
+            }
+            b"nocreate" => creates = false,
+            b"nonscaling" => scales = false,
+            b"items" => break,
+            _ => return Err(BloomError::UnknownOption.into()),
+        }
+    }
+    if !creates && db.get::<BloomFilter>(key)?.is_none() {
+        return Err(BloomError::NotFound.into());
+    }
+    add_all(key, args, if scales { sizing } else { Sizing { expansion: 0, ..sizing } }, db, reply)
+}
+
+/// The reply ends with an error at the first item that does not fit. The items before it stay.
+fn add_all(
+    key: &[u8],
+    mut items: Argv<'_>,
+    sizing: Sizing,
+    db: &mut DbMut<'_, '_>,
+    reply: &mut Reply,
+) -> Result<(), WireError> {
+    let (work_bytes, mut answers) = (lookup_bytes(db.get(key)?.as_ref(), items.len())?, Vec::new());
+    let add = |filter: &mut BloomFilter| {
+        sizing.create(filter)?;
+        Ok(items.try_for_each(|item| filter.add(item).map(|is_new| answers.push(is_new))).err())
+    };
+    let refusal = db.update_long(key, |_| work_bytes, add)?;
+    db.notify_if(answers.contains(&true), Event::Silent, key);
+    reply.array(answers.len() + usize::from(refusal.is_some()));
+    answers.into_iter().for_each(|is_new| reply.boolean(is_new));
+    if let Some(refusal) = refusal {
+        refused(refusal).reply(reply);
+    }
+    Ok(())
+}
+
+impl Sizing {
+    /// Leaves a filter that exists as it is.
+    fn create(self, filter: &mut BloomFilter) -> Result<(), WireError> {
+        if !filter.exists() {
+            let growth = Growth::new(self.expansion);
+            filter.create(self.capacity.into(), self.error_rate, growth).or(Err(BloomError::CannotCreate))?;
+        }
+        Ok(())
+    }
+}
+
+fn error_rate_of(word: &[u8]) -> Result<f64, BloomError> {
+    let rate = parse_double(word).ok_or(BloomError::NotANumber("error rate"))?;
+    if rate > 0.0 && rate < 1.0 { Ok(rate.min(ERROR_RATE_MAX)) } else { Err(BloomError::ErrorRateRange) }
+}
+
+fn bounded(name: &'static str, word: &[u8], range: RangeInclusive<u32>) -> Result<u32, BloomError> {
+    let number = u32::try_from(parse_integer(word).ok_or(BloomError::NotANumber(name))?).ok();
+    let (min, max) = (*range.start(), *range.end());
+    number.filter(|number| range.contains(number)).ok_or(BloomError::Range { name, min, max })
+}
+
+fn refused(refusal: Refusal) -> WireError {
+    match refusal {
+        Refusal::Full => BloomError::Full.into(),
+        Refusal::TooLarge => BloomError::CannotGrow.into(),
+    }
+}

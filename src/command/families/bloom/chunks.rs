@@ -1,0 +1,70 @@
+//! Copying a filter in chunks, which Redis can read and write too.
+//!
+//! The first chunk is the filter's header, and comes with the cursor 1. Every other chunk is a part of one layer's
+//! bitmap. Its cursor is 1 plus the offset of its end, counted through the bitmaps of all layers.
+
+use std::ops::Range;
+
+use crate::command::errors::{BloomError, WireError};
+use crate::command::parse::{Argv, parse_integer};
+use crate::command::spec::{Db, DbMut, commands};
+use crate::keyspace::Event;
+use crate::keyspace::types::bloom::BloomFilter;
+use crate::protocol::Reply;
+
+commands! { [Bloom]
+    "bf.scandump"  3 [Readonly]      key(1, Read) read(bf_scandump);
+    "bf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(344, bf_loadchunk);
+}
+
+/// Loading a chunk of this size hardly delays its group's other writes.
+const CHUNK_BYTES_MAX: usize = 1 << 20;
+
+fn bf_scandump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let filter: BloomFilter = db.get(args.word()?)?.ok_or(BloomError::NotFound)?;
+    let cursor = parse_integer(args.word()?).ok_or(BloomError::Cursor)?;
+    let (next, chunk) = match rest_of_layer(&filter, cursor) {
+        None if cursor == 0 => (1, filter.header()),
+        None => (0, Vec::new()),
+        Some((index, rest)) => {
+            let len = rest.len().min(CHUNK_BYTES_MAX);
+            db.work(len)?;
+            (cursor + len as i64, filter.read_bitmap(index, rest.start..rest.start + len).collect::<Vec<_>>().concat())
+        }
+    };
+    reply.array(2);
+    reply.integer(next);
+    reply.bulk_pieces(chunk.len(), [chunk.into()]);
+    Ok(())
+}
+
+fn bf_loadchunk(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, cursor, chunk) = (args.word()?, parse_integer(args.word()?).ok_or(BloomError::Cursor)?, args.word()?);
+    db.update(key, |filter: &mut BloomFilter| {
+        match (filter.exists(), cursor) {
+            (false, 1) => *filter = filter.clone().with_header(chunk).ok_or(BloomError::BadChunk)?,
+            (false, _) => return Err(BloomError::NotFound.into()),
+            (true, _) if cursor < chunk.len() as i64 => return Err(BloomError::BadChunk.into()),
+            (true, _) => match rest_of_layer(filter, cursor - chunk.len() as i64).ok_or(BloomError::ChunkOffset)? {
+                (_, rest) if chunk.len() > rest.len() => return Err(BloomError::ChunkSize.into()),
+                (index, rest) => filter.write_bitmap(index, rest.start, chunk),
+            },
+        }
+        Ok(())
+    })?;
+    db.notify(Event::Silent, key);
+    reply.ok();
+    Ok(())
+}
+
+/// The layer that the cursor points into, and the bytes of its bitmap from there on.
+fn rest_of_layer(filter: &BloomFilter, cursor: i64) -> Option<(usize, Range<usize>)> {
+    let mut offset = usize::try_from(cursor).ok()?.checked_sub(1)?;
+    for (index, layer) in filter.layers() {
+        match offset.checked_sub(layer.bitmap_bytes()) {
+            Some(beyond) => offset = beyond,
+            None => return Some((index, offset..layer.bitmap_bytes())),
+        }
+    }
+    None
+}

@@ -1,0 +1,10 @@
+//! Bloom filter commands. They use op codes 340 to 349.
+
+mod add;
+mod chunks;
+mod read;
+
+use crate::command::spec::Family;
+
+pub const FAMILY: Family =
+    Family { docs: include_str!("docs.txt"), blocks: &[add::commands, read::commands, chunks::commands] };

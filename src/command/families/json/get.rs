@@ -1,0 +1,118 @@
+//! Reading values as JSON text. Hot path.
+
+use std::collections::BTreeSet;
+
+use smallvec::SmallVec;
+
+use super::path::{LEGACY_ROOT, Path};
+use super::render::{Format, Spacing, is_resp3, reply_optional, reply_text};
+use super::select::select;
+use super::work::{VISIT_BYTES, Work, document, read};
+use crate::command::errors::{JsonError, WireError};
+use crate::command::parse::{Argv, Keyword};
+use crate::command::spec::{Db, commands};
+use crate::keyspace::types::json::{Node, quote};
+use crate::protocol::Reply;
+
+commands! { [Json]
+    "json.get"  -2 [Readonly] key(1, Read) read(json_get);
+    "json.mget" -3 [Readonly] keys(1, -2, 1, Read) read(json_mget);
+}
+
+fn json_get(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, mut spacing, mut format) = (args.word()?, Spacing::default(), Format::String);
+    let mut words = SmallVec::<[&[u8]; 2]>::new();
+    while let Some(word) = args.next() {
+        match Keyword::new(word).as_bytes() {
+            b"indent" => spacing.indent = args.word()?,
+            b"newline" => spacing.newline = args.word()?,
+            b"space" => spacing.space = args.word()?,
+            // Old clients send this, and Redis ignores it too.
+            b"noescape" => (),
+            b"format" if !is_resp3(reply) && words.is_empty() => return Err(JsonError::FormatInResp2.into()),
+            b"format" => format = Format::parse(args.word()?)?,
+            _ => words.push(word),
+        }
+    }
+    if format == Format::Strings {
+        return Err(JsonError::ReplyFormat.into());
+    }
+    if words.is_empty() {
+        words.push(LEGACY_ROOT);
+    }
+    let Some(document) = document(db, key)? else {
+        reply.null();
+        return Ok(());
+    };
+    read(db, reply, |work, reply| {
+        work.spend(words.iter().map(|word| VISIT_BYTES * word.len().min(super::PATH_BYTES_MAX)).sum())?;
+        let text = match words[..] {
+            _ if format != Format::String && is_resp3(reply) => {
+                return expand(&words, document.root(), format, work, reply);
+            }
+            [word] => matched_text(&Path::parse(word)?, document.root(), work)?.ok_or(JsonError::NoPath)?,
+            _ => text_by_path(&words, document.root(), work)?,
+        };
+        spacing.apply(text, work).map(|text| reply_text(text, reply))
+    })
+}
+
+fn json_mget(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key_count, path) = (args.len() - 1, Path::parse(args.clone().last().unwrap_or_default())?);
+    let documents: Vec<_> = args.take(key_count).map(|key| document(db, key).unwrap_or(None)).collect();
+    read(db, reply, |work, reply| {
+        reply.array(key_count);
+        documents.iter().try_for_each(|document| {
+            let text = document.as_ref().map_or(Ok(None), |document| matched_text(&path, document.root(), work));
+            text.map(|text| reply_optional(text, reply, reply_text))
+        })
+    })
+}
+
+/// An array of all matches, or for a legacy path the first match.
+fn matched_text(path: &Path, root: Node<'_>, work: &mut Work) -> Result<Option<Vec<u8>>, JsonError> {
+    let (found, mut text) = (select(&path.steps, root, work)?, Vec::new());
+    let Some((first, others)) = found.split_first() else { return Ok((!path.is_legacy).then(|| b"[]".to_vec())) };
+    text.reserve(first.node.scanned_bytes() + 2);
+    text.extend((!path.is_legacy).then_some(b'['));
+    first.node.write(&mut |piece| work.append(piece, &mut text))?;
+    if !path.is_legacy {
+        for other in others {
+            text.push(b',');
+            other.node.write(&mut |piece| work.append(piece, &mut text))?;
+        }
+        text.push(b']');
+    }
+    Ok(Some(text))
+}
+
+/// An object with a member for each distinct path. The paths count as legacy paths only if all of them are.
+fn text_by_path(words: &[&[u8]], root: Node<'_>, work: &mut Work) -> Result<Vec<u8>, JsonError> {
+    let is_legacy = words.iter().try_fold(true, |all, word| Path::parse(word).map(|path| all && path.is_legacy))?;
+    let (mut seen, mut text) = (BTreeSet::new(), Vec::new());
+    for word in words.iter().filter(|word| seen.insert(**word)) {
+        text.push(if text.is_empty() { b'{' } else { b',' });
+        text.extend(quote(&String::from_utf8_lossy(word)));
+        text.push(b':');
+        text.extend(matched_text(&Path { is_legacy, ..Path::parse(word)? }, root, work)?.ok_or(JsonError::NoPath)?);
+    }
+    text.push(b'}');
+    Ok(text)
+}
+
+/// Answers with an array of matches for each path.
+fn expand(
+    words: &[&[u8]],
+    root: Node<'_>,
+    format: Format,
+    work: &mut Work,
+    reply: &mut Reply,
+) -> Result<(), JsonError> {
+    reply.array(words.len());
+    for word in words {
+        let found = select(&Path::parse(word)?.steps, root, work)?;
+        reply.array(found.len());
+        found.iter().try_for_each(|found| work.measure(found.node).map(|_| format.reply(found.node, reply)))?;
+    }
+    Ok(())
+}

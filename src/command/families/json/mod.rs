@@ -1,0 +1,44 @@
+//! JSON commands. They use op codes 301 to 339.
+//!
+//! | files | hold |
+//! |---|---|
+//! | `path`, `parser`, `select`, `compare` | JSONPath: its parts, its syntax, and what it matches |
+//! | `work` | the limit on a command's work, and moving long work out of the lock |
+//! | `plan` | checking all of a write's changes before the first is made |
+//! | `render` | values as replies |
+//! | `get`, `inspect`, `set`, `merge`, `remove`, `scalars`, `arrays` | the commands |
+
+mod arrays;
+mod compare;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+mod get;
+mod inspect;
+mod merge;
+mod parser;
+mod path;
+mod plan;
+mod remove;
+mod render;
+mod scalars;
+mod select;
+mod set;
+mod work;
+
+use crate::command::spec::Family;
+
+pub use parser::PATH_BYTES_MAX;
+pub use work::Extent;
+
+pub const FAMILY: Family = Family {
+    docs: include_str!("docs.txt"),
+    blocks: &[
+        set::commands,
+        merge::commands,
+        get::commands,
+        remove::commands,
+        scalars::commands,
+        arrays::commands,
+        inspect::commands,
+    ],
+};

@@ -1,0 +1,199 @@
+//! The syntax of paths. Hot path.
+//!
+//! ```text
+//! path       $ step...   or the legacy forms:   .   step...   name step...
+//! step       .name   .*   [selector, ...]   .[selector, ...]        and each with .. in place of the dot
+//! selector   'name'   "name"   index   start:end:stride   *   ?filter
+//! filter     filter || filter   filter && filter   !filter   (filter)   operand   operand operator operand
+//! operand    @ step...   $ step...   a string, a number, true, false or null
+//! ```
+//! This is Redis's dialect. Crates for RFC 9535 lack its legacy paths, bare names and `=~`, and cannot limit their work.
+
+use std::cmp::Ordering;
+
+use super::path::{Filter, Operand, Operator, Path, Selector, Step};
+use crate::command::errors::JsonError;
+use crate::keyspace::types::json::{Text, TextError, quote};
+
+pub const PATH_BYTES_MAX: usize = 16 << 10;
+/// How deeply filters, parentheses and negations may nest.
+const NESTING_MAX: usize = 32;
+
+const OPERATORS: [(&str, Operator); 7] = [
+    ("==", Operator::Equal),
+    ("!=", Operator::Unequal),
+    ("=~", Operator::Matches),
+    ("<=", Operator::Order(Ordering::is_le)),
+    (">=", Operator::Order(Ordering::is_ge)),
+    ("<", Operator::Order(Ordering::is_lt)),
+    (">", Operator::Order(Ordering::is_gt)),
+];
+
+struct Parser<'a> {
+    rest: &'a str,
+    path_bytes: usize,
+    nesting: usize,
+}
+
+impl Path {
+    pub fn parse(word: &[u8]) -> Result<Self, JsonError> {
+        if word.len() > PATH_BYTES_MAX {
+            return Err(JsonError::PathLimit(PATH_BYTES_MAX, "bytes"));
+        }
+        let rest = str::from_utf8(word).map_err(|_| TextError::Encoding)?;
+        let (mut parser, mut steps) = (Parser { rest, path_bytes: word.len(), nesting: 0 }, Vec::new());
+        let is_legacy = !matches!(word, [b'$'] | [b'$', b'.' | b'[', ..]);
+        if !is_legacy || word == b"." {
+            parser.rest = &rest[1..];
+        } else if !rest.starts_with('.') {
+            steps.push(Step { is_recursive: false, selectors: parser.selectors()? });
+        }
+        let steps = parser.steps(steps)?;
+        if parser.rest.is_empty() { Ok(Self { steps, is_legacy }) } else { Err(parser.expected("'.', '['")) }
+    }
+}
+
+impl<'a> Parser<'a> {
+    /// Appends to `steps` for as long as steps follow.
+    fn steps(&mut self, mut steps: Vec<Step>) -> Result<Vec<Step>, JsonError> {
+        loop {
+            let is_recursive = self.take("..");
+            if !(is_recursive || self.take(".") || self.rest.starts_with('[')) {
+                return Ok(steps);
+            }
+            steps.push(Step { is_recursive, selectors: self.selectors()? });
+        }
+    }
+
+    fn selectors(&mut self) -> Result<Vec<Selector>, JsonError> {
+        if self.take("*") {
+            return Ok(vec![Selector::All]);
+        }
+        if self.take("[") {
+            let selectors = self.list(",", Self::selector)?;
+            return if self.take("]") { Ok(selectors) } else { Err(self.expected("',', ']'")) };
+        }
+        let is_in_filter = self.nesting > 0;
+        let name = self.take_while(|letter| match letter {
+            ..=' ' | '.' | '[' | ']' | '(' | ')' | '*' | ',' | '"' | '\'' => false,
+            '<' | '>' | '=' | '!' | '&' | '|' => !is_in_filter,
+            _ => true,
+        });
+        if name.is_empty() { Err(self.expected("a name, '*', '['")) } else { Ok(vec![member(name)]) }
+    }
+
+    fn selector(&mut self) -> Result<Selector, JsonError> {
+        if self.take("*") {
+            return Ok(Selector::All);
+        }
+        if self.take("?") {
+            return Ok(Selector::Filter(Box::new(self.nested(Self::filter)?)));
+        }
+        if let Some(name) = self.string()? {
+            return Ok(member(&name));
+        }
+        let start = self.integer()?;
+        if !self.take(":") {
+            return start.map(Selector::Index).ok_or_else(|| self.expected("a quoted name, an index, ':', '*', '?'"));
+        }
+        let (start, end) = (start.unwrap_or(0), self.integer()?.unwrap_or(i64::MAX));
+        let stride = if self.take(":") { self.integer()?.unwrap_or(1) } else { 1 };
+        match usize::try_from(stride) {
+            Ok(stride @ 1..) => Ok(Selector::Slice { start, end, stride }),
+            Ok(_) | Err(_) => Err(self.expected("a positive stride")),
+        }
+    }
+
+    fn filter(&mut self) -> Result<Filter, JsonError> {
+        self.list("||", |parser| parser.list("&&", Self::condition).map(Filter::All)).map(Filter::Any)
+    }
+
+    fn condition(&mut self) -> Result<Filter, JsonError> {
+        if self.take("!") {
+            return Ok(Filter::Not(Box::new(self.nested(Self::condition)?)));
+        }
+        if self.take("(") {
+            let filter = self.nested(Self::filter)?;
+            return if self.take(")") { Ok(filter) } else { Err(self.expected("an operator, ')'")) };
+        }
+        let left = self.operand()?;
+        Ok(match OPERATORS.into_iter().find(|(token, _)| self.take(token)) {
+            Some((_, operator)) => Filter::Compare(left, operator, self.operand()?),
+            None => Filter::Exists(left),
+        })
+    }
+
+    fn operand(&mut self) -> Result<Operand, JsonError> {
+        if self.take("@") {
+            return self.steps(Vec::new()).map(Operand::Relative);
+        }
+        if self.take("$") {
+            return self.steps(Vec::new()).map(Operand::Absolute);
+        }
+        if let Some(string) = self.string()? {
+            return Ok(Operand::Literal(Text::of_scalar(quote(&string))));
+        }
+        let word = self.take_while(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '+' | '-' | '.'));
+        let literal = Text::parse(word.to_ascii_lowercase().as_bytes());
+        literal.map(Operand::Literal).map_err(|_| self.expected("'@', '$', a string, a number, true, false, null"))
+    }
+
+    /// A backslash escapes only quotes and itself, so that regular expressions keep theirs.
+    fn string(&mut self) -> Result<Option<String>, JsonError> {
+        let mut letters = self.rest.trim_ascii_start().chars();
+        let Some(mark @ ('"' | '\'')) = letters.next() else { return Ok(None) };
+        let mut string = String::new();
+        loop {
+            match letters.next().ok_or_else(|| self.expected("a string with a closing quote"))? {
+                '\\' if letters.as_str().starts_with(['\\', '"', '\'']) => string.extend(letters.next()),
+                letter if letter == mark => break,
+                letter => string.push(letter),
+            }
+        }
+        self.rest = letters.as_str();
+        Ok(Some(string))
+    }
+
+    fn integer(&mut self) -> Result<Option<i64>, JsonError> {
+        match self.take_while(|letter| matches!(letter, '-' | '0'..='9')) {
+            "" => Ok(None),
+            digits => digits.parse().map(Some).map_err(|_| self.expected("an integer of 64 bits")),
+        }
+    }
+
+    fn list<T>(&mut self, separator: &str, item: fn(&mut Self) -> Result<T, JsonError>) -> Result<Vec<T>, JsonError> {
+        let mut items = vec![item(self)?];
+        while self.take(separator) {
+            items.push(item(self)?);
+        }
+        Ok(items)
+    }
+
+    fn nested(&mut self, inner: fn(&mut Self) -> Result<Filter, JsonError>) -> Result<Filter, JsonError> {
+        if self.nesting == NESTING_MAX {
+            return Err(JsonError::PathLimit(NESTING_MAX, "nested expressions"));
+        }
+        self.nesting += 1;
+        inner(self).inspect(|_| self.nesting -= 1)
+    }
+
+    /// Skips white space, and then the token if it follows.
+    fn take(&mut self, token: &str) -> bool {
+        self.rest = self.rest.trim_ascii_start();
+        self.rest.strip_prefix(token).map(|rest| self.rest = rest).is_some()
+    }
+
+    fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
+        let start = self.rest.trim_ascii_start();
+        self.rest = start.trim_start_matches(belongs);
+        &start[..start.len() - self.rest.len()]
+    }
+
+    fn expected(&self, expected: &'static str) -> JsonError {
+        JsonError::PathSyntax { position: self.path_bytes - self.rest.len() + 1, expected }
+    }
+}
+
+fn member(name: &str) -> Selector {
+    Selector::Member([&quote(name)[..], b":"].concat())
+}

@@ -1,0 +1,72 @@
+//! The parts of a parsed path.
+
+use std::cmp::Ordering;
+
+use crate::keyspace::types::json::Text;
+
+/// The path of a command that was given none.
+pub const LEGACY_ROOT: &[u8] = b".";
+
+#[derive(Debug)]
+pub struct Path {
+    pub steps: Vec<Step>,
+    /// The path does not start with `$`. Commands then answer for one match instead of listing all.
+    pub is_legacy: bool,
+}
+
+#[derive(Debug)]
+pub struct Step {
+    /// Written `..`: the selectors also apply to all descendants.
+    pub is_recursive: bool,
+    pub selectors: Vec<Selector>,
+}
+
+/// Chooses among the children of an array or object.
+#[derive(Debug)]
+pub enum Selector {
+    /// By its label, `"name":`.
+    Member(Vec<u8>),
+    Index(i64),
+    Slice {
+        start: i64,
+        end: i64,
+        stride: usize,
+    },
+    All,
+    Filter(Box<Filter>),
+}
+
+#[derive(Debug)]
+pub enum Filter {
+    Any(Vec<Filter>),
+    All(Vec<Filter>),
+    Not(Box<Filter>),
+    Exists(Operand),
+    Compare(Operand, Operator, Operand),
+}
+
+#[derive(Debug)]
+pub enum Operand {
+    Literal(Text),
+    /// From `@`, the child that is being tested.
+    Relative(Vec<Step>),
+    /// From `$`.
+    Absolute(Vec<Step>),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Operator {
+    Equal,
+    Unequal,
+    Order(fn(Ordering) -> bool),
+    /// The right operand is a regular expression.
+    Matches,
+}
+
+impl Step {
+    /// The step's selector, if the step can match only one value.
+    pub fn definite(&self) -> Option<&Selector> {
+        let [selector @ (Selector::Member(_) | Selector::Index(_))] = &self.selectors[..] else { return None };
+        (!self.is_recursive).then_some(selector)
+    }
+}

@@ -1,0 +1,165 @@
+//! Finds the values that a path matches, in the order of RFC 9535. Hot path.
+
+use smallvec::{SmallVec, smallvec};
+
+use super::compare::{Patterns, are_equal, order};
+use super::path::{Filter, Operand, Operator, Selector, Step};
+use super::work::{VISIT_BYTES, Work};
+use crate::command::errors::JsonError;
+use crate::command::parse::rank_of;
+use crate::keyspace::types::json::{Kind, Node};
+
+/// The most values that one step of a path may match.
+const MATCH_COUNT_MAX: usize = 1 << 20;
+
+/// The index of a child at each level, from the root down.
+pub type Location = SmallVec<[u32; 6]>;
+pub type Matches<'a> = SmallVec<[Match<'a>; 1]>;
+
+#[derive(Debug, Clone)]
+pub struct Match<'a> {
+    pub location: Location,
+    pub node: Node<'a>,
+}
+
+struct Search<'a, 'w> {
+    root: Node<'a>,
+    work: &'w mut Work,
+    patterns: Patterns,
+}
+
+pub fn select<'a>(steps: &[Step], root: Node<'a>, work: &mut Work) -> Result<Matches<'a>, JsonError> {
+    Search { root, work, patterns: Patterns::default() }.follow(steps, root)
+}
+
+impl<'a> Match<'a> {
+    pub fn child(&self, index: usize, node: Node<'a>) -> Self {
+        Self { location: self.location_of(index), node }
+    }
+
+    pub fn location_of(&self, index: usize) -> Location {
+        self.location.iter().copied().chain([index as u32]).collect()
+    }
+}
+
+impl<'a> Search<'a, '_> {
+    fn follow(&mut self, steps: &[Step], start: Node<'a>) -> Result<Matches<'a>, JsonError> {
+        let mut found: Matches<'a> = smallvec![Match { location: Location::new(), node: start }];
+        for step in steps {
+            self.work.spend(VISIT_BYTES)?;
+            for parent in std::mem::take(&mut found).into_iter().filter(|parent| parent.node.is_container()) {
+                self.choose(step, &parent, &mut found)?;
+                if step.is_recursive {
+                    self.descend(step, parent, &mut found)?;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Keeps a stack of its own, because filters may start one descent within another.
+    fn descend(&mut self, step: &Step, top: Match<'a>, found: &mut Matches<'a>) -> Result<(), JsonError> {
+        let mut open = vec![(top.node.children().enumerate(), top)];
+        while let Some((children, parent)) = open.last_mut() {
+            let Some((index, child)) = children.next() else {
+                open.pop();
+                continue;
+            };
+            self.work.spend(VISIT_BYTES + child.label.len())?;
+            if child.node.is_container() {
+                let inner = parent.child(index, child.node);
+                self.choose(step, &inner, found)?;
+                open.push((child.node.children().enumerate(), inner));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the step's selectors to one container.
+    fn choose(&mut self, step: &Step, parent: &Match<'a>, found: &mut Matches<'a>) -> Result<(), JsonError> {
+        let container = parent.node;
+        let mut keep = |work: &mut Work, (index, node)| {
+            if found.len() == MATCH_COUNT_MAX {
+                return Err(JsonError::PathLimit(MATCH_COUNT_MAX, "matches"));
+            }
+            found.push(parent.child(index, node));
+            work.spend(VISIT_BYTES * (2 + parent.location.len()))
+        };
+        let rank = |index: i64| usize::try_from(index).ok().or_else(|| rank_of(index, container.child_count()));
+        for selector in &step.selectors {
+            self.work.visit(container)?;
+            match selector {
+                Selector::Member(label) => {
+                    self.work.spend(label.len())?;
+                    container.member(label).map_or(Ok(()), |member| keep(self.work, member))?;
+                }
+                Selector::Index(_) | Selector::Slice { .. } if container.kind() != Kind::Array => (),
+                Selector::Index(index) => {
+                    let element = rank(*index).and_then(|index| Some((index, container.children().nth(index)?.node)));
+                    element.map_or(Ok(()), |element| keep(self.work, element))?;
+                }
+                Selector::Slice { start, end, stride } => {
+                    let [start, end] = [*start, *end].map(|index| rank(index).unwrap_or(0));
+                    let elements = container.children().skip(start).step_by(*stride).map(|child| child.node);
+                    (start..end).step_by(*stride).zip(elements).try_for_each(|element| keep(self.work, element))?;
+                }
+                Selector::All | Selector::Filter(_) => {
+                    for (index, child) in container.children().enumerate() {
+                        self.work.spend(child.label.len())?;
+                        if !matches!(selector, Selector::Filter(filter) if !self.passes(filter, child.node)?) {
+                            keep(self.work, (index, child.node))?;
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn passes(&mut self, filter: &Filter, current: Node<'a>) -> Result<bool, JsonError> {
+        self.work.spend(VISIT_BYTES / 4)?;
+        match filter {
+            Filter::Any(filters) => filters
+                .iter()
+                .map(|filter| self.passes(filter, current))
+                .find(|it| *it != Ok(false))
+                .unwrap_or(Ok(false)),
+            Filter::All(filters) => {
+                filters.iter().map(|filter| self.passes(filter, current)).find(|it| *it != Ok(true)).unwrap_or(Ok(true))
+            }
+            Filter::Not(filter) => self.passes(filter, current).map(|passes| !passes),
+            Filter::Exists(operand) => self.values(operand, current).map(|values| !values.is_empty()),
+            Filter::Compare(left, operator, right) => {
+                let (left, right) = (self.values(left, current)?, self.values(right, current)?);
+                let (&[left], &[right]) = (&left[..], &right[..]) else { return Ok(false) };
+                self.compare(left, *operator, right)
+            }
+        }
+    }
+
+    fn compare(&mut self, left: Node<'_>, operator: Operator, right: Node<'_>) -> Result<bool, JsonError> {
+        self.work.visit(left).and_then(|()| self.work.visit(right))?;
+        let mut is_equal = || order(left, right).map_or_else(|| are_equal(left, right, self.work), |it| Ok(it.is_eq()));
+        match operator {
+            Operator::Equal => is_equal(),
+            Operator::Unequal => is_equal().map(|is_equal| !is_equal),
+            Operator::Order(holds) => Ok(order(left, right).is_some_and(holds)),
+            Operator::Matches => match left.string().zip(right.string()) {
+                Some((string, pattern)) => self.patterns.is_match(&pattern, &string, self.work),
+                None => Ok(false),
+            },
+        }
+    }
+
+    fn values<'v>(&mut self, operand: &'v Operand, current: Node<'a>) -> Result<SmallVec<[Node<'v>; 1]>, JsonError>
+    where
+        'a: 'v,
+    {
+        let found = match operand {
+            Operand::Literal(text) => return Ok(smallvec![text.node()]),
+            Operand::Relative(steps) => self.follow(steps, current)?,
+            Operand::Absolute(steps) => self.follow(steps, self.root)?,
+        };
+        Ok(found.iter().map(|found| -> Node<'v> { found.node }).collect())
+    }
+}

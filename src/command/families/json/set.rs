@@ -1,0 +1,175 @@
+//! JSON.SET and JSON.MSET. Hot path.
+
+use std::collections::BTreeMap;
+
+use super::path::{Path, Selector};
+use super::plan::{Plan, change, commit, parse_value, stored};
+use super::select::select;
+use super::work::{VISIT_BYTES, Work, prepare};
+use crate::command::errors::{JsonError, WireError};
+use crate::command::parse::{Argv, Keyword};
+use crate::command::spec::{DbMut, Expiry, WORK_PER_BODY_BYTE, commands};
+use crate::keyspace::types::json::{Document, Kind, Node, Text};
+use crate::keyspace::{AnyValue, Event, ValueType};
+use crate::protocol::Reply;
+
+commands! { [Json]
+    "json.set"  -4 [Write DenyOom] key(1, Edit) path_write(315, json_set);
+    "json.mset" -4 [Write DenyOom] keys(1, -1, 3, Edit) path_write(301, json_mset);
+}
+
+#[derive(Debug, Default)]
+struct Options {
+    /// `Some(true)` for XX, and `Some(false)` for NX.
+    must_exist: Option<bool>,
+    /// The largest number of the type that FPHA names.
+    float_max: Option<f64>,
+}
+
+fn json_set(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, path, json) = (args.word()?, Path::parse(args.word()?)?, args.word()?);
+    let (options, value) = (Options::parse(args)?, parse_value(db, json)?);
+    if let Some(float_max) = options.float_max {
+        prepare(db, |work| check_floats(value.node(), float_max, work))?;
+    }
+    let exists = match db.entry(key).map(|entry| entry.value_type()) {
+        Some(other) if other != ValueType::Json => return Err(JsonError::KeyType.into()),
+        found => found.is_some(),
+    };
+    let is_set = if exists && !path.steps.is_empty() {
+        change(db, key, Event::JsonSet, |root, plan| plan_set(&path, &value, &options, root, plan))?
+    } else if options.must_exist == Some(!exists) {
+        false
+    } else {
+        store_root(db, (key, &path), &value, Event::JsonSet).map(|()| true)?
+    };
+    if is_set {
+        reply.ok()
+    } else {
+        reply.null()
+    }
+    Ok(())
+}
+
+fn json_mset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    if !args.len().is_multiple_of(3) {
+        return Err(WireError::WrongArity("json.mset"));
+    }
+    let (mut documents, mut writes, empty) = (BTreeMap::new(), Vec::new(), db.empty::<Document>());
+    while let Some(key) = args.next() {
+        documents.extend(stored(db, key)?.map(|document| (key, document)));
+        writes.push((key, args.word()?, parse_value(db, args.word()?)?));
+    }
+    let ((mut drafts, changed_keys), work_bytes) = prepare(db, move |work| {
+        let (mut drafts, mut changed_keys) = (documents.clone(), Vec::new());
+        for (key, word, value) in &writes {
+            let path = Path::parse(word)?;
+            work.spend(VISIT_BYTES * word.len())?;
+            if path.steps.is_empty() {
+                work.spend(value.bytes.len())?;
+                drafts.entry(*key).or_insert_with(|| empty.clone()).set_root(&value.bytes);
+                changed_keys.push(*key);
+                continue;
+            }
+            let draft = drafts.get_mut(key).ok_or(JsonError::NotRoot)?;
+            let mut plan = Plan::new(draft, work);
+            changed_keys.extend(plan_set(&path, value, &Options::default(), draft.root(), &mut plan)?.then_some(*key));
+            plan.changes.make(draft);
+        }
+        Ok((drafts, changed_keys))
+    })?;
+    for key in changed_keys {
+        if let Some(draft) = drafts.remove(key) {
+            commit(db, key, work_bytes, |document| *document = draft)?;
+        }
+        db.notify(Event::JsonMset, key);
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// Makes `value` the key's whole document. The key keeps its expiry.
+pub fn store_root(
+    db: &mut DbMut<'_, '_>,
+    (key, path): (&[u8], &Path),
+    value: &Text,
+    event: Event,
+) -> Result<(), JsonError> {
+    if !path.steps.is_empty() {
+        return Err(JsonError::NotRoot);
+    }
+    let mut document: Document = db.empty();
+    db.compute(value.bytes.len() * WORK_PER_BODY_BYTE, || document.set_root(&value.bytes));
+    db.set_any(key, AnyValue::Collection(document.into()), Expiry::Keep);
+    db.notify(event, key);
+    Ok(())
+}
+
+/// Adds the member that a path without a match names. False if there is no object to add it to.
+pub fn plan_new_member(path: &Path, value: &Text, root: Node<'_>, plan: &mut Plan<'_>) -> Result<bool, JsonError> {
+    let is_definite = path.steps.iter().all(|step| step.definite().is_some());
+    let (last, steps) = path.steps.split_last().filter(|_| is_definite).ok_or(JsonError::NotDefinite)?;
+    let Some(parent) = select(steps, root, plan.work)?.pop() else { return Ok(false) };
+    let Some(Selector::Member(label)) = last.definite() else { return Err(JsonError::SetIndex) };
+    if parent.node.kind() != Kind::Object {
+        return Ok(false);
+    }
+    let member = Text { bytes: [&label[..], &value.bytes].concat(), depth: value.depth };
+    plan.insert(&parent, parent.node.child_count(), &member).map(|()| true)
+}
+
+/// Says whether anything is set.
+fn plan_set(
+    path: &Path,
+    value: &Text,
+    options: &Options,
+    root: Node<'_>,
+    plan: &mut Plan<'_>,
+) -> Result<bool, JsonError> {
+    let found = select(&path.steps, root, plan.work)?;
+    if options.must_exist == Some(found.is_empty()) {
+        Ok(false)
+    } else if found.is_empty() {
+        plan_new_member(path, value, root, plan)
+    } else {
+        found.iter().try_for_each(|target| plan.replace(target, value)).map(|()| true)
+    }
+}
+
+/// Redis rounds arrays of numbers to the type that FPHA names. Kvorum refuses what does not fit, and rounds nothing.
+fn check_floats(node: Node<'_>, float_max: f64, work: &mut Work) -> Result<(), JsonError> {
+    work.visit(node)?;
+    let largest =
+        node.children().try_fold(0.0, |largest, child| Some(child.node.number()?.as_f64().abs().max(largest)));
+    match largest {
+        Some(largest) if node.kind() == Kind::Array && largest > float_max => Err(JsonError::FloatRange),
+        Some(_) => Ok(()),
+        None => node.children().try_for_each(|child| check_floats(child.node, float_max, work)),
+    }
+}
+
+impl Options {
+    fn parse(mut args: Argv<'_>) -> Result<Self, WireError> {
+        let mut options = Self::default();
+        while let Some(keyword) = args.keyword() {
+            let mut value = || args.next().map(Keyword::new).ok_or(WireError::WrongArity("json.set"));
+            match keyword.as_bytes() {
+                word @ (b"nx" | b"xx") if options.must_exist.is_none() => options.must_exist = Some(word == b"xx"),
+                b"format" => match value()?.as_bytes() {
+                    b"json" | b"string" => (),
+                    _ => return Err(JsonError::InputFormat.into()),
+                },
+                b"fpha" => {
+                    options.float_max = Some(match value()?.as_bytes() {
+                        b"fp16" => 65504.0,
+                        b"bf16" | b"fp32" => f32::MAX.into(),
+                        b"fp64" => f64::MAX,
+                        _ => return Err(JsonError::FloatType.into()),
+                    });
+                }
+                _ => return Err(WireError::Syntax),
+            }
+        }
+        Ok(options)
+    }
+}

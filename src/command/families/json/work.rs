@@ -1,0 +1,112 @@
+//! Limits the work of a command, and keeps long work away from locks and heartbeats. Hot path.
+//!
+//! What a path costs is known only by following it. So a command first runs under its bucket's lock with a small
+//! allowance. If that runs out, the command starts again without the lock, and with the full allowance.
+//!
+//! § Whether a write fails for its work is replicated behaviour. Work is therefore counted by the document's content,
+//! never by time or memory, and the charges cannot change within a feature level.
+
+use crate::command::errors::{JsonError, WireError};
+use crate::command::spec::{Db, DbMut, LOCKED_BYTES_MAX};
+use crate::keyspace::types::json::{DOCUMENT_BYTES_MAX, Document, Node};
+use crate::protocol::Reply;
+
+const WORK_BYTES_MAX: usize = 2 * DOCUMENT_BYTES_MAX;
+/// What looking at a value costs beside its bytes.
+pub const VISIT_BYTES: usize = 32;
+
+/// Counts in bytes that are scanned or written.
+#[derive(Debug)]
+pub struct Work {
+    spent_bytes: usize,
+    bytes_max: usize,
+}
+
+/// How much of a document a write may touch, judged by its words alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    /// About as much as the request holds.
+    Request,
+    /// One stored value per path, which may be large.
+    Value,
+    /// Any number of values, so the write may also add far more than the request holds.
+    Search,
+}
+
+impl Work {
+    pub fn new(bytes_max: usize) -> Self {
+        Self { spent_bytes: 0, bytes_max }
+    }
+
+    pub fn spend(&mut self, bytes: usize) -> Result<(), JsonError> {
+        self.spent_bytes = self.spent_bytes.saturating_add(bytes);
+        if self.spent_bytes <= self.bytes_max { Ok(()) } else { Err(JsonError::TooMuchWork) }
+    }
+
+    /// Pays for reading a scalar, or for finding a child of a container.
+    pub fn visit(&mut self, node: Node<'_>) -> Result<(), JsonError> {
+        self.spend(VISIT_BYTES + node.scanned_bytes())
+    }
+
+    /// Pays for a walk over the whole value, and returns the length of its text.
+    pub fn measure(&mut self, node: Node<'_>) -> Result<usize, JsonError> {
+        let before = self.spent_bytes;
+        node.write(&mut |piece| self.spend(piece.len())).map(|()| self.spent_bytes - before)
+    }
+
+    pub fn append(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), JsonError> {
+        self.spend(piece.len()).map(|()| out.extend_from_slice(piece))
+    }
+}
+
+impl Extent {
+    /// `words` are the command's arguments. A name with odd characters may pass for a search, which costs only speed.
+    pub fn of<'a>(command: &str, mut words: impl Iterator<Item = &'a [u8]>) -> Self {
+        let may_search = |path: &[u8]| {
+            let path = &path[..path.len().min(super::PATH_BYTES_MAX)];
+            path.iter().any(|byte| matches!(byte, b'*' | b'?' | b':' | b',')) || path.windows(2).any(|two| two == b"..")
+        };
+        match (command, words.nth(1).unwrap_or(b"$")) {
+            (_, path) if may_search(path) => Self::Search,
+            ("json.mset", _) if words.by_ref().skip(2).step_by(3).any(may_search) => Self::Search,
+            ("json.arrpop", _) if words.any(may_search) => Self::Search,
+            ("json.set" | "json.del" | "json.forget", b"$" | b".")
+            | ("json.numincrby" | "json.nummultby" | "json.numpowby" | "json.toggle", _)
+            | ("json.arrappend" | "json.arrinsert", _) => Self::Request,
+            (_, _) => Self::Value,
+        }
+    }
+}
+
+pub fn document(db: &mut Db<'_>, key: &[u8]) -> Result<Option<Document>, JsonError> {
+    db.get_with_due(key).map_err(|_| JsonError::KeyType)
+}
+
+/// Lets `answer` write the reply of a read. Its documents must have been fetched.
+pub fn read(
+    db: &mut Db<'_>,
+    reply: &mut Reply,
+    answer: impl Fn(&mut Work, &mut Reply) -> Result<(), JsonError>,
+) -> Result<(), WireError> {
+    let mark = reply.len();
+    match answer(&mut Work::new(LOCKED_BYTES_MAX), reply) {
+        Err(JsonError::TooMuchWork) => {
+            reply.truncate(mark);
+            db.work(WORK_BYTES_MAX)?;
+            Ok(answer(&mut Work::new(WORK_BYTES_MAX), reply)?)
+        }
+        result => Ok(result?),
+    }
+}
+
+/// Runs the part of a write that changes nothing yet. Returns its result and its work.
+pub fn prepare<T>(
+    db: &mut DbMut<'_, '_>,
+    attempt: impl Fn(&mut Work) -> Result<T, JsonError>,
+) -> Result<(T, usize), JsonError> {
+    let run = |mut work| attempt(&mut work).map(|result| (result, work.spent_bytes));
+    match run(Work::new(LOCKED_BYTES_MAX)) {
+        Err(JsonError::TooMuchWork) => db.compute(2 * LOCKED_BYTES_MAX, || run(Work::new(WORK_BYTES_MAX))),
+        result => result,
+    }
+}

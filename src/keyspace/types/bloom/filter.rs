@@ -1,0 +1,236 @@
+//! A Bloom filter's elements, all in part 0 and ordered by the big-endian u64 that they start with. Hot path.
+//!
+//! ```text
+//! 0                            | layers u32 | options u32 | expansion u32      little-endian
+//! 1 + layer                    | the layer's figures (`layer.rs`)
+//! (1 + layer) << 32 | page     | a page of the layer's bitmap, lowest bit first
+//! ```
+//! § A page is stored only once one of its bits has been set. So no command takes time or memory in proportion to a
+//! filter's capacity: neither BF.RESERVE, nor the BF.ADD that opens a layer.
+
+use std::ops::Range;
+
+use bytes::Buf;
+
+use crate::keyspace::collection::{Collection, CollectionType};
+use crate::keyspace::shape::ValueType;
+use crate::keyspace::tree::Tree;
+use crate::keyspace::types::bloom::layer::{Hashes, LAYER_BYTES, Layer};
+
+/// The most bytes of all bitmaps together. A filter of this size can still be imported from a backup.
+pub const FILTER_BYTES_MAX: usize = 2_000_000_000;
+pub const LAYER_COUNT_MAX: usize = 1024;
+/// Eight pages fill a leaf.
+pub const PAGE_BYTES: usize = 496;
+const NUMBER_BYTES: usize = 8;
+
+/// Redis's option bits.
+const EXACT_SIZE: u32 = 1;
+const WIDE_HASHES: u32 = 4;
+const NON_SCALING: u32 = 8;
+
+#[derive(Debug, Clone)]
+pub struct BloomFilter(Collection);
+
+/// What happens when the newest layer is full.
+#[derive(Debug, Clone, Copy)]
+pub struct Growth {
+    pub options: u32,
+    /// Each layer's capacity is this many times that of the layer before.
+    pub expansion: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refusal {
+    /// The filter does not scale.
+    Full,
+    /// Another layer would pass a limit.
+    TooLarge,
+}
+
+impl Growth {
+    /// A filter with an expansion of 0 does not scale.
+    pub fn new(expansion: u32) -> Self {
+        Self { options: EXACT_SIZE | WIDE_HASHES | if expansion == 0 { NON_SCALING } else { 0 }, expansion }
+    }
+
+    pub fn scales(self) -> bool {
+        self.options & NON_SCALING == 0
+    }
+}
+
+impl BloomFilter {
+    pub fn exists(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Sets up a filter that does not exist yet.
+    pub fn create(&mut self, capacity: u64, error_rate: f64, growth: Growth) -> Result<(), Refusal> {
+        // The error rates of all layers then add up to less than the given rate.
+        self.push_layer(Layer::new(capacity, if growth.scales() { error_rate / 2.0 } else { error_rate }), growth)
+    }
+
+    /// Adds a layer with no bit set, unless its figures are unsound or pass a limit.
+    pub fn push_layer(&mut self, layer: Layer, growth: Growth) -> Result<(), Refusal> {
+        let count = self.layer_count() + 1;
+        // § A filter with other hashes would give false negatives.
+        let is_known = growth.options & !(EXACT_SIZE | NON_SCALING) == WIDE_HASHES;
+        let fits = count <= LAYER_COUNT_MAX && self.bitmap_bytes() + layer.bitmap_bytes() <= FILTER_BYTES_MAX;
+        if !(is_known && fits && layer.is_sound()) {
+            return Err(Refusal::TooLarge);
+        }
+        self.put(0, [count as u32, growth.options, growth.expansion].map(u32::to_le_bytes).as_flattened());
+        self.put(count as u64, &layer.encode());
+        Ok(())
+    }
+
+    pub fn growth(&self) -> Growth {
+        let mut head = &self.figures(0)[4..];
+        Growth { options: head.get_u32_le(), expansion: head.get_u32_le() }
+    }
+
+    pub fn layer_count(&self) -> usize {
+        if self.exists() { self.figures(0).get_u32_le() as usize } else { 0 }
+    }
+
+    /// Oldest first, each with its index.
+    pub fn layers(&self) -> impl DoubleEndedIterator<Item = (usize, Layer)> {
+        self.tree().range(1..1 + self.layer_count()).map(|element| Layer::decode(&element[NUMBER_BYTES..])).enumerate()
+    }
+
+    pub fn item_count(&self) -> u64 {
+        self.layers().map(|(_, layer)| layer.item_count).sum()
+    }
+
+    /// Including the pages that are not stored.
+    pub fn bitmap_bytes(&self) -> usize {
+        self.layers().map(|(_, layer)| layer.bitmap_bytes()).sum()
+    }
+
+    /// The most bits that are looked at for one item.
+    pub fn probe_count(&self) -> usize {
+        self.layers().map(|(_, layer)| layer.hash_count as usize).sum()
+    }
+
+    pub fn contains(&self, item: &[u8]) -> bool {
+        self.has(Hashes::of(item))
+    }
+
+    /// False if the filter seems to have the item already.
+    pub fn add(&mut self, item: &[u8]) -> Result<bool, Refusal> {
+        let hashes = Hashes::of(item);
+        if self.has(hashes) {
+            return Ok(false);
+        }
+        let (mut index, mut layer) = self.layers().next_back().expect("the filter exists");
+        if layer.item_count >= layer.capacity {
+            let growth = Some(self.growth()).filter(|growth| growth.scales()).ok_or(Refusal::Full)?;
+            layer = Layer::new(layer.capacity.saturating_mul(growth.expansion.into()), layer.error_rate / 2.0);
+            self.push_layer(layer, growth)?;
+            index += 1;
+        }
+        for bit in layer.bits_of(hashes) {
+            let (offset, mask) = ((bit / 8) as usize, 1 << (bit % 8));
+            let within = NUMBER_BYTES + offset % PAGE_BYTES;
+            let (path, page) = self.tree().locate_number(page_number(index, offset));
+            match page.map(|page| page[within]) {
+                Some(byte) if byte & mask != 0 => (),
+                Some(byte) => self.0.part_mut(0).overwrite_at(&path, within, &[byte | mask]),
+                None => self.write_bitmap(index, offset, &[mask]),
+            }
+        }
+        layer.item_count += 1;
+        self.put(1 + index as u64, &layer.encode());
+        Ok(true)
+    }
+
+    /// A range of the bytes of a layer's bitmap, in pieces.
+    pub fn read_bitmap(&self, index: usize, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+        split_at_pages(range)
+            .map(move |range| &self.page(index, range.start)[range.start % PAGE_BYTES..][..range.len()])
+    }
+
+    /// Overwrites bytes of a layer's bitmap. They must lie within it.
+    pub fn write_bitmap(&mut self, index: usize, offset: usize, bytes: &[u8]) {
+        let bitmap_bytes = Layer::decode(self.figures(1 + index)).bitmap_bytes();
+        for range in split_at_pages(offset..offset + bytes.len()) {
+            let (within, new) = (range.start % PAGE_BYTES, &bytes[range.start - offset..range.end - offset]);
+            let old = &self.page(index, range.start)[..PAGE_BYTES.min(bitmap_bytes - (range.start - within))];
+            if !old[within..].starts_with(new) {
+                self.put(page_number(index, range.start), &[&old[..within], new, &old[within + new.len()..]].concat());
+            }
+        }
+    }
+
+    /// The first chunk of BF.SCANDUMP: the number of items as a little-endian u64, and then all figures.
+    pub fn header(&self) -> Vec<u8> {
+        let figures = (0..=self.layer_count()).flat_map(|rank| self.figures(rank));
+        self.item_count().to_le_bytes().iter().chain(figures).copied().collect()
+    }
+
+    /// Sets up a filter that does not exist yet. `None` if `header` is not what [`Self::header`] could have made.
+    pub fn with_header(mut self, header: &[u8]) -> Option<Self> {
+        let mut rest = header.get(size_of::<u64>() + size_of::<u32>()..)?;
+        let growth = Growth { options: rest.try_get_u32_le().ok()?, expansion: rest.try_get_u32_le().ok()? };
+        for layer in rest.as_chunks::<LAYER_BYTES>().0 {
+            self.push_layer(Layer::decode(layer), growth).ok()?;
+        }
+        (self.exists() && self.header() == header).then_some(self)
+    }
+
+    fn has(&self, hashes: Hashes) -> bool {
+        self.layers().rev().any(|(index, layer)| {
+            layer.bits_of(hashes).all(|bit| {
+                let offset = (bit / 8) as usize;
+                self.page(index, offset)[offset % PAGE_BYTES] & 1 << (bit % 8) != 0
+            })
+        })
+    }
+
+    /// The page that holds the byte at `offset` of a layer's bitmap.
+    fn page(&self, index: usize, offset: usize) -> &[u8] {
+        self.tree().locate_number(page_number(index, offset)).1.map_or(&[0; PAGE_BYTES], |page| &page[NUMBER_BYTES..])
+    }
+
+    fn figures(&self, rank: usize) -> &[u8] {
+        &self.tree().get(rank).expect("the filter has this layer")[NUMBER_BYTES..]
+    }
+
+    /// Stores an element. An element never changes its length.
+    fn put(&mut self, number: u64, content: &[u8]) {
+        let tree = self.0.part_mut(0);
+        match tree.locate_number(number) {
+            (path, Some(_)) => tree.overwrite_at(&path, NUMBER_BYTES, content),
+            (path, None) => tree.insert_at(&path, &[&number.to_be_bytes()[..], content].concat()),
+        }
+    }
+
+    fn tree(&self) -> &Tree {
+        self.0.part(0)
+    }
+}
+
+fn page_number(index: usize, offset: usize) -> u64 {
+    (1 + index as u64) << 32 | (offset / PAGE_BYTES) as u64
+}
+
+fn split_at_pages(Range { start, end }: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let pages = start / PAGE_BYTES..end.div_ceil(PAGE_BYTES);
+    pages.map(move |page| start.max(page * PAGE_BYTES)..end.min((page + 1) * PAGE_BYTES))
+}
+
+impl From<Collection> for BloomFilter {
+    fn from(collection: Collection) -> Self {
+        Self(collection)
+    }
+}
+
+impl From<BloomFilter> for Collection {
+    fn from(filter: BloomFilter) -> Self {
+        filter.0
+    }
+}
+
+impl CollectionType for BloomFilter {
+    const TYPE: ValueType = ValueType::Bloom;
+}

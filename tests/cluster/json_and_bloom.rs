@@ -1,0 +1,104 @@
+//! JSON documents and Bloom filters among the other features, and at their limits. The transcripts cover the replies.
+
+use super::growing::AT_EASE;
+use super::harness::{Cluster, Connection};
+use super::upgrades::{Build, start_as, wait_for_latest_level};
+
+const PLAIN: &[&str] = &["--cluster-enabled", "no"];
+
+/// Each reply must contain its expected text.
+#[track_caller]
+fn check(connection: &mut Connection, steps: &[(&str, &str)]) {
+    connection.set_timeout(std::time::Duration::from_secs(60));
+    for (line, expected) in steps {
+        let reply = connection.call(&line.split(' ').collect::<Vec<_>>()).expect("answers").text();
+        assert!(reply.contains(expected), "{line:.100}: {reply:.200}");
+    }
+}
+
+#[test]
+fn input_beyond_a_limit_is_refused_and_changes_nothing() {
+    let cluster = Cluster::start(1, PLAIN);
+    let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
+    let long = "x".repeat(1 << 20);
+    let document = format!(r#"{{"deep":{},"long":"{long}","wide":[{}0]}}"#, nested(126), "0,".repeat(1099));
+    let steps: &[(&str, &str)] = &[
+        (&format!("JSON.SET k $ {document}"), "OK"),
+        (&format!("JSON.SET k $ {}", nested(128)), "recursion limit exceeded"),
+        (&format!("JSON.SET k $.new {}", nested(127)), "recursion limit exceeded"),
+        (&format!("JSON.MERGE k $.deep {}", nested(127)), "recursion limit exceeded"),
+        ("JSON.ARRAPPEND k $..* []", "recursion limit exceeded"),
+        (&format!("JSON.SET k $.wide[*] \"{long}\""), "would exceed 268435456 bytes"),
+        (&format!("JSON.DEL k $.{long}"), "limit of 16384 bytes"),
+        (&format!("JSON.DEL k $[?{}@]", "!".repeat(5000)), "limit of 32 nested"),
+        (&format!("JSON.DEL k $[?@=~'{}']", "x".repeat(1025)), "limit of 1024 bytes"),
+        (&format!("JSON.DEL k $.wide[{}*]", "*,".repeat(1000)), "limit of 1048576 matches"),
+        ("JSON.DEL k $.wide[?$.long>@]", "too much work"),
+        ("JSON.GET k $[?@=~'x{900}y']", "too much work"),
+        ("JSON.GET k", &document),
+    ];
+    check(&mut cluster.nodes[0].connect(), steps);
+}
+
+#[test]
+fn both_types_work_with_transactions_scripts_notifications_tracking_and_acl() {
+    let modules = ["--loadmodule", "/modules/rejson.so", "--loadmodule", "redisbloom.so"];
+    let cluster = Cluster::start(1, &[PLAIN, &modules, &["--notify-keyspace-events", "Ed"]].concat());
+    let [client, other, listener] = &mut [(); 3].map(|()| cluster.nodes[0].connect());
+    let track = format!("CLIENT TRACKING on REDIRECT {}", listener.call(&["CLIENT", "ID"]).unwrap().text());
+    check(listener, &[("SUBSCRIBE __redis__:invalidate", "1"), ("SUBSCRIBE __keyevent@0__:json.arrappend", "2")]);
+    check(client, &[("JSON.SET doc $ []", "OK"), (&track, "OK"), ("BF.EXISTS seen a", "0")]);
+    for (write, message) in [("BF.ADD seen a", "invalidate seen"), ("JSON.ARRAPPEND doc $ 7", "json.arrappend doc")] {
+        check(client, &[("WATCH doc seen", "OK"), ("MULTI", "OK"), ("JSON.DEL doc", "QUEUED")]);
+        check(other, &[(write, "1")]);
+        check(client, &[("EXEC", "(nil)")]);
+        assert!(listener.receive().unwrap().text().ends_with(message), "{write}");
+    }
+    let steps = [
+        ("MULTI", "OK"),
+        ("JSON.MSET doc $[0] 8 second $ 9", "QUEUED"),
+        ("EVAL return{redis.call('BF.ADD','seen','b'),redis.call('JSON.MGET','doc','second','.')} 0", "QUEUED"),
+        ("EXEC", "OK 1 [8] 9"),
+        ("SCAN 0 TYPE MBbloom-- COUNT 100000", "0 seen"),
+        ("INFO modules", "module:name=ReJSON,ver=80800"),
+        ("COMMAND LIST FILTERBY MODULE bf", "bf.add"),
+        ("ACL SETUSER app on nopass ~* +@json", "OK"),
+        ("AUTH app any", "OK"),
+        ("JSON.GET doc", "[8]"),
+        ("BF.CARD seen", "NOPERM"),
+    ];
+    check(other, &steps);
+}
+
+#[test]
+fn resp3_replies_have_native_types() {
+    let cluster = Cluster::start(1, PLAIN);
+    let mut connection = cluster.nodes[0].connect();
+    check(&mut connection, &[(r#"JSON.SET k $ {"a":[1,0.5,true]}"#, "OK")]);
+    let requests = "HELLO 3\nJSON.NUMINCRBY k $.a[*] 1\nJSON.TYPE k\nJSON.GET k FORMAT EXPAND\nBF.ADD f a\nQUIT\n";
+    connection.send_raw(requests.as_bytes()).unwrap();
+    let replies = std::io::read_to_string(connection.reader()).unwrap().replace("\r\n", " ");
+    assert!(replies.ends_with("*3 :2 ,1.5 _ *1 $6 object *1 *1 %1 $1 a *3 :2 ,1.5 #t #t +OK "), "{replies}");
+}
+
+#[test]
+fn writes_payloads_and_acl_rules_are_refused_while_a_node_of_release_0_2_is_a_member() {
+    let mut cluster = Cluster::prepare(2, &[&AT_EASE[..], PLAIN].concat());
+    start_as(&mut cluster.nodes[0], Build::Current);
+    start_as(&mut cluster.nodes[1], Build::Release02);
+    cluster.wait_ready();
+    let payload = b"\x07\x81E\xe2R8\xdf\x91,\x03\x05\x017\x00\x09\x00\xe7q\x81\xf1\xc0\x9a\x0b\xc6";
+    let lines = ["JSON.SET doc $ 1", "BF.RESERVE seen 0.1 9", "ACL SETUSER a +@json", "ACL SETUSER a (~* +bf.add)"];
+    let client = &mut cluster.nodes[0].connect();
+    let restore = |client: &mut Connection| client.call(&[&b"RESTORE"[..], b"copy", b"0", payload]).unwrap().text();
+    check(client, &lines.map(|line| (line, "feature level 3")));
+    assert!(restore(client).starts_with("ERR"));
+    check(client, &[("EXISTS doc seen copy", "0"), ("ACL SETUSER a +get -module", "OK")]);
+
+    assert_eq!(cluster.nodes[1].stop(), Some(0));
+    start_as(&mut cluster.nodes[1], Build::Current);
+    wait_for_latest_level(&cluster);
+    cluster.wait_ready();
+    check(client, &lines.map(|line| (line, "OK")));
+    assert_eq!(restore(client), "OK");
+}

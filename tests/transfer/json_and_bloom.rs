@@ -1,0 +1,37 @@
+//! JSON documents and Bloom filters in backups and imports. The transcripts hold payloads in the modules' own bytes.
+
+use super::sample::ask;
+use super::tools::{STEADY, WAIT, succeed};
+use crate::cluster::harness::{Cluster, Connection, Reply};
+
+#[test]
+fn small_and_large_values_go_through_a_backup_into_three_nodes_unchanged() {
+    let flags = [STEADY, &["--cluster-enabled", "no"]].concat();
+    let (source, target) = (Cluster::start(1, &flags), Cluster::start(3, &flags));
+    let long = format!("\"{}\"", "x".repeat(4000));
+    let members: Vec<_> = (0..200).rev().map(|number| format!(r#""\"\\\n{number}":[null,{long}]"#)).collect();
+    let (object, array) = (format!("{{{}}}", members.join(",")), format!("[{}]", [&long[..]; 200].join(",")));
+    // No path can hold this name.
+    let name = "n".repeat(20_000);
+    let items: Vec<_> = (0..300).map(|number| number.to_string()).collect();
+    let connection = &mut source.nodes[0].connect();
+    for line in [
+        r#"JSON.SET small $ {"b":1.0,"a":18446744073709551615}"#.to_owned(),
+        format!(r#"JSON.SET large $ {{"z":[1,{object},{array},2],"odd":{{"{name}":{array}}},"a":null}}"#),
+        format!("BF.MADD few {}", items.join(" ")),
+        format!("BF.INSERT many EXPANSION 15000 ITEMS {}", items.join(" ")),
+    ] {
+        assert!(!matches!(ask(connection, &line), Reply::Error(_)), "{line:.40}");
+    }
+    succeed(&source, &["backup", "backup.rdb"]);
+    let file = source.directory().join("backup.rdb");
+    assert_eq!(succeed(&target, &["import", file.to_str().unwrap()]), "Imported 4 keys.\n");
+
+    let dumps = |connection: &mut Connection| {
+        connection.set_timeout(WAIT);
+        ["small", "large", "few", "many"].map(|key| connection.call(&["DUMP", key]).unwrap())
+    };
+    let imported = &mut target.nodes[1].connect();
+    assert!(dumps(imported) == dumps(connection));
+    assert_eq!(ask(imported, &format!("BF.MEXISTS many {}", items.join(" "))).text(), ["1"; 300].join(" "));
+}
