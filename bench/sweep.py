@@ -188,7 +188,9 @@ class Sweep:
         found = [own.error] if own.error else []
         found += [f"above {bound // MB} MB"] * (own.peak_bytes > bound)
         found += [f"{growth:.0f} times the time"] * (peer is not None and growth > GROWTH_MAX)
-        row = f"| {label} | {size} | {own.cells()} | {peer.cells() if peer else '|'} | {', '.join(found)} |"
+        # Valkey refuses the commands that only Redis has.
+        peer_cells = peer.cells() if peer and not peer.error else "|"
+        row = f"| {label} | {size} | {own.cells()} | {peer_cells} | {', '.join(found)} |"
         print(row, flush=True)
         self.findings += [row] * bool(found)
 

@@ -37,6 +37,7 @@ FAMILIES = {
         small="""
             SET k{r} VALUE; SETNX a{i} VALUE; SETEX b{i} 9999 VALUE; PSETEX c{i} 9999999 VALUE; GETSET k{i} VALUE
             INCR k{r}; DECR k{r}; INCRBY k{r} 7; DECRBY k{r} 7; INCRBYFLOAT f{r} 0.5
+            INCREX k{r} UBOUND 9999 SATURATE EX 9999; SET a{i} VALUE IFNE x; DELEX k{i} IFDNE 0000000000000000
             GETEX k{r} EX 9999; EXPIRE k{r} 9999; PEXPIRE k{r} 9999999; PERSIST k{r}
             EXPIREAT k{r} 9999999999; PEXPIREAT k{r} 9999999999999; GETDEL k{r}; DELIFEQ k{i} {i}
             RENAME k{i} a{i}; RENAMENX a{i} b{i}; COPY b{i} c{i}; MOVE b{i} 1; DEL c{i}; UNLINK c{i}
@@ -63,6 +64,7 @@ FAMILIES = {
         amplifying="""
             BITOP NOT c{i} k
             BITOP XOR c k c
+            BITOP ONE c{i} k k k; BITOP DIFF d k c1; BITOP DIFF1 d c1 k; BITOP ANDOR d k k
             BITOP NOT c{i} k; BITFIELD c{i} [SET u8 {d} 1]
             COPY k c{i}; BITFIELD c{i} [SET u8 {d} 1]
             BITFIELD c{i} [SET u8 {d} 1]
@@ -135,6 +137,7 @@ FAMILIES = {
             ZADD a [0 a{j}]; ZREMRANGEBYLEX a - (a5""",
         amplifying="""
             ZUNIONSTORE c{i} 2 k few
+            ZUNIONSTORE c{i} 2 k few AGGREGATE COUNT
             ZINTERSTORE c{i} 2 k k
             ZDIFFSTORE c{i} 2 k few
             ZRANGESTORE c{i} k 0 -1
@@ -144,15 +147,21 @@ FAMILIES = {
         "EVAL for~i=1,1000~do~redis.call('XADD','k','0-*','field',ARGV[1])~end 1 k VALUE; XGROUP CREATE k g{i} 0",
         small="""
             XADD k MAXLEN {n} * field VALUE; XDEL k 0-{r}; XTRIM k MINID 0-{i}
+            XADD k IDMP p{i} r * f 1; XADD k IDMPAUTO p * f {i}; XIDMPRECORD k q {i} 0-{i}; XCFGSET k IDMP-MAXSIZE 9
+            XREADGROUP GROUP g1 c COUNT 2 CLAIM 99999 STREAMS k >; XNACK k g1 FAIL IDS 1 0-{i}
+            XREADGROUP GROUP g1 c COUNT 1 STREAMS k >; XACKDEL k g1 IDS 1 0-{i}; XDELEX k IDS 1 0-{r}
             XREADGROUP GROUP g1 c{i} COUNT 2 STREAMS k >; XCLAIM k g1 a 0 0-{i}; XACK k g1 0-{i}
             XREADGROUP GROUP g1 c COUNT 1 STREAMS k >; XAUTOCLAIM k g1 a 0 0-{i} COUNT 1; XSETID k {i}-0
             XGROUP CREATE k a{i} 0; XGROUP SETID k a{i} $; XGROUP CREATECONSUMER k g1 c{i}""",
         bulk="""
             XADD k * [f{j} VALUE]; XDEL k [0-{r}]
+            XNACK k g1 FAIL IDS 1000 [0-{r}] FORCE; XREADGROUP GROUP g1 c COUNT 500 CLAIM 0 STREAMS k >
+            XREADGROUP GROUP g1 c COUNT 1000 STREAMS k >; XACKDEL k g1 IDS 1000 [0-{j}]; XDELEX k IDS 1000 [0-{r}]
             XREADGROUP GROUP g1 c COUNT 1000 STREAMS k >; XCLAIM k g1 a 0 [0-{j}]; XACK k g1 [0-{r}]
             XREADGROUP GROUP g1 c COUNT 1000 STREAMS k >; XAUTOCLAIM k g1 a 0 0 COUNT 999; XGROUP DELCONSUMER k g1 a""",
         amplifying="""
             XGROUP CREATE k a 0; XREADGROUP GROUP a c STREAMS k >; XGROUP DESTROY k a
+            COPY k c REPLACE; XREADGROUP GROUP g1 c CLAIM 0 STREAMS c >; XTRIM c MAXLEN 9 ACKED; XTRIM c MAXLEN 9 DELREF
             COPY k c REPLACE; XTRIM c MAXLEN 9""",
     ),
     "geo": Family(
@@ -161,6 +170,7 @@ FAMILIES = {
         bulk="GEOADD k [2.{r} 2.{j} a{j}]",
         amplifying="""
             GEOSEARCHSTORE c{i} k FROMLONLAT 1 1 BYRADIUS 999 km
+            GEOSEARCHSTORE c{i} k BYPOLYGON 3 0 0 9 0 0 9
             GEORADIUS k 1 1 999 km STORE c{i}; GEORADIUSBYMEMBER k place:1 999 km STOREDIST d{i}""",
     ),
     "json": Family(

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use crate::clock::Timestamp;
-use crate::command::families::{SET_IF_EQUAL, bitfield_offsets, restored_bytes_min};
+use crate::command::families::{SET_IF, SET_IF_EQUAL, bitfield_offsets, restored_bytes_min};
 use crate::command::outline::Outline;
 use crate::command::parse::parse_integer;
 use crate::command::spec::{Flag, OpCode, Row};
@@ -22,7 +22,7 @@ static GROWS: LazyLock<[bool; OpCode::COUNT]> = LazyLock::new(|| {
     let mut grows = [false; OpCode::COUNT];
     let rows = table::rows_and_subcommands().filter(|row| row.has(Flag::DenyOom));
     let codes = rows.flat_map(|row| [row.run.plan().map(|(code, _)| code), row.joint.map(|(code, _)| code)]).flatten();
-    codes.chain([SET_IF_EQUAL]).for_each(|code| grows[usize::from(code.0)] = true);
+    codes.chain([SET_IF, SET_IF_EQUAL]).for_each(|code| grows[usize::from(code.0)] = true);
     grows
 });
 
@@ -44,7 +44,7 @@ pub fn replaced_bytes(batch: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> u6
         return 0;
     }
     let is_large_set = |op: &Outline<'_>| {
-        let sets = [OpCode::SET, OpCode::SETNX, OpCode::SETEX, OpCode::PSETEX, OpCode::GETSET, SET_IF_EQUAL];
+        let sets = [OpCode::SET, OpCode::SETNX, OpCode::SETEX, OpCode::PSETEX, OpCode::GETSET, SET_IF, SET_IF_EQUAL];
         op.body.len() >= LOOKED_UP_BYTES_MIN && sets.contains(&op.header.code)
     };
     let replaced = |op: Outline<'_>| {

@@ -43,9 +43,9 @@ pub mod table;
 
 pub(crate) use errors::SentinelError;
 pub use errors::{
-    AclError, BackupError, Denial, DenialReason, EvalError, FunctionError, GeoError, HashError, HyperLogLogError,
-    ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, TrackingError, TransactionError,
-    WireError,
+    AclError, BackupError, Denial, DenialReason, EvalError, FilterError, FunctionError, GeoError, HashError,
+    HyperLogLogError, ListError, PubsubError, SetError, SortError, SortedSetError, StreamError, StringError,
+    TrackingError, TransactionError, WireError,
 };
 pub(crate) use families::JSON_PATH_BYTES_MAX;
 #[cfg(fuzzing)]
@@ -61,6 +61,7 @@ pub(crate) use listing::listed_bytes;
 pub(crate) use modules::{MODULE_VERSION, MODULES, modules_reply};
 pub(crate) use names::CommandNames;
 pub use outline::Outline;
+pub(crate) use parse::{Argv, Keyword};
 pub use parse::{
     GLOB_STEPS_MAX, IntegerText, database_argument, glob_matches, glob_matches_ignoring_case, integer_argument,
     parse_integer,

@@ -14,7 +14,9 @@ use crate::keyspace::tree::{Leaf, Tree};
 use crate::keyspace::types::hash;
 
 /// The most trees of one collection.
-pub const PARTS_MAX: usize = 8;
+pub const PARTS_MAX: usize = 16;
+/// § Release 0.2 refuses a collection with more trees than this.
+const LEVEL_2_PARTS_MAX: usize = 8;
 
 /// Cloning takes O(1).
 #[derive(Debug, Clone)]
@@ -70,7 +72,8 @@ impl Collection {
 
     /// The lowest feature level at which the collection may be stored.
     pub(crate) fn level(&self) -> u16 {
-        self.shape.level()
+        let has_later_parts = self.parts.iter().skip(LEVEL_2_PARTS_MAX).any(|part| !part.is_empty());
+        self.shape.level().max(if has_later_parts { 3 } else { 1 })
     }
 
     /// Panics if the type has no such encoding.

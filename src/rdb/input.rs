@@ -21,11 +21,13 @@ pub struct Input<'a> {
     rest: &'a [u8],
     /// What decompressed strings and restored elements may still add up to.
     room_bytes: u64,
+    /// § Streams are read as release 0.2 reads them, for a RESTORE that was logged below feature level 3.
+    pub(crate) has_level_2_streams: bool,
 }
 
 impl<'a> Input<'a> {
     pub fn new(bytes: &'a [u8], expanded_bytes_max: u64) -> Self {
-        Self { rest: bytes, room_bytes: expanded_bytes_max }
+        Self { rest: bytes, room_bytes: expanded_bytes_max, has_level_2_streams: false }
     }
 
     pub fn is_empty(&self) -> bool {

@@ -8,13 +8,16 @@
 //! group      name | last id | [19] entries read | pending entries | consumers | [27] raw ids without an owner
 //! pending    raw id | delivery time | deliveries
 //! consumer   name | seen time | [21] active time | raw ids
+//! producers  seconds | receipts per producer | (name | (request | id)...)... | added | duplicates
 //! ```
 //! Each list begins with its count. An id is two lengths, a raw id 16 bytes big-endian, a time 8 bytes little-endian.
 
 use std::collections::BTreeMap;
 
 use crate::clock::Timestamp;
-use crate::keyspace::types::stream::{ConsumerGroup, ConsumerNumber, Figures, Pending, Stream, StreamId};
+use crate::keyspace::types::stream::{
+    ConsumerGroup, ConsumerNumber, Figures, Idempotence, Pending, Receipt, Stream, StreamId,
+};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::kinds;
@@ -37,10 +40,11 @@ pub fn read_stream(kind: u8, input: &mut Input<'_>, stream: &mut Stream) -> Resu
     require(stream.top_id().is_none_or(|top| top <= last_id))?;
     stream.set_figures(figures);
     repeat(input, |input| read_group(kind, input, stream))?;
-    if kind >= kinds::STREAM_PRODUCERS {
-        skip_producers(input)?;
+    match kind {
+        ..kinds::STREAM_PRODUCERS => Ok(()),
+        _ if input.has_level_2_streams => skip_producers(input),
+        _ => read_producers(input, stream),
     }
-    Ok(())
 }
 
 fn read_node(input: &mut Input<'_>, stream: &mut Stream) -> Result<(), DumpError> {
@@ -108,8 +112,15 @@ fn read_group(kind: u8, input: &mut Input<'_>, stream: &mut Stream) -> Result<()
         stream.set_consumer(&group, &name, &consumer);
         repeat(input, |input| adopt(raw_id(input.array()?), consumer.number, &group, &mut unowned, stream))
     })?;
-    if kind >= kinds::STREAM_RELEASED {
-        // Redis shows the entries that XNACK has released under an empty name. Here a consumer of that name owns them.
+    if kind >= kinds::STREAM_RELEASED && !input.has_level_2_streams {
+        repeat(input, |input| {
+            let id = raw_id(input.array()?);
+            let (_, deliveries) = unowned.remove(&id).ok_or(DumpError::Format)?;
+            stream.release(&group, id, deliveries);
+            Ok(())
+        })?;
+    } else if kind >= kinds::STREAM_RELEASED {
+        // Level 2 has no released entries, so a consumer with an empty name owns them.
         repeat(input, |input| {
             let nameless = stream.consumer(&group, b"");
             let consumer = nameless.unwrap_or_else(|| stream.meet_consumer(&group, b"", Timestamp(0)));
@@ -132,8 +143,28 @@ fn adopt(
     Ok(())
 }
 
-/// What Redis 8.6 remembers to recognize a repeated XADD, which Kvorum does not offer: two settings, each producer's
-/// recent requests, and two counters.
+fn read_producers(input: &mut Input<'_>, stream: &mut Stream) -> Result<(), DumpError> {
+    let mut settings =
+        Idempotence { seconds: input.length()?, receipts_per_producer: input.length()?, ..Idempotence::default() };
+    require((1..=Idempotence::SECONDS_MAX).contains(&settings.seconds))?;
+    require((1..=Idempotence::RECEIPTS_PER_PRODUCER_MAX).contains(&settings.receipts_per_producer))?;
+    repeat(input, |input| {
+        let producer = input.string()?;
+        repeat(input, |input| {
+            let (request, id) = (input.string()?, read_id(input)?);
+            // A receipt is stored three times.
+            input.charge(3 * (producer.len() + request.len() + size_of::<StreamId>()))?;
+            stream.add_receipt(Receipt { producer: &producer, request: &request, id }, &settings);
+            Ok(())
+        })
+    })?;
+    (settings.added_count, settings.duplicate_count) = (input.length()?, input.length()?);
+    if settings != Idempotence::default() || stream.receipt_count() > 0 {
+        stream.set_idempotence(settings);
+    }
+    Ok(())
+}
+
 fn skip_producers(input: &mut Input<'_>) -> Result<(), DumpError> {
     let _settings = (input.length()?, input.length()?);
     repeat(input, |input| {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a stream with a consumer whose active time is not its seen time | Redis 7.2 and later, Valkey |
 //! | a stream with a name or value of 16,378, 2,097,146 or 268,435,450 bytes (see `packed.rs`) | Redis 8.8 |
+//! | a stream with entries that XNACK has released, or with idempotent producers | Redis 8.8 |
 //! | a hash with expiring fields | Redis 7.4 and later; Valkey has a type of its own that Redis does not read |
 //! | a JSON document, a Bloom filter | Redis 8, and other servers with the module |
 //! | any other | Redis 7.0 and later, Valkey |
@@ -14,7 +15,7 @@ use crate::clock::Timestamp;
 use crate::keyspace::types::hash::Hash;
 use crate::keyspace::types::list::List;
 use crate::keyspace::types::set::Set;
-use crate::keyspace::types::stream::{ConsumerGroup, Stream, StreamEntry, StreamId};
+use crate::keyspace::types::stream::{ConsumerGroup, Idempotence, Stream, StreamEntry, StreamId};
 use crate::keyspace::types::zset::SortedSet;
 use crate::keyspace::{AnyValue, ValueType};
 use crate::rdb::kinds::{self, Version};
@@ -98,7 +99,12 @@ fn write_hash(earliest_expiry: Option<Timestamp>, hash: &Hash, key: Option<&[u8]
 fn write_stream(stream: &Stream, key: Option<&[u8]>, output: &mut Output) -> Option<()> {
     // A reader of the older type takes a consumer's seen time for its active time.
     let mut consumers = stream.groups().flat_map(|(_, group)| stream.consumers(&group));
-    let (kind, version) = if consumers.all(|(_, consumer)| consumer.active_at == Some(consumer.seen_at)) {
+    let has_producers =
+        stream.receipt_count() > 0 || stream.idempotence().is_some_and(|own| own != Idempotence::default());
+    let has_released = stream.groups().any(|(_, group)| stream.released_count(&group) > 0);
+    let (kind, version) = if has_producers || has_released {
+        (kinds::STREAM_RELEASED, Version::REDIS_8_8)
+    } else if consumers.all(|(_, consumer)| consumer.active_at == Some(consumer.seen_at)) {
         (kinds::STREAM_COUNTERS, Version::REDIS_7_0)
     } else {
         (kinds::STREAM_ACTIVE_TIMES, Version::REDIS_7_2)
@@ -120,6 +126,28 @@ fn write_stream(stream: &Stream, key: Option<&[u8]>, output: &mut Output) -> Opt
         output.string(name)?;
         write_group(kind, stream, &group, output)?;
     }
+    if kind >= kinds::STREAM_PRODUCERS {
+        write_producers(stream, output)?;
+    }
+    Some(())
+}
+
+fn write_producers(stream: &Stream, output: &mut Output) -> Option<()> {
+    let settings = stream.idempotence().unwrap_or_default();
+    output.length(settings.seconds);
+    output.length(settings.receipts_per_producer);
+    output.count(stream.producers().count());
+    for producer in stream.producers() {
+        let receipts = stream.receipts_from(producer, StreamId::ZERO);
+        output.string(producer)?;
+        output.count(receipts.len());
+        for receipt in receipts {
+            output.string(receipt.request)?;
+            write_id(receipt.id, output);
+        }
+    }
+    output.length(settings.added_count);
+    output.length(settings.duplicate_count);
     Some(())
 }
 
@@ -182,12 +210,16 @@ fn write_group(kind: u8, stream: &Stream, group: &ConsumerGroup, output: &mut Ou
     for (name, consumer) in stream.consumers(group) {
         output.string(name)?;
         output.time(consumer.seen_at);
-        if kind == kinds::STREAM_ACTIVE_TIMES {
+        if kind >= kinds::STREAM_ACTIVE_TIMES {
             output.time(consumer.active_at.unwrap_or(Timestamp(-1)));
         }
         let mut ids = stream.owned_ids(consumer.number, StreamId::ZERO);
         output.count(ids.len());
         ids.try_for_each(|id| write_raw_id(id, output))?;
+    }
+    if kind >= kinds::STREAM_RELEASED {
+        output.count(stream.released_count(group));
+        stream.released_ids(group).into_iter().try_for_each(|id| write_raw_id(id, output))?;
     }
     Some(())
 }

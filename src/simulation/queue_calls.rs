@@ -59,7 +59,33 @@ const EDITS: &[&str] = &[
     "LMOVE @list @list LEFT RIGHT",
     "PEXPIRE @zset 200",
     "UNLINK @hash @set",
+    "HSETEX @hash XX FIELDS 1 # #",
+    "ZINTERSTORE @zset 2 @zset @set AGGREGATE COUNT",
+    "GEOSEARCHSTORE @places @zset BYPOLYGON 3 -180 -85.05112878 0 -85.05112878 -180 0",
+    "INCREX @counter BYINT # UBOUND 2000 SATURATE PX 900 ENX",
+    "SET @text ~ IFNE ~",
+    "BITOP ONE @text @text @counter",
+    "DELEX @text IFDNE 0000000000000000",
 ];
+
+/// The same for one stream, to which [`STREAM_SCRIPT`] first adds an entry.
+const STREAM_EDITS: &[&str] = &[
+    "XADD % IDMP producer ~ * field #",
+    "XADD % IDMPAUTO ~ MAXLEN 20 ACKED * field value",
+    "XIDMPRECORD % recorder ^ ^",
+    "XCFGSET % IDMP-DURATION 2 IDMP-MAXSIZE 3",
+    "XNACK % group FAIL IDS 1 ^",
+    "XREADGROUP GROUP group other COUNT 3 CLAIM # STREAMS % >",
+    "XACKDEL % group ACKED IDS 1 ^",
+    "XDELEX % KEEPREF IDS 1 ^",
+    "XTRIM % MAXLEN 30 DELREF",
+];
+/// Makes a new entry pending, and runs its arguments with the key for `%` and the id for `^`. Tabs separate its words.
+const STREAM_SCRIPT: &str = "redis.pcall('XGROUP','CREATE',KEYS[1],'group',0,'MKSTREAM');\
+    local\tmarks={['%']=KEYS[1],['^']=redis.call('XADD',KEYS[1],'*','field','value')};\
+    redis.call('XREADGROUP','GROUP','group','consumer','STREAMS',KEYS[1],'>');\
+    for\tat,word\tin\tipairs(ARGV)do\tARGV[at]=marks[word]or(word)end;\
+    return(redis.call(unpack(ARGV)))";
 
 #[derive(Debug, Clone, Copy)]
 pub enum Role {
@@ -198,6 +224,10 @@ fn edit(tag: &'static str, chance: &mut Chance) -> Call {
     let (command, effect) = match chance.below(8) {
         0 => (format!("MSET {tag}a {value} {tag}b {value} {tag}c {value}"), Effect::Nothing),
         1 => (format!("MGET {tag}a {tag}b {tag}c"), Effect::ReadEqual),
+        2 => {
+            let words: Vec<_> = pick(STREAM_EDITS, chance).split(' ').map(|word| fill_in(word, tag, chance)).collect();
+            (format!("EVAL {STREAM_SCRIPT} 1 {tag}edited-stream {}", words.join(" ")), Effect::Nothing)
+        }
         _ => {
             let words: Vec<_> = pick(EDITS, chance).split(' ').map(|word| fill_in(word, tag, chance)).collect();
             (words.join(" "), Effect::Nothing)

@@ -223,3 +223,28 @@ fn a_stream_serves_each_consumer_group_in_order_and_each_reader_from_its_id() {
         wait_for_blocked(node, blocked);
     }
 }
+
+#[test]
+fn a_consumer_that_claims_is_woken_by_a_release_and_by_the_passing_of_time() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    let claim = |name, idle_ms| format!("XREADGROUP GROUP g {name} BLOCK 0 CLAIM {idle_ms} STREAMS s >");
+    say(node, "XGROUP CREATE s g 0 MKSTREAM");
+    let [mut plain, mut patient, mut eager] = block_all(
+        node,
+        ["XREADGROUP GROUP g plain BLOCK 0 STREAMS s >", &claim("patient", 9_000_000), &claim("eager", 200)],
+    );
+    say(node, "XADD s 1 f v");
+    assert_eq!(answer(&mut plain), "s 1-0 f v");
+    let claimed = answer(&mut eager);
+    let ["s", "1-0", "f", "v", idle_ms, "1"] = words(&claimed)[..] else { panic!("{claimed}") };
+    assert!(idle_ms.parse::<u64>().unwrap() >= 200, "{claimed}");
+
+    assert_eq!(say(node, "XNACK s g FAIL IDS 1 1"), "1");
+    assert!(answer(&mut patient).ends_with(" 2"));
+    assert!(say(node, &claim("late", 100)).ends_with(" 3"), "the entry was pending before the wait began");
+
+    say(node, "XDEL s 1");
+    assert_eq!(say(node, "XREADGROUP GROUP g last BLOCK 100 CLAIM 10 STREAMS s >"), "(nil)");
+    assert_eq!(say(node, "XPENDING s g"), "1 1-0 1-0 late 1");
+}

@@ -32,9 +32,11 @@ mod growing;
 pub mod harness;
 mod http_client;
 mod http_keys;
+mod idempotent_producers;
 mod introspection;
 mod json_and_bloom;
 mod json_model;
+mod level_3_writes;
 mod long_work;
 mod low_disk;
 #[cfg(target_os = "linux")]
@@ -89,5 +91,6 @@ mod unread;
 mod upgrades;
 mod used_memory;
 mod user_text;
+mod valkey_commands;
 mod withdrawn_access;
 mod zones;

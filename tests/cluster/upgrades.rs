@@ -59,7 +59,7 @@ pub fn start_as(node: &mut Node, build: Build) {
     node.start();
 }
 
-fn start_cluster(builds: &[Build]) -> Cluster {
+pub fn start_cluster(builds: &[Build]) -> Cluster {
     let mut cluster = Cluster::prepare(builds.len(), &[&AT_EASE[..], &["--log-bytes-max", "1mb"]].concat());
     cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, *build));
     wait_all_ready(&cluster);

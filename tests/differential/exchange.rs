@@ -1,6 +1,6 @@
 //! DUMP on one server and RESTORE on the other, both ways, for every type and every encoding that the oracle writes.
 
-use super::cases::Pool;
+use super::cases::{Pool, without_idle_times, without_unused_fields};
 use super::oracle::Oracle;
 use super::oracle::Version::{self, Redis, Valkey};
 use super::reply::{Compare, Reply, exact, unordered, unordered_pairs};
@@ -33,6 +33,12 @@ const OWN_POOLS: &[Pool] = &[
 
 const STREAM: &str = "XINFO STREAM k FULL COUNT 0";
 const ENTRIES: &str = "150x XADD k 7-* a $wide ; XADD k 8-* $pair $pair? ; XADD k 99999999999999999-* a $item";
+const RELEASES: &[&str] = &[
+    "20x XADD k 7-* a 1",
+    "XGROUP CREATE k g 0",
+    "XREADGROUP GROUP g c STREAMS k >",
+    "9x XNACK k g FAIL IDS 1 7-<0..19>",
+];
 
 const SAMPLES: &[Sample] = &[
     Sample::new(&["SET k $item"], "GET k", exact),
@@ -84,6 +90,21 @@ const SAMPLES: &[Sample] = &[
             as_in_every_release,
         )
     },
+    Sample {
+        makers: &[Redis(8, 8)],
+        readers: &[Redis(8, 8)],
+        ..Sample::new(
+            &["XADD k 9000000000000 a 1", "XCFGSET k IDMP-MAXSIZE <2..9>", "30x XADD k IDMP p<1..3> <1..9> * a 1"],
+            STREAM,
+            as_in_every_release,
+        )
+    },
+    Sample { makers: &[Redis(8, 8)], readers: &[Redis(8, 8)], ..Sample::new(RELEASES, STREAM, as_in_every_release) },
+    Sample {
+        makers: &[Redis(8, 8)],
+        readers: &[Redis(8, 8)],
+        ..Sample::new(RELEASES, "XREADGROUP GROUP g d CLAIM 1000000000 STREAMS k >", without_idle_times)
+    },
 ];
 
 #[test]
@@ -125,7 +146,7 @@ impl Sample {
             (0..count).for_each(|_| drop(call(source, &templates.expand(template, b""))));
         }
         let read = templates.expand(self.read, b"");
-        let (mut expected, payload) = (call(source, &read), call(source, &["DUMP", "k"]).text);
+        let (payload, mut expected) = (call(source, &["DUMP", "k"]).text, call(source, &read));
         call(target, &[&b"RESTORE"[..], b"k", b"0", &payload, b"REPLACE"]);
         let mut found = call(target, &read);
         [&mut expected, &mut found].into_iter().for_each(self.compare);
@@ -149,9 +170,10 @@ fn as_numbers(reply: &mut Reply) {
 
 /// Keeps the fields of XINFO that every release has and computes alike.
 fn as_in_every_release(reply: &mut Reply) {
+    without_unused_fields(reply);
     reply.items.iter_mut().for_each(as_in_every_release);
     if reply.items.first().is_some_and(|first| matches!(&first.text[..], b"length" | b"name")) {
-        let prefixes = ["radix-", "lag", "active-time", "idmp-", "pids-", "iids-", "nacked-"];
+        let prefixes = ["radix-", "lag", "active-time"];
         let is_kept = |pair: &&[Reply]| !prefixes.iter().any(|prefix| pair[0].text.starts_with(prefix.as_bytes()));
         (reply.items, reply.text) = (reply.items.chunks(2).filter(is_kept).flatten().cloned().collect(), Vec::new());
     }

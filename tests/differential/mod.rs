@@ -15,6 +15,7 @@ mod events;
 mod exchange;
 pub mod oracle;
 mod reply;
+mod server;
 mod template;
 mod wrapping;
 

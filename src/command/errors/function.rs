@@ -47,4 +47,6 @@ pub enum FunctionError {
     TooManyChanges,
     #[error("ERR the command was interrupted because this node is stopping")]
     Interrupted,
+    #[error("NOSCRIPT No matching script.")]
+    NoScriptToShow,
 }

@@ -6,8 +6,8 @@ use crate::cluster::NodeId;
 use crate::command::errors::acl::AclError;
 use crate::command::errors::tracking::TrackingError;
 use crate::command::errors::{
-    BloomError, EvalError, FunctionError, GeoError, HashError, HyperLogLogError, JsonError, ListError, PubsubError,
-    SetError, SortError, SortedSetError, StreamError, TransactionError,
+    BloomError, EvalError, FilterError, FunctionError, GeoError, HashError, HyperLogLogError, JsonError, ListError,
+    PubsubError, SetError, SortError, SortedSetError, StreamError, StringError, TransactionError,
 };
 use crate::protocol::{Args, Reply, byte_char};
 use crate::rdb::DumpError;
@@ -78,6 +78,8 @@ pub enum WireError {
     BitArgument,
     #[error("ERR BITOP NOT must be called with a single source key.")]
     BitopNotSources,
+    #[error("ERR BITOP {0} must be called with at least two source keys.")]
+    BitopTooFewSources(&'static str),
     /// Our own: every replica would be busy for too long.
     #[error("ERR BITOP sources exceed maximum allowed size (8589934592 bytes together)")]
     BitopTooLarge,
@@ -177,6 +179,10 @@ pub enum WireError {
     Sort(#[from] SortError),
     #[error(transparent)]
     Stream(#[from] StreamError),
+    #[error(transparent)]
+    String(#[from] StringError),
+    #[error(transparent)]
+    Filter(#[from] FilterError),
     #[error(transparent)]
     Tracking(#[from] TrackingError),
     #[error(transparent)]

@@ -25,4 +25,13 @@ pub enum GeoError {
     NoCenter(&'static str),
     #[error("ERR exactly one of BYRADIUS and BYBOX can be specified for {0}")]
     NoShape(&'static str),
+    #[error("ERR invalid number of vertices")]
+    VertexCount,
+    #[error("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")]
+    TooFewVertices,
+    /// These two are our own.
+    #[error("ERR a polygon can have at most {0} vertices")]
+    TooManyVertices(usize),
+    #[error("ERR too many places are near this polygon; use fewer vertices or a smaller area")]
+    PolygonTooCostly,
 }

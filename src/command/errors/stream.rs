@@ -77,4 +77,53 @@ pub enum StreamError {
     ClaimOption(String),
     #[error("ERR COUNT must be > 0")]
     ClaimCount,
+    #[error("ERR min-idle-time is not an integer or out of range")]
+    IdleTimeNotAnInteger,
+    #[error("ERR min-idle-time must be a positive integer")]
+    IdleTimeNegative,
+
+    // XDELEX and XACKDEL.
+    #[error("ERR Number of IDs must be a positive integer")]
+    IdCountNotPositive,
+    #[error("ERR The `numids` parameter must match the number of arguments")]
+    TooFewIds,
+    #[error("ERR IDS option is required")]
+    NoIds,
+
+    // XNACK.
+    #[error("ERR mode must be SILENT, FAIL, or FATAL")]
+    NackMode,
+    #[error("ERR Unrecognized XNACK option '{0}'")]
+    NackOption(String),
+    #[error("ERR numids must be a positive integer")]
+    NackIdCountNotPositive,
+    #[error("ERR number of IDs doesn't match numids")]
+    NackTooFewIds,
+    #[error("ERR syntax error, expected IDS keyword")]
+    NackNoIds,
+    #[error("ERR Invalid RETRYCOUNT value, must be >= 0")]
+    RetryCountNegative,
+
+    // Idempotent producers.
+    #[error("ERR syntax error, IDMP/IDMPAUTO specified multiple times")]
+    ProducerRepeated,
+    #[error("ERR syntax error, {option} requires a non-empty {what} ID")]
+    OptionNeedsName { option: &'static str, what: &'static str },
+    #[error("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")]
+    ProducerWithExplicitId,
+    #[error("ERR {0} ID must be non-empty")]
+    EmptyName(&'static str),
+    /// Our own.
+    #[error("ERR a producer ID or an idempotent ID can have at most {0} bytes")]
+    NameTooLong(usize),
+    #[error("ERR No such message in stream")]
+    NoSuchEntry,
+    #[error("ERR IID already exists for this producer with a different stream ID")]
+    ReceiptForOtherEntry,
+    #[error("ERR At least one parameter must be specified")]
+    NoSetting,
+    #[error("ERR {0} specified multiple times")]
+    SettingRepeated(&'static str),
+    #[error("ERR {name} must be between 1 and {max} {unit}")]
+    SettingOutOfRange { name: &'static str, max: u64, unit: &'static str },
 }

@@ -22,4 +22,6 @@ pub enum SortedSetError {
     NoInputKeys(&'static str),
     #[error("ERR weight value is not a float")]
     Weight,
+    #[error("ERR NOSCORES option can only be used in ZSCAN")]
+    NoScoresOutsideZscan,
 }

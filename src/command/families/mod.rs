@@ -27,7 +27,7 @@ pub use geo::found_bytes;
 pub use json::fuzzing::check_json;
 pub use json::{Extent, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
-pub use string::{SET_IF_EQUAL, large_patch};
+pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
 pub use zset::range_bytes;
 
 pub const FAMILIES: &[Family] = &[
@@ -59,5 +59,6 @@ pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[
     (OpCode::FLUSH_SLOTS, Applier::Group),
     (OpCode::FOUND, Applier::Group),
     (OpCode::MOVE, Applier::Group),
-    (string::SET_IF_EQUAL, Applier::Logged { run: string::set_if_equal, duration: Duration::Short }),
+    (string::SET_IF_EQUAL, Applier::Logged { run: string::set_if, duration: Duration::Short }),
+    (string::SET_IF, Applier::Logged { run: string::set_if, duration: Duration::Long }),
 ];

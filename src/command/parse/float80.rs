@@ -27,7 +27,8 @@ pub enum Float80 {
 }
 
 impl Float80 {
-    const ZERO: Self = Self::Finite { negative: false, significand: 0, exponent: EXPONENT_MIN };
+    pub(crate) const ZERO: Self = Self::Finite { negative: false, significand: 0, exponent: EXPONENT_MIN };
+    pub(crate) const MAX: Self = Self::Finite { negative: false, significand: u64::MAX, exponent: EXPONENT_MAX };
 
     /// `None` where Redis says "value is not a valid float".
     pub fn parse(text: &[u8]) -> Option<Self> {
@@ -108,6 +109,24 @@ impl Float80 {
         };
         let finite = round_shifted(negative, sum, exponent, false);
         (!matches!(finite, Self::Infinite { .. })).then_some(finite)
+    }
+
+    pub(crate) fn negated(mut self) -> Self {
+        let (Self::Finite { negative, .. } | Self::Infinite { negative }) = &mut self;
+        *negative = !*negative;
+        self
+    }
+
+    /// An integer that orders as the number does. Both zeros give 0.
+    pub(crate) fn ordinal(self) -> i128 {
+        let (negative, magnitude) = match self {
+            Self::Finite { significand: 0, .. } => (false, 0),
+            Self::Finite { negative, significand, exponent } => {
+                (negative, i128::from(exponent - EXPONENT_MIN) << 64 | i128::from(significand))
+            }
+            Self::Infinite { negative } => (negative, i128::MAX),
+        };
+        if negative { -magnitude } else { magnitude }
     }
 
     /// `%.17Lf` without trailing zeros and without a minus sign before zero.

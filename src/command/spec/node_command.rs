@@ -60,6 +60,7 @@ pub enum NodeCommand {
     /// REPLICAOF and SLAVEOF.
     Replicaof,
     Failover,
+    Clusterscan,
 }
 
 /// The commands that open and close a transaction.
@@ -116,6 +117,7 @@ pub enum ClientCommand {
     Caching,
     MaintNotifications,
     Unblock,
+    Capa,
 }
 
 /// Subcommands of `CONFIG`; its `HELP` is `NodeCommand::Help`.
@@ -148,6 +150,7 @@ pub enum ScriptCommand {
     Flush,
     Kill,
     Debug,
+    Show,
 }
 
 /// Subcommands of `MEMORY`; its `HELP` is `NodeCommand::Help`.
@@ -212,6 +215,7 @@ pub enum ClusterCommand {
     Hashslot,
     Kvorum,
     Peer,
+    SlotStats,
 }
 
 /// Subcommands of `CLUSTER` by which Redis changes the nodes of a cluster.

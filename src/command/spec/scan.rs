@@ -3,7 +3,7 @@
 //! A command calls [`Scan::begin`], takes a page from its collection (a small one is a single page), passes that to
 //! [`Scan::select`], and writes the elements that it gets back.
 
-use crate::command::errors::{HashError, WireError};
+use crate::command::errors::{HashError, SortedSetError, WireError};
 use crate::command::parse::{Argv, GLOB_STEPS_MAX, IntegerText, glob_matches};
 use crate::command::spec::read_view::Db;
 use crate::command::spec::sample::ELEMENT_WORK_BYTES;
@@ -48,6 +48,8 @@ impl<'a> Scan<'a> {
                 b"match" => scan.pattern = Some(args.word()?).filter(|pattern| *pattern != b"*"),
                 b"novalues" if T::TYPE == ValueType::Hash => scan.with_values = false,
                 b"novalues" => return Err(HashError::NoValuesOutsideHscan.into()),
+                b"noscores" if T::TYPE == ValueType::SortedSet => scan.with_values = false,
+                b"noscores" => return Err(SortedSetError::NoScoresOutsideZscan.into()),
                 _ => return Err(WireError::Syntax),
             }
         }

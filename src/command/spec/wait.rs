@@ -30,6 +30,8 @@ pub struct Wait {
     pub group: Option<Bytes>,
     /// For XREAD, the id after which it reads each key.
     pub after_ids: Vec<StreamId>,
+    /// For XREADGROUP CLAIM: the wait also ends when a pending entry has been idle for this long.
+    pub claim_idle_ms: Option<i64>,
 }
 
 impl Wait {
@@ -44,6 +46,7 @@ impl Wait {
             count_max: 1,
             group: None,
             after_ids: Vec::new(),
+            claim_idle_ms: None,
         }
     }
 

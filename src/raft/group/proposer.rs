@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::clock::{Boottime, Timestamp};
 use crate::command::op::EntryFacts;
-use crate::keyspace::Scratch;
+use crate::keyspace::{Scratch, Time};
 use crate::planted::{self, Bug};
 use crate::raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
 use crate::raft::group::room::RoomState;
@@ -37,6 +37,8 @@ const BATCH_OPS_MAX: u32 = 1024;
 const LARGE_BYTES_MIN: usize = 64 << 10;
 /// How long an entry waits for the clients that the one before has answered.
 const COHORT_WAIT_MAX: Duration = Duration::from_millis(1);
+/// How often the group's clock is read while an alarm is set, since that clock can jump.
+const ALARM_CHECK_MS: u64 = 1000;
 
 /// This replica's leadership as the proposer needs it.
 #[derive(Debug)]
@@ -123,6 +125,24 @@ enum Verdict {
     Never,
 }
 
+/// The next entry's stamp will not be below this clock.
+fn time_of(state: &GroupState) -> Time {
+    let stamp = state.stamp();
+    Time::new(stamp, state.clock.now(Boottime::now()).max(stamp))
+}
+
+/// Returns when the passing of time has marked an awaited key. Cancel-safe.
+async fn await_alarm(state: &GroupState) {
+    while let Some(at) = state.waiters.next_alarm() {
+        let now = time_of(state).clock;
+        if at <= now {
+            return state.waiters.ring_alarms(now);
+        }
+        tokio::time::sleep(Duration::from_millis(at.as_ms().abs_diff(now.as_ms()).min(ALARM_CHECK_MS))).await;
+    }
+    std::future::pending().await
+}
+
 impl Proposer {
     pub fn new(
         state: Arc<GroupState>,
@@ -166,6 +186,7 @@ impl Proposer {
                 },
                 // The next entry may hold the attempts of blocked clients alone.
                 () = self.state.waiters.marked.notified() => (),
+                () = await_alarm(&self.state) => (),
                 // The next entry may hold evictions alone.
                 () = self.evictor.account.pressed.notified() => (),
             }
@@ -220,7 +241,7 @@ impl Proposer {
     pub(super) fn add_attempts(&self, leadership: &Leadership, submissions: &mut Vec<Submission>) {
         if self.state.waiters.is_in_use() {
             let (state, level) = (&self.state, self.state.level.load(Ordering::Relaxed));
-            state.waiters.add_attempts(submissions, &state.keyspace, state.stamp(), level);
+            state.waiters.add_attempts(submissions, &state.keyspace, time_of(state), level);
             reroute(submissions.extract_if(.., |one| one.chunk.waiter.is_some() && !self.admits(leadership, one)));
         }
     }

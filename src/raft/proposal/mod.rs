@@ -6,6 +6,7 @@
 //! commands, and `wait_queues` picks those that a key can serve. `evaluation` turns transactions and scripts into ops,
 //! and `watches` holds the keys that clients WATCH. `mark` ties a chunk to a forwarded call.
 
+mod alarms;
 mod chunk;
 mod cue;
 mod cycle;

@@ -3,7 +3,7 @@
 //! § The cost of a write follows the clients that it serves. Waiters that compete for the same elements stand in one
 //! queue, and only as many are due as it takes to use those elements up. The rest are not even visited.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -36,6 +36,8 @@ struct Queue {
     waiters: BTreeMap<(StreamId, WaiterId), usize>,
     /// `feeds` when the consumer group was last seen to have nothing to deliver. That holds until the next feed.
     drained_at: Option<u64>,
+    /// The waiters that also claim idle entries, by the idle time that they ask for.
+    claimers: BTreeSet<(i64, WaiterId)>,
 }
 
 /// The data as of the last applied op.
@@ -63,6 +65,7 @@ impl KeyQueues {
         });
         let queue = self.0[index].queues.entry(seat.wait.group.clone()).or_default();
         queue.waiters.insert(seat.order(), seat.wait.count_max);
+        queue.claimers.extend(seat.claim());
     }
 
     pub fn leave(&mut self, seat: Seat<'_>) {
@@ -70,6 +73,9 @@ impl KeyQueues {
         let queues = &mut self.0[index].queues;
         let Some(queue) = queues.get_mut(&seat.wait.group) else { return };
         queue.waiters.remove(&seat.order());
+        if let Some(claim) = seat.claim() {
+            queue.claimers.remove(&claim);
+        }
         if queue.waiters.is_empty() && queues.remove(&seat.wait.group).is_some() && queues.is_empty() {
             self.0.remove(index);
         }
@@ -114,6 +120,22 @@ impl KeyQueues {
             }
         }
         due
+    }
+
+    /// For each consumer group, the waiter that can claim a pending entry first, and from when on.
+    pub fn next_claims(&self, key: &[u8], stock: Stock<'_>) -> Vec<(Timestamp, WaiterId)> {
+        let queues = self.0.iter().flat_map(|value| value.queues.iter().map(|queue| (value.database, queue)));
+        let claims = queues.filter_map(|(database, (group, queue))| {
+            let &(idle_ms, id) = queue.claimers.first()?;
+            let stream = Stream::from(stock.get(key, database, ValueType::Stream)?);
+            let group = stream.group(group.as_ref()?)?;
+            if !stream.has_idle_queue(&group) {
+                // The group has been replaced. An attempt gives it a queue.
+                return Some((stock.stamp, id));
+            }
+            Some((Timestamp(stream.earliest_delivery(&group)?.as_ms().saturating_add(idle_ms)), id))
+        });
+        claims.collect()
     }
 
     fn index_of(&self, seat: Seat<'_>) -> Option<usize> {
@@ -162,6 +184,10 @@ impl Stock<'_> {
 }
 
 impl Seat<'_> {
+    fn claim(self) -> Option<(i64, WaiterId)> {
+        Some((self.wait.claim_idle_ms?, self.id))
+    }
+
     fn order(self) -> (StreamId, WaiterId) {
         (self.wait.after_ids.get(self.key_index).copied().unwrap_or_default(), self.id)
     }

@@ -11,6 +11,7 @@
 //!   same entry. That saves a commit, and no later command can overtake a waiter.
 //! * § Only the waiters that a key can serve make an attempt (`wait_queues.rs`). Whenever an attempt ends or a waiter
 //!   leaves, its keys are marked again, so that what it has left over goes to the next waiter.
+//! * § Time alone can serve XREADGROUP CLAIM. Each look at a key sets an alarm for when its next entry becomes idle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,9 +22,10 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::clock::Timestamp;
 use crate::command::{Feed, Outline, Target, Wait, WireError};
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Keyspace, Time};
 use crate::protocol::{OwnedArgs, Protocol};
 use crate::raft::outcomes::{Awaited, CallTicket};
+use crate::raft::proposal::alarms::Alarms;
 use crate::raft::proposal::chunk::{Chunk, ChunkOutcome, WaiterId};
 use crate::raft::proposal::submissions::Submission;
 use crate::raft::proposal::wait_queues::{KeyQueues, Seat, Stock};
@@ -67,6 +69,7 @@ struct Registry {
     waiters: BTreeMap<WaiterId, Waiter>,
     queues: BTreeMap<KeySlot, BTreeMap<Bytes, KeyQueues>>,
     marked: BTreeSet<Bytes>,
+    alarms: Alarms,
 }
 
 #[derive(Debug)]
@@ -165,6 +168,9 @@ impl Waiters {
                 let queues = registry.queues.entry(KeySlot::of_key(key)).or_default().entry(key.clone()).or_default();
                 queues.join(Seat { id, database: waiter.request.database, wait: &wait, key_index });
             }
+            if wait.claim_idle_ms.is_some() {
+                registry.marked.extend(wait.keys.iter().cloned());
+            }
             let _ = registered.send(wait.timeout_ms);
             (waiter.wait, waiter.timeout_reply) = (Some(wait), timeout_reply);
         } else {
@@ -194,17 +200,23 @@ impl Waiters {
 
     /// Adds the attempts that are due to an entry's submissions. They go behind the ops that may feed them, and before
     /// the first attempts of clients that have come later.
-    pub fn add_attempts(&self, submissions: &mut Vec<Submission>, keyspace: &Keyspace, stamp: Timestamp, level: u16) {
+    pub fn add_attempts(&self, submissions: &mut Vec<Submission>, keyspace: &Keyspace, time: Time, level: u16) {
         let mut registry = self.registry.lock();
+        registry.ring_alarms(time.clock);
         let keys = std::mem::take(&mut registry.marked).into_iter().map(|key| (key, Vec::new())).collect();
         let newcomers: Vec<_> = submissions.extract_if(.., |submission| submission.chunk.waiter.is_some()).collect();
         let bytes: usize = submissions.iter().chain(&newcomers).map(|submission| submission.chunk.bytes()).sum();
         let bytes = bytes.saturating_sub(OTHER_BYTES_MAX);
-        let mut round = Round { stock: Stock { keyspace, stamp }, level, keys, attempts: Vec::new(), bytes };
+        let mut round =
+            Round { stock: Stock { keyspace, stamp: time.stamp }, level, keys, attempts: Vec::new(), bytes };
         submissions.iter().for_each(|submission| registry.expect(&submission.chunk, &mut round.keys));
         while let Some((key, expected)) = round.keys.pop_first() {
             let Some(queues) = registry.queues_of(&key) else { continue };
-            for id in queues.due(&key, &expected, round.stock, ATTEMPTS_MAX) {
+            let mut due = queues.due(&key, &expected, round.stock, ATTEMPTS_MAX);
+            let mut claims = queues.next_claims(&key, round.stock);
+            due.extend(claims.extract_if(.., |(at, _)| *at <= time.clock).map(|(_, id)| id));
+            registry.alarms.set(&key, claims.into_iter().map(|(at, _)| at).min());
+            for id in due {
                 if round.is_full() {
                     registry.marked.insert(key);
                     break;
@@ -214,6 +226,16 @@ impl Waiters {
         }
         submissions.extend(round.attempts.into_iter().chain(newcomers));
         self.publish(&mut registry);
+    }
+
+    /// Only [`Self::add_attempts`] can make this earlier.
+    pub fn next_alarm(&self) -> Option<Timestamp> {
+        if self.is_in_use() { self.registry.lock().alarms.earliest() } else { None }
+    }
+
+    /// Marks the keys whose alarms are due.
+    pub fn ring_alarms(&self, now: Timestamp) {
+        self.registry.lock().ring_alarms(now);
     }
 
     fn publish(&self, registry: &mut Registry) {
@@ -228,6 +250,10 @@ impl Waiters {
 }
 
 impl Registry {
+    fn ring_alarms(&mut self, now: Timestamp) {
+        self.marked.extend(std::iter::from_fn(|| self.alarms.pop_due(now)));
+    }
+
     fn queues_of(&mut self, key: &[u8]) -> Option<&mut KeyQueues> {
         self.queues.get_mut(&KeySlot::of_key(key))?.get_mut(key)
     }
@@ -252,7 +278,10 @@ impl Registry {
             if !queues.is_empty() {
                 // The element that this waiter was to get may still be there.
                 self.marked.insert(key.clone());
-            } else if keys.remove(key).is_some() && keys.is_empty() {
+                continue;
+            }
+            self.alarms.set(key, None);
+            if keys.remove(key).is_some() && keys.is_empty() {
                 self.queues.remove(&key_slot);
             }
         }

@@ -94,6 +94,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         }
         NodeCommand::Keys => keyspace::keys(args, context).await,
         NodeCommand::Scan => scan::scan(args, context).await,
+        NodeCommand::Clusterscan => scan::clusterscan(args, context).await,
         NodeCommand::Randomkey => keyspace::random_key(context).await,
         NodeCommand::Dbsize => keyspace::database_size(context).await,
         NodeCommand::Flushall => return keyspace::flush(args, None, context).await,

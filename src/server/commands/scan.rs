@@ -1,4 +1,4 @@
-//! SCAN: its arguments, its cursor, and in cluster mode the scan of the groups that this node leads.
+//! SCAN and CLUSTERSCAN: their arguments, their cursor, and in cluster mode the scan of the groups that this node leads.
 //!
 //! A cursor holds a position, which is valid on every replica of every group (see `keyspace/scan.rs`):
 //!
@@ -14,18 +14,20 @@
 //!
 //! § With `--cluster-enabled no` a scan covers all groups, and its cursor may be taken to any node. The mark is then the
 //! cursor tag of the leader that chose the place, so that a leader that hashes differently starts the key slot again.
+//! CLUSTERSCAN is that scan in cluster mode.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::command::{WireError, integer_argument};
+use crate::command::{FilterError, WireError, integer_argument};
 use crate::keyspace::Keyspace;
 use crate::protocol::{Args, REPLY_BYTES_MAX, Reply};
 use crate::raft::Group;
 use crate::server::client::whole_reply_bytes_max;
-use crate::server::commands::across;
+use crate::server::commands::across::{self, ScanScope};
+use crate::server::commands::cluster::parse_key_slot;
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::read_all;
 use crate::server::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, Slice, matching_now, read_part, read_slice};
@@ -62,7 +64,7 @@ pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
         if context.shared.config.cluster_enabled {
             read_all(context.shared, |groups| collect(&options, &context.shared.scan_marks, groups)).await
         } else {
-            scan_cluster(&options, context).await
+            scan_cluster(&options, ScanScope { command: "scan", key_slot: None }, context).await
         }
     };
     match outcome.await {
@@ -71,14 +73,37 @@ pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
 }
 
-async fn scan_cluster(options: &ScanOptions<'_>, context: &mut CommandContext<'_>) -> Result<Slice, WireError> {
+pub async fn clusterscan(args: &Args<'_>, context: &mut CommandContext<'_>) {
+    let outcome = async {
+        if !context.shared.config.cluster_enabled {
+            return Err(WireError::ClusterDisabled);
+        }
+        let mut key_slot = None;
+        let mut options = parse_with(args, |value| match key_slot.replace(parse_key_slot(value)?) {
+            Some(_) => Err(FilterError::SlotRepeated.into()),
+            None => Ok(()),
+        })?;
+        options.filter.database = context.session.database;
+        scan_cluster(&options, ScanScope { command: "clusterscan", key_slot }, context).await
+    };
+    match outcome.await {
+        Ok(Slice { keys, next }) => reply_keys(keys, Some(next), whole_reply_bytes_max(context.shared), context.reply),
+        Err(error) => error.reply(context.reply),
+    }
+}
+
+async fn scan_cluster(
+    options: &ScanOptions<'_>,
+    scope: ScanScope,
+    context: &mut CommandContext<'_>,
+) -> Result<Slice, WireError> {
     if options.is_past_the_end() {
         return Ok(Slice { keys: Vec::new(), next: 0 });
     }
     let tag_in = |bits: u64| (bits % (1 << TAG_BITS)) as u32;
     let position = position_of(options.cursor, tag_in(options.cursor >> MARK_SHIFT));
     let Slice { keys, next } =
-        across::scan_slice(context.shared, context.session, position, options.count, options.filter).await?;
+        across::scan_slice(context.shared, context.session, scope, position, options.count, options.filter).await?;
     Ok(Slice { keys, next: cursor_of(tag_in(next).into(), next, tag_in(next)) })
 }
 
@@ -202,6 +227,14 @@ fn position_of(cursor: u64, tag: u32) -> u64 {
 }
 
 fn parse<'a>(args: &Args<'a>) -> Result<ScanOptions<'a>, WireError> {
+    parse_with(args, |_| Err(WireError::Syntax))
+}
+
+/// `take_slot` gets the value of the option SLOT.
+fn parse_with<'a>(
+    args: &Args<'a>,
+    mut take_slot: impl FnMut(&[u8]) -> Result<(), WireError>,
+) -> Result<ScanOptions<'a>, WireError> {
     // As with C's strtoul, an empty word is 0 and a negative number wraps.
     let word = if args[1].is_empty() { &b"0"[..] } else { &args[1] };
     let parse = |text: &str| text.parse().or_else(|_| text.parse::<i64>().map(i64::cast_unsigned)).ok();
@@ -218,6 +251,8 @@ fn parse<'a>(args: &Args<'a>) -> Result<ScanOptions<'a>, WireError> {
             options.filter.pattern = Some(value);
         } else if word.eq_ignore_ascii_case(b"type") {
             options.filter.type_name = Some(value);
+        } else if word.eq_ignore_ascii_case(b"slot") {
+            take_slot(value)?;
         } else {
             return Err(WireError::Syntax);
         }

@@ -96,6 +96,8 @@ pub struct ClientSwitches {
     pub readonly: AtomicBool,
     /// The client cannot follow MOVED, so its reads and writes are forwarded even in cluster mode.
     pub never_redirected: AtomicBool,
+    /// CLIENT CAPA REDIRECT. It is only shown: a plain node forwards requests, and never redirects.
+    pub(crate) takes_redirects: AtomicBool,
     pub resp3: AtomicBool,
     pub database: AtomicU8,
     /// It runs an ACL command, and closes the connection itself if that takes its access away.
@@ -441,6 +443,10 @@ impl Client {
         line.extend_from_slice(&names.library_name);
         line.extend_from_slice(b" lib-ver=");
         line.extend_from_slice(&names.library_version);
+        // Some clients fail on a field that Redis lacks, so only those that have sent CLIENT CAPA show this one.
+        if self.switches.takes_redirects.load(Ordering::Relaxed) {
+            line.extend_from_slice(b" capa=r");
+        }
         line
     }
 }

@@ -1,6 +1,7 @@
 //! Geo commands.
 
 use super::{Cases, Family, Pool};
+use crate::differential::oracle::Version::Valkey;
 use crate::differential::reply::{Reply, exact};
 
 pub const FAMILY: Family = Family {
@@ -37,6 +38,9 @@ const CASES: &[Cases] = &[
         "GEORADIUS $key $point $length $store? STOREDIST {t}far ; ZRANGE {t}far 0 -1 WITHSCORES ; DEL {t}far",
     ])
     .compared(rounded),
+    Cases::new(&["GEOSEARCH $key $polygon ASC $polygon_option*", "GEOSEARCHSTORE $key $key $polygon $polygon_option?"])
+        .compared(without_disputed_errors)
+        .since(&[Valkey(9, 0)]),
 ];
 
 /// Points are all different, because Redis leaves the order of places at one distance open. They avoid the poles, where
@@ -61,6 +65,9 @@ const POOLS: &[Pool] = &[
     ("shape", &["BYRADIUS $length", "bybox <0..900> <0..900> $unit", "BYBOX <-1..90> <0..90> km"]),
     ("option", &["WITHDIST", "WITHCOORD", "withhash", "ASC", "desc", "COUNT <0..5>", "COUNT <1..5> ANY", "ANY"]),
     ("clause", &["FROMMEMBER $name", "FROMLONLAT $point", "$shape", "$shape", "COUNT 2"]),
+    ("polygon", &["BYPOLYGON 3 $vertex{3..3}", "bypolygon 7 $vertex{7..7}", "BYPOLYGON <2..5> $vertex{4..4}"]),
+    ("vertex", &["13.<0..999999> 52.<0..999999>", "<5..20>.<0..999> <45..55>.<0..999>"]),
+    ("polygon_option", &["WITHDIST", "WITHCOORD", "DESC", "COUNT <1..5>", "$clause"]),
     ("store", &["STORE $key"]),
 ];
 

@@ -48,6 +48,8 @@ const CASES: &[Cases] = &[
         "HSETEX $key $field_condition? $setex_expiry? FIELDS $pairs",
     ])
     .since(&[Redis(8, 0), Valkey(9, 0)]),
+    Cases::new(&["HSETEX $key $key_condition{1..2} $field_condition? $setex_expiry? FIELDS $pairs"])
+        .since(&[Valkey(9, 1)]),
     Cases::new(&["HGETDEL $key FIELDS $fields"]).since(&[Redis(8, 0), Valkey(9, 1)]),
 ];
 
@@ -60,6 +62,7 @@ const POOLS: &[Pool] = &[
     ("fields", &["1 $field", "2 $field $field", "3 a b c", "100 $numbered{100..100}"]),
     ("pairs", &["1 $pair", "2 $pair $pair", "100 $field_value{100..100}"]),
     ("field_time_ms", &["4000000000000", "4100000000499", "4100000000500", "1"]),
+    ("key_condition", &["NX", "xx"]),
     ("field_condition", &["FNX", "fxx"]),
     ("getex_expiry", &["EXAT $time", "pxat $field_time_ms", "PERSIST"]),
     ("setex_expiry", &["EXAT $time", "pxat $field_time_ms", "KEEPTTL"]),

@@ -10,12 +10,15 @@ mod geo;
 mod hash;
 mod hyperloglog;
 mod list;
+mod redis_8;
+mod redis_8_stream;
 mod set;
 mod sort;
 mod stream;
 mod string;
 mod zset;
 
+pub use self::redis_8_stream::{without_idle_times, without_unused_fields};
 use super::oracle::Version;
 use super::reply::{Compare, exact, unordered, unordered_pairs};
 
@@ -28,6 +31,8 @@ pub const FAMILIES: &[Family] = &[
     hash::FAMILY,
     hyperloglog::FAMILY,
     list::FAMILY,
+    redis_8::FAMILY,
+    redis_8_stream::FAMILY,
     set::FAMILY,
     stream::FAMILY,
     sort::FAMILY,

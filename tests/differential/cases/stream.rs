@@ -121,7 +121,7 @@ fn described(reply: &mut Reply) {
     blank(reply, &[]);
 }
 
-fn described_without_progress(reply: &mut Reply) {
+pub fn described_without_progress(reply: &mut Reply) {
     blank(reply, &[b"entries-read", b"lag"]);
 }
 

@@ -76,6 +76,9 @@ const CASES: &[Cases] = &[
     .since(&[Redis(7, 2), Valkey(7, 2)]),
     Cases::new(&["ZRANDMEMBER $key", "ZRANDMEMBER $key $count $scores?"]).compared(shape),
     Cases::new(&["ZSCAN $key 0 COUNT 100000 $match?"]).compared(scanned),
+    Cases::new(&["ZSCAN $key 0 NOSCORES COUNT 100000 $match?"])
+        .compared(|reply| reply.items.iter_mut().for_each(unordered))
+        .since(&[Valkey(8, 0)]),
 ];
 
 const POOLS: &[Pool] = &[

@@ -22,6 +22,14 @@ enum Operation {
     Or,
     Xor,
     Not,
+    /// The bits of the first source that no other has.
+    Diff,
+    /// The bits of the other sources that the first lacks.
+    Diff1,
+    /// The bits of the first source that some other has.
+    AndOr,
+    /// The bits that exactly one source has.
+    One,
 }
 
 fn bitop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -30,12 +38,14 @@ fn bitop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
         b"or" => Operation::Or,
         b"xor" => Operation::Xor,
         b"not" => Operation::Not,
+        b"diff" => db.require_level(3).map(|()| Operation::Diff)?,
+        b"diff1" => db.require_level(3).map(|()| Operation::Diff1)?,
+        b"andor" => db.require_level(3).map(|()| Operation::AndOr)?,
+        b"one" => db.require_level(3).map(|()| Operation::One)?,
         _ => return Err(WireError::Syntax),
     };
     let (destination, sources) = (args.word()?, args);
-    if operation == Operation::Not && sources.len() != 1 {
-        return Err(WireError::BitopNotSources);
-    }
+    operation.check_source_count(sources.len())?;
     let (mut shortest, mut longest, mut total) = (usize::MAX, 0, 0);
     for key in sources.clone() {
         let length = db.read_string(key, reply)?.map_or(0, |string| string.len());
@@ -56,10 +66,13 @@ fn bitop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
         result[..ones].fill(0xFF);
         result
     });
-    for key in sources {
-        if let Some(source) = db.string(key)?.map(Value::into_shared) {
-            db.compute(source.len(), || operation.fold(&mut result, &source));
-        }
+    let mut seen = vec![0; if operation == Operation::One { longest } else { 0 }];
+    // The first source comes last, because some operations apply it to the union of the others.
+    let others = sources.clone().skip(1).map(|key| (key, operation.among_others()));
+    for (key, operation) in others.chain(sources.take(1).map(|key| (key, operation))) {
+        let source = db.string(key)?.unwrap_or(Value::Slice(b"")).into_shared();
+        let work_bytes = if matches!(operation, Operation::Diff | Operation::AndOr) { longest } else { source.len() };
+        db.compute(work_bytes, || operation.fold(&mut result, &mut seen, &source));
     }
     db.set(destination, Value::Shared(Bytes::from(result).into()), Expiry::Never);
     // As in Redis the result's encoding is `raw`, even if it looks like a number.
@@ -67,16 +80,43 @@ fn bitop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
 }
 
 impl Operation {
-    /// Combines `source` into the start of `result`.
-    fn fold(self, mut result: &mut [u8], source: &SharedValue) {
+    fn check_source_count(self, count: usize) -> Result<(), WireError> {
+        match (self, count) {
+            (Self::Not, 0 | 2..) => Err(WireError::BitopNotSources),
+            (Self::Diff, ..2) => Err(WireError::BitopTooFewSources("DIFF")),
+            (Self::Diff1, ..2) => Err(WireError::BitopTooFewSources("DIFF1")),
+            (Self::AndOr, ..2) => Err(WireError::BitopTooFewSources("ANDOR")),
+            (_, _) => Ok(()),
+        }
+    }
+
+    /// How the sources behind the first are combined.
+    fn among_others(self) -> Self {
+        if matches!(self, Self::Diff | Self::Diff1 | Self::AndOr) { Self::Or } else { self }
+    }
+
+    /// Combines `source` into `result`. For ONE, `seen` is the union of the sources so far.
+    fn fold(self, mut result: &mut [u8], mut seen: &mut [u8], source: &SharedValue) {
         for slice in source.slices(0..source.len()) {
             let part = result.split_off_mut(..slice.len()).expect("the result is as long as the longest source");
             let pairs = part.iter_mut().zip(slice);
             match self {
-                Self::And => pairs.for_each(|(into, byte)| *into &= byte),
+                Self::And | Self::AndOr => pairs.for_each(|(into, byte)| *into &= byte),
                 Self::Or => pairs.for_each(|(into, byte)| *into |= byte),
                 Self::Xor | Self::Not => pairs.for_each(|(into, byte)| *into ^= byte),
+                Self::Diff => pairs.for_each(|(into, byte)| *into = byte & !*into),
+                Self::Diff1 => pairs.for_each(|(into, byte)| *into &= !byte),
+                Self::One => {
+                    let seen = seen.split_off_mut(..slice.len()).expect("`seen` is as long as the result");
+                    for ((into, byte), seen) in pairs.zip(seen) {
+                        *into = (*into & !byte) | (byte & !*seen);
+                        *seen |= byte;
+                    }
+                }
             }
+        }
+        if matches!(self, Self::Diff | Self::AndOr) {
+            result.fill(0);
         }
     }
 }

@@ -37,6 +37,14 @@ struct Options {
     frequency: Option<u8>,
 }
 
+/// What the meaning of a payload depends on.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    hasher: MemberHasher,
+    now: Timestamp,
+    has_level_2_streams: bool,
+}
+
 fn dump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let key = args.word()?;
     let entry = db.peek(key);
@@ -73,8 +81,11 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     if stated_version(payload).is_some_and(Version::is_later) || rdb::is_module_payload(payload) {
         db.require_level(LATER_VERSIONS_LEVEL)?;
     }
+    let has_level_2_streams = db.require_level(3).is_err();
     let hasher = Collection::from(db.empty::<List>()).hasher();
-    let value = db.compute(payload.len().saturating_mul(RESTORE_WORK_PER_BYTE), || open(payload, hasher, now))?;
+    let value = db.compute(payload.len().saturating_mul(RESTORE_WORK_PER_BYTE), || {
+        open(payload, Reading { hasher, now, has_level_2_streams })
+    })?;
     if db.recreate(key, value, expiry) {
         db.notify(Event::Restore, key);
     }
@@ -127,9 +138,10 @@ fn seal(value: AnyValue) -> Result<Vec<u8>, WireError> {
 }
 
 /// The payload's value, without the hash fields that are due at `now`.
-fn open(payload: &[u8], hasher: MemberHasher, now: Timestamp) -> Result<AnyValue, DumpError> {
+fn open(payload: &[u8], Reading { hasher, now, has_level_2_streams }: Reading) -> Result<AnyValue, DumpError> {
     let (body, version) = check_trailer(payload)?;
     let mut input = Input::new(body, EXPANDED_BYTES_MAX);
+    input.has_level_2_streams = has_level_2_streams;
     let kind = input.byte()?;
     if version.is_later() && version.unread_type(kind).is_some() {
         return Err(DumpError::Format);

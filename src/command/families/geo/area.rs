@@ -8,23 +8,25 @@ use smallvec::SmallVec;
 
 use crate::command::families::geo::grid::{Cell, LATITUDE, LEVEL_MAX, LONGITUDE};
 use crate::command::families::geo::point::{EARTH_RADIUS_METERS, Point};
+use crate::command::families::geo::polygon::Polygon;
 
 /// Half of the equator on the Mercator map.
 const HALF_MAP_METERS: f64 = 20_037_726.37;
 /// The center's cell and its neighbours, as steps north and east. An unsorted search answers in this order, as Redis does.
 const STEPS: [(i64, i64); 9] = [(0, 0), (1, 0), (-1, 0), (0, 1), (0, -1), (1, 1), (1, -1), (-1, 1), (-1, -1)];
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Area {
     pub center: Point,
     pub shape: Shape,
 }
 
 /// Lengths are in meters. They may be infinite, but not negative.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub enum Shape {
     Circle { radius: f64 },
     Box { half_width: f64, half_height: f64 },
+    Polygon(Polygon),
 }
 
 impl Area {
@@ -32,6 +34,7 @@ impl Area {
     pub fn meters_to(&self, point: Point) -> Option<f64> {
         match self.shape {
             Shape::Circle { radius } => Some(self.center.meters_to(point)).filter(|meters| *meters <= radius),
+            Shape::Polygon(ref polygon) => polygon.contains(point).then(|| self.center.meters_to(point)),
             Shape::Box { half_width, half_height } => {
                 let corner = Point { longitude: self.center.longitude, latitude: point.latitude };
                 let is_inside = corner.meters_to(self.center) <= half_height && point.meters_to(corner) <= half_width;
@@ -83,23 +86,32 @@ impl Area {
 
     /// The rows and columns at level 26 that the area can touch. Columns go on beyond the map, where it wraps around.
     fn bounds(&self) -> (RangeInclusive<i64>, RangeInclusive<i64>) {
-        let (half_width, half_height) = match self.shape {
-            Shape::Circle { radius } => (radius, radius),
-            Shape::Box { half_width, half_height } => (half_width, half_height),
+        let [south_west, north_east] = match self.shape {
+            Shape::Circle { radius } => self.corners(radius, radius),
+            Shape::Box { half_width, half_height } => self.corners(half_width, half_height),
+            Shape::Polygon(ref polygon) => polygon.corners(),
         };
+        let count = 1 << LEVEL_MAX;
+        let row = |degrees: f64| i64::from(LATITUDE.index_of(degrees)).min(count - 1);
+        let column =
+            |degrees: f64| ((degrees + LONGITUDE.limit) / (2.0 * LONGITUDE.limit) * count as f64).floor() as i64;
+        // A place on the eastern edge is kept with the last column, so a bound on that edge includes the column before.
+        let columns = column(south_west.longitude) - 1..=column(north_east.longitude);
+        (row(south_west.latitude)..=row(north_east.latitude), columns)
+    }
+
+    /// The south-western and the north-eastern corner of a box around the center. They may lie beyond the map.
+    fn corners(&self, half_width: f64, half_height: f64) -> [Point; 2] {
         let Point { longitude, latitude } = self.center;
         let height_degrees = (half_height / EARTH_RADIUS_METERS).to_degrees();
         // The area spans the most longitudes where it is nearest to a pole.
         let polar_latitude = (latitude.abs() + height_degrees).min(LATITUDE.limit);
         let sine = sin((half_width / EARTH_RADIUS_METERS / 2.0).min(FRAC_PI_2)) / cos(polar_latitude.to_radians());
         let width_degrees = (2.0 * asin(sine.min(1.0))).to_degrees();
-        let count = 1 << LEVEL_MAX;
-        let row = |degrees: f64| i64::from(LATITUDE.index_of(degrees)).min(count - 1);
-        let column =
-            |degrees: f64| ((degrees + LONGITUDE.limit) / (2.0 * LONGITUDE.limit) * count as f64).floor() as i64;
-        // A place on the eastern edge is kept with the last column, so a bound on that edge includes the column before.
-        let columns = column(longitude - width_degrees) - 1..=column(longitude + width_degrees);
-        (row(latitude - height_degrees)..=row(latitude + height_degrees), columns)
+        [-1.0, 1.0].map(|sign| Point {
+            longitude: longitude + sign * width_degrees,
+            latitude: latitude + sign * height_degrees,
+        })
     }
 
     /// A level whose cells are at least as large as the area. Cells are narrower near the poles.
@@ -107,6 +119,8 @@ impl Area {
         let meters = match self.shape {
             Shape::Circle { radius } => radius,
             Shape::Box { half_width, half_height } => hypot(half_width, half_height),
+            // Its bounds alone decide.
+            Shape::Polygon(_) => return LEVEL_MAX,
         };
         let doublings = (0..32).take_while(|count| meters * f64::from(1u32 << count) < HALF_MAP_METERS).count();
         let polar = [66.0, 80.0].iter().filter(|degrees| self.center.latitude.abs() > **degrees).count();
@@ -136,7 +150,7 @@ mod tests {
                 Shape::Circle { radius: meters },
                 Shape::Box { half_width: meters, half_height: meters * around(1.0, 1.0) },
             ];
-            let area = Area { center, shape: shapes[round % 2] };
+            let area = Area { center, shape: shapes[round % 2].clone() };
             let scores = area.covering_scores();
             let degrees = (meters / EARTH_RADIUS_METERS).to_degrees();
             for _ in 0..30 {

@@ -6,6 +6,7 @@ mod area;
 mod grid;
 mod places;
 mod point;
+mod polygon;
 mod query;
 mod search;
 

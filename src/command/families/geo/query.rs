@@ -3,6 +3,7 @@
 use crate::command::errors::{GeoError, WireError};
 use crate::command::families::geo::area::{Area, Shape};
 use crate::command::families::geo::point::{Point, Unit};
+use crate::command::families::geo::polygon::Polygon;
 use crate::command::parse::{Argv, Keyword, parse_double};
 use crate::keyspace::types::zset::SortedSet;
 
@@ -69,12 +70,17 @@ impl<'a> Query<'a> {
 
     /// `None` only if the source key is missing.
     pub fn area(&self) -> Option<Area> {
-        Some(Area { center: self.center?.1?, shape: self.shape?.0 })
+        let center = self.polygon().map(Polygon::center).or_else(|| self.center?.1)?;
+        Some(Area { center, shape: self.shape.as_ref()?.0.clone() })
+    }
+
+    pub fn polygon(&self) -> Option<&Polygon> {
+        if let Some((Shape::Polygon(polygon), _)) = &self.shape { Some(polygon) } else { None }
     }
 
     /// The unit of the distances that are returned or stored.
     pub fn unit(&self) -> Unit {
-        self.shape.map_or(Unit::METER, |(_, unit)| unit)
+        self.shape.as_ref().map_or(Unit::METER, |(_, unit)| *unit)
     }
 
     /// How many values follow each member in the reply.
@@ -90,7 +96,8 @@ impl<'a> Query<'a> {
         source: Option<&SortedSet>,
     ) -> Result<(), WireError> {
         let is_search = matches!(form, Form::Search | Form::SearchStore);
-        let takes_center = |center| is_search && self.center.is_none_or(|(given, _)| given == center);
+        let takes_center =
+            |center| is_search && self.polygon().is_none() && self.center.is_none_or(|(given, _)| given == center);
         match (keyword.as_bytes(), args.len()) {
             (b"withdist", _) => self.with_distance = true,
             (b"withhash", _) => self.with_hash = true,
@@ -112,11 +119,16 @@ impl<'a> Query<'a> {
             (b"fromlonlat", 2..) if takes_center(Center::Point) => {
                 self.parse_center(args, Center::Point, source)?;
             }
-            (b"byradius", 2..) if is_search && !matches!(self.shape, Some((Shape::Box { .. }, _))) => {
+            (b"byradius", 2..) if is_search && matches!(self.shape, None | Some((Shape::Circle { .. }, _))) => {
                 self.shape = Some(parse_circle(args)?);
             }
-            (b"bybox", 3..) if is_search && !matches!(self.shape, Some((Shape::Circle { .. }, _))) => {
+            (b"bybox", 3..) if is_search && matches!(self.shape, None | Some((Shape::Box { .. }, _))) => {
                 self.shape = Some(parse_box(args)?);
+            }
+            (b"bypolygon", 2..)
+                if is_search && self.center.is_none() && matches!(self.shape, None | Some((Shape::Polygon(_), _))) =>
+            {
+                self.shape = Some((Shape::Polygon(Polygon::parse(args)?), Unit::METER));
             }
             _ => return Err(WireError::Syntax),
         }
@@ -150,7 +162,7 @@ impl<'a> Query<'a> {
             return Err(GeoError::StoreWithDetails(search_name.unwrap_or("STORE option in GEORADIUS")));
         }
         match search_name {
-            Some(name) if self.center.is_none() => Err(GeoError::NoCenter(name)),
+            Some(name) if self.center.is_none() && self.polygon().is_none() => Err(GeoError::NoCenter(name)),
             Some(name) if self.shape.is_none() => Err(GeoError::NoShape(name)),
             Some(_) | None if self.takes_any && self.count.is_none() => Err(GeoError::AnyWithoutCount),
             Some(_) | None => Ok(()),

@@ -4,8 +4,9 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::command::errors::WireError;
+use crate::command::errors::{GeoError, WireError};
 use crate::command::families::geo::point::Point;
+use crate::command::families::geo::polygon::Polygon;
 use crate::command::families::geo::query::{Center, Form, Order, Query, destination_index};
 use crate::command::families::zset::store_members;
 use crate::command::parse::Argv;
@@ -32,6 +33,10 @@ commands! { [Geo]
 const ONE_KEY: KeyFind = KeyFind::Range { last: 0, step: 1, limit: 0 };
 /// Measuring a distance takes about as long as copying this many bytes.
 const DISTANCE_WORK_BYTES: usize = 512;
+/// The same for testing a place against one edge of a polygon.
+const EDGE_WORK_BYTES: usize = 8;
+/// The most such tests in one search, which take a few seconds. § A constant, since replicas must agree on the outcome.
+const EDGE_TESTS_MAX: usize = 1 << 31;
 
 /// A query on one sorted set.
 struct Search<'a> {
@@ -90,7 +95,7 @@ fn read(mut args: Argv<'_>, form: Form, db: &mut Db<'_>, reply: &mut Reply) -> R
         reply.array(0);
         return Ok(());
     };
-    let search = Search::new(&query, &zset);
+    let search = Search::new(&query, &zset)?;
     db.work(search.work_bytes())?;
     let places = search.places();
     db.work(places.iter().map(|place| place.member.len()).sum())?;
@@ -102,11 +107,14 @@ fn write(mut args: Argv<'_>, form: Form, db: &mut DbMut<'_, '_>, reply: &mut Rep
     let first_key = if form == Form::SearchStore { args.next() } else { None };
     let zset = db.get::<SortedSet>(args.word()?)?;
     let query = Query::parse(args, form, zset.as_ref())?;
+    if query.polygon().is_some() {
+        db.require_level(3)?;
+    }
     let destination = first_key.or(query.destination);
     if destination.is_none() && reply.is_discarded() {
         return Ok(());
     }
-    let search = zset.as_ref().map(|zset| Search::new(&query, zset));
+    let search = zset.as_ref().map(|zset| Search::new(&query, zset)).transpose()?;
     let places = search.map(|search| db.compute(search.work_bytes(), || search.places())).unwrap_or_default();
     let work_bytes = places.iter().map(|place| DISTANCE_WORK_BYTES + place.member.len()).sum();
     let score =
@@ -129,7 +137,7 @@ pub fn found_bytes(name: &str, args: &Args<'_>, source: &SortedSet) -> Option<us
         _ => return None,
     };
     let query = Query::parse(Argv::of_words(args.behind(1 + key_count)), form, Some(source)).ok()?;
-    let count: usize = Search::new(&query, source).candidates.iter().map(Range::len).sum();
+    let count = Search::new(&query, source).ok()?.candidate_count();
     // A sorted set stores each member twice.
     Some(source.work_bytes(2 * count.min(query.count.unwrap_or(count))))
 }
@@ -154,21 +162,30 @@ fn reply_places(places: &[Place<'_>], query: &Query<'_>, reply: &mut Reply) {
 }
 
 impl<'a> Search<'a> {
-    fn new(query: &'a Query<'a>, zset: &'a SortedSet) -> Self {
+    fn new(query: &'a Query<'a>, zset: &'a SortedSet) -> Result<Self, GeoError> {
         let scores = query.area().map(|area| area.covering_scores()).unwrap_or_default();
         let candidates = scores.iter().map(|scores| zset.count_below(scores.start)..zset.count_below(scores.end));
-        Self { query, zset, candidates: candidates.collect() }
+        let search = Self { query, zset, candidates: candidates.collect() };
+        if search.edge_test_count() <= EDGE_TESTS_MAX { Ok(search) } else { Err(GeoError::PolygonTooCostly) }
+    }
+
+    fn candidate_count(&self) -> usize {
+        self.candidates.iter().map(Range::len).sum()
+    }
+
+    fn edge_test_count(&self) -> usize {
+        self.candidate_count().saturating_mul(self.query.polygon().map_or(0, Polygon::edge_count))
     }
 
     fn work_bytes(&self) -> usize {
-        self.candidates.iter().map(|ranks| ranks.len() * DISTANCE_WORK_BYTES).sum()
+        self.candidate_count() * DISTANCE_WORK_BYTES + self.edge_test_count() * EDGE_WORK_BYTES
     }
 
     fn places(&self) -> Vec<Place<'a>> {
         let (area, count) = (self.query.area(), self.query.count.unwrap_or(usize::MAX));
         let candidates = self.candidates.iter().flat_map(|ranks| self.zset.range(ranks.clone()));
         let inside = candidates.filter_map(|(member, score)| {
-            Some(Place { member, score, meters: area?.meters_to(Point::of_score(score))? })
+            Some(Place { member, score, meters: area.as_ref()?.meters_to(Point::of_score(score))? })
         });
         let mut places: Vec<_> = inside.take(if self.query.takes_any { count } else { usize::MAX }).collect();
         // § The sort is stable, so every replica keeps the same places among those at one distance.

@@ -31,6 +31,8 @@ struct Options<'a> {
     expiry: Option<Expiry>,
     /// Whether all fields must exist (FXX), or none may (FNX).
     must_exist: Option<bool>,
+    /// Whether the key must exist (XX), or must not (NX).
+    key_must_exist: Option<bool>,
 }
 
 fn hgetdel(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -92,9 +94,15 @@ fn reply_values(
 
 fn hsetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, now) = (args.word()?, db.now());
-    let Options { words, expiry, must_exist } = Options::parse(args, Command::Set, now)?;
+    let Options { words, expiry, must_exist, key_must_exist } = Options::parse(args, Command::Set, now)?;
+    if key_must_exist.is_some() {
+        db.require_level(3)?;
+    }
     let mut has_removed = false;
     let is_set = db.update(key, |hash: &mut Hash| {
+        if key_must_exist == Some(hash.is_empty()) {
+            return Ok(false);
+        }
         let mut exists = words.clone().step_by(2).map(|name| hash.get(name).is_some());
         if must_exist.is_some_and(|must_exist| exists.any(|exists| exists != must_exist)) {
             return Ok(false);
@@ -134,7 +142,7 @@ impl<'a> Options<'a> {
             Command::Get => ("hgetex", 1, "PERSIST", Expiry::Never),
             Command::Set => ("hsetex", 2, "KEEPTTL", Expiry::Keep),
         };
-        let (mut words, mut expiry, mut must_exist) = (None, None, None);
+        let (mut words, mut expiry, mut must_exist, mut key_must_exist) = (None, None, None, None);
         while let Some(word) = args.next() {
             let keyword = Keyword::new(word);
             let unit = ExpireUnit::of_option(keyword.as_bytes());
@@ -145,6 +153,11 @@ impl<'a> Options<'a> {
                 option @ (b"fnx" | b"fxx") if command == Command::Set => {
                     if must_exist.replace(option == b"fxx").is_some() {
                         return Err(HashError::SeveralConditions.into());
+                    }
+                }
+                option @ (b"nx" | b"xx") if command == Command::Set => {
+                    if *key_must_exist.get_or_insert(option == b"xx") != (option == b"xx") {
+                        return Err(WireError::Syntax);
                     }
                 }
                 _ if unit.is_none() && !word.eq_ignore_ascii_case(timeless_option.as_bytes()) => {
@@ -162,7 +175,7 @@ impl<'a> Options<'a> {
                 }
             }
         }
-        Ok(Self { words: words.ok_or(HashError::NoFields)?, expiry, must_exist })
+        Ok(Self { words: words.ok_or(HashError::NoFields)?, expiry, must_exist, key_must_exist })
     }
 }
 

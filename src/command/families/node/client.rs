@@ -23,5 +23,6 @@ commands! { [Connection]
     "client|trackinginfo"         2 [Noscript Loading Stale] node(Client(Trackinginfo));
     "client|getredir"             2 [Noscript Loading Stale] node(Client(Getredir));
     "client|caching"              3 [Noscript Loading Stale] node(Client(Caching));
+    "client|capa"                -3 [Noscript Loading Stale] node(Client(Capa));
     "client|help"                 2 [Loading Stale] node(Help);
 }

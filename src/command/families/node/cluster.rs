@@ -17,6 +17,7 @@ commands! { []
     "cluster|keyslot"                3 [Stale] node(Cluster(Keyslot));
     "cluster|countkeysinslot"        3 [Stale] node(Cluster(Countkeysinslot));
     "cluster|getkeysinslot"          4 [Stale] tips(Varies) node(Cluster(Getkeysinslot));
+    "cluster|slot-stats"            -4 [Stale] tips(Varies ToAllLeaders) node(Cluster(SlotStats));
     "cluster|replicas"               3 [Admin Stale] tips(Varies) node(Cluster(Replicas));
     "cluster|slaves"                 3 [Admin Stale] tips(Varies) node(Cluster(Replicas));
     "cluster|links"                  2 [Stale] tips(Varies) node(Cluster(Links));

@@ -10,4 +10,6 @@ commands! { [Keyspace]
     "flushall"  -1 [Write]         acl(Dangerous) tips(ToAllLeaders AllOk) node(Flushall);
     "flushdb"   -1 [Write]         acl(Dangerous) tips(ToAllLeaders AllOk) node(Flushdb);
     "migrate"   -6 [Write]         acl(Dangerous) tips(Varies) node(Migrate);
+
+    "clusterscan" -2 [Readonly Noscript NoMulti] tips(Varies) node(Clusterscan);
 }

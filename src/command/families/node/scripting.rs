@@ -9,6 +9,7 @@ commands! { [Scripting]
     "script|flush"  -2 [Noscript] tips(ToAllNodes AllOk) node(Script(ScriptCommand::Flush));
     "script|kill"    2 [Noscript AllowBusy] tips(ToAllLeaders OneOk) node(Script(ScriptCommand::Kill));
     "script|debug"   3 [Noscript] node(Script(ScriptCommand::Debug));
+    "script|show"    3 [Noscript Stale] node(Script(ScriptCommand::Show));
     "script|help"    2 [Loading Stale] node(Help);
 
     "function"         -2 [];

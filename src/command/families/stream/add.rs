@@ -1,61 +1,112 @@
-//! Adding and deleting entries, and setting a stream's figures. Hot path.
+//! Adding entries, and setting a stream's figures. Hot path.
 
 use crate::clock::Timestamp;
 use crate::command::errors::{StreamError, WireError};
+use crate::command::families::stream::idempotence::{Producer, note_repeat, record};
 use crate::command::families::stream::ids::{NewId, parse_id, reply_id};
 use crate::command::families::stream::trim::Trim;
 use crate::command::parse::{Argv, Keyword};
 use crate::command::spec::{DbMut, commands};
 use crate::keyspace::Event;
-use crate::keyspace::types::stream::{Figures, Stream, StreamId};
+use crate::keyspace::types::stream::{Figures, Receipt, Stream, StreamId};
 use crate::protocol::Reply;
 
 commands! { [Stream]
     "xadd"   -5 [Write DenyOom Fast] key(1, Edit) tips(Varies) write(230, xadd);
-    "xdel"   -3 [Write Fast]         key(1, Shrink) write(231, xdel);
     "xsetid" -3 [Write DenyOom Fast] key(1, Edit) write(232, xsetid);
+}
+
+/// XADD's words between the key and the fields.
+#[derive(Debug)]
+struct Options<'a> {
+    trim: Trim,
+    may_create: bool,
+    producer: Option<Producer<'a>>,
+    new_id: NewId,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Outcome {
+    Added {
+        id: StreamId,
+        trimmed_count: usize,
+    },
+    /// The producer has sent this entry before.
+    Repeated(StreamId),
+    NoStream,
 }
 
 fn xadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, now) = (args.word()?, db.now());
-    let (mut trim, mut may_create, mut new_id) = (Trim::default(), true, NewId::Automatic);
-    while let Some(word) = args.next() {
-        let keyword = Keyword::new(word);
-        if keyword.as_bytes() == b"nomkstream" {
-            may_create = false;
-        } else if !trim.parse_option(keyword, &mut args)? {
-            new_id = NewId::parse(word)?;
-            break;
-        }
-    }
-    trim.check()?;
-    if args.is_empty() || !args.len().is_multiple_of(2) {
-        return Err(WireError::WrongArity("xadd"));
-    }
-    if new_id == NewId::Exact(StreamId::ZERO) {
-        return Err(StreamError::IdZero.into());
-    }
+    let Options { trim, may_create, producer, new_id } = Options::parse(&mut args, db)?;
+    let request = producer.map(|producer| (producer.name, producer.request_name(args.clone(), db)));
     let add = |stream: &mut Stream| {
         if !may_create && !stream.exists() {
-            return Ok(None);
+            return Ok(Outcome::NoStream);
+        }
+        if let Some(id) = request.as_ref().and_then(|(producer, request)| note_repeat(stream, producer, request, now)) {
+            return Ok(Outcome::Repeated(id));
         }
         let figures = stream.figures();
         let id = choose_id(new_id, figures.last_id, now)?;
         stream.push(id, args);
         stream.set_figures(Figures { last_id: id, entries_added: figures.entries_added.wrapping_add(1), ..figures });
-        let trimmed = trim.count(stream);
-        stream.remove_first(trimmed);
-        Ok(Some((id, trimmed)))
+        stream.expire_receipts(now);
+        if let Some((producer, request)) = &request {
+            record(stream, Receipt { producer, request, id });
+        }
+        Ok(Outcome::Added { id, trimmed_count: trim.apply(stream) })
     };
     match db.update_long(key, |stream| trim.work_bytes(stream), add)? {
-        Some((id, trimmed)) => {
+        Outcome::Added { id, trimmed_count } => {
             db.notify(Event::Xadd, key);
-            db.notify_if(trimmed > 0, Event::Xtrim, key);
+            db.notify_if(trimmed_count > 0, Event::Xtrim, key);
             reply_id(id, reply);
         }
-        None => reply.null(),
+        Outcome::Repeated(id) => {
+            db.notify(Event::Silent, key);
+            reply_id(id, reply);
+        }
+        Outcome::NoStream => reply.null(),
     }
     Ok(())
+}
+
+impl<'a> Options<'a> {
+    /// Leaves the fields in `args`.
+    #[inline]
+    fn parse(args: &mut Argv<'a>, db: &DbMut<'_, '_>) -> Result<Self, WireError> {
+        let mut options = Self { trim: Trim::default(), may_create: true, producer: None, new_id: NewId::Automatic };
+        while let Some(word) = args.next() {
+            let keyword = Keyword::new(word);
+            match (keyword.as_bytes(), args.len()) {
+                (b"nomkstream", _) => options.may_create = false,
+                (b"idmp", 2..) | (b"idmpauto", 1..) => {
+                    db.require_level(3)?;
+                    if options.producer.is_some() {
+                        return Err(StreamError::ProducerRepeated.into());
+                    }
+                    options.producer = Some(Producer::parse(keyword, args)?);
+                }
+                _ if options.trim.parse_option(keyword, args, db)? => (),
+                _ => {
+                    options.new_id = NewId::parse(word)?;
+                    break;
+                }
+            }
+        }
+        if options.producer.is_some() && options.new_id != NewId::Automatic {
+            return Err(StreamError::ProducerWithExplicitId.into());
+        }
+        options.trim.check()?;
+        if Argv::is_empty(args) || !args.len().is_multiple_of(2) {
+            return Err(WireError::WrongArity("xadd"));
+        }
+        if options.new_id == NewId::Exact(StreamId::ZERO) {
+            return Err(StreamError::IdZero.into());
+        }
+        Ok(options)
+    }
 }
 
 /// § An automatic id comes from the entry's stamp, and never goes back when the stamp does.
@@ -68,30 +119,6 @@ fn choose_id(new_id: NewId, last_id: StreamId, now: Timestamp) -> Result<StreamI
         NewId::Exact(id) => Some(id).filter(|id| *id >= next),
     };
     id.ok_or(StreamError::IdNotAboveLast)
-}
-
-fn xdel(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let key = args.word()?;
-    let deleted = db.update(key, |stream: &mut Stream| {
-        if !stream.exists() {
-            return Ok(0);
-        }
-        args.clone().try_for_each(|word| parse_id(word).map(drop))?;
-        let (mut figures, mut deleted) = (stream.figures(), 0);
-        for id in args.flat_map(parse_id) {
-            if stream.remove(id) {
-                figures.max_deleted_id = figures.max_deleted_id.max(id);
-                deleted += 1;
-            }
-        }
-        if deleted > 0 {
-            stream.set_figures(figures);
-        }
-        Ok(deleted)
-    })?;
-    db.notify_if(deleted > 0, Event::Xdel, key);
-    reply.integer(deleted);
-    Ok(())
 }
 
 fn xsetid(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -3,7 +3,7 @@
 use crate::clock::Timestamp;
 use crate::command::errors::{StreamError, WireError};
 use crate::command::families::stream::ids::{parse_id, parse_start, reply_id};
-use crate::command::families::stream::pending::no_key_or_group;
+use crate::command::families::stream::pending::{DeliveryAdder, delivery_adder, no_key_or_group};
 use crate::command::families::stream::read_group::{GroupChanges, reply_entries_by_id};
 use crate::command::parse::{Argv, Keyword};
 use crate::command::spec::{DbMut, commands};
@@ -28,6 +28,7 @@ struct Terms {
     idle_ms_min: i64,
     delivered_at: Timestamp,
     deliveries: Option<i64>,
+    add_deliveries: DeliveryAdder,
     /// FORCE: an entry that is not pending is claimed too.
     is_forced: bool,
     /// JUSTID: the reply has only ids, and no delivery is counted.
@@ -47,9 +48,10 @@ enum Outcome {
 fn xclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, group_name, name, now) = (args.word()?, args.word()?, args.word()?, db.now());
     let (word_count, mut changes) = (args.len(), GroupChanges::default());
+    let add_deliveries = delivery_adder(db);
     let claim = |stream: &mut Stream| {
         let mut group = stream.group(group_name).ok_or_else(|| no_key_or_group(key, group_name))?;
-        let mut terms = Terms::new(integer(&mut args, "min-idle-time", "XCLAIM")?, now);
+        let mut terms = Terms::new(integer(&mut args, "min-idle-time", "XCLAIM")?, now, add_deliveries);
         let mut ids: Vec<StreamId> = args.clone().map_while(|word| parse_id(word).ok()).collect();
         ids.iter().for_each(|_| _ = args.next());
         terms.parse_options(args)?;
@@ -75,7 +77,7 @@ fn xclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
 
 fn xautoclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, group_name, name) = (args.word()?, args.word()?, args.word()?);
-    let mut terms = Terms::new(integer(&mut args, "min-idle-time", "XAUTOCLAIM")?, db.now());
+    let mut terms = Terms::new(integer(&mut args, "min-idle-time", "XAUTOCLAIM")?, db.now(), delivery_adder(db));
     let (start, mut count) = (parse_start(args.word()?)?, COUNT_DEFAULT);
     while let Some(keyword) = args.keyword() {
         match keyword.as_bytes() {
@@ -121,9 +123,18 @@ fn xautoclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
 }
 
 impl Terms {
-    fn new(idle_ms_min: i64, now: Timestamp) -> Self {
+    fn new(idle_ms_min: i64, now: Timestamp, add_deliveries: DeliveryAdder) -> Self {
         let last_id = StreamId::ZERO;
-        Self { now, idle_ms_min, delivered_at: now, deliveries: None, is_forced: false, is_ids_only: false, last_id }
+        Self {
+            now,
+            idle_ms_min,
+            delivered_at: now,
+            deliveries: None,
+            add_deliveries,
+            is_forced: false,
+            is_ids_only: false,
+            last_id,
+        }
     }
 
     fn parse_options(&mut self, mut args: Argv<'_>) -> Result<(), WireError> {
@@ -151,11 +162,12 @@ impl Terms {
             return if stream.acknowledge(group, id) { Outcome::Deleted } else { Outcome::Left };
         }
         let delivered = match stream.pending(group, id) {
+            Some(pending) if pending.owner == group.nobody() => pending.deliveries,
             Some(pending) if pending.idle_ms(self.now).max(0) >= self.idle_ms_min => pending.deliveries,
             None if self.is_forced => 1,
             Some(_) | None => return Outcome::Left,
         };
-        let deliveries = self.deliveries.unwrap_or(delivered.wrapping_add(i64::from(!self.is_ids_only)));
+        let deliveries = self.deliveries.unwrap_or((self.add_deliveries)(delivered, i64::from(!self.is_ids_only)));
         stream.set_pending(group, Pending { id, owner: consumer.number, delivered_at: self.delivered_at, deliveries });
         consumer.active_at = Some(self.now);
         Outcome::Claimed

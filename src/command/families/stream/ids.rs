@@ -1,9 +1,10 @@
 //! Stream ids in requests and replies. Hot path.
 
 use std::io::Write;
+use std::iter::Take;
 
 use crate::command::errors::{StreamError, WireError};
-use crate::command::parse::parse_integer;
+use crate::command::parse::{Argv, count_from, parse_integer};
 use crate::keyspace::types::stream::StreamId;
 use crate::protocol::Reply;
 
@@ -56,6 +57,18 @@ pub fn parse_end(word: &[u8]) -> Result<StreamId, WireError> {
         Some(id) => Ok(parse_with_default(id, u64::MAX)?.previous().ok_or(StreamError::InvalidBound("end"))?),
         None => extreme(word).map_or_else(|| parse_with_default(word, u64::MAX), Ok),
     }
+}
+
+/// Takes the `numids id...` behind IDS, without parsing the ids. Commands word the two errors differently.
+pub fn take_id_words<'a>(
+    args: &mut Argv<'a>,
+    bad_count: StreamError,
+    too_few: StreamError,
+) -> Result<Take<Argv<'a>>, WireError> {
+    let count = count_from(1, args.word()?).ok_or(bad_count)?;
+    let words = args.clone().take(count);
+    args.nth(count - 1).ok_or(too_few)?;
+    Ok(words)
 }
 
 pub fn reply_id(id: StreamId, reply: &mut Reply) {

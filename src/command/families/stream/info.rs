@@ -1,15 +1,17 @@
 //! XINFO's subcommands.
+//!
+//! Some clients fail on a field that Redis 7.4 lacks, so Redis 8's fields appear only where their feature is in use.
 
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
 use crate::command::families::stream::group::existing_group;
 use crate::command::families::stream::ids::reply_id;
-use crate::command::families::stream::range::{announce_item, read_entries, reply_entry};
+use crate::command::families::stream::range::{LOOKUP_WORK_BYTES, announce_item, read_entries, reply_entry};
 use crate::command::families::stream::read::count_or_all;
 use crate::command::families::stream::trim::NODE_ENTRIES;
 use crate::command::parse::Argv;
 use crate::command::spec::{Db, commands};
-use crate::keyspace::types::stream::{ConsumerGroup, Extent, Stream, StreamId};
+use crate::keyspace::types::stream::{ConsumerGroup, Extent, Idempotence, Stream, StreamId};
 use crate::protocol::Reply;
 
 commands! { [Stream]
@@ -26,7 +28,7 @@ const FULL_COUNT_DEFAULT: usize = 10;
 fn stream(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let stream = db.get::<Stream>(args.word()?)?.ok_or(WireError::NoSuchKey)?;
     let (full_count, extent) = (parse_full(args)?, stream.extent());
-    reply.map(if full_count.is_some() { 9 } else { 10 });
+    reply.map(if full_count.is_some() { 9 } else { 10 } + stream.idempotence().map_or(0, |_| 6));
     named("length", reply).integer(stream.len() as i64);
     // Kvorum has no radix tree. Clients expect the two fields, so they show about what Redis would.
     let node_count = stream.len().div_ceil(NODE_ENTRIES) as i64;
@@ -36,12 +38,15 @@ fn stream(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
     reply_id(extent.figures.max_deleted_id, named("max-deleted-entry-id", reply));
     named("entries-added", reply).integer(extent.figures.entries_added);
     reply_id(extent.first_id, named("recorded-first-entry-id", reply));
+    if let Some(settings) = stream.idempotence() {
+        reply_idempotence(&stream, &settings, db, reply)?;
+    }
     if let Some(count) = full_count {
         read_entries(stream.entries(0..count), db, named("entries", reply))?;
         named("groups", reply).array(stream.groups().len());
         return stream.groups().try_for_each(|(name, group)| {
             announce_item(name.len(), db, reply)?;
-            reply.map(7);
+            reply.map(7 + usize::from(stream.has_idle_queue(&group)));
             named("name", reply).bulk(name);
             reply_progress(&group, &extent, reply);
             reply_pending(&stream, &group, count, db, reply)?;
@@ -105,6 +110,33 @@ fn parse_full(mut args: Argv<'_>) -> Result<Option<usize>, WireError> {
     }
 }
 
+/// Six pairs of a map.
+fn reply_idempotence(
+    stream: &Stream,
+    settings: &Idempotence,
+    db: &mut Db<'_>,
+    reply: &mut Reply,
+) -> Result<(), WireError> {
+    let (oldest_id, mut producer_count, mut receipt_count) = (settings.oldest_id(db.time().clock), 0, 0);
+    for producer in stream.producers() {
+        db.work(LOOKUP_WORK_BYTES + producer.len())?;
+        let count = stream.receipts_from(producer, oldest_id).len() as u64;
+        producer_count += u64::from(count > 0);
+        receipt_count += count;
+    }
+    for (name, figure) in [
+        ("idmp-duration", settings.seconds),
+        ("idmp-maxsize", settings.receipts_per_producer),
+        ("pids-tracked", producer_count),
+        ("iids-tracked", receipt_count),
+        ("iids-added", settings.added_count),
+        ("iids-duplicates", settings.duplicate_count),
+    ] {
+        named(name, reply).integer(figure.cast_signed());
+    }
+    Ok(())
+}
+
 /// Three pairs of a map.
 fn reply_progress(group: &ConsumerGroup, extent: &Extent, reply: &mut Reply) {
     reply_id(group.last_id, named("last-delivered-id", reply));
@@ -116,7 +148,7 @@ fn reply_progress(group: &ConsumerGroup, extent: &Extent, reply: &mut Reply) {
     }
 }
 
-/// Two pairs of a map.
+/// Two pairs of a map, or three for a group with an idle queue.
 fn reply_pending(
     stream: &Stream,
     group: &ConsumerGroup,
@@ -126,6 +158,9 @@ fn reply_pending(
 ) -> Result<(), WireError> {
     let all = stream.pending_from(group, StreamId::ZERO);
     named("pel-count", reply).integer(all.len() as i64);
+    if stream.has_idle_queue(group) {
+        named("nacked-count", reply).integer(stream.released_count(group) as i64);
+    }
     named("pending", reply).array(all.len().min(count));
     for pending in all.take(count) {
         let owner = stream.consumer_name(pending.owner);

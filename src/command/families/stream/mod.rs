@@ -2,13 +2,16 @@
 
 mod add;
 mod claim;
+mod delete;
 mod group;
+mod idempotence;
 mod ids;
 mod info;
 mod pending;
 mod range;
 mod read;
 mod read_group;
+mod release;
 mod trim;
 
 use crate::command::spec::Family;
@@ -17,6 +20,8 @@ pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),
     blocks: &[
         add::commands,
+        idempotence::commands,
+        delete::commands,
         trim::commands,
         range::commands,
         read::commands,
@@ -24,6 +29,7 @@ pub const FAMILY: Family = Family {
         read_group::commands,
         pending::commands,
         claim::commands,
+        release::commands,
         info::commands,
     ],
 };

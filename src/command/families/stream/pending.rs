@@ -14,6 +14,9 @@ commands! { [Stream]
     "xpending" -3 [Readonly]   key(1, Read) tips(Varies) read(xpending);
 }
 
+/// Adds to an entry's count of deliveries.
+pub type DeliveryAdder = fn(i64, i64) -> i64;
+
 /// Which pending entries XPENDING lists.
 #[derive(Debug)]
 struct Selection<'a> {
@@ -43,8 +46,10 @@ fn xpending(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<()
     let group = stream.group(name).ok_or_else(|| no_key_or_group(key, name))?;
     let Some(selection) = selection else { return summarize(&stream, &group, db, reply) };
     let selected = match selection.consumer.map(|name| stream.consumer(&group, name)) {
-        None => selection.among(stream.pending_from(&group, selection.start), db)?,
-        Some(Some(consumer)) => selection.among(stream.owned_from(&group, consumer.number, selection.start), db)?,
+        None => selection.among(stream.pending_from(&group, selection.start), &group, db)?,
+        Some(Some(consumer)) => {
+            selection.among(stream.owned_from(&group, consumer.number, selection.start), &group, db)?
+        }
         Some(None) => Vec::new(),
     };
     reply.array(selected.len());
@@ -54,10 +59,15 @@ fn xpending(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<()
         reply.array(4);
         reply_id(pending.id, reply);
         reply.bulk(owner);
-        reply.integer(pending.idle_ms(db.time().clock).max(0));
+        reply.integer(if pending.owner == group.nobody() { -1 } else { pending.idle_ms(db.time().clock).max(0) });
         reply.integer(pending.deliveries);
     }
     Ok(())
+}
+
+/// § From feature level 3 on, a count stays at its maximum, which XNACK FATAL sets. Release 0.2 lets it wrap.
+pub fn delivery_adder(db: &DbMut<'_, '_>) -> DeliveryAdder {
+    if db.require_level(3).is_ok() { i64::saturating_add } else { i64::wrapping_add }
 }
 
 pub fn no_key_or_group(key: &[u8], group: &[u8]) -> StreamError {
@@ -106,14 +116,19 @@ impl<'a> Selection<'a> {
         Ok(Self { idle_ms_min, start: parse_start(start)?, end: parse_end(end)?, count, consumer: args.next() })
     }
 
-    fn among(&self, candidates: impl Iterator<Item = Pending>, db: &mut Db<'_>) -> Result<Vec<Pending>, WireError> {
+    fn among(
+        &self,
+        candidates: impl Iterator<Item = Pending>,
+        group: &ConsumerGroup,
+        db: &mut Db<'_>,
+    ) -> Result<Vec<Pending>, WireError> {
         let mut selected = Vec::new();
         for pending in candidates {
             if pending.id > self.end || selected.len() == self.count {
                 break;
             }
             db.work(ITEM_WORK_BYTES)?;
-            if pending.idle_ms(db.time().clock).max(0) >= self.idle_ms_min {
+            if pending.owner == group.nobody() || pending.idle_ms(db.time().clock).max(0) >= self.idle_ms_min {
                 selected.push(pending);
             }
         }

@@ -15,6 +15,8 @@ commands! { [Stream]
 
 /// Putting an entry, a group or a consumer into a reply takes about as long as copying this many bytes, beside its own.
 pub const ITEM_WORK_BYTES: usize = 128;
+/// The same for finding and changing a pending entry or a receipt.
+pub const LOOKUP_WORK_BYTES: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Direction {
@@ -82,13 +84,19 @@ pub fn announce_item(bytes: usize, db: &mut Db<'_>, reply: &Reply) -> Result<(),
 
 /// Fails if the reply would grow too large. § A write must make its changes all the same.
 pub fn reply_entry(entry: &StreamEntry<'_>, reply: &mut Reply) -> Result<(), WireError> {
+    reply_entry_with(entry, &[], reply)
+}
+
+/// Like [`reply_entry`], with `numbers` behind the fields.
+pub fn reply_entry_with(entry: &StreamEntry<'_>, numbers: &[i64], reply: &mut Reply) -> Result<(), WireError> {
     check_reply_size(reply, entry.bytes())?;
-    reply.array(2);
+    reply.array(2 + numbers.len());
     reply_id(entry.id, reply);
     reply.array(2 * entry.fields().count());
     for (name, value) in entry.fields() {
         reply.bulk(name);
         reply.bulk(value);
     }
+    numbers.iter().for_each(|number| reply.integer(*number));
     Ok(())
 }

@@ -35,12 +35,15 @@ pub struct ReadRequest<'a> {
     /// The names of the group and of the consumer.
     pub group: Option<(&'a [u8], &'a [u8])>,
     pub needs_ack: bool,
+    /// CLAIM: pending entries that have been idle for this long come ahead of new ones.
+    pub claim_idle_ms: Option<i64>,
     keys_and_ids: Argv<'a>,
 }
 
 impl<'a> ReadRequest<'a> {
     pub fn parse(mut args: Argv<'a>, reader: Reader, now: Timestamp) -> Result<Self, WireError> {
         let (mut count, mut timeout_ms, mut group, mut needs_ack) = (usize::MAX, None, None, true);
+        let mut claim_idle_ms = None;
         let only_in_group = |option| match reader {
             Reader::Plain => Err(StreamError::OnlyInReadGroup(option)),
             Reader::Group => Ok(()),
@@ -57,6 +60,13 @@ impl<'a> ReadRequest<'a> {
                     only_in_group("GROUP")?;
                     group = Some((args.word()?, args.word()?));
                 }
+                (b"claim", 1..) => {
+                    only_in_group("CLAIM")?;
+                    match args.integer().map_err(|_| StreamError::IdleTimeNotAnInteger)? {
+                        ..0 => return Err(StreamError::IdleTimeNegative.into()),
+                        ms => claim_idle_ms = Some(ms),
+                    }
+                }
                 (b"noack", _) => {
                     only_in_group("NOACK")?;
                     needs_ack = false;
@@ -68,7 +78,7 @@ impl<'a> ReadRequest<'a> {
             let (command, symbol) = if reader == Reader::Plain { ("xread", '$') } else { ("xreadgroup", '>') };
             return Err(StreamError::Unbalanced { command, symbol }.into());
         }
-        Ok(Self { count, timeout_ms, group, needs_ack, keys_and_ids: args })
+        Ok(Self { count, timeout_ms, group, needs_ack, claim_idle_ms, keys_and_ids: args })
     }
 
     /// Each key with the word that says where to read from.

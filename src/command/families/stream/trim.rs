@@ -1,9 +1,11 @@
 //! XTRIM, and the trimming options that XADD shares. Hot path.
 //!
 //! § With `~`, Redis removes whole nodes of its tree. Kvorum's leaves differ between replicas, so it goes by counts
-//! alone: it removes all entries, or so many that the entries ever removed make whole hundreds.
+//! alone: it removes all entries, or so many that the entries ever removed make whole hundreds. With DELREF or
+//! ACKED, `~` only brings the limit.
 
 use crate::command::errors::{StreamError, WireError};
+use crate::command::families::stream::delete::References;
 use crate::command::families::stream::ids::parse_id;
 use crate::command::parse::{Argv, Keyword};
 use crate::command::spec::{DbMut, commands};
@@ -12,7 +14,7 @@ use crate::keyspace::types::stream::{Stream, StreamId};
 use crate::protocol::Reply;
 
 commands! { [Stream]
-    "xtrim" -4 [Write] key(1, Shrink) tips(Varies) write(233, xtrim);
+    "xtrim" -4 [Write] key(1, Shrink) tips(Varies) counted_write(233, xtrim, 3);
 }
 
 /// Redis's default for `stream-node-max-entries`.
@@ -25,6 +27,7 @@ pub struct Trim {
     is_approximate: bool,
     /// The most entries to remove; 0 means any number.
     limit: Option<usize>,
+    references: Option<References>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -34,8 +37,18 @@ enum Threshold {
 }
 
 impl Trim {
-    /// Takes the arguments of `keyword`, if that is a trimming option and has any.
-    pub fn parse_option(&mut self, keyword: Keyword, args: &mut Argv<'_>) -> Result<bool, WireError> {
+    /// Takes the arguments of `keyword`, if that is a trimming option and has those that it needs.
+    pub fn parse_option(
+        &mut self,
+        keyword: Keyword,
+        args: &mut Argv<'_>,
+        db: &DbMut<'_, '_>,
+    ) -> Result<bool, WireError> {
+        if let (None, Some(references)) = (self.references, References::of_option(keyword)) {
+            db.require_level(3)?;
+            self.references = Some(references);
+            return Ok(true);
+        }
         match keyword.as_bytes() {
             _ if Argv::is_empty(args) => return Ok(false),
             b"limit" => self.limit = Some(parse_count(args, "LIMIT")?),
@@ -63,8 +76,35 @@ impl Trim {
         }
     }
 
-    /// How many of the oldest entries are to go.
-    pub fn count(&self, stream: &Stream) -> usize {
+    /// Trims the stream, and returns how many entries it has lost.
+    pub fn apply(&self, stream: &mut Stream) -> usize {
+        let count = self.count(stream);
+        match self.references.unwrap_or_default() {
+            _ if count == 0 => (),
+            References::Keep => (),
+            References::Delete => acknowledge_first(stream, count),
+            References::Await => return self.remove_acknowledged(stream, count),
+        }
+        stream.remove_first(count);
+        count
+    }
+
+    /// Removes the oldest entries that no group awaits, at most `count_max` of them.
+    fn remove_acknowledged(&self, stream: &mut Stream, count_max: usize) -> usize {
+        let delivered = stream.groups().map(|(_, group)| stream.ranks_after(group.last_id).start);
+        let end = if let Some(Threshold::MinId(id)) = self.threshold { stream.rank_of(id) } else { stream.len() };
+        let end = delivered.fold(end, usize::min);
+        // The entries ahead of every pending id go in one step.
+        let first_pending = stream.groups().filter_map(|(_, group)| stream.pending_from(&group, StreamId::ZERO).next());
+        let leading = first_pending.map(|pending| stream.rank_of(pending.id)).fold(end.min(count_max), usize::min);
+        let later = stream.entries(leading..end).map(|entry| entry.id).filter(|id| !stream.is_awaited(*id));
+        let later: Vec<_> = later.take(count_max - leading).collect();
+        stream.remove_first(leading);
+        leading + later.into_iter().filter(|id| stream.remove(*id)).count()
+    }
+
+    /// How many entries are to go, if no group awaits them.
+    fn count(&self, stream: &Stream) -> usize {
         let excess = match self.threshold {
             None => return 0,
             Some(Threshold::MaxLen(len)) => stream.len().saturating_sub(len),
@@ -77,6 +117,9 @@ impl Trim {
             0 => excess,
             limit => excess.min(limit),
         };
+        if self.references.unwrap_or_default() != References::Keep {
+            return count;
+        }
         let removed_before = stream.figures().entries_added.cast_unsigned().wrapping_sub(stream.len() as u64);
         let beyond_node = (removed_before.wrapping_add(count as u64) % NODE_ENTRIES as u64) as usize;
         if count == stream.len() { count } else { count.saturating_sub(beyond_node) }
@@ -84,7 +127,28 @@ impl Trim {
 
     /// The work of freeing the entries that are to go.
     pub fn work_bytes(&self, stream: &Stream) -> usize {
-        self.threshold.map_or(0, |_| stream.work_bytes(self.count(stream)))
+        let count = self.count(stream);
+        match self.references.unwrap_or_default() {
+            _ if count == 0 => 0,
+            References::Keep => stream.work_bytes(count),
+            references @ (References::Delete | References::Await) => {
+                let pending_counts =
+                    stream.groups().map(|(_, group)| stream.pending_from(&group, StreamId::ZERO).len());
+                let passed = if references == References::Await { pending_counts.sum() } else { 0 };
+                stream.work_bytes(count).saturating_add(references.work_bytes(stream, count + passed))
+            }
+        }
+    }
+}
+
+/// Acknowledges the oldest `count` entries in every group.
+fn acknowledge_first(stream: &mut Stream, count: usize) {
+    let (first_id, last_id) = (stream.extent().first_id, stream.id_at(count - 1));
+    for group in stream.groups().map(|(_, group)| group).collect::<Vec<_>>() {
+        let ids = stream.pending_from(&group, first_id).map(|pending| pending.id).take_while(|id| Some(*id) <= last_id);
+        for id in ids.filter(|id| stream.entry(*id).is_some()).collect::<Vec<_>>() {
+            stream.acknowledge(&group, id);
+        }
     }
 }
 
@@ -95,20 +159,15 @@ fn parse_count(args: &mut Argv<'_>, option: &'static str) -> Result<usize, WireE
 fn xtrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, mut trim) = (args.word()?, Trim::default());
     while let Some(keyword) = args.keyword() {
-        if !trim.parse_option(keyword, &mut args)? {
+        if !trim.parse_option(keyword, &mut args, db)? {
             return Err(WireError::Syntax);
         }
     }
-    if trim.threshold.is_none() && trim.limit == Some(0) {
+    if trim.threshold.is_none() && trim.limit.unwrap_or(0) == 0 {
         return Err(StreamError::NoThreshold.into());
     }
     trim.check()?;
-    let remove = |stream: &mut Stream| {
-        let count = trim.count(stream);
-        stream.remove_first(count);
-        Ok(count)
-    };
-    let removed = db.update_long(key, |stream| trim.work_bytes(stream), remove)?;
+    let removed = db.update_long(key, |stream| trim.work_bytes(stream), |stream| Ok(trim.apply(stream)))?;
     db.notify_if(removed > 0, Event::Xtrim, key);
     reply.integer(removed as i64);
     Ok(())
@@ -134,11 +193,11 @@ mod tests {
             (Threshold::MaxLen(1), Some(0), 10_200),
             (Threshold::MaxLen(0), Some(0), 10_250),
         ] {
-            let trim = Trim { threshold: Some(threshold), is_approximate: true, limit };
+            let trim = Trim { threshold: Some(threshold), is_approximate: true, limit, references: None };
             assert_eq!(trim.count(&stream), expected, "{trim:?}");
         }
         stream.remove_first(45);
-        let trim = Trim { threshold: Some(Threshold::MaxLen(10_100)), is_approximate: true, limit: None };
+        let trim = Trim { threshold: Some(Threshold::MaxLen(10_100)), is_approximate: true, ..Trim::default() };
         assert_eq!(trim.count(&stream), 55, "the rest of the first hundred");
     }
 }

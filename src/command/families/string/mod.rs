@@ -1,8 +1,9 @@
 //! Commands on strings.
 
 mod basic;
+mod conditional;
 mod edit;
-mod if_equal;
+mod increx;
 mod lcs;
 mod mset;
 mod numeric;
@@ -11,17 +12,18 @@ mod set;
 
 use crate::command::spec::Family;
 
+pub use conditional::{SET_IF, SET_IF_EQUAL, set_if};
 pub use edit::large_patch;
-pub use if_equal::{SET_IF_EQUAL, set_if_equal};
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),
     blocks: &[
         basic::commands,
         set::commands,
-        if_equal::commands,
+        conditional::commands,
         mset::commands,
         numeric::commands,
+        increx::commands,
         edit::commands,
         lcs::commands,
     ],

@@ -25,12 +25,34 @@ pub enum Form {
     Msetex,
 }
 
+/// How a condition compares the key's string with its operand.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Comparison {
+    Equal,
+    Unequal,
+    DigestEqual,
+    DigestUnequal,
+}
+
 #[derive(Debug, Default)]
 pub struct Options<'a> {
     pub flags: u8,
-    /// Set only if the key holds this value.
-    pub if_equal: Option<&'a [u8]>,
+    /// Set only if the key's string compares so with this operand.
+    pub condition: Option<(Comparison, &'a [u8])>,
     expire: Option<(ExpireUnit, &'a [u8])>,
+}
+
+impl Comparison {
+    /// The comparison of the option `name`, in lower case.
+    pub fn of_option(name: &[u8]) -> Option<Self> {
+        match name {
+            b"ifeq" => Some(Self::Equal),
+            b"ifne" => Some(Self::Unequal),
+            b"ifdeq" => Some(Self::DigestEqual),
+            b"ifdne" => Some(Self::DigestUnequal),
+            _ => None,
+        }
+    }
 }
 
 impl<'a> Options<'a> {
@@ -44,7 +66,12 @@ impl<'a> Options<'a> {
                 (b"xx", Form::Set | Form::Msetex) => options.flags |= XX,
                 (b"keepttl", Form::Set | Form::Msetex) => options.flags |= KEEP_TTL,
                 (b"get", Form::Set) => options.flags |= GET,
-                (b"ifeq", Form::Set) => options.if_equal = Some(words.next().ok_or(WireError::Syntax)?),
+                (name, Form::Set) if let Some(comparison) = Comparison::of_option(name) => {
+                    let earlier = options.condition.replace((comparison, words.next().ok_or(WireError::Syntax)?));
+                    if earlier.is_some_and(|(earlier, _)| earlier != comparison) {
+                        return Err(WireError::Syntax);
+                    }
+                }
                 (b"persist", Form::Getex) => options.flags |= PERSIST,
                 (name, _) => {
                     let is_only_unit = |unit: &ExpireUnit| options.expire.is_none_or(|(given, _)| given == *unit);
@@ -52,7 +79,7 @@ impl<'a> Options<'a> {
                     options.expire = Some(unit.zip(words.next()).ok_or(WireError::Syntax)?);
                 }
             }
-            let conditions = [options.has(NX), options.has(XX), options.if_equal.is_some()];
+            let conditions = [options.has(NX), options.has(XX), options.condition.is_some()];
             let has_two_conditions = conditions.iter().filter(|given| **given).count() > 1;
             if has_two_conditions || (options.expire.is_some() && options.has(KEEP_TTL | PERSIST)) {
                 return Err(WireError::Syntax);

@@ -1,15 +1,15 @@
 //! SET and its forms SETNX, SETEX, PSETEX and GETSET; and GETEX, which shares SET's expiry options. Hot path.
 //!
 //! Body of a SET op: `key bytes | value bytes | expire time | flags u8`. Body of a GETEX op:
-//! `key bytes | expire time | flags u8`. A SET with IFEQ is another op, in `if_equal.rs`.
+//! `key bytes | expire time | flags u8`. A SET that compares the old value is another op, in `conditional.rs`.
 
 use std::time::Duration;
 
 use crate::clock::Timestamp;
 use crate::command::errors::WireError;
-use crate::command::families::string::if_equal::SET_IF_EQUAL;
-use crate::command::families::string::options::{Form, GET, KEEP_TTL, NX, Options, PERSIST, XX};
-use crate::command::parse::ExpireUnit;
+use crate::command::families::string::conditional::{SET_IF, SET_IF_EQUAL};
+use crate::command::families::string::options::{Comparison, Form, GET, KEEP_TTL, NX, Options, PERSIST, XX};
+use crate::command::parse::{ExpireUnit, Keyword};
 use crate::command::spec::{
     Access, Apply, DamagedBody, OpReader, OpWriter, commands, plan_arguments, refuse, reply_value,
 };
@@ -34,16 +34,18 @@ const INTEGER_REPLY: u8 = 16;
 const NOT_INTEGER: u8 = 64;
 const INVALID_EXPIRE: u8 = 128;
 
-/// GET reveals the old value, and IFEQ lets a client test guesses of it.
+/// GET reveals the old value, and a comparison lets a client test guesses of it.
 fn set_access(args: &Args<'_>) -> Access {
-    let reads = |word: &[u8]| word.eq_ignore_ascii_case(b"get") || word.eq_ignore_ascii_case(b"ifeq");
+    let reads = |word: &[u8]| {
+        word.eq_ignore_ascii_case(b"get") || Comparison::of_option(Keyword::new(word).as_bytes()).is_some()
+    };
     if args.iter().skip(3).any(reads) { Access::Update } else { Access::Replace }
 }
 
 fn plan_set(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     let options = Options::parse(args.iter().skip(3), Form::Set)?;
-    if options.if_equal.is_some() {
-        op.recode(SET_IF_EQUAL);
+    if let Some((comparison, _)) = options.condition {
+        op.recode(if comparison == Comparison::Equal { SET_IF_EQUAL } else { SET_IF });
         return plan_arguments(args, now, op);
     }
     let expire_at = options.expire_at(now, "set")?;

@@ -31,6 +31,8 @@ struct Options {
     weights: Vec<f64>,
     aggregate: Aggregate,
     with_scores: bool,
+    /// § Release 0.2 refuses AGGREGATE COUNT, even if a later AGGREGATE replaces it.
+    names_count: bool,
 }
 
 /// Takes `numkeys key...`. Each command has a function for this, because the error names the command.
@@ -135,6 +137,9 @@ fn store(
     let fetch = |key: &[u8]| db.entry(key).map(|entry| entry.collection().ok_or(WireError::WrongType)).transpose();
     let sources = Sources::fetch(keys.clone(), fetch)?;
     let options = Options::parse(options, operation, keys.len(), |_| false)?;
+    if options.names_count {
+        db.require_level(3)?;
+    }
     let inputs = Inputs::new(operation, &sources, keys, &options.weights);
     let members = db.compute(inputs.work_bytes(), || inputs.combine(options.aggregate));
     let scored = members.iter().map(|(member, score)| (&**member, *score));
@@ -166,6 +171,10 @@ impl Options {
                         b"sum" => Aggregate::Sum,
                         b"min" => Aggregate::Min,
                         b"max" => Aggregate::Max,
+                        b"count" => {
+                            options.names_count = true;
+                            Aggregate::Count
+                        }
                         _ => return Err(WireError::Syntax),
                     };
                 }

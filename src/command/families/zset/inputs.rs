@@ -26,6 +26,8 @@ pub enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights, whatever the scores are.
+    Count,
 }
 
 /// What a request's keys hold. A key that is named many times is fetched once.
@@ -116,9 +118,10 @@ impl<'a> Inputs<'a> {
     pub fn intersection(&self, aggregate: Aggregate) -> impl Iterator<Item = (Member<'a>, f64)> {
         let (first, first_weight) = self.weighted[0];
         first.members().filter_map(move |(member, score)| {
-            let add =
-                |total, (source, weight): &(&Source, f64)| Some(aggregate.of(total, source.score(&member)? * weight));
-            let total = self.weighted[1..].iter().try_fold(nan_to_zero(score * first_weight), add)?;
+            let add = |total, (source, weight): &(&Source, f64)| {
+                Some(aggregate.of(total, aggregate.term(source.score(&member)?, *weight)))
+            };
+            let total = self.weighted[1..].iter().try_fold(nan_to_zero(aggregate.term(score, first_weight)), add)?;
             Some((member, total))
         })
     }
@@ -127,7 +130,7 @@ impl<'a> Inputs<'a> {
         let mut totals = HashMap::with_capacity(self.weighted.last().map_or(0, |(largest, _)| largest.len()));
         for (source, weight) in &self.weighted {
             for (member, score) in source.members() {
-                let score = nan_to_zero(score * weight);
+                let score = nan_to_zero(aggregate.term(score, *weight));
                 totals.entry(member).and_modify(|total| *total = aggregate.of(*total, score)).or_insert(score);
             }
         }
@@ -200,10 +203,15 @@ impl Hash for Member<'_> {
 }
 
 impl Aggregate {
+    /// What one input contributes to a member's score.
+    fn term(self, score: f64, weight: f64) -> f64 {
+        if matches!(self, Self::Count) { weight } else { score * weight }
+    }
+
     /// Never NaN, even if `score` is.
     fn of(self, total: f64, score: f64) -> f64 {
         match self {
-            Self::Sum => nan_to_zero(total + score),
+            Self::Sum | Self::Count => nan_to_zero(total + score),
             Self::Min if score < total => score,
             Self::Max if score > total => score,
             Self::Min | Self::Max => total,

@@ -112,8 +112,10 @@ fn zscan(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireE
     let Some((zset, scan)) = Scan::begin::<SortedSet>(args, db, reply)? else { return Ok(()) };
     for (member, score) in scan.select(zset.scan(scan.cursor, scan.count), |(member, _)| member, db, reply)? {
         reply_element(member, db, reply)?;
-        // A string in RESP3 too.
-        reply.bulk(double_text(score).as_bytes());
+        if scan.with_values {
+            // A string in RESP3 too.
+            reply.bulk(double_text(score).as_bytes());
+        }
     }
     Ok(())
 }

@@ -28,6 +28,13 @@ pub struct Consumer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsumerNumber(pub(super) u64);
 
+impl ConsumerGroup {
+    /// The owner of the pending entries that XNACK has released. Its name is empty, and it is none of the consumers.
+    pub(crate) fn nobody(&self) -> ConsumerNumber {
+        ConsumerNumber(self.number)
+    }
+}
+
 impl Stream {
     /// In the order of their names.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], ConsumerGroup)> {
@@ -58,6 +65,10 @@ impl Stream {
         for ConsumerNumber(number) in self.consumers(&group).map(|(_, consumer)| consumer.number).collect::<Vec<_>>() {
             self.remove_under(Part::Owned, number);
             self.remove_under(Part::Numbers, number);
+        }
+        if self.has_idle_queue(&group) {
+            self.remove_under(Part::Idle, group.number);
+            self.remove_under(Part::Owned, group.nobody().0);
         }
         for part in [Part::Consumers, Part::Pending, Part::Numbers] {
             self.remove_under(part, group.number);

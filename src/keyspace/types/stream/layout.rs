@@ -7,9 +7,14 @@
 //! 2 fields     id | names                                                id
 //! 3 groups     group | last delivered id | entries read + 1 | name       name
 //! 4 consumers  group | consumer | seen at | active at + 1 | name         group, name
-//! 5 pending    group | id | consumer | delivered at | deliveries         group, id
+//! 5 pending    group | id | consumer | delivered at | deliveries | turn  group, id
 //! 6 owned      consumer | id                                             consumer, id
 //! 7 numbers    consumer | name, or group                                 number
+//! 8 idle       group | delivered at + 1, or 0 | turn | id; or group      all of it
+//! 9 settings   seconds | receipts per producer | added | duplicates      (at most one element)
+//! 10 receipts  producer text | request text | id                         all of it
+//! 11 produced  producer text | id | request text                         all of it
+//! 12 aging     id | producer text | request text                         all of it
 //!
 //! number  one byte if below 0xF8; else 0xF7 + n, and the number in n bytes, big-endian
 //! id      milliseconds in 6 bytes, big-endian, or from 0xFF << 40 on as 0xFF and 8 bytes | sequence number
@@ -19,6 +24,8 @@
 //! Numbers and ids order bytewise as their values do. Times, counts, `group` and `consumer` are numbers; the last two
 //! stand for names, which may be long. An entry with empty `names` uses the last element of `fields` whose id is not
 //! above its own. The figures keep a stream without entries in existence.
+//!
+//! § Parts from 8 on need feature level 3. So does `turn`, which only the groups in part 8 have.
 
 use std::ops::Range;
 
@@ -46,6 +53,11 @@ pub(super) enum Part {
     Pending = 5,
     Owned = 6,
     Numbers = 7,
+    Idle = 8,
+    Settings = 9,
+    Receipts = 10,
+    Produced = 11,
+    Aging = 12,
 }
 
 /// An element that is being written.
@@ -90,6 +102,19 @@ impl Stream {
     pub(super) fn remove_under(&mut self, part: Part, number: u64) {
         let ranks = self.ranks_under(part, number);
         self.part_mut(part).remove(ranks);
+    }
+
+    /// Inserts an element into a part that is in the order of its bytes.
+    pub(super) fn insert_sorted(&mut self, part: Part, element: &Packer) {
+        let rank = self.part(part).lower_bound(element.as_bytes());
+        self.part_mut(part).insert(rank, element.as_bytes());
+    }
+
+    /// Removes an element from such a part, if it is there.
+    pub(super) fn remove_sorted(&mut self, part: Part, element: &Packer) {
+        if let Ok((rank, _)) = self.part(part).find(element.as_bytes()) {
+            self.part_mut(part).remove(rank..rank + 1);
+        }
     }
 
     /// Replaces the element at the rank that a search has found, or inserts one where the search has ended.

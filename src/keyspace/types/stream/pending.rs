@@ -56,28 +56,45 @@ impl Stream {
         self.owned_ids(owner, start).map(|id| self.pending(group, id).expect("an owned entry is pending"))
     }
 
-    /// Adds or replaces a pending entry. Its owner is one of the group's consumers.
+    /// Adds or replaces a pending entry. Its owner is one of the group's consumers, or nobody.
     pub fn set_pending(&mut self, group: &ConsumerGroup, pending: Pending) {
         let found = self.find_pending(group, pending.id);
         if !found.is_ok_and(|(_, old)| old.owner == pending.owner) {
             if let Ok((_, old)) = found {
                 self.disown(old);
             }
-            let owned = key(pending.owner.0, pending.id);
-            let rank = self.part(Part::Owned).lower_bound(owned.as_bytes());
-            self.part_mut(Part::Owned).insert(rank, owned.as_bytes());
+            self.insert_sorted(Part::Owned, &key(pending.owner.0, pending.id));
         }
         let mut element = key(group.number, pending.id);
         element.number(pending.owner.0).signed(pending.delivered_at.as_ms()).signed(pending.deliveries);
+        if self.has_idle_queue(group) {
+            self.leave_idle_queue(group, pending.id);
+            element.number(self.join_idle_queue(group, pending));
+        }
         self.put(Part::Pending, found.map(|(rank, _)| rank), element.as_bytes());
     }
 
     /// Removes a pending entry, and says whether it existed.
     pub fn acknowledge(&mut self, group: &ConsumerGroup, id: StreamId) -> bool {
         let Ok((rank, pending)) = self.find_pending(group, id) else { return false };
+        if self.has_idle_queue(group) {
+            self.leave_idle_queue(group, id);
+        }
         self.part_mut(Part::Pending).remove(rank..rank + 1);
         self.disown(pending);
         true
+    }
+
+    /// Whether some group has yet to deliver the entry, or to see it acknowledged.
+    pub(crate) fn is_awaited(&self, id: StreamId) -> bool {
+        self.groups().any(|(_, group)| group.last_id < id || self.pending(&group, id).is_some())
+    }
+
+    /// A pending entry with its turn in the idle queue, if it has got one.
+    pub(super) fn pending_with_turn(&self, group: &ConsumerGroup, id: StreamId) -> Option<(Pending, u64)> {
+        let mut rest = Unpacker(self.part(Part::Pending).find(key(group.number, id).as_bytes()).ok()?.1);
+        let pending = take_pending(&mut rest);
+        (!rest.0.is_empty()).then(|| (pending, rest.number()))
     }
 
     fn disown(&mut self, pending: Pending) {
@@ -104,7 +121,10 @@ fn key(number: u64, id: StreamId) -> Packer {
 }
 
 fn unpack_pending(element: &[u8]) -> Pending {
-    let mut rest = Unpacker(element);
+    take_pending(&mut Unpacker(element))
+}
+
+fn take_pending(rest: &mut Unpacker<'_>) -> Pending {
     let (_group, id, owner) = (rest.number(), rest.id(), ConsumerNumber(rest.number()));
     Pending { id, owner, delivered_at: Timestamp(rest.signed()), deliveries: rest.signed() }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use crate::command::{Row, WireError, table};
+use crate::command::{FilterError, Row, WireError, table};
 use crate::protocol::{OwnedArgs, Reply};
 use crate::random;
 use crate::server::client::{Flow, Session, whole_reply_bytes_max};
@@ -25,16 +25,35 @@ const KEYS_AT_ONCE: usize = 20_000;
 /// How long INFO waits for the leaders. Monitoring needs an answer most when the cluster is in trouble.
 const INFO_WAIT_MAX: Duration = Duration::from_millis(500);
 
+/// The command that scans, and the one key slot that it is confined to, if any.
+#[derive(Debug, Clone, Copy)]
+pub struct ScanScope {
+    pub command: &'static str,
+    pub key_slot: Option<KeySlot>,
+}
+
 /// Visits about `count` keys from `position` on.
 pub async fn scan_slice(
     shared: &Arc<Shared>,
     session: &mut Session,
+    ScanScope { command, key_slot }: ScanScope,
     position: u64,
     count: usize,
     filter: KeyFilter<'_>,
 ) -> Result<Slice, WireError> {
-    let count = count.div_ceil(shared.replication.topology().groups().len().max(1));
-    Ok(merge(read_all(shared, session, "scan", Task::Scan { position, count, filter }).await?))
+    let Some(key_slot) = key_slot else {
+        let count = count.div_ceil(shared.replication.topology().groups().len().max(1));
+        return Ok(merge(read_all(shared, session, command, Task::Scan { position, count, filter }).await?));
+    };
+    let number = u64::from(key_slot.get());
+    if position != 0 && position >> 32 != number {
+        return Err(FilterError::CursorOfOtherSlot.into());
+    }
+    let task = Task::Scan { position: position.max(number << 32), count, filter };
+    let Slice { mut keys, next } =
+        merge(read_some(shared, session, command, SlotSet::from_iter([key_slot.slot()]), task).await?);
+    keys.retain(|key| KeySlot::of_key(key) == key_slot);
+    Ok(Slice { keys, next: if next >> 32 == number { next } else { 0 } })
 }
 
 /// Returns the number of matching keys, and the keys as bulk strings.
@@ -46,8 +65,9 @@ pub async fn find_keys(
     let (mut count, mut found, mut position) = (0, Reply::new(session.protocol), 0);
     // § A new leader whose build hashes differently starts the unfinished key slot again, and would repeat these keys.
     let mut unfinished = BTreeSet::<Bytes>::new();
+    let scope = ScanScope { command: "keys", key_slot: None };
     loop {
-        let Slice { mut keys, next } = scan_slice(shared, session, position, KEYS_AT_ONCE, filter).await?;
+        let Slice { mut keys, next } = scan_slice(shared, session, scope, position, KEYS_AT_ONCE, filter).await?;
         keys.retain(|key| !unfinished.contains(key));
         if next >> 32 != position >> 32 {
             unfinished.clear();
@@ -124,8 +144,18 @@ async fn read_all<T: DeserializeOwned>(
     command: &str,
     task: Task<'_>,
 ) -> Result<Vec<T>, WireError> {
+    read_some(shared, session, command, SlotSet::ALL, task).await
+}
+
+async fn read_some<T: DeserializeOwned>(
+    shared: &Arc<Shared>,
+    session: &mut Session,
+    command: &str,
+    slots: SlotSet,
+    task: Task<'_>,
+) -> Result<Vec<T>, WireError> {
     let ((row, args), words) = (bare_command(command), |slots| Question::Slots(slots, task).words(&[]));
-    let parts = read_slots(shared, session, (row, &args.args()), SlotSet::ALL, words).await?;
+    let parts = read_slots(shared, session, (row, &args.args()), slots, words).await?;
     Ok(parts.into_iter().map(|Covered { value, .. }| value).collect())
 }
 

@@ -5,5 +5,7 @@
 mod all_keys;
 mod split;
 
-pub use all_keys::{count_keys, find_keys, flush, key_counts_for_info, local_key_counts, random_key, scan_slice};
+pub use all_keys::{
+    ScanScope, count_keys, find_keys, flush, key_counts_for_info, local_key_counts, random_key, scan_slice,
+};
 pub use split::run_split;

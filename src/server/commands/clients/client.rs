@@ -1,6 +1,5 @@
 //! CLIENT.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use crate::command::{ClientCommand, WireError, parse_integer};
 use crate::protocol::{Args, Protocol};
 use crate::server::client::{Flow, ReplyMode};
 use crate::server::commands::clients::connection::is_client_text;
+use crate::server::commands::clients::selection::{Purpose, Selection};
 use crate::server::commands::clients::{client_search, tracking};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::wait::timeout_argument;
@@ -29,8 +29,10 @@ async fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandCo
         ClientCommand::Id => context.reply.integer(i64::try_from(client.id).unwrap_or(i64::MAX)),
         ClientCommand::Info => context.reply.verbatim("txt", &client_search::line_of(&client, context.shared)),
         ClientCommand::List => {
-            let lines = client_search::list(&list_filter(args)?, context.shared).await;
-            context.reply.verbatim("txt", &lines);
+            let selection = Selection::parse(args, Purpose::List, client.id)?;
+            selection.check_users(context.shared)?;
+            let lines = client_search::list(&selection, context.shared).await;
+            context.reply.verbatim("txt", &lines.iter().map(|(_, line)| &line[..]).collect::<Vec<_>>().concat());
         }
         ClientCommand::Setname => {
             let name = &args[2];
@@ -66,6 +68,11 @@ async fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandCo
         ClientCommand::Caching => tracking::caching(&args[2], context)?,
         ClientCommand::MaintNotifications => set_notifications(args, context)?,
         ClientCommand::Unblock => unblock(args, context).await?,
+        ClientCommand::Capa => {
+            let is_named = args.iter().skip(2).any(|word| word.eq_ignore_ascii_case(b"redirect"));
+            client.switches.takes_redirects.fetch_or(is_named, Ordering::Relaxed);
+            context.reply.ok();
+        }
     }
     Ok(Flow::Continue)
 }
@@ -133,52 +140,20 @@ fn set_reply_mode(word: &[u8], context: &mut CommandContext<'_>) -> Result<(), W
     Ok(())
 }
 
-fn list_filter(args: &Args<'_>) -> Result<ClientFilter, WireError> {
-    let mut filter = ClientFilter::default();
-    match (args.get(2), args.len()) {
-        (None, _) => (),
-        (Some(option), 4) if option.eq_ignore_ascii_case(b"type") => filter_by_type(&args[3], &mut filter)?,
-        (Some(option), 4..) if option.eq_ignore_ascii_case(b"id") => {
-            // A number that no client can have is no error.
-            let ids = (3..args.len()).map(|at| parse_integer(&args[at]).ok_or(WireError::InvalidClientId));
-            let ids = ids.collect::<Result<BTreeSet<_>, _>>()?;
-            filter.ids = Some(ids.into_iter().filter_map(|id| u64::try_from(id).ok()).collect());
-        }
-        (Some(_), _) => return Err(WireError::Syntax),
-    }
-    Ok(filter)
-}
-
-fn positive_id(word: &[u8]) -> Option<u64> {
-    parse_integer(word).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0)
-}
-
-fn filter_by_type(word: &[u8], filter: &mut ClientFilter) -> Result<(), WireError> {
-    let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-    if is("normal") || is("pubsub") {
-        filter.is_subscriber = Some(is("pubsub"));
-    } else if is("master") || is("replica") || is("slave") {
-        filter.nobody = true;
-    } else {
-        return Err(WireError::UnknownClientType(WireError::echo(word)));
-    }
-    Ok(())
-}
-
 async fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow, WireError> {
     let own = context.session.client.id;
     let old_form = args.len() == 3;
-    let (mut filter, age_min) = if old_form {
-        (ClientFilter { addr: Some(args[2].into()), ..ClientFilter::default() }, None)
+    let filter = if old_form {
+        ClientFilter { addr: Some(args[2].into()), ..ClientFilter::default() }
     } else {
-        kill_filter(args, own)?
+        let mut selection = Selection::parse(args, Purpose::Kill, own)?;
+        selection.check_users(context.shared)?;
+        if selection.needs_lines() {
+            let lines = client_search::list(&selection, context.shared).await;
+            selection.filter.ids = Some(lines.into_iter().map(|(id, _)| id).collect());
+        }
+        selection.filter
     };
-    if let Some(user) = filter.user.as_ref().filter(|user| context.shared.users.get(user).is_none()) {
-        return Err(WireError::NoSuchUser(WireError::echo(user)));
-    }
-    if let Some(age_min) = age_min {
-        filter.ids = Some(client_search::ids_of_age(&filter, age_min, context.shared).await);
-    }
     // The caller gets its reply before its connection is closed.
     let kills_itself = filter.covers(&context.session.client);
     let count = client_search::kill(ClientFilter { except: Some(own), ..filter }, context.shared).await;
@@ -188,44 +163,6 @@ async fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow,
         (false, count) => context.reply.integer(i64::try_from(count).unwrap_or(i64::MAX)),
     }
     Ok(if kills_itself { Flow::Close } else { Flow::Continue })
-}
-
-/// The filter, and the age from which MAXAGE kills a client.
-fn kill_filter(args: &Args<'_>, own: u64) -> Result<(ClientFilter, Option<Duration>), WireError> {
-    let mut filter = ClientFilter { except: Some(own), ..ClientFilter::default() };
-    let (mut at, mut age_min) = (2, None);
-    while let Some(option) = args.get(at) {
-        let value = args.get(at + 1).ok_or(WireError::Syntax)?;
-        if option.eq_ignore_ascii_case(b"id") {
-            filter.ids = Some([positive_id(value).ok_or(WireError::ClientIdNotPositive)?].into());
-        } else if option.eq_ignore_ascii_case(b"type") {
-            filter_by_type(value, &mut filter)?;
-        } else if option.eq_ignore_ascii_case(b"addr") {
-            filter.addr = Some(value.into());
-        } else if option.eq_ignore_ascii_case(b"laddr") {
-            filter.laddr = Some(value.into());
-        } else if option.eq_ignore_ascii_case(b"user") {
-            filter.user = Some(value.into());
-        } else if option.eq_ignore_ascii_case(b"maxage") {
-            let seconds = parse_integer(value).ok_or(WireError::MaxageNotAnInteger)?;
-            if seconds <= 0 {
-                return Err(WireError::MaxageNotPositive);
-            }
-            age_min = Some(Duration::from_secs(seconds.unsigned_abs()));
-        } else if option.eq_ignore_ascii_case(b"skipme") {
-            if value.eq_ignore_ascii_case(b"yes") {
-                filter.except = Some(own);
-            } else if value.eq_ignore_ascii_case(b"no") {
-                filter.except = None;
-            } else {
-                return Err(WireError::Syntax);
-            }
-        } else {
-            return Err(WireError::Syntax);
-        }
-        at += 2;
-    }
-    Ok((filter, age_min))
 }
 
 fn pause(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
@@ -273,7 +210,9 @@ mod tests {
 
     fn filter(words: &[&str]) -> Result<ClientFilter, String> {
         let words = OwnedArgs::from_words(words);
-        kill_filter(&words.args(), 7).map(|(filter, _)| filter).map_err(|error| error.to_string())
+        Selection::parse(&words.args(), Purpose::Kill, 7)
+            .map(|selection| selection.filter)
+            .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -302,7 +241,9 @@ mod tests {
     fn a_list_by_ids_that_nobody_has_is_empty_and_no_error() {
         let listed = |line: &str| {
             let words = args(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-            list_filter(&words.args()).map(|filter| filter.ids).map_err(|error| error.to_string())
+            Selection::parse(&words.args(), Purpose::List, 7)
+                .map(|selection| selection.filter.ids)
+                .map_err(|error| error.to_string())
         };
         assert_eq!(listed("client list id -1 7"), Ok(Some([7].into())));
         assert_eq!(listed("client list id 0"), Ok(Some([0].into())));

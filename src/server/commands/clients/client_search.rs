@@ -2,13 +2,13 @@
 //! reachable node in that mode.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::NodeId;
+use crate::server::commands::clients::selection::Selection;
 use crate::server::commands::peer_questions::{self, PIECE_BYTES_MAX, Question, ask};
 use crate::server::state::{Client, ClientFilter, Shared, Signal, Unblocked};
 
@@ -22,25 +22,17 @@ pub struct ClientPage {
     has_more: bool,
 }
 
-/// The text of CLIENT LIST, by ascending id.
-pub async fn list(filter: &ClientFilter, shared: &Shared) -> Vec<u8> {
+/// The lines of CLIENT LIST, by ascending id.
+pub async fn list(selection: &Selection, shared: &Shared) -> Vec<(u64, Bytes)> {
+    let filter = &selection.filter;
     let sent = ClientFilter { ids: filter.ids.clone().filter(|ids| ids.len() <= IDS_SENT_MAX), ..filter.clone() };
     let of_peers = join_all(peers_for(&sent, shared).into_iter().map(|node| list_at(node, &sent, shared))).await;
     let is_wanted = |(id, _): &(u64, Bytes)| filter.ids.as_ref().is_none_or(|ids| ids.contains(id));
     let mut lines: Vec<(u64, Bytes)> = of_peers.into_iter().flatten().filter(is_wanted).collect();
     lines.extend(shared.clients.select(filter).iter().map(|client| (client.id, line_of(client, shared).into())));
     lines.sort_unstable_by_key(|(id, _)| *id);
-    lines.iter().map(|(_, line)| &line[..]).collect::<Vec<_>>().concat()
-}
-
-/// The clients that the filter covers and that have been connected for at least `age_min`. Ages are read from CLIENT
-/// LIST, which peers of every release answer.
-pub async fn ids_of_age(filter: &ClientFilter, age_min: Duration, shared: &Shared) -> BTreeSet<u64> {
-    let number =
-        |line: &str, field: &str| line.split(' ').find_map(|word| word.strip_prefix(field)?.parse::<u64>().ok());
-    let text = list(filter, shared).await;
-    let is_old = |line: &&str| number(line, "age=") >= Some(age_min.as_secs());
-    String::from_utf8_lossy(&text).lines().filter(is_old).filter_map(|line| number(line, "id=")).collect()
+    lines.retain(|(id, line)| selection.accepts(*id, line));
+    lines
 }
 
 /// Returns how many clients were killed.

@@ -5,6 +5,7 @@ mod acl_reports;
 pub mod client;
 pub mod client_search;
 pub mod connection;
+mod selection;
 mod tracking;
 
 pub use acl::Failure;

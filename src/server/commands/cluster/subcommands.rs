@@ -1,6 +1,6 @@
 //! CLUSTER: the topology as clients and tools read it, and what nodes ask of each other.
 //!
-//! Everything but LINKS and the two commands about a key slot's keys is written from the topology, the leader hints and which
+//! Everything but LINKS and the commands about key slots' keys is written from the topology, the leader hints and which
 //! nodes have long been without a connection, so every node that sees the same answers the same, `myself` apart.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::raft::{NoLeader, PeerState, Replication};
 use crate::server::commands::cluster::change::{self, registered};
 use crate::server::commands::cluster::node_calls::{self, Trust};
 use crate::server::commands::cluster::replicas::{PortForm, ranges_with_followers};
-use crate::server::commands::cluster::{migrations, slots};
+use crate::server::commands::cluster::{migrations, slot_stats, slots};
 use crate::server::commands::context::CommandContext;
 use crate::server::commands::led::route_in_time;
 use crate::server::per_group::read_led;
@@ -117,6 +117,7 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
         }
         ClusterCommand::Countkeysinslot => count_keys(args, context).await,
         ClusterCommand::Getkeysinslot => list_keys(args, context).await,
+        ClusterCommand::SlotStats => slot_stats::run(args, context).await,
         ClusterCommand::Failover => failover(args, &replication, reply).await,
         ClusterCommand::Change(change) => change::run(change, args, context).await,
         ClusterCommand::Assign(which) => slots::run(which, args, context).await,

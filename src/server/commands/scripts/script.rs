@@ -34,6 +34,7 @@ pub async fn run(command: ScriptCommand, args: &Args<'_>, context: &mut CommandC
         ScriptCommand::Flush => Err(FunctionError::ScriptFlushMode.into()),
         ScriptCommand::Kill => kill(ScriptKind::Script, shared, reply).await,
         ScriptCommand::Debug => debug(&args[2], reply),
+        ScriptCommand::Show => show(&args[2], shared, reply).await,
     };
     if let Err(error) = result {
         error.reply(reply);
@@ -74,6 +75,14 @@ async fn load(source: &[u8], shared: &Arc<Shared>, reply: &mut Reply) -> Result<
         }
         Err(error) => error.reply(reply),
     }
+    Ok(())
+}
+
+async fn show(sha: &[u8], shared: &Arc<Shared>, reply: &mut Reply) -> Result<(), WireError> {
+    if !shared.config.cluster_enabled {
+        script_sharing::fetch(&[sha], shared).await;
+    }
+    reply.bulk(shared.scripts.get(sha).ok_or(FunctionError::NoScriptToShow)?.source());
     Ok(())
 }
 
