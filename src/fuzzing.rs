@@ -60,6 +60,11 @@ pub fn bloom(input: &[u8]) {
     assert!(added.iter().all(|item| filter.contains(item)));
 }
 
+/// Bytes are refused, or read as the same commands of a followed Redis wherever they are cut or resumed.
+pub fn redis_stream(input: &[u8]) {
+    crate::transfer::check_any_stream(input);
+}
+
 thread_local! {
     // A keyspace takes longer to make than an input to run.
     static REPLICAS: [Keyspace; 2] = [replica(), replica()];

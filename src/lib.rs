@@ -30,7 +30,7 @@
 //! | 6 | [`server`] | client connections, pipelines, the commands that a node answers itself |
 //! | 6 | `client` | the connection of the operator's commands to a server |
 //! | 7 | `web` | the HTTP port: probes, metrics, the status page and the API |
-//! | 7 | `transfer` | imports and backups |
+//! | 7 | `transfer` | imports, backups, and following a Redis |
 //! | 8 | [`node`] | wiring the layers together; starting and stopping them in order |
 //! | 9 | [`admin`] | the command line |
 //! | 9 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |

@@ -10,6 +10,7 @@ mod cluster_flags;
 mod error;
 mod file_modes;
 mod first_load;
+mod following;
 mod meeting;
 mod open_files;
 mod password;
@@ -263,6 +264,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(meeting::answer(shared.clone()));
     background.spawn(notify_clients(shared.clone()));
     background.spawn(crate::server::run_saves(shared.clone()));
+    background.spawn(crate::transfer::keep_link(shared.clone()));
     background.spawn(crate::server::answer_peers(shared.clone()));
     let is_plain = !config.cluster_enabled;
     background.spawn(replication.clone().record_mode(is_plain));
@@ -355,6 +357,7 @@ async fn must_stop(shared: &Shared, failures: &mut mpsc::Receiver<String>, log: 
             );
             return Ok(());
         }
+        Err(error) = following::start_as_configured(shared) => error.to_string(),
         Some(reason) = failures.recv() => reason,
         reason = log.failure() => format!("the log cannot be written: {reason}"),
     };

@@ -21,7 +21,7 @@ use crate::daemon::start_in_background;
 use crate::files::{arguments_as_text, load_proxy_settings, load_settings, settings_without_flags};
 use crate::node::NodeError;
 use crate::raft::power_loss;
-use crate::transfer::{self, BackupFlags, ImportFlags};
+use crate::transfer::{self, BackupFlags, ImportFlags, MigrateFlags};
 
 const HEALTH_TIME_MAX: Duration = Duration::from_secs(3);
 const WRONG_USAGE: u8 = 2;
@@ -69,11 +69,17 @@ enum Command {
     Cluster(ClusterCommand),
     /// Exit with 0 if a node answers and its cluster serves all slots, else with 1.
     Health(HealthFlags),
-    /// Load RDB files, or copy a running Redis, Valkey or Redis Cluster.
+    /// Load RDB or append-only files, or copy a running Redis, Valkey or Redis Cluster.
     ///
     /// The whole source is checked first. Nothing is written if it is damaged, if it has keys that Kvorum cannot store,
     /// or if one of its keys exists already. The import continues through failovers.
     Import(Box<ImportFlags>),
+    /// Move a running Redis or Valkey into the cluster while its applications keep writing.
+    ///
+    /// The cluster follows the source as a replica, and the command compares both sides. On confirmation it holds the
+    /// source's writers for a moment, makes the source read-only and opens the cluster for writes. After an
+    /// interruption, run it again.
+    Migrate(Box<MigrateFlags>),
     /// Save the whole cluster's data to one RDB file, which `kvorum import` and Redis can load.
     ///
     /// The cluster keeps serving. The file has every write that was acknowledged before the command began.
@@ -339,6 +345,10 @@ pub fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
         Command::Local(flags) => local::run_local(&flags),
         Command::Cluster(command) => match command.node_flags().map(|flags| flags.access.resolve()).transpose() {
             Ok(access) => told(run_cluster(command, &access.unwrap_or_default())),
+            Err(error) => wrong_usage(&error),
+        },
+        Command::Migrate(flags) => match flags.access.resolve() {
+            Ok(access) => told(transfer::migrate(&flags, &access)),
             Err(error) => wrong_usage(&error),
         },
         Command::Import(flags) => match flags.access.resolve() {

@@ -44,6 +44,15 @@ pub struct Connection {
 impl Connection {
     /// Connects and, if there is a user or a password, authenticates. `wait_max` bounds each read and write.
     pub fn open(address: &HostPort, access: &Access, wait_max: Duration) -> Result<Self, ClientError> {
+        Self::open_with_socket(address, access, wait_max).map(|(connection, _)| connection)
+    }
+
+    /// Like [`Self::open`]. The socket is for changing the timeouts.
+    pub fn open_with_socket(
+        address: &HostPort,
+        access: &Access,
+        wait_max: Duration,
+    ) -> Result<(Self, TcpStream), ClientError> {
         let (io, opening_max) =
             (|source| ClientError::Io { address: address.clone(), source }, wait_max.min(CONNECT_WAIT_MAX));
         let mut socket = Err(ClientError::Unresolved(address.clone()));
@@ -57,7 +66,7 @@ impl Connection {
         let mut connection = Self::over(Box::new(stream), address);
         connection.authenticate(access)?;
         limit_waits(wait_max).map_err(io)?;
-        Ok(connection)
+        Ok((connection, socket))
     }
 
     fn authenticate(&mut self, access: &Access) -> Result<(), ClientError> {
@@ -134,6 +143,12 @@ impl Connection {
         // Collects exactly one reply, so that it is decoded once.
         while lines_left > 0 {
             let (line, is_first) = (self.read_line()?, bytes.is_empty());
+            // An import gets millions of these.
+            match line.split_first().filter(|_| is_first) {
+                Some((b'+', text)) => return Ok(Frame::Simple(text.to_vec())),
+                Some((b':', digits)) if let Some(number) = parse_integer(digits) => return Ok(Frame::Integer(number)),
+                _ => (),
+            }
             let size = line.get(1..).and_then(parse_integer).and_then(|size| u64::try_from(size).ok());
             bytes.extend(line.iter().chain(b"\r\n"));
             lines_left -= 1;

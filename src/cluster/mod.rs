@@ -7,6 +7,7 @@ mod config;
 mod events;
 #[cfg(test)]
 mod fixture;
+mod following;
 mod founding;
 #[cfg(test)]
 mod founding_tests;
@@ -44,6 +45,7 @@ pub(crate) use fixture::{
     info as fixture_info, memory_topology as fixture_memory_topology, node as fixture_node, plan as fixture_plan,
     topology as fixture_topology,
 };
+pub(crate) use following::{FollowStatus, LinkState, LinkStatus};
 pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason};
 pub use group_count::GroupCount;
 pub use hints::{Ballot, DiskSpace, Hints, HintsError, LeaderHint, News};

@@ -44,6 +44,9 @@ pub struct ClusterStatus {
     pub storage: Storage,
     #[serde(default)]
     pub proxies: Vec<ProxyStatus>,
+    /// The Redis that the cluster follows.
+    #[serde(default)]
+    pub(crate) following: Option<super::FollowStatus>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -50,6 +50,7 @@ pub use errors::{
 pub(crate) use families::JSON_PATH_BYTES_MAX;
 #[cfg(fuzzing)]
 pub(crate) use families::check_json;
+pub(crate) use families::hyperloglog_registers;
 pub use families::{dump_libraries, eviction_code, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option};
 pub(crate) use feed::Feed;
 pub(crate) use forecast::{Forecast, amplifies, is_amplifying};

@@ -204,16 +204,18 @@ fn try_apply(
     reply: &mut Reply,
     wait: &mut Option<Box<Wait>>,
 ) -> Result<Applied<()>, DamagedBody> {
+    let due_at = keyspace.due_at(stamp);
     if keyspace.has_expiring_fields() && op.code != OpCode::EXPIRE_STEP {
-        Outline::of(op).possible_keys().for_each(|key| keyspace.thin_due_fields(key, op.database, stamp, position));
+        Outline::of(op).possible_keys().for_each(|key| keyspace.thin_due_fields(key, op.database, due_at, position));
     }
     match table::applier(op.code) {
         Some(Applier::Planned(function)) => {
             // § A large value is copied before the lock is taken, and dropped after it if the op is skipped.
-            let mut patch = if op.body.len() < PIECE_BYTES { None } else { families::large_patch(op, stamp, keyspace) };
+            let mut patch =
+                if op.body.len() < PIECE_BYTES { None } else { families::large_patch(op, due_at, keyspace) };
             let mut read = Ok(());
             let applied = keyspace.apply(op.key_slot, position, |bucket| {
-                let mut apply = Apply { bucket: bucket.database_mut(op.database), stamp, patch: patch.take() };
+                let mut apply = Apply { bucket: bucket.database_mut(op.database), stamp: due_at, patch: patch.take() };
                 read = function(&mut OpReader::new(&op.body), &mut apply, reply);
             });
             read.map(|()| applied)

@@ -3,6 +3,7 @@
 use crate::command::families::Extent;
 use crate::command::spec::{Applier, Duration, HEADER_BYTES, Op, OpCode, OpHeader};
 use crate::command::table;
+use crate::rdb::file::shown_key;
 use crate::slot::KeySlot;
 
 /// A longer word is hardly a key, and hashing it would take long.
@@ -49,6 +50,13 @@ impl<'a> Outline<'a> {
         let OpHeader { code, is_joint, .. } = self.header;
         (is_joint && self.split().0.is_empty())
             || matches!(code, OpCode::FLUSH | OpCode::FLUSH_ALL | OpCode::FLUSH_SLOTS)
+    }
+
+    /// The op's command and first argument, for a message.
+    pub(crate) fn shown(self) -> String {
+        let name = table::row_of(self.header.code).map_or("a write".to_owned(), |row| row.name.to_uppercase());
+        let key = self.words().nth(usize::from(name.contains('|'))).unwrap_or_default();
+        format!("{} {}", name.replace('|', " "), shown_key(key))
     }
 
     /// Whether the op can give a key new elements, or a consumer group new entries to read.

@@ -25,6 +25,9 @@ pub(super) enum Rule {
     Dbfilename,
     OutputLimits,
     LoadModule,
+    Replicaof,
+    /// One value, which has no flag and is read as a parameter.
+    Parameter,
     NoEffect,
     /// Refused with this advice, unless the value is `harmless`, which turns the feature off.
     Refused {
@@ -95,14 +98,9 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("dbfilename", Rule::Dbfilename),
     ("databases cluster-databases", Rule::Databases),
     ("client-output-buffer-limit", Rule::OutputLimits),
+    ("replicaof slaveof", Rule::Replicaof),
+    ("masterauth masteruser primaryauth primaryuser tls-replication aof-load-truncated", Rule::Parameter),
     // Refused.
-    (
-        "replicaof slaveof",
-        refused_unless(
-            "no one",
-            "Kvorum nodes have no fixed primary; give all nodes the same initial-cluster, or add this one with join",
-        ),
-    ),
     ("sentinel", refused("Kvorum needs no Sentinel process; run three nodes with cluster-enabled no and sentinel-port")),
     ("loadmodule", Rule::LoadModule),
     ("bf-error-rate", refused_unless("0.01", BLOOM_DEFAULTS)),
@@ -126,7 +124,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("import-mode", refused_unless("no", "Kvorum cannot suspend expiry and eviction; remove this")),
     // Without effect: TLS covers all ports or none, sessions are not resumed, and changed files are always reloaded.
     (
-        "tls-cluster tls-replication tls-session-caching tls-session-cache-size tls-session-cache-timeout
+        "tls-cluster tls-session-caching tls-session-cache-size tls-session-cache-timeout
          tls-prefer-server-ciphers tls-dh-params-file tls-auto-reload-interval",
         Rule::NoEffect,
     ),
@@ -134,14 +132,14 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     (
         "save appendfilename appenddirname stop-writes-on-bgsave-error no-appendfsync-on-rewrite
          rdbcompression rdbchecksum rdb-del-sync-files rdb-save-incremental-fsync rdb-key-save-delay rdb-version-check
-         auto-aof-rewrite-percentage auto-aof-rewrite-min-size aof-load-truncated aof-load-corrupt-tail-max-size
+         auto-aof-rewrite-percentage auto-aof-rewrite-min-size aof-load-corrupt-tail-max-size
          aof-use-rdb-preamble aof-timestamp-enabled aof-rewrite-incremental-fsync aof-disable-auto-gc key-load-delay
          loading-process-events-interval-bytes sanitize-dump-payload shutdown-on-sigint shutdown-on-sigterm",
         Rule::NoEffect,
     ),
     // Without effect: Redis's replication and cluster bus, whose work Raft does.
     (
-        "masterauth masteruser primaryauth primaryuser min-replicas-max-lag min-slaves-max-lag close-on-replica-write
+        "min-replicas-max-lag min-slaves-max-lag close-on-replica-write
          dual-channel-replication-enabled propagation-error-behavior
          slot-migration-max-failover-repl-bytes repl-backlog-size repl-backlog-ttl repl-timeout repl-mptcp
          repl-disable-tcp-nodelay repl-ping-replica-period repl-ping-slave-period repl-diskless-load repl-diskless-sync

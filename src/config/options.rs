@@ -486,6 +486,11 @@ impl Config {
         self.parameters.iter().rfind(|(given, _)| given == name).map(|(_, value)| value.0.trim())
     }
 
+    /// The host and the port of the Redis to follow, with a space between them.
+    pub(crate) fn replica_of(&self) -> Option<&str> {
+        self.parameter("replicaof").filter(|words| !words.is_empty())
+    }
+
     /// Refuses settings that a cluster of so many nodes, with so many copies of each key, can never satisfy.
     pub(crate) fn check_cluster(&self, node_count: usize, replicas: u32) -> Result<(), String> {
         let (wanted, awaited) = (self.min_replicas_to_write, replicas / 2);

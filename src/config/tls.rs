@@ -62,6 +62,11 @@ impl fmt::Display for TlsProtocols {
 }
 
 impl Config {
+    /// Whether the link to a followed Redis uses TLS.
+    pub(super) fn tls_replication(&self) -> bool {
+        self.parameter("tls-replication").and_then(|text| super::options::parse_yes_no(text).ok()).unwrap_or(self.tls)
+    }
+
     /// All certificate and key files that are set, and `tls-ca-cert-dir`.
     pub fn tls_files(&self) -> impl Iterator<Item = &PathBuf> {
         let client = [&self.tls_client_cert_file, &self.tls_client_key_file];

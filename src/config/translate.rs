@@ -214,6 +214,13 @@ impl<'a> Translator<'a> {
                     self.translation.parameters.push((name.to_owned(), Secret(values[0].clone())));
                 }
             }
+            Rule::Replicaof => self.translation.parameters.push(("replicaof".to_owned(), Secret(source_of(values)?))),
+            Rule::Parameter => {
+                matches!(name, "tls-replication" | "aof-load-truncated")
+                    .then(|| parse_yes_no(single(values)?))
+                    .transpose()?;
+                self.translation.parameters.push((name.to_owned(), Secret(single(values)?.to_owned())));
+            }
             Rule::NoEffect => {
                 check_unused(name, values)?;
                 self.translation.parameters.push((name.to_owned(), Secret(values.join(" "))));
@@ -328,6 +335,15 @@ fn check_last_word(name: &str, values: &[String]) -> Result<(), &'static str> {
 
 pub(super) fn usage_error(message: &str) -> ConfigError {
     clap::Error::raw(clap::error::ErrorKind::InvalidValue, format!("{message}\n")).into()
+}
+
+/// The host and the port of `replicaof`, with a space between them; empty for `no one`.
+fn source_of(values: &[String]) -> Result<String, String> {
+    match values.iter().flat_map(|value| value.split_whitespace()).collect::<Vec<_>>()[..] {
+        [no, one] if no.eq_ignore_ascii_case("no") && one.eq_ignore_ascii_case("one") => Ok(String::new()),
+        [host, port] if port.parse::<u16>().is_ok() => Ok(format!("{host} {port}")),
+        _ => Err("give the host and the port of the Redis to follow".to_owned()),
+    }
 }
 
 fn single(values: &[String]) -> Result<&str, String> {

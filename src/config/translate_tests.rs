@@ -142,7 +142,7 @@ fn one_warning_names_all_that_has_no_effect() {
         "bind ::1\nsave 1 1\nsave 2 2\nappendonly no\nappendfsync no\ndatabases 16\ntls-port 0\nmasterauth sesame";
     let loaded = start(&[("a", text)], "a|--hz|20").unwrap();
     let [warning] = &loaded.warnings[..] else { panic!("{:?}", loaded.warnings) };
-    assert!(warning.ends_with(": appendfsync, appendonly, hz, masterauth, save"), "{warning}");
+    assert!(warning.ends_with(": appendfsync, appendonly, hz, save"), "{warning}");
     assert!(!format!("{loaded:?}").contains("sesame"));
     assert_eq!(start(&[], "--appendonly|yes").unwrap().warnings, [""; 0]);
     assert!(from_file("port 1").warnings[0].contains("no bind"));
@@ -151,7 +151,7 @@ fn one_warning_names_all_that_has_no_effect() {
 #[test]
 fn a_refusal_names_the_file_the_line_and_what_to_do() {
     for (line, expected) in [
-        ("replicaof 127.0.0.1 1", "replicaof: Kvorum nodes have no fixed primary; give all nodes the same initial-"),
+        ("replicaof 127.0.0.1", "replicaof: give the host and the port"),
         ("loadmodule redisbloom.so ERROR_RATE 0.1", "loadmodule: the defaults of Bloom filters are fixed"),
         ("loadmodule a.so", "loadmodule: Kvorum cannot load modules"),
         ("tls-ciphers HIGH", "tls-ciphers: Kvorum offers only"),
@@ -184,7 +184,7 @@ fn a_refusal_names_the_file_the_line_and_what_to_do() {
 #[test]
 fn a_wrong_command_line_is_refused_with_advice() {
     for (words, expected) in [
-        ("--replicaof|127.0.0.1|1", "--replicaof: Kvorum nodes have no fixed primary"),
+        ("--replicaof|127.0.0.1|x", "--replicaof: give the host and the port"),
         ("--sentinel", "--sentinel: Kvorum needs no Sentinel"),
         ("--apendonly|yes", "did you mean '--appendonly'?"),
         ("--port|7000|a.conf", "a config file must come before the flags"),

@@ -17,6 +17,9 @@ use crate::slot::{KEY_SLOT_COUNT, KeySlot};
 /// § Tables searched per hold of a read lock.
 const TABLES_PER_LOCK: usize = 4;
 
+/// Every stored expiry time is later than this.
+pub(crate) const NOTHING_DUE: Timestamp = Timestamp(0);
+
 /// A key that is past due, or that has an element which is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DueKey {
@@ -33,6 +36,22 @@ struct Resume {
 }
 
 impl Keyspace {
+    /// While expiry is suspended, ops find nothing due. That is how the writes of another server are replayed.
+    pub(crate) fn set_expiry_suspended(&self, is_suspended: bool) {
+        self.is_expiry_suspended.store(is_suspended, Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn is_expiry_suspended(&self) -> bool {
+        self.is_expiry_suspended.load(Relaxed)
+    }
+
+    /// The time at or before which an op with this stamp finds keys and fields due.
+    #[inline]
+    pub(crate) fn due_at(&self, stamp: Timestamp) -> Timestamp {
+        if self.is_expiry_suspended() { NOTHING_DUE } else { stamp }
+    }
+
     /// Like [`Self::collect_due_keys`], keeping only the keys of database 0.
     pub fn collect_due(&self, clock: Timestamp, budget: usize, resume: &mut KeySlot, out: &mut Vec<(KeySlot, Bytes)>) {
         let mut due = Vec::new();

@@ -47,6 +47,7 @@ pub use entry::{AnyValue, Entry, Lookup};
 pub use event::{Event, EventClass};
 pub use eviction::{AccessHint, Eviction, Picker, Policy, Ranking, Victim};
 pub use expiry::DueKey;
+pub(crate) use expiry::NOTHING_DUE;
 pub(crate) use field_expiry::{FIELD_REMOVAL_BYTES, FIELDS_PER_STEP};
 pub use isolation::Isolation;
 pub use journal::{Change, JOURNAL_BYTES_MAX, Listening};

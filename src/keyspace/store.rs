@@ -31,6 +31,7 @@ pub struct Keyspace {
     pub(super) bytes: AtomicI64,
     /// The op under way holds its locks for milliseconds; see `locked.rs`.
     pub(super) is_in_bulk_write: AtomicBool,
+    pub(super) is_expiry_suspended: AtomicBool,
     computed_bytes: AtomicU64,
 }
 
@@ -88,6 +89,7 @@ impl Keyspace {
             totals: Default::default(),
             bytes: AtomicI64::new(0),
             is_in_bulk_write: AtomicBool::new(false),
+            is_expiry_suspended: AtomicBool::new(false),
             computed_bytes: AtomicU64::new(0),
         }
     }

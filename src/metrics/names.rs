@@ -39,6 +39,10 @@ pub(super) const NODES_UNREACHABLE: &str = "kvorum_nodes_unreachable";
 pub(super) const PROXIES: &str = "kvorum_proxies";
 pub(super) const GROUPS_WITHOUT_LEADER: &str = "kvorum_groups_without_leader";
 pub(super) const REPLICAS_STALLED: &str = "kvorum_replicas_stalled";
+pub(super) const FOLLOWING: &str = "kvorum_following";
+pub(super) const FOLLOW_LINK_UP: &str = "kvorum_follow_link_up";
+pub(super) const FOLLOW_STOPPED: &str = "kvorum_follow_stopped";
+pub(super) const FOLLOW_LAG_BYTES: &str = "kvorum_follow_lag_bytes";
 pub(super) const SLOTS_MOVING: &str = "kvorum_slots_moving";
 pub(super) const LAST_BACKUP: &str = "kvorum_last_backup_timestamp_seconds";
 pub(super) const REBALANCE_PAUSED: &str = "kvorum_rebalance_paused";
@@ -129,6 +133,10 @@ static METRICS: &[(&str, Described, &str)] = &[
     (PROXIES, Gauge, "Proxies that the cluster lists."),
     (GROUPS_WITHOUT_LEADER, Gauge, "Groups for which this node knows no leader, the meta group included."),
     (REPLICAS_STALLED, Gauge, "Replicas that are behind and store nothing, in the groups that this node leads."),
+    (FOLLOWING, Gauge, "1 while the cluster follows a Redis and refuses writes."),
+    (FOLLOW_LINK_UP, Gauge, "1 on the node whose link to that Redis is up and has loaded the snapshot."),
+    (FOLLOW_STOPPED, Gauge, "1 if that link has stopped at something that Kvorum cannot apply."),
+    (FOLLOW_LAG_BYTES, Gauge, "Bytes that this node has received from that Redis and not yet committed."),
     (SLOTS_MOVING, Gauge, "Slots that are moving to another group, or waiting to."),
     (LAST_BACKUP, Gauge, "Unix time at which a backup of the cluster was last verified and stored; 0 if never."),
     (REBALANCE_PAUSED, Gauge, "1 while an operator has paused rebalancing."),

@@ -1,4 +1,4 @@
-//! A new node without peers loads Redis's dump before it serves anybody. `redis_files.rs` finds the file.
+//! A new node without peers loads Redis's dump or append-only file before it serves anybody. `redis_files.rs` finds it.
 //!
 //! § The load is whole or nothing. A marker file with the node's id is durable before the cluster is founded, and is
 //! removed when all keys are durable. Clients can neither read nor change anything in between,
@@ -60,9 +60,9 @@ impl FirstLoad {
         let (config, files) = (&loaded.config, RedisFiles::find(loaded));
         match record.membership {
             Membership::Member { .. } | Membership::Planned(_) => files.without_backups().warn_of_skipping(),
-            Membership::Empty if config.names_peers() => files.warn_of_skipping(),
+            Membership::Empty if config.names_peers() || config.replica_of().is_some() => files.warn_of_skipping(),
             Membership::Empty => {
-                if let Some(dump) = files.into_dump()? {
+                if let Some(dump) = files.into_newest() {
                     raft::replace_file(&config.data_dir.join(MARKER_FILE), &[record.node.to_string().as_bytes()])?;
                     return Ok(Self(Some(dump)));
                 }
@@ -71,9 +71,9 @@ impl FirstLoad {
         Ok(Self(None))
     }
 
-    /// § Call it before clients are accepted. They get LOADING until the load has ended.
+    /// § Call it before clients are accepted. They get LOADING until the load has ended, or `replicaof` is in force.
     pub fn announce(&self, shared: &Shared) {
-        shared.is_loading.store(self.0.is_some(), Ordering::Release);
+        shared.is_loading.store(self.0.is_some() || shared.config.replica_of().is_some(), Ordering::Release);
     }
 
     /// `None` if the node is told to stop first.
@@ -94,10 +94,10 @@ impl FirstLoad {
             }
         };
         let report = report.map_err(|error| {
+            let is_manifest = path.extension().is_some_and(|extension| extension == "manifest");
+            let files = path.parent().filter(|_| is_manifest).unwrap_or(&path).display();
             format!(
-                "{error}\nNothing was loaded, and the next start tries again. To start without {}, move it away or \
-                 give another --dbfilename.",
-                path.display()
+                "{error}\nNothing was loaded, and the next start tries again. To start without {files}, move it away."
             )
         })?;
         tracing::info!("{report} The file is not read again; move it away before the first SAVE");

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 
 use crate::config::LoadedConfig;
 use crate::files::is_backup;
-use crate::node::NodeError;
 
 pub struct RedisFiles {
     dump: Option<PathBuf>,
-    /// The directory of Redis 7 and later, or the single file of earlier releases.
+    /// The manifest of Redis 7 and later, or the single file of earlier releases.
     append_only: Option<PathBuf>,
     /// `appendonly` is off. Without a redis.conf that is known only if a flag says so.
     prefers_dump: bool,
@@ -28,26 +27,23 @@ impl RedisFiles {
                 .map(move |place| place.join(config.parameter(name).filter(|name| !name.is_empty()).unwrap_or(default)))
         };
         let mut append_only = paths("appenddirname", "appendonlydir").chain(paths("appendfilename", "appendonly.aof"));
+        let manifest = format!("{}.manifest", config.parameter("appendfilename").unwrap_or("appendonly.aof"));
         Self {
             dump: paths("dbfilename", "dump.rdb").find(|path| path.symlink_metadata().is_ok()),
-            append_only: append_only.find(|path| has_contents(path)),
+            append_only: append_only
+                .find(|path| has_contents(path))
+                .map(|path| if path.is_dir() { path.join(manifest) } else { path }),
             prefers_dump: config.appendonly == Some(false),
         }
     }
 
     /// The file that a new lone node has to load. § A dump beside an append-only file may lack hours of writes.
-    pub fn into_dump(self) -> Result<Option<PathBuf>, NodeError> {
-        let Some(path) = self.append_only.as_deref().map(Path::display) else { return Ok(self.dump) };
-        if !self.prefers_dump {
-            return Err(format!(
-                "Redis keeps its data in {path}, and Kvorum cannot replay an append-only file.\nTo keep the data, start \
-                 Redis again and stop it with `redis-cli shutdown save`. Then move {path} away and start this node, \
-                 which loads the dump."
-            )
-            .into());
+    pub fn into_newest(self) -> Option<PathBuf> {
+        if let Some(path) = self.append_only.as_deref().filter(|_| self.prefers_dump).map(Path::display) {
+            tracing::warn!(%path, "as in Redis, the append-only file is not loaded, because appendonly is off");
+            return self.dump;
         }
-        tracing::warn!(%path, "as in Redis, the append-only file is not loaded, because appendonly is off");
-        Ok(self.dump)
+        self.append_only.or(self.dump)
     }
 
     /// For a node that has run before, and has probably saved a backup itself.
@@ -61,7 +57,7 @@ impl RedisFiles {
             tracing::warn!(
                 files = files.join(" "),
                 "Redis's data files are not loaded now: only a node without peers loads them, at its first start. \
-                 `kvorum import` loads an RDB file at any time"
+                 `kvorum import` loads them at any time"
             );
         }
     }

@@ -36,9 +36,15 @@ pub enum FrameError {
 
 /// Appends one command, as an array of bulk strings.
 pub fn encode_command(words: &[&[u8]], out: &mut Vec<u8>) {
-    out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
+    let announce = |kind: u8, count: usize, out: &mut Vec<u8>| {
+        out.push(kind);
+        out.extend_from_slice(super::integer::IntegerText::new(count as i64).as_bytes());
+        out.extend_from_slice(b"\r\n");
+    };
+    out.reserve(words.iter().map(|word| word.len() + 16).sum());
+    announce(b'*', words.len(), out);
     for word in words {
-        out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+        announce(b'$', word.len(), out);
         out.extend_from_slice(word);
         out.extend_from_slice(b"\r\n");
     }

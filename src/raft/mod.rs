@@ -66,6 +66,7 @@ pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Re
 pub use log::{SimulatedLog, SimulatedWriter};
 pub use memory::MemoryAccounts;
 pub(crate) use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, TICKET_LEVEL};
+pub(crate) use proposal::FollowFence;
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
@@ -73,9 +74,10 @@ pub use replication::{
     announce_address, answer_questions, check_name, check_no_copy, check_no_copy_over, find_peers, follow_config,
     join_other, report_memory, report_rollbacks, watch_membership, watch_stalls,
 };
-pub(crate) use replication::{ProxyRouter, ProxyStart};
+pub(crate) use replication::{FollowChange, FollowError, ProxyRouter, ProxyStart};
 pub use snapshot::{SnapshotFile, SnapshotTurns};
 pub use state_machine::{Attempt, Held, MoveOp, Observation, Observer, Outcome, checksum_of};
+pub(crate) use state_machine::{FollowOp, FollowSource, ResumePoint};
 #[cfg(test)]
 pub use state_machine::{Witnessed, set_probe};
 pub use transport::{

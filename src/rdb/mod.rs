@@ -39,6 +39,6 @@ pub use input::Input;
 pub use kinds::Version;
 pub use modules::is_module_payload;
 pub use output::Output;
-pub use read::read_value;
+pub use read::{Element, read_value};
 pub use trailer::{check_trailer, stated_version, with_trailer};
 pub use write::write_value;

@@ -11,7 +11,7 @@ use crate::keyspace::types::hash::{Field, Hash};
 use crate::keyspace::types::list::{End, List};
 use crate::keyspace::types::set::Set;
 use crate::keyspace::types::zset::SortedSet;
-use crate::keyspace::{AnyValue, Collection, CollectionType, MemberHasher};
+use crate::keyspace::{AnyValue, Collection, CollectionType, MemberHasher, ValueType};
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::kinds::{self, Version};
@@ -24,6 +24,43 @@ const NODE_PLAIN: u64 = 1;
 const NODE_PACKED: u64 = 2;
 /// Redis reads field expiries of up to 48 bits.
 const FIELD_EXPIRY_MS_MAX: i64 = (1 << 48) - 1;
+
+/// A part of a *flat* value: a list, set, sorted set or hash.
+#[derive(Debug, Clone, Copy)]
+pub enum Element<'a> {
+    Member(&'a [u8]),
+    Scored(&'a [u8], f64),
+    Field(Field<'a>),
+}
+
+/// The type that `kind` stands for, if it is flat.
+pub fn flat_type(kind: u8, version: Version) -> Option<ValueType> {
+    Some(match kind {
+        kinds::LIST | kinds::LIST_ZIPLIST | kinds::LIST_OF_ZIPLISTS | kinds::LIST_OF_LISTPACKS => ValueType::List,
+        kinds::SET | kinds::SET_INTSET | kinds::SET_LISTPACK => ValueType::Set,
+        kinds::ZSET | kinds::ZSET_TEXT_SCORES | kinds::ZSET_ZIPLIST | kinds::ZSET_LISTPACK => ValueType::SortedSet,
+        kinds::HASH | kinds::HASH_ZIPLIST | kinds::HASH_LISTPACK => ValueType::Hash,
+        kinds::HASH_EXPIRING | kinds::HASH_EXPIRING_LISTPACK => ValueType::Hash,
+        kinds::HASH_EXPIRING_VALKEY if version == Version::VALKEY_9 => ValueType::Hash,
+        _ => return None,
+    })
+}
+
+/// Visits the elements of a flat value without building it, so repeated members go unnoticed. Fails if `take` returns false.
+pub fn walk_value(
+    kind: u8,
+    version: Version,
+    input: &mut Input<'_>,
+    mut take: impl FnMut(Element<'_>) -> bool,
+) -> Result<(), DumpError> {
+    match flat_type(kind, version) {
+        Some(ValueType::List) => read_list(kind, input, |item| take(Element::Member(item))),
+        Some(ValueType::Set) => read_set(kind, input, |member| take(Element::Member(member))),
+        Some(ValueType::SortedSet) => read_zset(kind, input, |member, score| take(Element::Scored(member, score))),
+        Some(ValueType::Hash) => read_hash(kind, input, |field| take(Element::Field(field))),
+        Some(_) | None => Err(DumpError::Format),
+    }
+}
 
 /// Reads the value that follows the type byte `kind`. Hash fields keep their expiry even if it has passed.
 pub fn read_value(
@@ -42,22 +79,24 @@ pub fn read_possibly_empty(
     input: &mut Input<'_>,
     hasher: MemberHasher,
 ) -> Result<AnyValue, DumpError> {
+    let is = |value_type| flat_type(kind, version) == Some(value_type);
     let collection = match kind {
         kinds::STRING => {
             let string = input.string()?;
             input.charge(string.len())?;
             return Ok(AnyValue::String(Bytes::from(Cow::into_owned(string)).into()));
         }
-        kinds::LIST | kinds::LIST_ZIPLIST | kinds::LIST_OF_ZIPLISTS | kinds::LIST_OF_LISTPACKS => {
-            build(hasher, |list| read_list(kind, input, list))
+        _ if is(ValueType::List) => build(hasher, |list: &mut List| {
+            read_list(kind, input, |item| {
+                list.push(End::Right, item);
+                true
+            })
+        }),
+        _ if is(ValueType::Set) => build(hasher, |set: &mut Set| read_set(kind, input, |member| set.insert(member))),
+        _ if is(ValueType::SortedSet) => {
+            build(hasher, |zset: &mut SortedSet| read_zset(kind, input, |member, score| zset.insert(member, score)))
         }
-        kinds::SET | kinds::SET_INTSET | kinds::SET_LISTPACK => build(hasher, |set| read_set(kind, input, set)),
-        kinds::ZSET | kinds::ZSET_TEXT_SCORES | kinds::ZSET_ZIPLIST | kinds::ZSET_LISTPACK => {
-            build(hasher, |zset| read_zset(kind, input, zset))
-        }
-        kinds::HASH | kinds::HASH_ZIPLIST | kinds::HASH_LISTPACK => build(hasher, |hash| read_hash(kind, input, hash)),
-        kinds::HASH_EXPIRING | kinds::HASH_EXPIRING_LISTPACK => build(hasher, |hash| read_hash(kind, input, hash)),
-        kinds::HASH_EXPIRING_VALKEY if version == Version::VALKEY_9 => build(hasher, |h| read_hash(kind, input, h)),
+        _ if is(ValueType::Hash) => build(hasher, |hash: &mut Hash| read_hash(kind, input, |field| hash.insert(field))),
         kinds::STREAM
         | kinds::STREAM_COUNTERS
         | kinds::STREAM_ACTIVE_TIMES
@@ -99,12 +138,11 @@ fn unpack(
     Ok(())
 }
 
-fn read_list(kind: u8, input: &mut Input<'_>, list: &mut List) -> Result<(), DumpError> {
+fn read_list(kind: u8, input: &mut Input<'_>, mut take: impl FnMut(&[u8]) -> bool) -> Result<(), DumpError> {
     // One element as a string, or several in a packed one.
     let mut read_node = |packing: Option<Packing>, input: &mut Input<'_>| {
-        let mut push = |element: &[u8], input: &mut Input<'_>| {
-            input.charge(element.len()).map(|()| list.push(End::Right, element))
-        };
+        let mut push =
+            |element: &[u8], input: &mut Input<'_>| input.charge(element.len()).and_then(|()| require(take(element)));
         match packing {
             None => push(&input.string()?, input),
             Some(packing) => unpack(packing, input, |items, input| push(items.text()?.as_ref(), input)),
@@ -122,10 +160,10 @@ fn read_list(kind: u8, input: &mut Input<'_>, list: &mut List) -> Result<(), Dum
     }
 }
 
-fn read_set(kind: u8, input: &mut Input<'_>, set: &mut Set) -> Result<(), DumpError> {
+fn read_set(kind: u8, input: &mut Input<'_>, mut take: impl FnMut(&[u8]) -> bool) -> Result<(), DumpError> {
     let mut add = |member: &[u8], input: &mut Input<'_>| {
         input.charge(member.len())?;
-        require(set.insert(member))
+        require(take(member))
     };
     let packing = match kind {
         kinds::SET => return repeat(input, |input| add(&input.string()?, input)),
@@ -135,10 +173,10 @@ fn read_set(kind: u8, input: &mut Input<'_>, set: &mut Set) -> Result<(), DumpEr
     unpack(packing, input, |items, input| add(items.text()?.as_ref(), input))
 }
 
-fn read_zset(kind: u8, input: &mut Input<'_>, zset: &mut SortedSet) -> Result<(), DumpError> {
+fn read_zset(kind: u8, input: &mut Input<'_>, mut take: impl FnMut(&[u8], f64) -> bool) -> Result<(), DumpError> {
     let mut add = |member: &[u8], score: f64, input: &mut Input<'_>| {
         input.charge(member.len())?;
-        require(!score.is_nan() && zset.insert(member, score))
+        require(!score.is_nan() && take(member, score))
     };
     let packing = match kind {
         kinds::ZSET => return repeat(input, |input| add(&input.string()?, f64::from_le_bytes(input.array()?), input)),
@@ -162,12 +200,12 @@ fn parse_score(text: &[u8]) -> Result<f64, DumpError> {
     str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or(DumpError::Format)
 }
 
-fn read_hash(kind: u8, input: &mut Input<'_>, hash: &mut Hash) -> Result<(), DumpError> {
+fn read_hash(kind: u8, input: &mut Input<'_>, mut take: impl FnMut(Field<'_>) -> bool) -> Result<(), DumpError> {
     let mut add = |name: &[u8], value: &[u8], expiry_ms: Option<i64>, input: &mut Input<'_>| {
         input.charge(name.len())?;
         input.charge(value.len())?;
         require(expiry_ms.is_none_or(|ms| ms >= 0))?;
-        require(hash.insert(Field { name, value, expire_at: expiry_ms.map(Timestamp) }))
+        require(take(Field { name, value, expire_at: expiry_ms.map(Timestamp) }))
     };
     match kind {
         kinds::HASH => repeat(input, |input| add(&input.string()?, &input.string()?, None, input)),

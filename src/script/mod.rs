@@ -44,4 +44,4 @@ pub use host::{Host, Limits, Permission, Stop};
 pub use libraries::fuzzing;
 pub use program::{Flags, FunctionInfo, Library, Program, Script};
 pub use scripts::{Figures, Scripts};
-pub(crate) use shebang::script_flags;
+pub(crate) use shebang::{library_name, script_flags};

@@ -41,11 +41,12 @@ mod stats;
 pub use backup::run_saves;
 pub use client::notify_clients;
 pub use commands::{REDIS_VERSION, answer_peers};
-pub(crate) use commands::{record_traffic, traffic_everywhere};
+pub(crate) use commands::{parse_replica_of, record_traffic, reset_libraries, traffic_everywhere};
 #[cfg(test)]
 pub use net::SimulatedConnection;
 pub(crate) use net::{GatewayConnection, GatewayError, GatewayPeer};
 pub use net::{Listener, serve_again};
+pub(crate) use pubsub::publish;
 pub use pubsub::{end_moved_subscriptions, relay_messages};
 pub use remote::serve_peers;
 pub(crate) use sentinel::SentinelListener;

@@ -30,6 +30,8 @@ pub struct Findings {
     now: Timestamp,
     pub key_count: u64,
     pub expired_count: u64,
+    /// An append-only file ended in the middle of a command.
+    pub is_cut_off: bool,
     /// Each source once: all primaries of a Redis Cluster have the same libraries.
     pub libraries: BTreeSet<Vec<u8>>,
     pub modules_with_state: BTreeSet<String>,
@@ -41,13 +43,15 @@ pub struct Findings {
 
 pub fn check(dumps: &[Dump], existing: Existing, target: &mut Target) -> Result<Findings, TransferError> {
     let (mut findings, mut probes) = (Findings { now: target.time()?, ..Findings::default() }, Batch::default());
+    let needs_probes = existing == Existing::Refuse && !target.was_empty;
     for dump in dumps {
+        findings.is_cut_off |= dump.is_cut_off;
         dump.read("checking", |record| {
             match record {
                 Record::Key(key) if findings.admits(&key) => {
-                    dump.decode(&key)?;
+                    key.check().map_err(|error| dump.damaged(&key, error))?;
                     findings.key_count += 1;
-                    if existing == Existing::Refuse {
+                    if needs_probes {
                         probes.push(key.database, &[b"EXISTS", &key.name]);
                     }
                 }
@@ -63,7 +67,7 @@ pub fn check(dumps: &[Dump], existing: Existing, target: &mut Target) -> Result<
                     findings.modules_with_state.insert(name);
                 }
                 Record::Field { name, value } if name == b"aof-base" && value == b"1" => {
-                    return Err(TransferError::AofBase(dump.name.clone()));
+                    return Err(TransferError::AofPart(dump.name.clone()));
                 }
                 Record::Field { name, value } if name == SETTINGS_FIELD => {
                     findings.settings.get_or_insert(value);

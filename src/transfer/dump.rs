@@ -6,11 +6,11 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use super::append_only::{find_manifest, open_listed, replay_to_dump};
 use super::destination::is_stream;
 use super::error::TransferError;
 use crate::client::progress;
 use crate::files::temporary_file;
-use crate::keyspace::AnyValue;
 use crate::rdb::file::{FileError, FileReader, Record, StoredKey, is_own_file};
 
 /// `redis-cli --rdb -` leaves the end mark of the transfer behind the file.
@@ -18,8 +18,11 @@ const END_MARK_BYTES: usize = 40;
 /// How the files of gzip, zstd, xz, bzip2, lz4 and zip begin.
 const COMPRESSED_STARTS: [&[u8]; 6] =
     [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh", b"\x04\x22\x4d\x18", b"PK\x03"];
-/// How a command, a time stamp and a manifest begin.
-const APPEND_ONLY_STARTS: [&[u8]; 3] = [b"*", b"#TS:", b"file "];
+/// How a command and a time stamp begin.
+const APPEND_ONLY_STARTS: [&[u8]; 2] = [b"*", b"#TS:"];
+/// Before Redis 7, this field marks the snapshot with which an append-only file begins.
+const PREAMBLE_FIELD: &[u8] = b"\xfa\x0caof-preamble\xc0\x01";
+const PART_ENDINGS: [&str; 2] = [".base.aof", ".incr.aof"];
 
 #[derive(Debug)]
 pub struct Dump {
@@ -28,6 +31,8 @@ pub struct Dump {
     pub file: File,
     /// Keys of other databases are passed over.
     pub only_database: Option<u64>,
+    /// It was made of an append-only file that ended in the middle of a command.
+    pub is_cut_off: bool,
 }
 
 impl Dump {
@@ -40,9 +45,12 @@ impl Dump {
             return Self::of_file(descriptor.into(), "standard input".to_owned(), temp_dir);
         }
         let name = path.display().to_string();
-        if let Ok(entries) = path.read_dir() {
-            let is_append_only = entries.flatten().any(|entry| has_append_only_name(&entry.path()));
-            return Err(if is_append_only { TransferError::AppendOnly(name) } else { TransferError::Directory(name) });
+        if let Some(manifest) = find_manifest(path) {
+            return replay_to_dump(name, &open_listed(&manifest)?, temp_dir);
+        } else if path.is_dir() {
+            return Err(TransferError::Directory(name));
+        } else if PART_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
+            return Err(TransferError::AofPart(name));
         }
         Self::of_file(File::open(path).map_err(TransferError::of_file(path))?, name, temp_dir)
     }
@@ -55,12 +63,13 @@ impl Dump {
         }
         let start = first_bytes(&file);
         let starts_with = |starts: &[&[u8]]| starts.iter().any(|other| start.starts_with(other));
-        if starts_with(&APPEND_ONLY_STARTS) || (start.is_empty() && has_append_only_name(Path::new(&name))) {
-            Err(TransferError::AppendOnly(name))
+        let has_preamble = start.windows(PREAMBLE_FIELD.len()).any(|bytes| bytes == PREAMBLE_FIELD);
+        if starts_with(&APPEND_ONLY_STARTS) || has_preamble || name.ends_with(".aof") {
+            replay_to_dump(name.clone(), &[(name, file)], temp_dir)
         } else if starts_with(&COMPRESSED_STARTS) {
             Err(TransferError::Compressed(name))
         } else {
-            Ok(Self { name, file, only_database: None })
+            Ok(Self { name, file, only_database: None, is_cut_off: false })
         }
     }
 
@@ -69,8 +78,8 @@ impl Dump {
         is_own_file(&first_bytes(&self.file))
     }
 
-    pub fn decode(&self, key: &StoredKey) -> Result<AnyValue, TransferError> {
-        key.decode().map_err(|source| TransferError::Value { name: self.name.clone(), key: key.name.clone(), source })
+    pub fn damaged(&self, key: &StoredKey, source: FileError) -> TransferError {
+        TransferError::Value { name: self.name.clone(), key: key.name.clone(), source }
     }
 
     /// Visits every record, under a progress bar that names the `activity`.
@@ -109,11 +118,7 @@ impl Dump {
 
 /// Empty if the file cannot be read, which the first pass then reports.
 fn first_bytes(file: &File) -> Vec<u8> {
-    let mut start = [0; 32];
+    let mut start = [0; 256];
     let count = file.read_at(&mut start, 0).unwrap_or(0);
     start[..count].to_vec()
-}
-
-fn has_append_only_name(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension == "aof" || extension == "manifest")
 }

@@ -5,14 +5,12 @@ use std::path::{Path, PathBuf};
 
 use indicatif::HumanCount;
 
+use super::replay::ReplayError;
 use crate::client::ClientError;
 use crate::config::HostPort;
 use crate::files::CarriedError;
 use crate::rdb::file::{FileError, shown_key};
 use crate::tls::TlsError;
-
-const INSTEAD_OF_AOF: &str =
-    "start Redis on it, then import from that server (redis://HOST:PORT), or run SAVE there and import its dump.rdb";
 
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
@@ -24,13 +22,17 @@ pub enum TransferError {
     File { path: PathBuf, source: io::Error },
     #[error("{name}: {source}")]
     Rdb { name: String, source: FileError },
-    #[error("{0}: more data follows the dump; if this is an append-only file, {INSTEAD_OF_AOF}")]
+    #[error("{0}: more data follows the dump; if this is an append-only file, give it a name that ends in .aof")]
     Trailing(String),
-    #[error("{0} is the base of an append-only file and lacks the later writes; {INSTEAD_OF_AOF}")]
-    AofBase(String),
-    #[error("{0} belongs to Redis's append-only file, which Kvorum cannot replay; {INSTEAD_OF_AOF}")]
-    AppendOnly(String),
-    #[error("{0} is a directory; name the RDB files in it")]
+    #[error("{0} is only a part of an append-only file; name its directory or its manifest")]
+    AofPart(String),
+    #[error("{} is not the manifest of an append-only file, or is damaged", .0.display())]
+    Manifest(PathBuf),
+    #[error("{name}: {source}")]
+    Replay { name: String, source: ReplayError },
+    #[error("{0}: the last command is cut off, and aof-load-truncated is off; repair it with redis-check-aof --fix")]
+    CutOff(String),
+    #[error("{0} is a directory; name the RDB files in it, or the manifest of an append-only file")]
     Directory(String),
     #[error("{0} is compressed; unpack it first")]
     Compressed(String),

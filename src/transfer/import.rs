@@ -19,8 +19,10 @@ use crate::files::CarriedSettings;
 #[derive(Debug, Args)]
 pub struct ImportFlags {
     #[arg(value_name = "SOURCE", required = true)]
-    #[arg(help = "An RDB file, - for standard input, or a running server or cluster: \
-                  redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]")]
+    #[arg(
+        help = "An RDB file, an append-only file or directory, - for standard input, or a running server or cluster: \
+                  redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]"
+    )]
     sources: Vec<String>,
     /// Client address of any node of the cluster to write to.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
@@ -129,6 +131,9 @@ pub(super) fn report(opening: &str, tally: &Tally, library_count: usize, finding
     let mut text = format!("{opening} {}{libraries}.\n", keys(tally.written));
     if tally.kept > 0 {
         text += &format!("Kept {} that existed already.\n", keys(tally.kept));
+    }
+    if findings.is_cut_off {
+        text += "Left out the last command or transaction of the append-only file, which was cut off.\n";
     }
     if findings.expired_count > 0 {
         text += &format!("Left out {} that had expired.\n", keys(findings.expired_count));

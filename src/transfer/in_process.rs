@@ -24,6 +24,9 @@ pub fn import_in_process(
         Err(source) => Err(ClientError::Io { address: address.clone(), source }),
     };
     let (dump, mut target) = (Dump::open(path, &config.data_dir)?, Target::new(&config.announce(), Box::new(dial)));
+    if dump.is_cut_off && config.parameter("aof-load-truncated").is_some_and(|value| value.eq_ignore_ascii_case("no")) {
+        return Err(TransferError::CutOff(dump.name));
+    }
     let findings = check(std::slice::from_ref(&dump), Existing::Replace, &mut target)?;
     if let Some(kinds) = findings.unsupported() {
         return Err(TransferError::UnsupportedAtStart { name: dump.name, kinds });

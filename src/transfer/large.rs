@@ -5,19 +5,13 @@
 //! temporary key. That key expires by itself if the import is killed.
 
 use super::check::Existing;
+use super::dump::Dump;
 use super::error::TransferError;
-use super::pieces::{PIECE_BYTES_MAX, PIECE_WORDS_MAX, send_document, send_filter};
+use super::rebuild::{Piece, rebuild};
 use super::target::{Batch, Outcome, Target};
-use crate::keyspace::types::hash::Hash;
-use crate::keyspace::types::json::Document;
-use crate::keyspace::types::list::List;
-use crate::keyspace::types::set::Set;
-use crate::keyspace::types::stream::{Figures, Stream, StreamId};
-use crate::keyspace::types::zset::SortedSet;
-use crate::keyspace::{AnyValue, Collection, ValueType};
 use crate::protocol::Frame;
 use crate::random;
-use crate::rdb::file::{StoredKey, payload_of};
+use crate::rdb::file::StoredKey;
 use crate::slot::KeySlot;
 
 const ATTEMPTS_MAX: usize = 8;
@@ -31,9 +25,10 @@ pub enum Loaded {
 /// One attempt to build the value.
 struct Draft<'a> {
     key: &'a StoredKey,
-    temporary_key: String,
+    temporary_key: &'a str,
     target: &'a mut Target,
     batch: Batch,
+    has_begun: bool,
 }
 
 enum Setback {
@@ -44,7 +39,7 @@ enum Setback {
 
 pub fn load_large(
     key: &StoredKey,
-    mut value: AnyValue,
+    dump: &Dump,
     existing: Existing,
     target: &mut Target,
 ) -> Result<Loaded, TransferError> {
@@ -59,21 +54,22 @@ pub fn load_large(
             return Ok(if attempt == 0 { Loaded::Kept } else { Loaded::Written });
         }
         let now = target.time()?;
-        let mut has_expired = key.expire_at.is_some_and(|at| at <= now);
-        if let AnyValue::Collection(collection) = &mut value {
-            collection.remove_due(now);
-            has_expired |= collection.is_empty();
-        }
-        if has_expired {
+        let temporary_key = format!("kvorum-import:{{{tag}}}:{:016x}", random::draw_u64());
+        let mut draft = Draft { key, temporary_key: &temporary_key, target, batch: Batch::default(), has_begun: false };
+        let built = if key.expire_at.is_some_and(|at| at <= now) {
+            Ok(())
+        } else {
+            rebuild(key, temporary_key.as_bytes(), now, &mut |piece| draft.send(piece))
+                .map_err(|error| dump.damaged(key, error))?
+        };
+        if !draft.has_begun {
             // As RESTORE does with a value that has expired on its way.
             if existing == Existing::Replace {
                 target.call(key.database, &[b"UNLINK", &key.name])?;
             }
             return Ok(Loaded::Written);
         }
-        let temporary_key = format!("kvorum-import:{{{tag}}}:{:016x}", random::draw_u64());
-        let mut draft = Draft { key, temporary_key, target, batch: Batch::default() };
-        let result = draft.build(value.clone()).and_then(|()| draft.publish(existing));
+        let result = built.and_then(|()| draft.flush()).and_then(|()| draft.publish(existing));
         if !matches!(result, Ok(Loaded::Written) | Err(Setback::Failed(TransferError::Unavailable(_)))) {
             draft.target.call(key.database, &[b"UNLINK", draft.temporary_key.as_bytes()])?;
         }
@@ -91,83 +87,16 @@ pub fn load_large(
 }
 
 impl Draft<'_> {
-    fn build(&mut self, value: AnyValue) -> Result<(), Setback> {
-        match value {
-            AnyValue::Collection(collection) => self.build_collection(collection),
-            AnyValue::String(string) => {
-                for piece in string.to_bytes().chunks(PIECE_BYTES_MAX) {
-                    self.queue(b"APPEND", &[piece])?;
-                    self.flush()?;
-                }
-                self.measure(b"STRLEN", string.len())
+    fn send(&mut self, piece: Piece<'_>) -> Result<(), Setback> {
+        match piece {
+            Piece::Measure(command, length) => self.flush().and_then(|()| self.measure(command, length)),
+            Piece::Write(command, arguments) => {
+                self.has_begun = true;
+                self.queue(command, arguments)?;
+                // § A redirection can reorder a batch. These small commands then fail or do the same; others go one at a time.
+                if matches!(command, b"XADD" | b"HPEXPIREAT") { Ok(()) } else { self.flush() }
             }
         }
-    }
-
-    fn build_collection(&mut self, collection: Collection) -> Result<(), Setback> {
-        match collection.value_type() {
-            ValueType::String => unreachable!("a string is no collection"),
-            ValueType::List => self.fill(b"RPUSH", List::from(collection).iter().map(|item| [item.to_vec()]), b"LLEN"),
-            ValueType::Set => self.fill(b"SADD", Set::from(collection).iter().map(|item| [item.to_vec()]), b"SCARD"),
-            ValueType::SortedSet => {
-                let zset = SortedSet::from(collection);
-                let members = zset.iter().map(|(member, score)| [format!("{score:e}").into_bytes(), member.to_vec()]);
-                self.fill(b"ZADD", members, b"ZCARD")
-            }
-            ValueType::Hash => {
-                let hash = Hash::from(collection);
-                self.fill(b"HSET", hash.iter().map(|field| [field.name.to_vec(), field.value.to_vec()]), b"HLEN")?;
-                for (name, at) in hash.iter().filter_map(|field| Some((field.name, field.expire_at?))) {
-                    self.queue(b"HPEXPIREAT", &[at.as_ms().to_string().as_bytes(), b"FIELDS", b"1", name])?;
-                }
-                self.flush()
-            }
-            ValueType::Stream => self.build_stream(collection),
-            ValueType::Json => {
-                let (key, document) = (self.temporary_key.clone(), Document::from(collection));
-                send_document(key.as_bytes(), document.root(), &mut |command, words| self.send(command, words))
-            }
-            ValueType::Bloom => send_filter(&collection.into(), &mut |command, words| self.send(command, words)),
-        }
-    }
-
-    /// Restores the consumer groups in an empty stream first, since no other command sets all that they hold.
-    fn build_stream(&mut self, collection: Collection) -> Result<(), Setback> {
-        let (stream, mut groups) = (Stream::from(collection.clone()), Stream::from(collection));
-        groups.remove_first(stream.len());
-        groups.set_figures(Figures { last_id: StreamId::ZERO, max_deleted_id: StreamId::ZERO, entries_added: 0 });
-        self.queue(b"RESTORE", &[b"0", &payload_of(AnyValue::Collection(groups.into()))])?;
-        self.flush()?;
-        for entry in stream.entries(0..stream.len()) {
-            let id = entry.id.to_string();
-            let fields = entry.fields().flat_map(<[_; 2]>::from);
-            self.queue(b"XADD", &[b"NOMKSTREAM", id.as_bytes()].into_iter().chain(fields).collect::<Vec<_>>())?;
-        }
-        self.flush()?;
-        let Figures { last_id, max_deleted_id, entries_added } = stream.figures();
-        let figures = format!("{last_id} ENTRIESADDED {entries_added} MAXDELETEDID {max_deleted_id}");
-        self.call(b"XSETID", &figures.split(' ').map(str::as_bytes).collect::<Vec<_>>())?;
-        self.measure(b"XLEN", stream.len())
-    }
-
-    /// Adds the elements with one command at a time, which keeps them in order.
-    fn fill<const N: usize>(
-        &mut self,
-        add_command: &[u8],
-        elements: impl Iterator<Item = [Vec<u8>; N]>,
-        length_command: &[u8],
-    ) -> Result<(), Setback> {
-        let (mut elements, mut count) = (elements.peekable(), 0);
-        while elements.peek().is_some() {
-            let (mut words, mut bytes) = (Vec::new(), 0);
-            while let Some(element) = elements.next_if(|_| bytes < PIECE_BYTES_MAX && words.len() < PIECE_WORDS_MAX) {
-                bytes += element.iter().map(Vec::len).sum::<usize>();
-                words.extend(element);
-                count += 1;
-            }
-            self.send(add_command, &words)?;
-        }
-        self.measure(length_command, count)
     }
 
     /// § The temporary key may have been evicted and created again, without its first elements.
@@ -183,11 +112,6 @@ impl Draft<'_> {
         };
         let reply = self.call(if existing == Existing::Replace { b"RENAME" } else { b"RENAMENX" }, &[&key.name])?;
         Ok(if reply == Frame::Integer(0) { Loaded::Kept } else { Loaded::Written })
-    }
-
-    fn send(&mut self, command: &[u8], arguments: &[Vec<u8>]) -> Result<(), Setback> {
-        self.queue(command, &arguments.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
-        self.flush()
     }
 
     fn queue(&mut self, command: &[u8], arguments: &[&[u8]]) -> Result<(), Setback> {

@@ -2,18 +2,24 @@
 //!
 //! § A key is written by one RESTORE with an absolute expiry, which is safe to repeat after a failover.
 
+use std::sync::mpsc::{SyncSender, sync_channel};
+
 use super::check::{Existing, Findings};
 use super::dump::Dump;
 use super::error::TransferError;
 use super::large::{Loaded, load_large};
+use super::rebuild::RESTORE_BYTES_MAX;
 use super::target::{Batch, Outcome, Target};
 use crate::cluster::LIBRARY_COUNT_MAX;
 use crate::command::{dump_libraries, open_libraries};
 use crate::protocol::{FRAME_BYTES_MAX, Frame};
-use crate::rdb::file::Record;
+use crate::rdb::file::{Record, StoredKey};
 
-/// A larger value is sent in pieces, because one RESTORE would hold up the other writes of its group.
-const RESTORE_BYTES_MAX: u64 = 2 << 20;
+/// What the thread that reads the dump hands to the one that sends it.
+enum Portion {
+    Small(Batch),
+    Large(StoredKey),
+}
 
 /// Numbers of keys.
 #[derive(Debug, Default)]
@@ -55,6 +61,35 @@ pub fn load_keys(
     target: &mut Target,
     tally: &mut Tally,
 ) -> Result<(), TransferError> {
+    std::thread::scope(|scope| {
+        let (sender, portions) = sync_channel(0);
+        let reading = scope.spawn(move || read_portions(dump, findings, existing, &sender));
+        for portion in portions {
+            match portion {
+                Portion::Small(mut batch) => tally.add(target.run(&mut batch)?)?,
+                Portion::Large(key) => match load_large(&key, dump, existing, target)? {
+                    Loaded::Written => tally.written += 1,
+                    Loaded::Kept => tally.kept += 1,
+                },
+            }
+        }
+        reading.join().expect("reading does not panic")
+    })
+}
+
+/// Prepares the next portion while the cluster stores the last one.
+fn read_portions(
+    dump: &Dump,
+    findings: &Findings,
+    existing: Existing,
+    sender: &SyncSender<Portion>,
+) -> Result<(), TransferError> {
+    // Nobody sees this error, because the receiver has left with its own.
+    let send = |portion| {
+        sender
+            .send(portion)
+            .map_err(|_| TransferError::of_file(dump.name.as_ref())(std::io::ErrorKind::BrokenPipe.into()))
+    };
     let mut batch = Batch::default();
     dump.read("importing", |record| {
         let Record::Key(key) = record else { return Ok(()) };
@@ -62,18 +97,14 @@ pub fn load_keys(
             return Ok(());
         }
         if key.expanded_bytes > RESTORE_BYTES_MAX {
-            match load_large(&key, dump.decode(&key)?, existing, target)? {
-                Loaded::Written => tally.written += 1,
-                Loaded::Kept => tally.kept += 1,
-            }
-            return Ok(());
+            return send(Portion::Large(key));
         }
         let (expiry, payload) = (key.expire_at.map_or(0, |at| at.as_ms()).to_string(), key.payload());
         let words: [&[u8]; 6] = [b"RESTORE", &key.name, expiry.as_bytes(), &payload, b"ABSTTL", b"REPLACE"];
         batch.push(key.database, if existing == Existing::Replace { &words } else { &words[..5] });
-        if batch.is_full() { tally.add(target.run(&mut batch)?) } else { Ok(()) }
+        if batch.is_full() { send(Portion::Small(std::mem::take(&mut batch))) } else { Ok(()) }
     })?;
-    tally.add(target.run(&mut batch)?)
+    send(Portion::Small(batch))
 }
 
 impl Tally {

@@ -1,4 +1,4 @@
-//! Moving data in and out: `kvorum import` and `kvorum backup`.
+//! Moving data in and out: `kvorum import`, `kvorum backup`, `kvorum migrate`, and following a Redis.
 //!
 //! | file | holds |
 //! |---|---|
@@ -7,24 +7,31 @@
 //! | `in_process` | the import that a new node runs for itself |
 //! | `check`, `load` | an import's two passes over its dumps |
 //! | `settings` | restoring the users and settings that a backup carries |
-//! | `large` | loading a large value in pieces |
+//! | `large`, `rebuild` | loading a large value in pieces |
 //! | `dump` | an RDB file on disk, read with a progress bar |
 //! | `url`, `source`, `survey` | getting dumps from a running Redis or Redis Cluster |
 //! | `download`, `scan` | the two ways to copy one server: SYNC, or SCAN and DUMP |
 //! | `target` | sending commands to a cluster through redirections and failovers |
+//! | `follow/`, `migrate/` | a node's link to a Redis; the command that starts it and cuts over |
+//! | `replay/`, `append_only` | turning Redis's commands into ops; making a dump of an append-only file |
 //! | `error` | what can go wrong |
 
+mod append_only;
 mod backup;
 mod check;
 mod destination;
 mod download;
 mod dump;
 mod error;
+mod follow;
 mod import;
 mod in_process;
 mod large;
 mod load;
+mod migrate;
 mod pieces;
+mod rebuild;
+mod replay;
 mod scan;
 mod series;
 mod settings;
@@ -35,5 +42,9 @@ mod url;
 
 pub(crate) use backup::record_backup;
 pub use backup::{BackupFlags, backup};
+pub(crate) use follow::keep_link;
 pub use import::{ImportFlags, import};
 pub use in_process::import_in_process;
+pub(crate) use migrate::{MigrateFlags, migrate};
+#[cfg(fuzzing)]
+pub(crate) use replay::check_any_stream;

@@ -1,4 +1,4 @@
-//! Cuts a large JSON document or Bloom filter into commands that rebuild it. `large.rs` sends them.
+//! Cuts a large JSON document or Bloom filter into commands that rebuild it. `rebuild.rs` has the other types.
 //!
 //! § Only the first command can create the key. If the key is evicted on the way, the next command fails.
 
@@ -7,7 +7,7 @@ use crate::keyspace::types::bloom::BloomFilter;
 use crate::keyspace::types::json::{Kind, Node};
 
 pub const PIECE_BYTES_MAX: usize = 512 << 10;
-pub const PIECE_WORDS_MAX: usize = 4096;
+const PIECE_WORDS_MAX: usize = 4096;
 /// What a step adds to a path beside its name.
 const STEP_BYTES_MAX: usize = 16;
 

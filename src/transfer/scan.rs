@@ -54,7 +54,7 @@ fn libraries(connection: &mut Connection) -> Result<Vec<Vec<u8>>, TransferError>
         .map_err(|error| TransferError::LibrariesRefused(error.to_string()))
 }
 
-fn next_page(connection: &mut Connection, cursor: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, ClientError> {
+pub fn next_page(connection: &mut Connection, cursor: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, ClientError> {
     if let Frame::Array(reply) = connection.call(&[b"SCAN", cursor, b"COUNT", PAGE_KEY_COUNT])?
         && let Ok([Frame::Bulk(next), Frame::Array(names)]) = <[Frame; 2]>::try_from(reply)
     {

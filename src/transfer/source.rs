@@ -22,7 +22,7 @@ use crate::tls::{Connector, IdentityFiles};
 const HEADING: &str = "Running source";
 
 #[derive(Debug, Args)]
-pub struct SourceFlags {
+pub struct SourceLogin {
     /// The source's password, unless its address has one. Prefer the variable: flags are visible in process lists.
     #[arg(long, value_name = "PASSWORD", env = "REDISCLI_AUTH", hide_env_values = true, help_heading = HEADING)]
     source_password: Option<Secret>,
@@ -38,6 +38,12 @@ pub struct SourceFlags {
     /// Accept any certificate that --source-cacert has signed, whichever host it names.
     #[arg(long, requires = "source_cacert", help_heading = HEADING)]
     source_no_verify_host: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct SourceFlags {
+    #[command(flatten)]
+    login: SourceLogin,
     /// Copy key by key with SCAN and DUMP, so that the source need not fork [default: only if it refuses SYNC].
     #[arg(long, help_heading = HEADING)]
     scan: bool,
@@ -59,7 +65,7 @@ struct Source<'a> {
 }
 
 pub fn fetch_dumps(url: &SourceUrl, flags: &SourceFlags, temp_dir: &Path) -> Result<Vec<Dump>, TransferError> {
-    let source = Source { url, access: flags.access(url)?, prefers_scan: flags.scan, temp_dir };
+    let source = Source { url, access: flags.login.access(url)?, prefers_scan: flags.scan, temp_dir };
     let kind = source_kind(&mut source.connect(&url.address)?)?;
     match kind {
         SourceKind::Kvorum => {
@@ -75,9 +81,9 @@ pub fn fetch_dumps(url: &SourceUrl, flags: &SourceFlags, temp_dir: &Path) -> Res
     }
 }
 
-impl SourceFlags {
+impl SourceLogin {
     /// § Nothing here comes from the target's settings, whose password must not reach the source.
-    fn access(&self, url: &SourceUrl) -> Result<Access, TransferError> {
+    pub fn access(&self, url: &SourceUrl) -> Result<Access, TransferError> {
         let identity = self.source_cert.clone().zip(self.source_key.clone());
         let identity = identity.map(|(certificate, key)| IdentityFiles { certificate, key });
         let tls = if url.has_tls || self.source_cacert.is_some() || identity.is_some() {
@@ -97,7 +103,7 @@ impl Source<'_> {
 
     fn empty_dump(&self, address: &HostPort) -> Result<Dump, TransferError> {
         let file = temporary_file(self.temp_dir).map_err(TransferError::of_file(self.temp_dir))?;
-        Ok(Dump { name: address.to_string(), file, only_database: self.url.database })
+        Ok(Dump { name: address.to_string(), file, only_database: self.url.database, is_cut_off: false })
     }
 
     fn copy(&self, address: &HostPort) -> Result<Dump, TransferError> {

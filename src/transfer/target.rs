@@ -12,7 +12,7 @@ use crate::clock::Timestamp;
 use crate::command::{FunctionError, parse_integer};
 use crate::config::HostPort;
 use crate::protocol::Frame;
-use crate::raft::{ConfigureError, UserFailure};
+use crate::raft::{ConfigureError, FollowError, UserFailure};
 use crate::slot::{KeySlot, SLOT_COUNT};
 
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(20);
@@ -29,6 +29,8 @@ const PASSING_ERRORS: [&str; 4] = ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY"]
 pub type Dial = Box<dyn FnMut(&HostPort) -> Result<Connection, ClientError>>;
 
 pub struct Target {
+    /// The cluster is known to have had no keys at the first contact.
+    pub was_empty: bool,
     dial: Dial,
     nodes: Vec<Node>,
     /// For each slot, an index into `nodes`.
@@ -90,7 +92,12 @@ impl Batch {
 impl Target {
     /// Starts with the one node at `address`.
     pub fn new(address: &HostPort, dial: Dial) -> Self {
-        Self { dial, nodes: vec![Node { address: address.clone(), connection: None }], routes: vec![0; SLOT_COUNT] }
+        Self {
+            was_empty: false,
+            dial,
+            nodes: vec![Node { address: address.clone(), connection: None }],
+            routes: vec![0; SLOT_COUNT],
+        }
     }
 
     pub fn connect(address: &HostPort, access: &Access) -> Result<Self, TransferError> {
@@ -105,6 +112,10 @@ impl Target {
         if let Some(Frame::Bulk(json)) = status
             && let Ok(status) = serde_json::from_slice::<serde_json::Value>(&json)
         {
+            // The meta group comes first. `moved_keys` shows that the count is the leader's own.
+            let is_empty = |group: &serde_json::Value| group["keys"] == 0 && group["moved_keys"].is_u64();
+            target.was_empty = status["groups"].as_array().is_some_and(|groups| groups.iter().skip(1).all(is_empty))
+                && status["moves"].as_array().is_some_and(Vec::is_empty);
             let members = status["nodes"].as_array().into_iter().flatten();
             for address in members.filter_map(|member| parse_address(member["address"].as_str()?)) {
                 target.index_of(address);
@@ -220,6 +231,7 @@ fn is_passing(message: &str) -> bool {
         ConfigureError::Unknown(String::new()).to_string(),
     ];
     message.split_once(' ').is_some_and(|(code, _)| code == "MOVED" || PASSING_ERRORS.contains(&code))
+        || message.ends_with(&FollowError::Unknown.to_string())
         || of_meta_group.iter().any(|text| message.contains(text.trim_end_matches(')')))
 }
 

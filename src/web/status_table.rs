@@ -19,6 +19,7 @@ pub fn table(status: &ClusterStatus) -> String {
     };
     let cluster = if status.cluster_id.is_empty() { "not formed yet" } else { status.cluster_id.as_str() };
     line(format_args!("cluster {cluster}   epoch {}   {}", status.epoch, verdict(status)));
+    status.following.iter().for_each(|following| line(format_args!("{following}")));
     line(format_args!(""));
 
     let nodes = status.nodes.iter().map(|node| {
@@ -405,6 +406,7 @@ pub fn example() -> ClusterStatus {
         move_trouble: (number > 0).then(|| "group 2 has no leader now".to_owned()),
     };
     ClusterStatus {
+        following: None,
         proxies: Vec::new(),
         storage: Storage::Disk,
         cluster_id: "c0ffee".to_string(),

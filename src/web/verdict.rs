@@ -50,6 +50,8 @@ fn trouble(status: &ClusterStatus) -> Option<String> {
         Some(format!("{nodes} down"))
     } else if let Some(nodes) = nodes_are(status, &[NodeState::Full]) {
         Some(format!("{nodes} short of disk space"))
+    } else if let Some(trouble) = status.following.as_ref().and_then(|following| following.link.trouble.as_ref()) {
+        Some(format!("the link to Redis makes no progress: {trouble}"))
     } else if let Some([one, other]) = status.cuts.first() {
         Some(format!("{one} cannot reach {other}"))
     } else if let Some(group) = groups().find(|group| group.replicas.iter().any(is_stalled)) {

@@ -13,6 +13,7 @@
 mod cases;
 mod events;
 mod exchange;
+pub mod load;
 pub mod oracle;
 mod reply;
 mod server;

@@ -101,14 +101,14 @@ fn an_interrupted_load_leaves_nothing_and_clients_never_see_a_part() {
 
 #[test]
 fn data_that_cannot_be_loaded_stops_every_start_until_it_is_moved_away() {
-    let (sound, aof) = (rdb(&records(3)), b"*1\r\n$8\r\nFLUSHALL\r\n".to_vec());
+    let (sound, aof) = (rdb(&records(3)), b"*1\r\n$8\r\nFLUSH".to_vec());
     for (name, file, advice, count) in [
         ("dump.rdb", sound[..sound.len() - 3].to_vec(), "cut off", 0),
         ("dump.rdb", rdb(&[&records(3), &b"\xfe\x10\0\x01k\x01v"[..]].concat()), "import --skip-unsupported", 0),
-        ("appendonlydir/appendonly.aof.1.incr.aof", aof.clone(), "redis-cli shutdown save", 3),
-        ("appendonly.aof", aof, "redis-cli shutdown save", 3),
+        ("appendonlydir/appendonly.aof.1.incr.aof", aof.clone(), "appendonly.aof.manifest", 3),
+        ("appendonly.aof", aof, "redis-check-aof", 3),
     ] {
-        let mut cluster = prepare("appendonly yes", &sound);
+        let mut cluster = prepare("appendonly yes\naof-load-truncated no", &sound);
         let (path, node) = (cluster.directory().join(name), &mut cluster.nodes[0]);
         fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(&path, &file)).unwrap();
         for _ in 0..2 {

@@ -91,7 +91,7 @@ fn a_scanned_key_of_an_unknown_type_can_be_left_out() {
 
 #[test]
 fn what_cannot_be_imported_is_named_with_the_way_round() {
-    let (cluster, replay) = (Cluster::start(1, &[]), "cannot replay; start Redis on it");
+    let cluster = Cluster::start(1, &[]);
     fs::create_dir(cluster.directory().join("appendonlydir")).unwrap();
     fail(&cluster, &["import", "appendonlydir"], "name the RDB files in it");
     for (name, file, expected) in [
@@ -106,12 +106,8 @@ fn what_cannot_be_imported_is_named_with_the_way_round() {
         ("a.rdb", rdb(b"\x02\x03set\x02\x01a\x01a"), "the key \"set\": the data is damaged"),
         ("a.rdb", rdb_headed("VALKEY080", b"\xf3\x03job\x01\0\x09"), "moving slots"),
         ("a.rdb.gz", b"\x1f\x8b\x08".to_vec(), "unpack it"),
-        ("old.log", b"*1\r\n$8\r\nFLUSHALL\r\n".to_vec(), replay),
-        ("appendonlydir/a.aof.1.incr.aof", Vec::new(), replay),
-        ("appendonlydir/a.aof.manifest", b"file a.aof.1.incr.aof seq 1 type i\n".to_vec(), replay),
     ] {
         fs::write(cluster.directory().join(name), file).unwrap();
         fail(&cluster, &["import", name], expected);
     }
-    fail(&cluster, &["import", "appendonlydir"], replay);
 }

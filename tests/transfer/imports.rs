@@ -25,7 +25,7 @@ fn a_file_with_a_fault_at_its_end_is_refused_before_anything_is_written() {
         ([&sound[..], b"*1\r\n$8\r\nFLUSHALL\r\n"].concat(), "append-only file"),
         (with(b"\x02\x03set\x02\x01a\x01a"), "damaged before byte"),
         (with(b"\x00\x01k\x81\x7f\0\0\0\0\0\0\0"), "over 8 GiB"),
-        (with(b"\xfa\x08aof-base\xc0\x01"), "base of an append-only file"),
+        (with(b"\xfa\x08aof-base\xc0\x01"), "part of an append-only file"),
         (with(b"\x63"), "unknown type 99"),
         (with(b"\xfe\x10\x00\x02\x1bk\x01v"), "1 key in databases above 15, such as \"\\x1bk\""),
         (b"REDIS0999".to_vec(), "version 999"),

@@ -1,8 +1,13 @@
 //! Data in and out: `kvorum import`, `kvorum backup`, SYNC and SAVE, against real nodes and real Redis servers.
 
+mod append_only;
 mod backups;
 mod cluster_backup;
+mod copies;
+mod cut_over;
 mod first_load;
+mod following;
+mod following_faults;
 mod formats;
 mod imports;
 mod json_and_bloom;

@@ -6,7 +6,10 @@ pub enum BackupError {
     InProgress,
     #[error("ERR Unrecognized REPLCONF option: {0}")]
     Option(String),
-    #[error("ERR Kvorum cannot feed a Redis replica; for a backup, send REPLCONF capa eof rdb-only 1 before SYNC")]
+    #[error(
+        "ERR Kvorum cannot feed a Redis replica; start Redis on a file from `kvorum backup`, or send \
+         REPLCONF capa eof rdb-only 1 before SYNC"
+    )]
     NoReplicas,
     #[error("ERR this node is already sending {0} backups")]
     TooMany(usize),

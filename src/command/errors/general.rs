@@ -410,11 +410,13 @@ pub enum WireError {
     MaxageNotAnInteger,
     #[error("ERR maxage should be greater than 0")]
     MaxageNotPositive,
-    #[error("ERR REPLICAOF not allowed in cluster mode.")]
-    ReplicaofInCluster,
+    #[error("READONLY You can't write against a read only replica.")]
+    Following,
+    #[error("ERR Invalid master port")]
+    SourcePort,
     /// Our own.
-    #[error("ERR Kvorum cannot follow a Redis; copy its data with kvorum import, or add a node with --join")]
-    CannotFollow,
+    #[error("ERR the host must be 1 to 255 visible ASCII characters, and the user and password at most 16 KiB")]
+    SourceLogin,
     /// Our own.
     #[error("ERR FAILOVER is not supported; send CLUSTER FAILOVER to the node that should lead")]
     UseClusterFailover,

@@ -23,6 +23,7 @@ pub use bitmap::bitfield_offsets;
 pub use dump::{dump_libraries, open_libraries, restored_bytes_min};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
 pub use geo::found_bytes;
+pub(crate) use hyperloglog::hyperloglog_registers;
 #[cfg(fuzzing)]
 pub use json::fuzzing::check_json;
 pub use json::{Extent, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
@@ -59,6 +60,7 @@ pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[
     (OpCode::FLUSH_SLOTS, Applier::Group),
     (OpCode::FOUND, Applier::Group),
     (OpCode::MOVE, Applier::Group),
+    (OpCode::FOLLOW, Applier::Group),
     (string::SET_IF_EQUAL, Applier::Logged { run: string::set_if, duration: Duration::Short }),
     (string::SET_IF, Applier::Logged { run: string::set_if, duration: Duration::Long }),
 ];

@@ -91,6 +91,8 @@ impl OpCode {
     pub const EVICT_VOLATILE: Self = Self(38);
     /// Like `EXPIRE_DUE` for one key, but removes only one step of a hash's due fields.
     pub(crate) const EXPIRE_STEP: Self = Self(300);
+    /// A step in following a Redis. Group-wide: see `raft/state_machine/following.rs`.
+    pub(crate) const FOLLOW: Self = Self(400);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 
@@ -108,7 +110,12 @@ impl OpCode {
 
     /// Ops that the group carries out itself, over all its buckets.
     pub fn is_group_wide(self) -> bool {
-        matches!(self, Self::FLUSH | Self::FLUSH_ALL | Self::FLUSH_SLOTS | Self::FOUND | Self::MOVE)
+        matches!(self, Self::FLUSH | Self::FLUSH_ALL | Self::FLUSH_SLOTS | Self::FOUND | Self::MOVE | Self::FOLLOW)
+    }
+
+    /// Ops that only remove what is due.
+    pub(crate) fn is_expiry(self) -> bool {
+        matches!(self, Self::EXPIRE_DUE | Self::EXPIRE_STEP)
     }
 }
 

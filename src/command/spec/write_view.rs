@@ -32,6 +32,7 @@ pub struct DbMut<'a, 'lock> {
     database: u8,
     number: (u64, u32),
     stamp: Timestamp,
+    due_at: Timestamp,
     level: u16,
     /// The work that the op's own size suggests.
     op_bytes: usize,
@@ -81,6 +82,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         let Occasion { database, number, stamp, level, body_bytes } = occasion;
         let op_bytes = body_bytes.saturating_mul(WORK_PER_BODY_BYTE);
         Self {
+            due_at: buckets.keyspace().due_at(stamp),
             buckets,
             database,
             number,
@@ -100,6 +102,16 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         self.stamp
     }
 
+    /// § Expiry times are compared with this time. It is [`Self::now`], except while the cluster follows a Redis.
+    pub(crate) fn due_at(&self) -> Timestamp {
+        self.due_at
+    }
+
+    /// Whether the op repeats a write of Redis, from its stream or its append-only file.
+    pub(crate) fn is_from_redis(&self) -> bool {
+        self.buckets.keyspace().is_expiry_suspended()
+    }
+
     /// Fails if the op's entry was logged below this feature level. § Older releases log any arguments, and their ops must
     /// replay to the same state. So call this for a new option or payload at the point where they refuse it, and keep
     /// their behaviour wherever it fails.
@@ -109,7 +121,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
 
     /// The key's entry, of any type, marked as used.
     pub fn entry(&mut self, key: &[u8]) -> Option<Entry<'_>> {
-        self.buckets.of(key, self.database).live(key, self.stamp)
+        self.buckets.of(key, self.database).live(key, self.due_at)
     }
 
     /// The key's string, marked as used.
@@ -123,7 +135,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         let entry = if reply.is_discarded() {
             self.entry(key)
         } else {
-            self.buckets.of(key, self.database).live_read(key, self.stamp)
+            self.buckets.of(key, self.database).live_read(key, self.due_at)
         };
         entry.map(string_of).transpose()
     }
@@ -136,10 +148,10 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             Expiry::At(at) => Some(at),
             Expiry::Keep => self.entry(key).and_then(|entry| entry.expire_at()),
         };
-        if expire_at.is_some_and(|at| at <= self.stamp) {
-            self.buckets.of(key, self.database).set_expired(key, self.stamp);
+        if expire_at.is_some_and(|at| at <= self.due_at) {
+            self.buckets.of(key, self.database).set_expired(key, self.due_at);
         } else {
-            self.buckets.of(key, self.database).replace(key, value, expire_at, self.stamp);
+            self.buckets.of(key, self.database).replace(key, value, expire_at, self.due_at);
         }
     }
 
@@ -147,7 +159,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     pub fn set(&mut self, key: &[u8], value: Value<'_>, expiry: Expiry) {
         self.set_string(key, value, expiry);
         match expiry {
-            Expiry::At(at) if at <= self.stamp => (),
+            Expiry::At(at) if at <= self.due_at => (),
             Expiry::At(_) => [Event::Set, Event::Expire].into_iter().for_each(|event| self.notify(event, key)),
             Expiry::Never | Expiry::Keep => self.notify(Event::Set, key),
         }
@@ -164,7 +176,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         if !exists {
             self.buckets.of(key, self.database).insert(key, Value::Slice(b""), None);
         }
-        self.buckets.of(key, self.database).write(key, self.stamp, Patch::new(offset, bytes));
+        self.buckets.of(key, self.database).write(key, self.due_at, Patch::new(offset, bytes));
         Ok(())
     }
 
@@ -192,7 +204,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         let copies = self.compute(pieces.len() * PIECE_BYTES, copy);
         self.edit_string(key, length, b"")?;
         for copy in copies {
-            self.buckets.of(key, self.database).write(key, self.stamp, copy);
+            self.buckets.of(key, self.database).write(key, self.due_at, copy);
         }
         Ok(())
     }
@@ -232,7 +244,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         let (mut change, mut result, mut long, mut is_missing) = (Some(change), None, None, false);
         let keyspace = self.buckets.keyspace();
         let bucket = self.buckets.of(key, self.database);
-        let updated = bucket.update_collection(key, self.stamp, T::TYPE, &mut |collection| {
+        let updated = bucket.update_collection(key, self.due_at, T::TYPE, &mut |collection| {
             let was_empty = collection.is_empty();
             let mut value = T::from(collection);
             let work_bytes = bytes(&value).saturating_add(self.op_bytes);
@@ -292,7 +304,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             Expiry::At(at) => Some(at),
             Expiry::Keep => old_expire_at.flatten(),
         };
-        let has_expired = expire_at.is_some_and(|at| at <= self.stamp);
+        let has_expired = expire_at.is_some_and(|at| at <= self.due_at);
         if has_expired {
             self.remove(key);
         } else {
@@ -367,7 +379,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     /// Like [`Self::delete`], for a caller that records another event.
     pub fn remove(&mut self, key: &[u8]) -> bool {
         self.has_changed = true;
-        self.buckets.of(key, self.database).remove(key, self.stamp)
+        self.buckets.of(key, self.database).remove(key, self.due_at)
     }
 
     /// Runs `work`, which takes about as long as reading `bytes` bytes. Once such work adds up to more than a moment, it

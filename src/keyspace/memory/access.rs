@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Timestamp;
 use crate::keyspace::eviction::{AccessHint, Ghosts};
+use crate::keyspace::expiry::NOTHING_DUE;
 use crate::keyspace::terms::{KeyAddress, Time};
 use crate::slot::KeySlot;
 
@@ -156,6 +157,7 @@ impl Marks {
         let (old, seconds) = (mark.bits(), seconds(stamp));
         match self.fresh.load(Relaxed) {
             TIMED if old >> 8 == seconds & SECONDS_MASK => (),
+            TIMED if stamp == NOTHING_DUE => mark.set(timed_use(old, self.seconds.load(Relaxed))),
             TIMED => mark.set(timed_use(old, seconds)),
             fresh => mark.set(weighted_use(old, fresh)),
         }

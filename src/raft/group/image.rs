@@ -7,7 +7,7 @@ use crate::slot::{Slot, SlotSet};
 
 impl Group {
     /// An image of those `wanted` slots that the group serves, or of all slots if it serves them all. `None` unless
-    /// this replica leads.
+    /// this replica leads, and has all of the snapshot of a Redis that it follows.
     ///
     /// § The image holds every write to its slots that was acknowledged before the call, because leadership is confirmed
     /// first. It is taken between two entries, so it holds all of a transaction or none of it. Applying pauses while one
@@ -15,6 +15,9 @@ impl Group {
     pub async fn take_image(&self, wanted: SlotSet) -> Option<Image> {
         self.read_index().await.ok()?;
         let (_turn, state) = (self.state.apply_turn.acquire().await.ok()?, self.state.clone());
+        if self.lacks_snapshot() {
+            return None;
+        }
         let take = move || {
             state.progress.read_outside_installs(|| {
                 let owned: SlotSet = Slot::all().filter(|slot| state.keyspace.owns(*slot)).collect();

@@ -78,7 +78,7 @@ impl Upkeep {
             // What space is left is for what clients wait for.
             let more_due = if self.group.leads() && !self.group.refuses_writes() {
                 self.stamp().await;
-                self.expire(&mut resume).await
+                !self.group.is_following() && self.expire(&mut resume).await
             } else {
                 false
             };

@@ -13,6 +13,7 @@
 mod amplification;
 mod election;
 mod evaluating;
+mod following;
 mod handle;
 mod image;
 mod inquiry;

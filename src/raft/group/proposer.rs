@@ -74,6 +74,8 @@ pub struct Proposer {
     pub(super) scratch: Option<Box<Scratch>>,
     /// No evaluation is brief before this time, since one has run long.
     pub(super) brief_from: Option<Instant>,
+    /// An entry with a FOLLOW op may be in flight.
+    pub(super) awaits_fenced: bool,
     space: Arc<Space>,
     cycle: Arc<Cycle>,
     seq: u64,
@@ -166,6 +168,7 @@ impl Proposer {
             brief_from,
             space,
             cycle,
+            awaits_fenced: false,
             seq: 0,
             stamp,
             forming,
@@ -202,13 +205,17 @@ impl Proposer {
                 continue;
             };
             reroute(submissions.extract_if(.., |submission| !self.admits(&leadership, submission)));
+            if self.concerns_following(&submissions) && !self.propose_fenced(&leadership, &mut submissions).await {
+                reroute(submissions);
+                continue;
+            }
             if submissions.iter().any(|submission| submission.chunk.has_requests())
                 && !self.propose_evaluated(&leadership, &mut submissions, in_vain).await
             {
                 reroute(submissions);
                 continue;
             }
-            if self.evictor.memory.limit_bytes() > 0 {
+            if self.keeps_memory_limit() {
                 self.propose_within_limit(&leadership, submissions, in_vain).await;
                 continue;
             }
@@ -242,7 +249,8 @@ impl Proposer {
         if self.state.waiters.is_in_use() {
             let (state, level) = (&self.state, self.state.level.load(Ordering::Relaxed));
             state.waiters.add_attempts(submissions, &state.keyspace, time_of(state), level);
-            reroute(submissions.extract_if(.., |one| one.chunk.waiter.is_some() && !self.admits(leadership, one)));
+            let is_refused = |one: &Submission| !self.admits(leadership, one) || self.is_shut_out(&one.chunk);
+            reroute(submissions.extract_if(.., |one| one.chunk.waiter.is_some() && is_refused(one)));
         }
     }
 

@@ -114,7 +114,7 @@ impl Proposer {
         leadership: &Leadership,
         request_bytes: u64,
     ) -> Option<Evictions> {
-        if self.evictor.memory.limit_bytes() == 0 {
+        if !self.keeps_memory_limit() {
             return Some(Evictions::default());
         }
         let room = self.make_room(leadership, request_bytes).await;

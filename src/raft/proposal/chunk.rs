@@ -61,6 +61,7 @@ pub struct Chunk {
     /// Set for a later attempt, unless a key of another type ends the command.
     pub(in crate::raft) awaited: Option<Box<Awaited>>,
     pub(in crate::raft) mark: Option<Box<Mark>>,
+    pub(in crate::raft) fence: Option<Box<FollowFence>>,
     pub(in crate::raft) op_count: u32,
     pub(in crate::raft) items: Vec<Item>,
     /// Its entry is synced in every mode.
@@ -81,6 +82,15 @@ pub(in crate::raft) struct Mark {
     pub note: Option<Bytes>,
     /// How many of the chunk's replies make up the call's outcome. Known once the chunk is proposed.
     pub reply_count: usize,
+}
+
+/// What must hold when a chunk with a FOLLOW op is proposed; see `raft/group/following.rs`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum FollowFence {
+    /// No other FOLLOW op has come since this version.
+    Link { version: u64, has_transaction: bool },
+    /// No other REPLICAOF has come since this generation, and the group has no keys of its own.
+    Operator { generation: u64 },
 }
 
 /// What the proposer does for a chunk of transactions and scripts.
@@ -138,6 +148,7 @@ impl Chunk {
             waiter: None,
             awaited: None,
             mark: None,
+            fence: None,
             op_count: 0,
             items: Vec::new(),
             durable: false,

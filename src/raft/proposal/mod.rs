@@ -20,6 +20,7 @@ mod wait_queues;
 mod waiters;
 mod watches;
 
+pub(crate) use chunk::FollowFence;
 pub use chunk::{Chunk, ChunkJob, ChunkOutcome, Item, WaiterId};
 pub use cue::Cue;
 pub use cycle::Cycle;

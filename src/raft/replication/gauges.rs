@@ -1,6 +1,6 @@
 //! The cluster's health as metrics. Sampling asks no other node, so it also works on a node that is cut off.
 
-use crate::cluster::{GroupId, MoveState};
+use crate::cluster::{GroupId, LinkState, MoveState};
 use crate::metrics::NodeMetrics;
 use crate::raft::group::Group;
 use crate::raft::replication::handle::Replication;
@@ -19,6 +19,12 @@ impl Replication {
         metrics.replicas_stalled.set(stalled as f64);
         let is_open = |state: &MoveState| matches!(state, MoveState::Started | MoveState::Aborted { again: true });
         metrics.slots_moving.set(topology.moves().filter(|(_, slot_move)| is_open(&slot_move.state)).count() as f64);
+        let following = self.follow_status_here();
+        metrics.following.set(u8::from(following.is_some()));
+        let link = following.unwrap_or_default().link;
+        metrics.follow_link_up.set(u8::from(link.state == LinkState::Connected));
+        metrics.follow_stopped.set(u8::from(link.state == LinkState::Stopped));
+        metrics.follow_lag_bytes.set(link.lag_bytes as f64);
         metrics.rebalance_paused.set(u8::from(topology.is_paused()));
         metrics.last_backup.set(topology.last_backup().map_or(0, |at| at.as_ms() / 1000) as f64);
         for group in self.groups() {

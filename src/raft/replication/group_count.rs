@@ -20,6 +20,9 @@ impl Replication {
         if topology.level() < CONFIG_LEVEL {
             return Err(MetaError::Level { needed: CONFIG_LEVEL }.to_string());
         }
+        if self.follow_status().await.is_some() {
+            return Err("the cluster follows a Redis, which needs one group: finish the migration first".to_owned());
+        }
         if topology.is_paused() {
             return Err("rebalancing is paused: run `kvorum cluster resume-rebalance` first".to_owned());
         }

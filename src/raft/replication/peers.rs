@@ -125,6 +125,8 @@ async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<
         Ask::Topology => encode(&replication.topology_copies.answer(body, &replication.newest_topology())),
         Ask::Relay => encode(&replication.pass_question_on(body).await),
         Ask::SharesPassword => encode(&(postcard::from_bytes(body) == Ok(replication.transport.password_digest()))),
+        Ask::ChangeFollowing => encode(&replication.change_following_here(body).await),
+        Ask::FollowStatus => encode(&replication.follow_status_here()),
         Ask::Server => unreachable!("the server layer answers it"),
     }
 }

@@ -92,6 +92,7 @@ impl Replication {
             asked: self.node().to_string(),
             nodes: self.node_statuses(&topology, led.get(&GroupId::META), &memory),
             proxies: self.proxy_statuses(),
+            following: self.follow_status().await,
             groups: groups.collect(),
             moves: topology.moves().map(move_status).collect(),
             held_slots: topology.held_count(),

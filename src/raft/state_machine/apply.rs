@@ -14,14 +14,14 @@ use crate::command::op::{self, DecodeError, EntryFacts, Op};
 use crate::command::{Flag, Job, Outline, ReadOutcome, Target, Wait, WireError};
 use crate::keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
-use crate::protocol::{OwnedArgs, REPLY_BYTES_MAX, Reply};
+use crate::protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Reply};
 use crate::raft::batch::{self, BatchKind};
 use crate::raft::log::READ_BYTES_MAX;
 use crate::raft::outcomes::{Awaited, CallOutcome, Marker};
 use crate::raft::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
-use crate::raft::state_machine::group_op;
 use crate::raft::state_machine::group_state::GroupState;
 use crate::raft::state_machine::observer::Report;
+use crate::raft::state_machine::{following, group_op};
 use crate::raft::types::{Batch, Entry, LogId, StoredMembership};
 
 /// So many ops are applied before the thread's other tasks get a turn. A replica that catches up has millions at hand,
@@ -290,8 +290,10 @@ impl<'a> EntryRun<'a> {
             group_op::apply(self.state, &op, position, reply).expect("the log's checksums held");
             // § A slot came with a later time: what the rest of the entry does to it must not be earlier. The same on replay, which skips no such op.
             self.facts.stamp = self.state.stamp();
+        } else if self.state.is_following() {
+            self.apply_followed(&op, position);
         } else {
-            self.apply_to_bucket(&op, position, reply);
+            let _ = self.apply_to_bucket(&op, position, reply);
         }
         if self.state.keyspace.has_changes() {
             self.publish_changes();
@@ -316,14 +318,19 @@ impl<'a> EntryRun<'a> {
         self.report.add_changes(changes, self.next_op - 1);
     }
 
-    fn apply_to_bucket(&mut self, op: &Op, position: Position, reply: &mut Reply) {
-        match op::apply_or_wait(op, position, self.facts, &self.state.keyspace, reply, &mut self.wait) {
-            Applied::Done(()) => (),
-            // § A bucket restored from a snapshot may already hold this op.
-            Applied::Skipped => (),
-            // The slot has left the group: a no-op, and the empty reply re-routes it.
-            Applied::NotOwned => (),
-        }
+    /// Applies a write of the followed Redis. No client reads its reply, but an error stops the link.
+    #[inline(never)]
+    fn apply_followed(&mut self, op: &Op, position: Position) {
+        let mut reply = Reply::new(Protocol::Resp2);
+        let applied = self.apply_to_bucket(op, position, &mut reply);
+        following::check_write(self.state, op, &applied, &reply);
+    }
+
+    /// § The op is skipped if a bucket restored from a snapshot holds it already. It does nothing either if the slot has left
+    /// the group, and the empty reply then re-routes it.
+    #[inline(always)]
+    fn apply_to_bucket(&mut self, op: &Op, position: Position, reply: &mut Reply) -> Applied<()> {
+        op::apply_or_wait(op, position, self.facts, &self.state.keyspace, reply, &mut self.wait)
     }
 
     /// § Answered in log order, by the log's own time: a ride-along read never consults a clock. What takes long to
@@ -363,7 +370,6 @@ mod tests {
     use crate::clock::Timestamp;
     use crate::cluster::{GroupId, MoveId, ReplicaId};
     use crate::keyspace::{HashSecret, Keyspace};
-    use crate::protocol::Protocol;
     use crate::raft::state_machine::slots::{Attempt, MoveOp, checksum_of};
     use crate::slot::KeySlot;
 

@@ -9,7 +9,7 @@ use crate::keyspace::{Position, SlotState};
 use crate::protocol::Reply;
 use crate::raft::proposal::Chunk;
 use crate::raft::state_machine::group_state::GroupState;
-use crate::raft::state_machine::move_op;
+use crate::raft::state_machine::{following, move_op};
 use crate::slot::{KeySlot, SLOT_COUNT, Slot, SlotSet};
 
 /// A set of slots in an op has one bit per slot. The body of FOUND is such a bitmap. The body of FLUSH_SLOTS is a bitmap
@@ -71,6 +71,7 @@ pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply)
     match op.code {
         OpCode::FOUND => found(state, OpReader::new(&op.body).bytes()?)?,
         OpCode::MOVE => move_op::apply(state, op, position)?,
+        OpCode::FOLLOW => following::apply(state, op, position)?,
         // § Keys that wait for a move's outcome would survive it: nothing happens, and the empty reply has it tried again.
         OpCode::FLUSH | OpCode::FLUSH_ALL if state.read_slots(|slots| slots.unsettled_count() > 0) => return Ok(()),
         OpCode::FLUSH => {

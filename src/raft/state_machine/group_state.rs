@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,7 +10,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::clock::{Boottime, GroupClock, LastStamp, Timestamp};
-use crate::cluster::{DiskSpace, FIRST_LEVEL, GroupId, ReplicaId};
+use crate::cluster::{DiskSpace, FIRST_LEVEL, GroupId, LinkStatus, ReplicaId};
 use crate::keyspace::{Change, Keyspace};
 use crate::metrics::GroupMetrics;
 use crate::planted::{self, Bug};
@@ -18,6 +18,7 @@ use crate::raft::batch::Origin;
 use crate::raft::lease::{LeaseCell, Progress};
 use crate::raft::outcomes::{Fences, OutcomeTable};
 use crate::raft::proposal::{Pending, Waiters, Watches};
+use crate::raft::state_machine::following::FollowState;
 use crate::raft::state_machine::observer::Reporter;
 use crate::raft::state_machine::slots::SlotTable;
 use crate::raft::types::{LeaderId, LogId, StoredMembership};
@@ -66,6 +67,11 @@ pub struct GroupState {
     /// Rises whenever some slot begins or ends to be served.
     slot_changes: AtomicU64,
     pub moved: Moved,
+    pub(crate) following: Mutex<FollowState>,
+    /// See `Group::lacks_snapshot`.
+    pub(crate) lacks_snapshot: AtomicBool,
+    /// Not replicated. Locked after `following`.
+    pub(crate) link: Mutex<LinkStatus>,
     /// Wakes requests that wait for a slot to be served.
     pub changes: watch::Sender<u64>,
     /// A `DiskSpace`.
@@ -141,6 +147,9 @@ impl GroupState {
             unsettled: AtomicUsize::new(0),
             slot_changes: AtomicU64::new(0),
             moved: Moved::default(),
+            following: Mutex::default(),
+            lacks_snapshot: AtomicBool::new(false),
+            link: Mutex::default(),
             changes: watch::Sender::new(0),
             space: AtomicU8::new(DiskSpace::Enough as u8),
             #[cfg(test)]

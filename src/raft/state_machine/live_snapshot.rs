@@ -53,7 +53,7 @@ async fn write(state: Arc<GroupState>, output: LiveOutput) -> io::Result<()> {
     output.meta.send(head.meta()).map_err(|_| closed())?;
     let mut encoder = Encoder::default();
     put_magic(&mut encoder.out, state.level.load(Ordering::Relaxed));
-    encoder.put(&postcard::to_stdvec(&head).map_err(io::Error::other)?);
+    encoder.put(&head.encode()?);
     loop {
         encoder.exports.extend(capture.by_ref().take(EXPORTS_AT_ONCE - encoder.exports.len()));
         if encoder.exports.is_empty() {

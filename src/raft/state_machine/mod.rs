@@ -4,11 +4,12 @@
 //! `move_op` apply those that concern the whole group or a slot move. `slots` records which slots the group holds, and
 //! `snapshot` saves and loads all of this state; `live_snapshot` does so without files.
 //! `ahead` applies a lone replica's entries before openraft asks for it. `catch_up` keeps replicas that are behind within the memory limit.
-//! `observer` tells the node what has changed.
+//! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis.
 
 mod ahead;
 mod apply;
 mod catch_up;
+mod following;
 mod group_op;
 mod group_state;
 mod live_snapshot;
@@ -21,6 +22,7 @@ mod slots;
 mod snapshot;
 
 pub use catch_up::{CatchUp, GrowthGate};
+pub(crate) use following::{FollowOp, FollowSource, FollowState, ResumePoint};
 #[cfg(test)]
 pub use group_state::Witnessed;
 pub use group_state::{Applied, GroupState, Moved};

@@ -29,6 +29,7 @@ use crate::raft::snapshot::{
     wait_for_more,
 };
 use crate::raft::state_machine::apply::apply_entry;
+use crate::raft::state_machine::following::FollowState;
 use crate::raft::state_machine::group_state::{Applied, GroupState};
 use crate::raft::state_machine::slots::SlotTable;
 use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -49,6 +50,9 @@ pub(super) struct Head {
     stamp: Timestamp,
     founded: bool,
     slots: SlotTable,
+    /// Encoded behind the other fields, and only if the group has ever followed, which needs feature level 3.
+    #[serde(skip)]
+    following: FollowState,
 }
 
 impl Head {
@@ -60,12 +64,14 @@ impl Head {
             stamp: state.stamp(),
             founded: applied.founded,
             slots: state.read_slots(SlotTable::clone),
+            following: state.following.lock().clone(),
         }
     }
 
     fn restore(self, state: &GroupState) {
         state.outcomes.note_snapshot(newest_bucket(state).max(self.last_log_id.map_or(0, |last| last.index)));
         state.restore_stamp(self.stamp);
+        state.update_following(|following| *following = self.following);
         state.update_applied(|applied| {
             applied.log_id = self.last_log_id;
             applied.membership = self.membership;
@@ -78,6 +84,19 @@ impl Head {
         }
         state.update_slots(|slots| *slots = self.slots);
         state.note_slots();
+    }
+
+    pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
+        let encoded = match self.following.version {
+            0 => postcard::to_stdvec(self),
+            _ => postcard::to_stdvec(&(self, &self.following)),
+        };
+        encoded.map_err(io::Error::other)
+    }
+
+    fn decode(block: &[u8]) -> postcard::Result<Self> {
+        let (head, rest) = postcard::take_from_bytes(block)?;
+        Ok(if rest.is_empty() { head } else { Self { following: postcard::from_bytes(rest)?, ..head } })
     }
 
     pub(super) fn meta(&self) -> SnapshotMeta {
@@ -248,7 +267,7 @@ async fn load_from<F: Future>(mut reader: SnapshotReader, keyspace: &Keyspace, p
     if !reader.next(&mut block)? {
         return Err(reader.damaged("it has no header"));
     }
-    let head: Head = postcard::from_bytes(&block).map_err(|_| reader.damaged("its header does not decode"))?;
+    let head = Head::decode(&block).map_err(|_| reader.damaged("its header does not decode"))?;
     let mut block_count = 0_u64;
     while reader.next(&mut block)? {
         keyspace.import(&block).map_err(|error| reader.damaged(&error.to_string()))?;
@@ -263,7 +282,8 @@ async fn load_from<F: Future>(mut reader: SnapshotReader, keyspace: &Keyspace, p
 #[cfg(fuzzing)]
 pub(in crate::raft) fn empty_head() -> Vec<u8> {
     let (last_log_id, membership, slots) = (None, StoredMembership::default(), SlotTable::default());
-    let head = Head { last_log_id, membership, stamp: Timestamp(0), founded: true, slots };
+    let head =
+        Head { last_log_id, membership, stamp: Timestamp(0), founded: true, slots, following: FollowState::default() };
     postcard::to_stdvec(&head).expect("a head encodes")
 }
 
@@ -350,7 +370,7 @@ async fn write(
     may_rest: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut writer = SnapshotWriter::create(disk, path)?;
-    writer.block(&postcard::to_stdvec(head).map_err(io::Error::other)?)?;
+    writer.block(&head.encode()?)?;
     let (mut piece, mut began) = (Vec::new(), Instant::now());
     let mut capture = state.keyspace.begin_snapshot();
     while let Some(mut export) = capture.next() {

@@ -71,4 +71,8 @@ ask_kinds! {
     Relay = 61, level 3;
     /// The body is postcard of the digest of a proxy's `requirepass`: is it the same there? See `proxies/password.rs`.
     SharesPassword = 62, level 3;
+    /// The body is postcard of a `FollowChange`, for the leader of the only group; see `following.rs`.
+    ChangeFollowing = 70, level 3;
+    /// The body is empty: how is the link to the followed Redis?
+    FollowStatus = 71, level 3;
 }

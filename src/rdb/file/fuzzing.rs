@@ -10,7 +10,9 @@ pub fn check_any_bytes(bytes: &[u8]) -> bool {
         let mut reader = FileReader::new(bytes)?;
         while let Some(record) = reader.next_record()? {
             if let Record::Key(key) = record {
-                key.decode()?;
+                let decoded = key.decode();
+                assert_eq!(key.check().is_ok(), decoded.is_ok());
+                decoded?;
             }
         }
         Ok(reader.offset())

@@ -1,16 +1,18 @@
 //! Reads an RDB file one record at a time. It never reads past the file's end, so the source may be a socket.
 
+use std::borrow::Cow;
 use std::io::Read;
 
 use super::cursor::{Cursor, Part};
 use super::format::{self, FileError, MAGIC_BYTES, VALUE_BYTES_MAX};
 use super::hashes::Templates;
 use crate::clock::Timestamp;
-use crate::keyspace::{AnyValue, HashSecret, MemberHasher};
+use crate::keyspace::types::hash::Field;
+use crate::keyspace::{AnyValue, HashSecret, MemberHasher, ValueType};
 use crate::rdb::input::Input;
 use crate::rdb::kinds::{self, Version};
 use crate::rdb::modules;
-use crate::rdb::read::{read_possibly_empty, read_value};
+use crate::rdb::read::{Element, flat_type, read_possibly_empty, read_value, walk_value};
 use crate::rdb::trailer::with_trailer;
 
 /// A list with one empty ziplist is the largest form of an empty collection.
@@ -197,6 +199,49 @@ impl StoredKey {
             Ok(_) => Err(FileError::Damaged { offset: self.end_offset }),
             Err(error) => Err(FileError::located(&error, self.end_offset)),
         }
+    }
+
+    /// Fails exactly if [`Self::decode`] does, and is several times as fast for a flat value.
+    pub(crate) fn check(&self) -> Result<(), FileError> {
+        let Some(value_type) = self.flat_type() else { return self.decode().map(drop) };
+        let (hasher, mut hashes) = (HashSecret([0; 4]), Vec::new());
+        let Ok(()) = self.walk(|element| {
+            let (Element::Member(name) | Element::Scored(name, _) | Element::Field(Field { name, .. })) = element;
+            if value_type != ValueType::List || hashes.is_empty() {
+                hashes.push(hasher.hash(name));
+            }
+            Ok::<(), std::convert::Infallible>(())
+        })?;
+        hashes.sort_unstable();
+        let is_doubtful = hashes.is_empty() || hashes.windows(2).any(|pair| pair[0] == pair[1]);
+        if is_doubtful { self.decode().map(drop) } else { Ok(()) }
+    }
+
+    /// The value's type, if it is a list, set, sorted set or hash.
+    pub(crate) fn flat_type(&self) -> Option<ValueType> {
+        flat_type(*self.body.first()?, self.version)
+    }
+
+    /// Visits the elements of such a value. The inner result is that of `visit`.
+    pub(crate) fn walk<E>(
+        &self,
+        mut visit: impl FnMut(Element<'_>) -> Result<(), E>,
+    ) -> Result<Result<(), E>, FileError> {
+        let (mut input, mut visited) = (Input::new(&self.body, VALUE_BYTES_MAX), Ok(()));
+        let take = |element: Element<'_>| {
+            visited = visit(element);
+            visited.is_ok()
+        };
+        match input.byte().and_then(|kind| walk_value(kind, self.version, &mut input, take)) {
+            Ok(()) if !input.is_empty() => Err(FileError::Damaged { offset: self.end_offset }),
+            Err(error) if visited.is_ok() => Err(FileError::located(&error, self.end_offset)),
+            Ok(()) | Err(_) => Ok(visited),
+        }
+    }
+
+    /// `None` unless the value is a sound string.
+    pub(crate) fn string(&self) -> Option<Cow<'_, [u8]>> {
+        Input::new(self.body.strip_prefix(&[kinds::STRING])?, VALUE_BYTES_MAX).string().ok()
     }
 
     /// The value as an argument of RESTORE.

@@ -62,6 +62,12 @@ fn get(args: &Args<'_>, parameters: &ConfigTable, topology: &Topology, reply: &m
     for (name, value) in [("replicas", replicas.to_string()), ("groups", groups.to_string())] {
         found.entry(name).and_modify(|(_, known)| *known = value);
     }
+    // § This is the password of another server, to which this cluster's admins may have no access.
+    for (_, (_, value)) in found.iter_mut().filter(|(name, _)| ["masterauth", "primaryauth"].contains(name)) {
+        if !value.is_empty() {
+            *value = "(redacted)".to_owned();
+        }
+    }
     reply.map(found.len());
     for (name, value) in found.into_values() {
         reply.bulk(name.as_bytes());

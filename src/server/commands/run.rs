@@ -9,7 +9,7 @@ use crate::server::commands::context::CommandContext;
 use crate::server::commands::info::{self, memory, observe};
 use crate::server::commands::pubsub::{self, Setting};
 use crate::server::commands::scripts::{function, script};
-use crate::server::commands::{cluster, config, keyspace, proxy, scan, wait, watch};
+use crate::server::commands::{cluster, config, following, keyspace, proxy, scan, wait, watch};
 use crate::server::per_group::await_earlier_messages;
 
 /// Whether `run` answers the command; otherwise `run_barrier` does.
@@ -37,7 +37,6 @@ fn inline_function(command: NodeCommand) -> Option<fn(&Args<'_>, &mut CommandCon
         NodeCommand::Lolwut => info::lolwut,
         NodeCommand::ModuleList => |_, context| modules_reply(context.reply),
         NodeCommand::ModuleChange => |_, context| WireError::NoModules.reply(context.reply),
-        NodeCommand::Replicaof => info::replica_of,
         NodeCommand::Failover => |_, context| WireError::UseClusterFailover.reply(context.reply),
         NodeCommand::Publish(ChannelKind::Shard) => |args, context| pubsub::publish(ChannelKind::Shard, args, context),
         NodeCommand::Publish(ChannelKind::Plain) => |args, context| pubsub::publish(ChannelKind::Plain, args, context),
@@ -104,7 +103,8 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Wait => wait::wait(args, context).await,
         NodeCommand::Cluster(which) => cluster::run(which, args, context).await,
         NodeCommand::Info => info::info(args, context).await,
-        NodeCommand::Role => info::role(context),
+        NodeCommand::Role => info::role(context).await,
+        NodeCommand::Replicaof => following::replica_of(args, context).await,
         NodeCommand::Config(which) => config::run(which, args, context).await,
         NodeCommand::Slowlog(which) => observe::slowlog(which, args, context),
         NodeCommand::Latency(which) => observe::latency(which, args, context),
@@ -129,7 +129,6 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         | NodeCommand::Lolwut
         | NodeCommand::ModuleList
         | NodeCommand::ModuleChange
-        | NodeCommand::Replicaof
         | NodeCommand::Failover
         | NodeCommand::Help => run(command, args, context),
     }

@@ -40,6 +40,12 @@ pub fn argument_bytes(args: &Args<'_>) -> usize {
 pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Shared) -> Option<WireError> {
     if target.is_joint && !shared.has_single_group() {
         Some(shared.advise(WireError::CrossSlot))
+    } else if group.is_following() {
+        if is_write(target.row) {
+            Some(WireError::Following)
+        } else {
+            group.lacks_snapshot().then_some(WireError::Loading)
+        }
     } else if finds_no_space(target.row, args, group, shared) {
         Some(WireError::DiskFull)
     } else if is_write(target.row) && lacks_replicas(group, shared) {
@@ -53,7 +59,9 @@ pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, shared: &Share
 
 /// [`refusal_at`] for FLUSHALL and FLUSHDB.
 pub fn refusal_of_flush(group: &Group, shared: &Shared) -> Option<WireError> {
-    if group.refuses_writes() {
+    if group.is_following() {
+        Some(WireError::Following)
+    } else if group.refuses_writes() {
         Some(WireError::DiskFull)
     } else {
         lacks_replicas(group, shared).then_some(WireError::TooFewReplicas)

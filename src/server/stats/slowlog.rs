@@ -15,11 +15,13 @@ use crate::protocol::Args;
 const ARG_COUNT_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 /// The parameters whose values nobody is shown.
-const SECRETS: [&[u8]; 6] = [
+const SECRETS: [&[u8]; 8] = [
     b"requirepass",
     b"sentinel-password",
     b"masterauth",
     b"masteruser",
+    b"primaryauth",
+    b"primaryuser",
     b"tls-key-file-pass",
     b"tls-client-key-file-pass",
 ];
@@ -107,6 +109,7 @@ pub fn is_secret(args: &Args<'_>, index: usize) -> bool {
         || (is(0, b"acl") && index > 3 && is(1, b"dryrun"))
         || (is(0, b"hello") && index > 2 && (follows(1, b"auth") || follows(2, b"auth")))
         || (is(0, b"migrate") && index > 5 && (follows(1, b"auth") || follows(1, b"auth2") || follows(2, b"auth2")))
+        || ((is(0, b"replicaof") || is(0, b"slaveof")) && index > 2)
         || (is(0, b"config") && index > 2 && SECRETS.iter().any(|secret| follows(1, secret)))
 }
 

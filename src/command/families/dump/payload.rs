@@ -41,7 +41,7 @@ struct Options {
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     hasher: MemberHasher,
-    now: Timestamp,
+    due_at: Timestamp,
     has_level_2_streams: bool,
 }
 
@@ -82,9 +82,9 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         db.require_level(LATER_VERSIONS_LEVEL)?;
     }
     let has_level_2_streams = db.require_level(3).is_err();
-    let hasher = Collection::from(db.empty::<List>()).hasher();
+    let (hasher, due_at) = (Collection::from(db.empty::<List>()).hasher(), db.due_at());
     let value = db.compute(payload.len().saturating_mul(RESTORE_WORK_PER_BYTE), || {
-        open(payload, Reading { hasher, now, has_level_2_streams })
+        open(payload, Reading { hasher, due_at, has_level_2_streams })
     })?;
     if db.recreate(key, value, expiry) {
         db.notify(Event::Restore, key);
@@ -137,8 +137,8 @@ fn seal(value: AnyValue) -> Result<Vec<u8>, WireError> {
     Ok(with_trailer(body, version))
 }
 
-/// The payload's value, without the hash fields that are due at `now`.
-fn open(payload: &[u8], Reading { hasher, now, has_level_2_streams }: Reading) -> Result<AnyValue, DumpError> {
+/// The payload's value, without the hash fields that are due at `due_at`.
+fn open(payload: &[u8], Reading { hasher, due_at, has_level_2_streams }: Reading) -> Result<AnyValue, DumpError> {
     let (body, version) = check_trailer(payload)?;
     let mut input = Input::new(body, EXPANDED_BYTES_MAX);
     input.has_level_2_streams = has_level_2_streams;
@@ -151,7 +151,7 @@ fn open(payload: &[u8], Reading { hasher, now, has_level_2_streams }: Reading) -
         return Err(DumpError::Format);
     }
     if let AnyValue::Collection(collection) = &mut value {
-        collection.remove_due(now);
+        collection.remove_due(due_at);
     }
     Ok(value)
 }

@@ -87,7 +87,7 @@ fn expire(
     unit: ExpireUnit,
     command: &'static str,
 ) -> Result<(), WireError> {
-    let now = db.now();
+    let (now, due_at) = (db.now(), db.due_at());
     update_fields(args, db, |hash, mut args| {
         let at = expire_time(args.integer()?, unit, now, command)?;
         let is_allowed = take_condition(&mut args)?;
@@ -98,7 +98,7 @@ fn expire(
             reply.integer(match hash.get(name).map(|field| is_allowed(field.expire_at, at)) {
                 None => NO_FIELD,
                 Some(false) => UNCHANGED,
-                Some(true) if at <= now => {
+                Some(true) if at <= due_at => {
                     hash.remove(name);
                     event = Some(Event::Hdel);
                     DELETED

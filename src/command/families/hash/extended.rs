@@ -43,7 +43,7 @@ fn hgetdel(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<
 }
 
 fn hgetex(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let now = db.now();
+    let (now, due_at) = (db.now(), db.due_at());
     update_fields(args, db, |hash, args| {
         let Options { words, expiry, .. } = Options::parse(args, Command::Get, now)?;
         let event = reply_values(hash, words, reply, |hash, name| {
@@ -54,7 +54,7 @@ fn hgetex(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(
                     hash.set_expiry(name, None);
                     old.map(|_| Event::Hpersist)
                 }
-                Expiry::At(at) if at <= now => hash.remove(name).then_some(Event::Hdel),
+                Expiry::At(at) if at <= due_at => hash.remove(name).then_some(Event::Hdel),
                 Expiry::At(at) => {
                     hash.set_expiry(name, Some(at));
                     Some(Event::Hexpire)
@@ -93,7 +93,7 @@ fn reply_values(
 }
 
 fn hsetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, now) = (args.word()?, db.now());
+    let (key, now, due_at) = (args.word()?, db.now(), db.due_at());
     let Options { words, expiry, must_exist, key_must_exist } = Options::parse(args, Command::Set, now)?;
     if key_must_exist.is_some() {
         db.require_level(3)?;
@@ -114,7 +114,7 @@ fn hsetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
                 Some(Expiry::Keep) => {
                     hash.insert(Field { expire_at: hash.get(field.name).and_then(|old| old.expire_at), ..field })
                 }
-                Some(Expiry::At(at)) if at <= now => {
+                Some(Expiry::At(at)) if at <= due_at => {
                     hash.allow_expiry();
                     has_removed |= hash.remove(field.name);
                     continue;
@@ -125,7 +125,7 @@ fn hsetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
         Ok(true)
     })?;
     match expiry {
-        Some(Expiry::At(at)) if at <= now => db.notify_if(has_removed, Event::Hdel, key),
+        Some(Expiry::At(at)) if at <= due_at => db.notify_if(has_removed, Event::Hdel, key),
         Some(Expiry::At(_)) => {
             [Event::Hset, Event::Hexpire].into_iter().for_each(|event| db.notify_if(is_set, event, key))
         }

@@ -14,5 +14,6 @@ mod tests;
 mod usage;
 
 use crate::command::spec::Family;
+pub(crate) use sketch::hyperloglog_registers;
 
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[usage::commands, debug::commands] };

@@ -112,3 +112,8 @@ pub fn encode(header: [u8; HEADER_BYTES], layout: Layout, registers: &Registers)
     dense::encode(registers, &mut string);
     string
 }
+
+/// What the string has counted, apart from its encoding; `None` if it is no HyperLogLog.
+pub(crate) fn hyperloglog_registers(string: &Value<'_>) -> Option<Box<[u8]>> {
+    Some(Sketch::of(string).ok()?.registers().ok()?.0)
+}

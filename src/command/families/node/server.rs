@@ -18,8 +18,8 @@ commands! { []
     "sync"      1 [Admin Noscript NoAsyncLoading NoMulti] node(Sync);
     "replconf" -1 [Admin Noscript Loading Stale AllowBusy] node(Replconf);
 
-    "replicaof"  3 [Admin Noscript Stale NoAsyncLoading] node(Replicaof);
-    "slaveof"    3 [Admin Noscript Stale NoAsyncLoading] node(Replicaof);
+    "replicaof" -3 [Admin Noscript Stale NoAsyncLoading] node(Replicaof);
+    "slaveof"   -3 [Admin Noscript Stale NoAsyncLoading] node(Replicaof);
     "failover"  -1 [Admin Noscript Stale] node(Failover);
 
     "module"        -2 [];

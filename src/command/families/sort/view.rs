@@ -39,7 +39,7 @@ impl View for DbMut<'_, '_> {
     }
 
     fn stamp(&self) -> Timestamp {
-        self.now()
+        self.due_at()
     }
 
     fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> Result<T, WireError> {

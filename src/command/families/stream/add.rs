@@ -37,14 +37,17 @@ enum Outcome {
 }
 
 fn xadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, now) = (args.word()?, db.now());
+    let (key, now, is_from_redis) = (args.word()?, db.now(), db.is_from_redis());
     let Options { trim, may_create, producer, new_id } = Options::parse(&mut args, db)?;
     let request = producer.map(|producer| (producer.name, producer.request_name(args.clone(), db)));
     let add = |stream: &mut Stream| {
         if !may_create && !stream.exists() {
             return Ok(Outcome::NoStream);
         }
-        if let Some(id) = request.as_ref().and_then(|(producer, request)| note_repeat(stream, producer, request, now)) {
+        // § Redis has decided already: it passes a new entry on with its id, and a repeated one with `*`.
+        if let Some((producer, request)) = request.as_ref().filter(|_| new_id == NewId::Automatic)
+            && let Some(id) = note_repeat(stream, producer, request, now).or(is_from_redis.then_some(StreamId::ZERO))
+        {
             return Ok(Outcome::Repeated(id));
         }
         let figures = stream.figures();
@@ -95,7 +98,7 @@ impl<'a> Options<'a> {
                 }
             }
         }
-        if options.producer.is_some() && options.new_id != NewId::Automatic {
+        if options.producer.is_some() && options.new_id != NewId::Automatic && !db.is_from_redis() {
             return Err(StreamError::ProducerWithExplicitId.into());
         }
         options.trim.check()?;

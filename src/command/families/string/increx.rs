@@ -83,7 +83,7 @@ fn add<N: Number>(
 
     let had_expiry = db.entry(key).is_some_and(|entry| entry.expire_at().is_some());
     let expiry = if had_expiry && options.keeps_expiry { Expiry::Keep } else { expiry };
-    if matches!(expiry, Expiry::At(at) if at <= db.now()) {
+    if matches!(expiry, Expiry::At(at) if at <= db.due_at()) {
         db.delete(key);
         return Ok(());
     }

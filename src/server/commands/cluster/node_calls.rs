@@ -122,7 +122,8 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
     if let Trust::Denied(text) = trust {
         return Some(Err(text.to_owned()));
     }
-    if shared.is_loading.load(Ordering::Acquire) {
+    // A node that waits for `replicaof` to take effect may need these questions to get a quorum.
+    if shared.is_loading.load(Ordering::Acquire) && shared.config.replica_of().is_none() {
         return Some(Err(WireError::Loading.to_string()));
     }
     let (replication, (question, rest)) = (&shared.replication, words.split_first()?);

@@ -1,4 +1,4 @@
-//! What the node says about itself: INFO, ROLE, REPLICAOF and LOLWUT. `info_text` writes INFO's sections, and
+//! What the node says about itself: INFO, ROLE and LOLWUT. `info_text` writes INFO's sections, and
 //! `info_figures` gathers what they say.
 
 use std::collections::BTreeSet;
@@ -37,6 +37,9 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Keyspace) {
         figures.cluster_keys = Some(across::key_counts_for_info(context.shared, context.session).await);
     }
+    if sections.contains(&Section::Replication) {
+        figures.following = context.shared.replication.follow_status().await;
+    }
     // A node whose own clients do not wait spares itself the question.
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Clients) && figures.clients.blocked > 0 {
         let (all, needed) = awaited_keys_elsewhere(context.shared, context.session).await;
@@ -54,24 +57,22 @@ pub fn info_at_once(args: &Args<'_>, context: &mut CommandContext<'_>) {
     context.reply.verbatim("txt", text::render(&sections, &figures).as_bytes());
 }
 
-/// Agrees with INFO replication: every node is a master, since it can lead one group and follow in another.
-pub fn role(context: &mut CommandContext<'_>) {
+/// Agrees with INFO replication: every node is a master, since it can lead one group and follow in another. The
+/// exception is a cluster that follows a Redis.
+pub async fn role(context: &mut CommandContext<'_>) {
+    if let Some(following) = context.shared.replication.follow_status().await {
+        context.reply.array(5);
+        context.reply.bulk(b"slave");
+        context.reply.bulk(following.host.as_bytes());
+        context.reply.integer(following.port.into());
+        context.reply.bulk(following.link.state.name().as_bytes());
+        return context.reply.integer(i64::try_from(following.offset).unwrap_or(i64::MAX));
+    }
     let offset = Figures::gather(&BTreeSet::new(), context.shared).replication_offset();
     context.reply.array(3);
     context.reply.bulk(b"master");
     context.reply.integer(i64::try_from(offset).unwrap_or(i64::MAX));
     context.reply.array(0);
-}
-
-/// NO ONE asks for the role that every node has already.
-pub fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
-    if context.shared.config.cluster_enabled {
-        WireError::ReplicaofInCluster.reply(context.reply);
-    } else if args[1].eq_ignore_ascii_case(b"no") && args[2].eq_ignore_ascii_case(b"one") {
-        context.reply.ok();
-    } else {
-        WireError::CannotFollow.reply(context.reply);
-    }
 }
 
 /// The arguments choose a picture in Redis. Here there is only the version line, in which clients look for `Redis ver.`.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::clock::{Boottime, Timestamp};
+use crate::cluster::FollowStatus;
 use crate::cluster::GroupId;
 use crate::config::Storage;
 use crate::keyspace::{DATABASE_COUNT, KeyCounts};
@@ -93,6 +94,7 @@ pub struct Figures {
     /// The node runs with `--cluster-enabled no`.
     pub is_plain: bool,
     pub is_loading: bool,
+    pub following: Option<FollowStatus>,
     pub server: ServerFigures,
     pub clients: ClientFigures,
     pub pubsub: SubscriptionFigures,
@@ -240,6 +242,7 @@ impl Figures {
         let (requests, bytes, wait_ms_max) = shared.parking.figures();
         let parameter = |name| shared.parameters.get(name).into_iter().map(|(_, value)| value).next();
         Self {
+            following: shared.replication.follow_status_here(),
             is_loading: shared.is_loading.load(Ordering::Acquire),
             is_plain: !shared.config.cluster_enabled,
             server: server(shared, parameter("hz").unwrap_or_default()),

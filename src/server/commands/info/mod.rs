@@ -8,6 +8,6 @@ pub mod observe;
 mod text;
 pub mod traffic;
 
-pub use command::{info, info_at_once, lolwut, replica_of, role};
+pub use command::{info, info_at_once, lolwut, role};
 pub use figures::lookups;
 pub use traffic::{record_traffic, traffic_everywhere};

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 
+use crate::cluster::{FollowStatus, LinkState};
 use crate::command::{MODULE_VERSION, MODULES};
 use crate::config::Storage;
 use crate::keyspace::DATABASE_COUNT;
@@ -267,7 +268,8 @@ fn script_memory(scripts: &ScriptFigures, text: &mut Text) {
 }
 
 fn persistence(figures: &Figures, text: &mut Text) {
-    text.field("loading", u8::from(figures.is_loading));
+    let lacks_snapshot = figures.following.as_ref().is_some_and(|following| following.replication_id.is_empty());
+    text.field("loading", u8::from(figures.is_loading || lacks_snapshot));
     text.fields(PERSISTENCE_HEAD);
     let saves = figures.saves;
     text.field("rdb_bgsave_in_progress", u8::from(saves.running_seconds.is_some()));
@@ -336,12 +338,16 @@ fn stats(figures: &Figures, text: &mut Text) {
 
 /// A node may lead some groups and follow in others, which clients cannot express: each is shown as a master without replicas.
 fn replication(figures: &Figures, text: &mut Text) {
-    text.field("role", "master");
+    match &figures.following {
+        Some(following) => source_link(following, text),
+        None => text.field("role", "master"),
+    }
     text.field("connected_slaves", 0);
     text.field("master_failover_state", "no-failover");
-    text.field("master_replid", &figures.node);
+    text.field("master_replid", figures.following.as_ref().map_or(&figures.node, |source| &source.replication_id));
     text.field("master_replid2", "0".repeat(40));
-    text.field("master_repl_offset", figures.replication_offset());
+    let offset = figures.following.as_ref().map_or(figures.replication_offset(), |source| source.offset);
+    text.field("master_repl_offset", offset);
     text.fields(REPLICATION_REST);
 }
 
@@ -351,6 +357,23 @@ fn modules(text: &mut Text) {
             "module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]"
         ));
     }
+}
+
+fn source_link(FollowStatus { host, port, offset, link, .. }: &FollowStatus, text: &mut Text) {
+    let is_up = link.state == LinkState::Connected;
+    text.field("role", "slave");
+    text.field("master_host", host);
+    text.field("master_port", port);
+    text.field("master_link_status", if is_up { "up" } else { "down" });
+    text.field("master_last_io_seconds_ago", if is_up { link.silent_seconds.cast_signed() } else { -1 });
+    text.field("master_sync_in_progress", u8::from(link.state == LinkState::Sync));
+    text.field("slave_read_repl_offset", offset.saturating_add(if is_up { link.lag_bytes } else { 0 }));
+    text.field("slave_repl_offset", offset);
+    // § The source's Sentinels must neither promote this cluster nor send readers to it.
+    text.fields(&[("slave_priority", "0"), ("slave_read_only", "1"), ("replica_announced", "0")]);
+    text.field("master_link_state", link.state.name());
+    text.field("master_link_lag_bytes", link.lag_bytes);
+    text.field("master_link_error", link.trouble.as_deref().unwrap_or_default());
 }
 
 fn cpu(figures: &Figures, text: &mut Text) {

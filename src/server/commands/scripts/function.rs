@@ -51,6 +51,13 @@ async fn answer(
     reply: &mut Reply,
 ) -> Result<(), Failure> {
     let libraries = || shared.replication.libraries();
+    let is_change = matches!(
+        command,
+        FunctionCommand::Load | FunctionCommand::Delete | FunctionCommand::Flush | FunctionCommand::Restore
+    );
+    if is_change && shared.replication.follow_status().await.is_some() {
+        return Err(WireError::Following.into());
+    }
     match command {
         FunctionCommand::Load => reply.bulk(load(args, shared).await?.as_bytes()),
         FunctionCommand::Delete => delete(&args[2], shared).await.map(|()| reply.ok())?,
@@ -62,6 +69,16 @@ async fn answer(
         FunctionCommand::Kill => script::kill(ScriptKind::Function, shared, reply).await?,
     }
     Ok(())
+}
+
+/// Makes these the cluster's only libraries, on behalf of a followed Redis. False if that has to be tried again.
+pub(crate) async fn reset_libraries(sources: Vec<Vec<u8>>, shared: &Arc<Shared>) -> Result<bool, String> {
+    let Ok(added) = script::compile(shared, move |shared| register(&sources, shared)).await else { return Ok(false) };
+    match change(LibraryEdit::Reset(added.map_err(|error| error.to_string())?), shared).await {
+        Ok(()) => Ok(true),
+        Err(Failure::Function(FunctionError::NoQuorum(_) | FunctionError::Unknown(_))) => Ok(false),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 async fn oldest_running(shared: &Shared) -> Option<RunningFunction> {

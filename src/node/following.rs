@@ -1,0 +1,27 @@
+//! Carries out `replicaof` in a node's configuration.
+
+use std::sync::atomic::Ordering;
+
+use crate::node::NodeError;
+use crate::protocol::OwnedArgs;
+use crate::raft::{FollowChange, FollowError};
+use crate::server::{Shared, parse_replica_of};
+
+/// Waits for a leader, and has the cluster follow unless it has done so before. § An error stops the node, which would
+/// otherwise take writes although it is configured as a replica.
+pub async fn start_as_configured(shared: &Shared) -> Result<(), NodeError> {
+    let Some(words) = shared.config.replica_of() else { return Ok(()) };
+    let words = OwnedArgs::from_words(&words.split(' ').collect::<Vec<_>>());
+    let source = parse_replica_of(&words.args(), shared).map_err(|error| format!("replicaof: {error}"))?;
+    let change = FollowChange::StartOnce(source.ok_or("replicaof: give a host and a port")?);
+    while let Err(error) = shared.replication.change_following(&change).await {
+        if error != FollowError::Unknown {
+            return Err(format!("replicaof: {error}").into());
+        }
+    }
+    shared.is_loading.store(false, Ordering::Release);
+    if shared.replication.follow_status().await.is_none() {
+        tracing::warn!("replicaof is ignored, because this cluster has been cut over; remove the line");
+    }
+    Ok(())
+}

@@ -1,0 +1,54 @@
+//! REPLICAOF, and the settings that say how to log in to the source.
+
+use crate::command::WireError;
+use crate::protocol::Args;
+use crate::raft::{FollowChange, FollowSource};
+use crate::server::commands::context::CommandContext;
+use crate::server::state::Shared;
+
+const HOST_BYTES_MAX: usize = 255;
+/// The user's name and password together.
+const LOGIN_BYTES_MAX: usize = 16 << 10;
+
+pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
+    match parse_replica_of(&args.behind(1), context.shared) {
+        Err(error) => error.reply(context.reply),
+        Ok(source) => {
+            let change = source.map_or(FollowChange::End, FollowChange::Start);
+            match context.shared.replication.change_following(&change).await {
+                Ok(()) => context.reply.ok(),
+                Err(error) => context.reply.error(&format!("ERR {error}")),
+            }
+        }
+    }
+}
+
+/// The source that the words behind REPLICAOF name; `None` for NO ONE. What they leave out comes from this node's settings.
+pub(crate) fn parse_replica_of(args: &Args<'_>, shared: &Shared) -> Result<Option<FollowSource>, WireError> {
+    let is = |word: &str, keyword| word.eq_ignore_ascii_case(keyword);
+    let setting = |name| shared.parameters.get(name).pop().map(|(_, value)| value).unwrap_or_default();
+    let words: Vec<&str> = args.iter().map(str::from_utf8).collect::<Result<_, _>>().map_err(|_| WireError::Syntax)?;
+    let (host, port, mut options) = match &words[..] {
+        [no, one] if is(no, "no") && is(one, "one") => return Ok(None),
+        [host, port, options @ ..] => (*host, port.parse().map_err(|_| WireError::SourcePort)?, options),
+        [] | [_] => return Err(WireError::Syntax),
+    };
+    let settings = ["masteruser", "masterauth", "tls-replication"].map(setting);
+    let [mut user, mut password, mut tls] = settings.each_ref().map(String::as_str);
+    while let [keyword, values @ ..] = options {
+        match values {
+            [name, secret, rest @ ..] if is(keyword, "auth") => (user, password, options) = (name, secret, rest),
+            [value, rest @ ..] if is(keyword, "tls") && (is(value, "yes") || is(value, "no")) => {
+                (tls, options) = (value, rest);
+            }
+            _ => return Err(WireError::Syntax),
+        }
+    }
+    // § The host appears in INFO, where a line break would forge a field.
+    let is_host = (1..=HOST_BYTES_MAX).contains(&host.len()) && host.bytes().all(|byte| byte.is_ascii_graphic());
+    if !is_host || user.len() + password.len() > LOGIN_BYTES_MAX {
+        return Err(WireError::SourceLogin);
+    }
+    let [host, user, password] = [host, user, password].map(str::to_owned);
+    Ok(Some(FollowSource { host, port, user, password, has_tls: is(tls, "yes") }))
+}

@@ -1,0 +1,161 @@
+//! Turns Redis's append-only file into an RDB file, which is then imported like any other.
+//!
+//! Its commands span key slots and must not see keys expire, so they are replayed in this process and not sent to the
+//! cluster. That takes as much memory as the data did in Redis.
+//!
+//! From Redis 7 on, a directory holds a base file, incremental files, and a manifest with a line for each:
+//! `file NAME seq NUMBER type b|i|h`, where `h` is a file that is about to be deleted. Any file may start with a snapshot.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use super::dump::Dump;
+use super::error::TransferError;
+use super::replay::{CommandReader, LibraryStep, ReplayError, Sources, Writes};
+use crate::client::progress;
+use crate::clock::Timestamp;
+use crate::cluster::LATEST_LEVEL;
+use crate::command::{OpCode, Outline, op};
+use crate::files::temporary_file;
+use crate::keyspace::{HashSecret, Keyspace, NOTHING_DUE, Position, SlotState};
+use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
+use crate::random;
+use crate::rdb::file::{Checksum, FileReader, KeyWriter, Record, Version, file_head};
+use crate::slot::{KeySlot, Slot, SlotSet};
+
+const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+
+struct Replay {
+    keyspace: Keyspace,
+    libraries: Sources,
+    op_count: u64,
+    now: Timestamp,
+}
+
+/// The path itself if it is a manifest, or the only manifest in that directory.
+pub fn find_manifest(path: &Path) -> Option<PathBuf> {
+    let is_manifest = |path: &PathBuf| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        name.ends_with(".manifest") && !name.starts_with("temp-")
+    };
+    let Ok(entries) = path.read_dir() else { return Some(path.to_owned()).filter(is_manifest) };
+    let mut manifests = entries.flatten().map(|entry| entry.path()).filter(is_manifest);
+    manifests.next().filter(|_| manifests.next().is_none())
+}
+
+/// The files in the order of their replay. They are all opened now, since a rewrite by Redis deletes them.
+pub fn open_listed(manifest: &Path) -> Result<Vec<(String, File)>, TransferError> {
+    let (mut text, damaged) = (String::new(), || TransferError::Manifest(manifest.to_owned()));
+    let read = File::open(manifest).and_then(|file| file.take(MANIFEST_BYTES_MAX).read_to_string(&mut text));
+    let bytes = read.map_err(TransferError::of_file(manifest))? as u64;
+    let mut files = Vec::new();
+    for line in text.split_inclusive('\n').filter(|line| !line.starts_with('#')) {
+        let (name, kind) = parse_line(line.as_bytes()).ok_or_else(damaged)?;
+        let place = match kind.as_str() {
+            "b" => 0,
+            "i" => files.len(),
+            "h" => continue,
+            _ => return Err(damaged()),
+        };
+        let path = manifest.with_file_name(name);
+        files.insert(place, (path.display().to_string(), File::open(&path).map_err(TransferError::of_file(&path))?));
+    }
+    if files.is_empty() || bytes == MANIFEST_BYTES_MAX { Err(damaged()) } else { Ok(files) }
+}
+
+/// A file's name and type. The words are quoted as in an inline command.
+fn parse_line(line: &[u8]) -> Option<(String, String)> {
+    let mut parsed = Requests::default();
+    RequestReader::new(ReadLimits::default()).decode(line, &mut parsed).ok().filter(|_| parsed.len() == 1)?;
+    let words: Vec<_> = parsed.get(0, line).iter().map(String::from_utf8_lossy).collect();
+    let value = |name| words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1].to_string());
+    value("file").filter(|name| !name.contains('/')).zip(value("type"))
+}
+
+/// § As in Redis, only the last file may end in a part of a command or transaction, which was never acknowledged.
+pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -> Result<Dump, TransferError> {
+    let keyspace = Keyspace::new(HashSecret(std::array::from_fn(|_| random::draw_u64())));
+    Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
+    keyspace.set_expiry_suspended(true);
+    let mut replay = Replay { keyspace, libraries: Sources::new(), op_count: 0, now: Timestamp::wall_now() };
+    let mut is_cut_off = false;
+    for (index, (name, file)) in files.iter().enumerate() {
+        match replay.read_file(name, file) {
+            Err(ReplayError::CutOff) if index + 1 == files.len() => is_cut_off = true,
+            result => result.map_err(|source| TransferError::Replay { name: name.clone(), source })?,
+        }
+    }
+    let file = temporary_file(temp_dir).and_then(|file| replay.save(file.try_clone()?).map(|()| file));
+    Ok(Dump { name, file: file.map_err(TransferError::of_file(temp_dir))?, only_database: None, is_cut_off })
+}
+
+impl Replay {
+    fn read_file(&mut self, name: &str, mut file: &File) -> Result<(), ReplayError> {
+        file.rewind()?;
+        let bar = progress::bar(Some(file.metadata()?.len())).with_message(format!("replaying {name}"));
+        let mut source = BufReader::new(bar.wrap_read(file));
+        if matches!(source.fill_buf()?.first(), Some(b'R' | b'V')) {
+            self.read_snapshot(FileReader::new(&mut source)?)?;
+        }
+        let (mut reader, mut writes) = (CommandReader::new(source), Writes::new(LATEST_LEVEL));
+        while reader.advance()? {
+            writes.add_unit(reader.unit(), self.now)?;
+            self.apply(&mut writes)?;
+        }
+        Ok(())
+    }
+
+    fn read_snapshot(&mut self, mut reader: FileReader<impl Read>) -> Result<(), ReplayError> {
+        let mut writes = Writes::new(LATEST_LEVEL);
+        while let Some(record) = reader.next_record()? {
+            match record {
+                Record::Key(key) => writes.add_key(&key, |writes| self.apply(writes))?,
+                Record::ForeignKey { name, type_name, .. } => {
+                    return Err(ReplayError::ForeignKey { key: name, type_name });
+                }
+                Record::Library(source) => LibraryStep::Put(source).apply(&mut self.libraries)?,
+                Record::ModuleState(_) | Record::Field { .. } => (),
+            }
+        }
+        self.apply(&mut writes)
+    }
+
+    fn apply(&mut self, writes: &mut Writes) -> Result<(), ReplayError> {
+        let (Writes { ops, library_steps, .. }, keyspace) = (writes.take(), &self.keyspace);
+        let mut ops = ops.freeze();
+        while let Some(op) = op::decode(&mut ops).expect("a plan wrote it") {
+            self.op_count += 1;
+            let (position, mut reply) = (Position { index: self.op_count, op: 0 }, Reply::new(Protocol::Resp2));
+            match op.code {
+                OpCode::FLUSH => KeySlot::all().for_each(|slot| keyspace.flush_database(slot, op.database, position)),
+                OpCode::FLUSH_ALL => KeySlot::all().for_each(|slot| keyspace.flush(slot, position)),
+                _ => drop(op::apply(&op, position, self.now, keyspace, &mut reply)),
+            }
+            if reply.is_error_since(0) {
+                let message = String::from_utf8_lossy(reply.buffer()[1..].trim_ascii_end()).into_owned();
+                return Err(ReplayError::Failed { command: Outline::of(&op).shown(), message });
+            }
+        }
+        library_steps.into_iter().try_for_each(|step| step.apply(&mut self.libraries))
+    }
+
+    fn save(self, mut file: File) -> io::Result<()> {
+        let head = file_head(Version::REDIS_8_8, &[], &self.libraries.values().map(Vec::as_slice).collect::<Vec<_>>());
+        // The writer must own its sink.
+        let progress = Rc::new(RefCell::new((Checksum::default(), None)));
+        let (shared, mut copy) = (progress.clone(), file.try_clone()?);
+        let mut sink = move |piece: Vec<u8>| {
+            let (checksum, failure) = &mut *shared.borrow_mut();
+            checksum.add(&piece);
+            copy.write_all(&piece).map_err(|error| *failure = Some(error)).ok()
+        };
+        sink(head);
+        let (mut writer, image) = (KeyWriter::new(sink), self.keyspace.image(SlotSet::ALL, NOTHING_DUE));
+        image.drain(|key| writer.write(&key)).and_then(|()| writer.finish());
+        let (checksum, failure) = progress.take();
+        failure.map_or_else(|| file.write_all(&checksum.into_end()), Err)
+    }
+}

@@ -1,0 +1,104 @@
+//! Connects to the source as a replica, and asks for its stream with PSYNC.
+
+use std::time::Duration;
+
+use super::link::{Link, LinkError, POLL};
+use crate::client::{Access, ClientError, Connection, encoded};
+use crate::cluster::LinkState;
+use crate::config::{HostPort, Secret};
+use crate::raft::ResumePoint;
+use crate::tls::{Connector, IdentityFiles};
+use crate::transfer::survey::{SourceKind, source_kind};
+
+const REPLY_WAIT_MAX: Duration = Duration::from_secs(60);
+const REPLICATION_ID_BYTES: usize = 40;
+
+/// What the source sends first, and where its stream begins.
+pub enum Start {
+    Snapshot(ResumePoint),
+    Stream(ResumePoint),
+}
+
+pub fn check_kind(connection: &mut Connection) -> Result<(), LinkError> {
+    match source_kind(connection)? {
+        SourceKind::Standalone => Ok(()),
+        SourceKind::Cluster => Err(LinkError::Cluster),
+        SourceKind::Kvorum => Err(LinkError::Kvorum),
+        SourceKind::Detached => Err(LinkError::Detached),
+    }
+}
+
+/// Afterwards a read of the connection waits no longer than [`POLL`].
+pub fn shake_hands(link: &Link, point: Option<&ResumePoint>) -> Result<(Connection, Start), LinkError> {
+    let address = HostPort { host: link.source.host.clone(), port: link.source.port };
+    let (mut connection, socket) =
+        Connection::open_with_socket(&address, &access(link)?, REPLY_WAIT_MAX).map_err(advise)?;
+    check_kind(&mut connection)?;
+    let port = link.shared.config.announce().port.to_string();
+    // Without `version`, which Redis does not know, Valkey 9 gives up at a hash field that expires.
+    for [name, value] in [["listening-port", &port], ["capa", "eof"], ["capa", "psync2"], ["version", "9.0.0"]] {
+        connection.try_call(&[b"REPLCONF", name.as_bytes(), value.as_bytes()])?;
+    }
+    let (id, next) = point.map_or(("?", -1), |point| (&point.replication_id, i128::from(point.offset) + 1));
+    connection.send(&encoded(&[b"PSYNC", id.as_bytes(), next.to_string().as_bytes()]))?;
+    let mut line = Vec::new();
+    // The source sends empty lines while it waits to fork.
+    while line.is_empty() && link.is_wanted() {
+        line = connection.read_line()?;
+        if !line.starts_with(b"-") {
+            link.report(|status| (status.state, status.trouble) = (LinkState::Sync, None));
+        }
+    }
+    let line = String::from_utf8_lossy(&line);
+    if let Some(message) = line.strip_prefix('-') {
+        return Err(advise(connection.refused(message)));
+    }
+    let start = parse_start(&line, point).ok_or_else(|| connection.malformed())?;
+    match (&start, point) {
+        (Start::Stream(point), _) => tracing::info!(%address, offset = point.offset, "resuming the stream of Redis"),
+        (Start::Snapshot(_), None) => tracing::info!(%address, "receiving a snapshot from Redis"),
+        (Start::Snapshot(_), Some(_)) => tracing::warn!(
+            %address,
+            "Redis cannot resume its stream and sends a new snapshot; unless it has restarted, raise its repl-backlog-size"
+        ),
+    }
+    socket.set_read_timeout(Some(POLL))?;
+    Ok((connection, start))
+}
+
+fn parse_start(line: &str, point: Option<&ResumePoint>) -> Option<Start> {
+    let is_id = |id: &str| id.len() == REPLICATION_ID_BYTES && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    Some(match line.split(' ').collect::<Vec<_>>()[..] {
+        ["+FULLRESYNC", id, offset] if is_id(id) => {
+            let offset = offset.parse::<i64>().ok()?.try_into().ok()?;
+            Start::Snapshot(ResumePoint { replication_id: id.to_owned(), offset, database: 0 })
+        }
+        // The id is new after a failover of the source.
+        ["+CONTINUE", id] if is_id(id) => Start::Stream(ResumePoint { replication_id: id.to_owned(), ..*point? }),
+        ["+CONTINUE"] => Start::Stream(point?.clone()),
+        _ => return None,
+    })
+}
+
+/// As in Redis, TLS uses the node's own authorities and client certificate. § The cluster's password is never sent.
+fn access(Link { shared, source, .. }: &Link) -> Result<Access, LinkError> {
+    let (config, given) = (&shared.config, |text: &str| (!text.is_empty()).then(|| text.to_owned()));
+    let connector = || {
+        Connector::new(
+            config.tls_authorities().next(),
+            IdentityFiles::of_client(config).as_ref(),
+            config.tls_verify_host,
+        )
+    };
+    let tls = source.has_tls.then(connector).transpose()?.unwrap_or_default();
+    Ok(Access { user: given(&source.user), password: given(&source.password).map(Secret), tls })
+}
+
+fn advise(error: ClientError) -> LinkError {
+    match &error {
+        ClientError::Refused { message, .. } if matches!(message.split(' ').next(), Some("NOAUTH" | "WRONGPASS")) => {
+            LinkError::Login(error)
+        }
+        _ => error.into(),
+    }
+}

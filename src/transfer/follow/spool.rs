@@ -1,0 +1,106 @@
+//! A queue of bytes on disk, from one writer to one reader. Its files have no names, and go when they have been read.
+//!
+//! § Its limit is the disk: it leaves `disk-free-min` and a margin, so that the log can still take what it holds.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use parking_lot::{Condvar, Mutex};
+
+use crate::files::temporary_file;
+
+pub const BUFFER_BYTES: usize = 256 << 10;
+/// A file takes this many bytes or this part of the queue, whichever is more, so that even a huge queue has few files.
+const FILE_BYTES_MIN: u64 = 8 << 20;
+const FILE_PART: u64 = 16;
+
+pub struct Spool {
+    directory: PathBuf,
+    free_bytes_min: u64,
+    queue: Mutex<Queue>,
+    grown: Condvar,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Figures {
+    pub written_bytes: u64,
+    pub read_bytes: u64,
+    pub committed_bytes: u64,
+    /// The source's offset at `committed_bytes`; 0 within a snapshot.
+    pub committed_offset: u64,
+    pub is_closed: bool,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// Each with the position of its first byte.
+    files: VecDeque<(u64, File)>,
+    /// A write from this position on begins a new file.
+    full_at: u64,
+    figures: Figures,
+}
+
+impl Spool {
+    pub fn new(directory: PathBuf, free_bytes_min: u64) -> Self {
+        Self { directory, free_bytes_min, queue: Mutex::default(), grown: Condvar::new() }
+    }
+
+    pub fn figures(&self) -> Figures {
+        self.queue.lock().figures
+    }
+
+    pub fn write(&self, bytes: &[u8]) -> io::Result<()> {
+        let Queue { files, full_at, figures } = &mut *self.queue.lock();
+        if figures.written_bytes >= *full_at {
+            let file_bytes = FILE_BYTES_MIN.max((figures.written_bytes - figures.read_bytes) / FILE_PART);
+            let disk = rustix::fs::statvfs(&self.directory)?;
+            if disk.f_bavail.saturating_mul(disk.f_frsize) < self.free_bytes_min.saturating_add(4 * file_bytes) {
+                return Err(io::Error::other("the data directory's disk has no room for what the source sends"));
+            }
+            files.push_back((figures.written_bytes, temporary_file(&self.directory)?));
+            *full_at = figures.written_bytes + file_bytes;
+        }
+        let (start, file) = files.back().expect("the reader leaves the last file");
+        file.write_all_at(bytes, figures.written_bytes - start)?;
+        figures.written_bytes += bytes.len() as u64;
+        self.grown.notify_one();
+        Ok(())
+    }
+
+    pub fn note_committed(&self, bytes: u64, offset: Option<u64>) {
+        let figures = &mut self.queue.lock().figures;
+        (figures.committed_bytes, figures.committed_offset) = (bytes, offset.unwrap_or(0));
+    }
+
+    /// Either side may close it. The reader still gets what has been written.
+    pub fn close(&self) {
+        self.queue.lock().figures.is_closed = true;
+        self.grown.notify_one();
+    }
+}
+
+impl Figures {
+    pub fn is_drained(self) -> bool {
+        self.read_bytes == self.written_bytes
+    }
+}
+
+impl Read for &Spool {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut queue = self.queue.lock();
+        self.grown.wait_while(&mut queue, |queue| queue.figures.is_drained() && !queue.figures.is_closed);
+        let Queue { files, figures, .. } = &mut *queue;
+        if files.get(1).is_some_and(|(start, _)| *start == figures.read_bytes) {
+            files.pop_front();
+        }
+        let Some((start, file)) = files.front() else { return Ok(0) };
+        // A write that has failed may have left more in the file.
+        let wanted = (figures.written_bytes - figures.read_bytes).min(buffer.len() as u64) as usize;
+        let count = file.read_at(&mut buffer[..wanted], figures.read_bytes - start)?;
+        figures.read_bytes += count as u64;
+        Ok(count)
+    }
+}

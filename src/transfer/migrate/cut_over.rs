@@ -1,0 +1,124 @@
+//! Hands the writes over from the source to the cluster.
+//!
+//! 1. The source holds its writers. That ends by itself, so a command that dies here leaves the source as it was.
+//! 2. The cluster reaches the source's offset.
+//! 3. The source *retires*: it becomes a replica of port 0, which can never replace its data, and answers READONLY.
+//! 4. The cluster stops following, and the held writers are let go.
+//!
+//! § The cluster opens only after the retired source has named a last offset that the cluster has. So the two never take
+//! writes at the same time, and none is lost even if the pause ends early.
+
+use std::time::{Duration, Instant};
+
+use indicatif::ProgressBar;
+
+use super::error::MigrateError;
+use super::sides::{Info, Sides};
+use crate::client::ClientError;
+use crate::cluster::{FollowStatus, LinkState};
+use crate::protocol::Frame;
+
+const PAUSE: Duration = Duration::from_secs(5);
+/// The writers are held once the cluster lags by less than this, or has tried for that so many times.
+const LAG_MAX: Duration = Duration::from_millis(200);
+const APPROACHES_MAX: usize = 20;
+const POLL: Duration = Duration::from_millis(1);
+/// The source pings its replicas also during a pause. Every write is longer.
+const PING_BYTES: u64 = 14;
+const DONE: &str = "The cluster takes writes, and the source refuses them. Point the applications at the cluster.\n";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Counts {
+    Compared,
+    Ignored,
+}
+
+pub fn is_retired(info: &Info) -> bool {
+    info.field("master_port") == Some("0")
+}
+
+pub fn cut_over(sides: &mut Sides, counts: Counts) -> Result<String, MigrateError> {
+    if let Some(Frame::Array(reply)) = sides.source.try_call(&[b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"])?
+        && matches!(reply[..], [_, Frame::Integer(1..)])
+    {
+        return Err(MigrateError::Sentinels);
+    }
+    for _ in 0..APPROACHES_MAX {
+        let began = Instant::now();
+        sides.catch_up(&ProgressBar::hidden())?;
+        if began.elapsed() < LAG_MAX {
+            break;
+        }
+    }
+    let began = Instant::now();
+    sides.source.request(&["CLIENT", "PAUSE", &PAUSE.as_millis().to_string(), "WRITE"])?;
+    let switched = await_last_write(sides, counts, began + PAUSE).and_then(|following| switch(sides, &following));
+    // If this fails, the pause runs out.
+    let _ = sides.source.request(&["CLIENT", "UNPAUSE"]);
+    let held_ms = switched.map(|()| began.elapsed().as_millis())?;
+    Ok(format!("Cut over. Writers were held for {held_ms} ms.\n{DONE}{}", keep_retired(sides)))
+}
+
+/// Completes a cut-over that was interrupted after the source had retired.
+pub fn finish(sides: &mut Sides, info: &Info) -> Result<String, MigrateError> {
+    match sides.following() {
+        Err(MigrateError::NotFollowing) => {
+            return Ok("The source has been cut over before. REPLICAOF NO ONE makes it take writes again.\n".to_owned());
+        }
+        following => following.and_then(|following| check_retired(info, &following)).map_err(halfway)?,
+    }
+    sides.ask_cluster("REPLICAOF", &["NO", "ONE"]).map_err(halfway)?;
+    Ok(format!("Finished an interrupted cut-over.\n{DONE}{}", keep_retired(sides)))
+}
+
+fn await_last_write(sides: &mut Sides, counts: Counts, deadline: Instant) -> Result<FollowStatus, MigrateError> {
+    while Instant::now() < deadline {
+        let (following, info) = (sides.following()?, sides.info()?);
+        if following.link.state == LinkState::Connected && has_all_writes(&info, &following)? {
+            let (theirs, ours) = (info.key_count(), following.key_count);
+            let differs = counts == Counts::Compared && theirs != ours;
+            return if differs { Err(MigrateError::Counts { theirs, ours }) } else { Ok(following) };
+        }
+        std::thread::sleep(POLL);
+    }
+    Err(MigrateError::Behind)
+}
+
+fn switch(sides: &mut Sides, following: &FollowStatus) -> Result<(), MigrateError> {
+    match sides.source.request(&["REPLICAOF", "127.0.0.1", "0"]) {
+        Err(refusal @ ClientError::Refused { .. }) => return Err(refusal.into()),
+        retired => retired.map_err(halfway)?,
+    };
+    if let Err(error) = check_retired(&sides.info().map_err(halfway)?, following) {
+        sides.source.request(&["REPLICAOF", "NO", "ONE"]).map_err(halfway)?;
+        return Err(error);
+    }
+    // § Without a reply the cluster may be open, so the source stays retired.
+    sides.ask_cluster("REPLICAOF", &["NO", "ONE"]).map(drop).map_err(halfway)
+}
+
+fn check_retired(info: &Info, following: &FollowStatus) -> Result<(), MigrateError> {
+    if info.field("slave_read_only") != Some("1") {
+        return Err(MigrateError::Writable);
+    }
+    if has_all_writes(info, following)? { Ok(()) } else { Err(MigrateError::Behind) }
+}
+
+fn has_all_writes(info: &Info, following: &FollowStatus) -> Result<bool, MigrateError> {
+    let missing_bytes = info.offset()?.checked_sub(following.offset);
+    Ok(info.field("master_replid") == Some(&following.replication_id) && matches!(missing_bytes, Some(0 | PING_BYTES)))
+}
+
+/// Saves the source's role in its config file, and says what a restart will do.
+fn keep_retired(sides: &mut Sides) -> &'static str {
+    match sides.source.request(&["CONFIG", "REWRITE"]) {
+        Ok(_) => "The source's config file now has `replicaof 127.0.0.1 0`, so it stays read-only after a restart.\n",
+        Err(_) => {
+            "The source could not save its role: unless it restarts with `replicaof 127.0.0.1 0`, it takes writes again.\n"
+        }
+    }
+}
+
+fn halfway(error: impl Into<MigrateError>) -> MigrateError {
+    MigrateError::Halfway(Box::new(error.into()))
+}

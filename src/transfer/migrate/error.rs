@@ -1,0 +1,47 @@
+//! Why a migration has not been finished.
+
+use indicatif::HumanBytes;
+
+use crate::client::ClientError;
+use crate::rdb::file::shown_key;
+use crate::transfer::error::TransferError;
+use crate::transfer::follow::LinkError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum MigrateError {
+    #[error(transparent)]
+    Transfer(#[from] TransferError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    Source(#[from] LinkError),
+    #[error("a migration takes all databases; leave the number out of the address")]
+    OneDatabase,
+    #[error("the source's INFO has no {0}; copy it with `kvorum import` instead")]
+    Info(&'static str),
+    #[error("the source is older than Redis 6.2; stop its writers and run `kvorum import`")]
+    Old,
+    #[error("the source is a replica; name its primary")]
+    Replica,
+    #[error("the source's data takes {}, and maxmemory is {} on a node; raise that first", HumanBytes(*.needed), HumanBytes(*.limit))]
+    Room { needed: u64, limit: u64 },
+    #[error("the cluster follows another server, {0}; send it REPLICAOF with the new address first")]
+    OtherSource(String),
+    #[error("the cluster does not follow the source any more")]
+    NotFollowing,
+    #[error("the cluster cannot follow the source: {0}")]
+    Link(String),
+    #[error("the key {} in database {database} differs between the source and the cluster", shown_key(.key))]
+    Differs { database: u64, key: Vec<u8> },
+    #[error("the source has {theirs} keys, and the cluster has {ours}")]
+    Counts { theirs: u64, ours: u64 },
+    #[error("Sentinels watch the source and would undo the cut-over; run SENTINEL REMOVE on each of them first")]
+    Sentinels,
+    #[error("the source would take writes as a replica; set its replica-read-only to yes")]
+    Writable,
+    #[error("the cluster did not catch up while the writers were held")]
+    Behind,
+    /// The source may refuse writes.
+    #[error("{0}")]
+    Halfway(Box<MigrateError>),
+}

@@ -1,0 +1,33 @@
+//! Why Redis's commands cannot be replayed.
+
+use std::io;
+
+use crate::rdb::file::{FileError, shown_key};
+
+#[derive(Debug, thiserror::Error)]
+pub enum ReplayError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Rdb(#[from] FileError),
+    #[error("the last command or transaction is cut off")]
+    CutOff,
+    #[error("the commands are damaged behind their byte {offset}")]
+    Damaged { offset: u64 },
+    #[error("a command or transaction is larger than 528 MiB")]
+    TooLarge,
+    #[error("Kvorum cannot replay the command {}", shown_key(.0))]
+    Unknown(Vec<u8>),
+    #[error("{command} failed: {message}")]
+    Failed { command: String, message: String },
+    #[error("the key {} has the type {type_name}, which Kvorum cannot store", shown_key(.key))]
+    ForeignKey { key: Vec<u8>, type_name: String },
+    #[error("database {0} is in use, and Kvorum has only 0 to 15")]
+    Database(u64),
+}
+
+impl ReplayError {
+    pub fn failed(command: &str, error: impl ToString) -> Self {
+        Self::Failed { command: command.to_uppercase().replace('|', " "), message: error.to_string() }
+    }
+}

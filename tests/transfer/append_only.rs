@@ -1,0 +1,68 @@
+//! Redis's append-only files, in `kvorum import` and at a node's first start.
+
+use std::fs;
+
+use super::copies::{assert_equal, say};
+use super::following::commands;
+use super::sample::fill;
+use super::tools::{WAIT, fail, rdb, start_oracle, string_record, succeed};
+use crate::cluster::harness::{Cluster, eventually};
+use crate::differential::load::send_round;
+
+#[test]
+fn the_directory_of_a_real_server_is_loaded_at_the_first_start_and_by_an_import() {
+    for (program, preamble) in [("valkey-server", "yes"), ("redis-server-7.4", "no")] {
+        let mut cluster = Cluster::prepare(1, &[]);
+        let directory = cluster.directory().display().to_string();
+        let flags = ["--dir", &directory, "--appendonly", "yes", "--appendfilename", "a b.aof", "--appendfsync", "no"];
+        let Some(source) = start_oracle(program, &[&flags[..], &["--enable-debug-command", "yes"]].concat()) else {
+            continue;
+        };
+        let redis = &mut source.connect();
+        fill(redis);
+        say(redis, &format!("SAVE;CONFIG SET aof-use-rdb-preamble {preamble} aof-timestamp-enabled yes;BGREWRITEAOF"));
+        (0..15).for_each(|round| send_round(redis, source.version(), round));
+        eventually(WAIT, || "the rewrite".to_owned(), || say(redis, "INFO").contains("aof_rewrite_in_progress:0"));
+        // Without a preamble, the file cannot express a pending entry that has been deleted.
+        assert_eq!(say(redis, "DEBUG LOADAOF"), "OK");
+        cluster.nodes[0].flags.extend(flags.map(str::to_owned));
+        cluster.nodes[0].start();
+        cluster.wait_ready();
+        assert!(assert_equal(&source, &cluster.nodes[0]) > 50);
+        assert_eq!(say(&mut cluster.nodes[0].connect(), "FCALL answer 0;FLUSHALL"), "42;OK");
+        succeed(&cluster, &["import", "appendonlydir"]);
+        assert_equal(&source, &cluster.nodes[0]);
+    }
+}
+
+#[test]
+fn a_cut_off_end_is_left_out_with_its_whole_transaction() {
+    let cluster = Cluster::start(1, &["--groups", "2"]);
+    let preamble = rdb(&[&b"\xfa\x0caof-preamble\xc0\x01"[..], &string_record("a", "1")].concat());
+    let (start, end) = (commands("PEXPIREAT a 9;INCR a;RENAME a b;PERSIST b"), commands("MULTI;INCR b;EXEC"));
+    for kept in [0, 1, 10, 15, 36, end.len() - 1, end.len()] {
+        fs::write(cluster.directory().join("old"), [&preamble, &start, &end[..kept]].concat()).unwrap();
+        let printed = succeed(&cluster, &["import", "old", "--replace"]);
+        assert_eq!(printed.contains("cut off"), kept % end.len() > 0, "{kept}: {printed}");
+        assert_eq!(cluster.nodes[0].ask(&["GET", "b"]).text(), if kept == end.len() { "3" } else { "2" });
+    }
+}
+
+#[test]
+fn damage_elsewhere_imports_nothing() {
+    let (cluster, sound) = (Cluster::start(1, &[]), commands("SET k v"));
+    let manifest = |name| format!("file {name} seq 1 type i\nfile a.aof seq 2 type i\n").into_bytes();
+    for (name, file, expected) in [
+        ("a.aof", [&sound[..], b"\0\0\0"].concat(), "damaged behind their byte 27"),
+        ("a.aof", commands("SET k v;TS.ADD t 1 1"), "cannot replay the command \"TS.ADD\""),
+        ("a.aof", commands("SET k v;INCR k"), "INCR \"k\" failed"),
+        ("a.1.incr.aof", sound[..9].to_vec(), "name its directory"),
+        ("a.manifest", manifest("a.1.incr.aof"), "a.1.incr.aof: the last command or transaction is cut off"),
+        ("a.manifest", manifest("missing"), "missing: No such file"),
+        ("a.manifest", manifest("../a.aof"), "not the manifest"),
+    ] {
+        fs::write(cluster.directory().join(name), file).unwrap();
+        fail(&cluster, &["import", name], expected);
+    }
+    assert_eq!(cluster.nodes[0].ask(&["DBSIZE"]).text(), "0");
+}

@@ -1,0 +1,256 @@
+//! REPLICAOF against real servers, and against a scripted source for what they cannot be made to send.
+
+use std::io::{BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+
+use super::copies::{PLAIN, await_copy, await_info, follow, say};
+use super::sample::{assert_same, contents, fill, fill_collections};
+use super::tools::{STEADY, WAIT, fail, rdb, start_oracle, string_record, succeed};
+use crate::cluster::harness::{Cluster, Node, encode, eventually, free_ports, read_reply};
+use crate::cluster::tls::setup::Site;
+
+const ID: &str = "0123456789012345678901234567890123456789";
+
+/// The source's end of a link.
+struct Link {
+    socket: BufReader<TcpStream>,
+    offset: usize,
+}
+
+impl Link {
+    /// Answers the handshake up to the PSYNC, which must have these arguments.
+    fn accept(listener: &TcpListener, psync: &str, offset: usize) -> Self {
+        let mut socket = None;
+        listener.set_nonblocking(true).expect("an open socket");
+        eventually(
+            WAIT,
+            || "a connection".to_owned(),
+            || {
+                socket = listener.accept().ok();
+                socket.is_some()
+            },
+        );
+        let (socket, _) = socket.expect("an open socket");
+        socket.set_nonblocking(false).and_then(|()| socket.set_read_timeout(Some(WAIT))).expect("an open socket");
+        let mut link = Self { socket: BufReader::new(socket), offset };
+        loop {
+            match read_reply(&mut link.socket).expect("a request").text().strip_prefix("PSYNC ") {
+                Some(arguments) => {
+                    assert_eq!(arguments, psync);
+                    return link;
+                }
+                None => link.write(b"-ERR no\r\n"),
+            }
+        }
+    }
+
+    fn with_snapshot(listener: &TcpListener, records: &[u8]) -> Self {
+        let (mut link, file) = (Self::accept(listener, "? -1", 100), rdb(records));
+        link.write(&[format!("\n+FULLRESYNC {ID} 100\r\n\n${}\r\n", file.len()).as_bytes(), &file].concat());
+        link
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        self.socket.get_mut().write_all(bytes).expect("the node reads");
+    }
+
+    /// Returns when the commands are acknowledged.
+    fn commit(&mut self, lines: &str) {
+        self.write(&commands(lines));
+        self.offset += commands(lines).len();
+        let expected = format!("REPLCONF ACK {}", self.offset);
+        eventually(WAIT, || expected.clone(), || read_reply(&mut self.socket).expect("a request").text() == expected);
+    }
+}
+
+pub fn commands(lines: &str) -> Vec<u8> {
+    lines.split(';').flat_map(|line| encode(&line.split(' ').collect::<Vec<_>>())).collect()
+}
+
+fn follow_scripted(node: &Node) -> TcpListener {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    follow(node, listener.local_addr().expect("a free port").port());
+    listener
+}
+
+#[test]
+fn keys_that_are_due_are_hidden_but_kept_until_the_source_or_the_cut_over_ends_them() {
+    let cluster = Cluster::start(1, &[]);
+    let (client, listener) = (&mut cluster.nodes[0].connect(), follow_scripted(&cluster.nodes[0]));
+    assert!(say(client, "GET old").starts_with("LOADING"));
+    let mut link =
+        Link::with_snapshot(&listener, &[&b"\xfc\x09\0\0\0\0\0\0\0"[..], &string_record("old", "1")].concat());
+    link.commit(
+        "SET n 5 PXAT 9;SET late 1 PXAT 9;HSET h f 1 g 1;HPEXPIREAT h 9 FIELDS 1 f;HSETEX h PXAT 9 FIELDS 1 e 7",
+    );
+    assert_eq!(say(client, "MGET old n late;HGETALL h;DBSIZE"), "(nil) (nil) (nil);g 1;4");
+    link.commit("INCR old;INCR n;HINCRBY h f 1;PERSIST old;PERSIST n;HPERSIST h FIELDS 2 e f");
+    assert_eq!(say(client, "MGET old n;HMGET h e f;REPLICAOF NO ONE;INCR n"), "2 6;7 2;OK;7");
+    eventually(WAIT, || "expiry goes on".to_owned(), || say(client, "DBSIZE") == "3");
+}
+
+#[test]
+fn the_forms_that_only_a_primary_sends_and_the_writes_of_modules_are_applied() {
+    let cluster = Cluster::start(1, &[]);
+    let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"");
+    link.commit("XADD s IDMP p r 1-1 f v;XADD s IDMP p r * f v;XADD s IDMPAUTO p MAXLEN = 2 LIMIT 1 2-1 limit 9");
+    link.commit("JSON.SET j $ [1];JSON.ARRAPPEND j $ 2;BF.ADD b x;SCRIPT FLUSH;PFCOUNT h");
+    assert_eq!(
+        say(&mut cluster.nodes[0].connect(), "XRANGE s - +;JSON.GET j;BF.EXISTS b x"),
+        "1-1 f v 2-1 limit 9;[1,2];1"
+    );
+}
+
+#[test]
+fn a_restart_resumes_behind_the_last_whole_transaction_and_in_its_database() {
+    let mut cluster = Cluster::start(1, &["--log-segment-bytes", "1mb", "--log-bytes-max", "4mb"]);
+    let node = &mut cluster.nodes[0];
+    let listener = follow_scripted(node);
+    let mut link = Link::with_snapshot(&listener, b"");
+    link.commit("SELECT 3;SET n 1 PXAT 9");
+    (0..10).for_each(|_| link.commit(&format!("SET filler {}", "x".repeat(1 << 20))));
+    eventually(WAIT, || node.log(), || node.log().contains("wrote a snapshot"));
+    link.commit("PING");
+    link.write(&commands("MULTI;INCR n;SELECT 4"));
+    node.kill();
+    node.start();
+    let mut link = Link::accept(&listener, &format!("{ID} {}", link.offset + 1), link.offset);
+    link.write(b"+CONTINUE\r\n");
+    link.commit("MULTI;INCR n;PERSIST n;SELECT 4;INCR n;EXEC");
+    assert_eq!(say(&mut node.connect(), "SELECT 3;GET n;SELECT 4;GET n"), "OK;2;OK;1");
+}
+
+#[test]
+fn what_cannot_be_applied_stops_the_link_unacknowledged_until_replicaof_starts_it_anew() {
+    let mut cluster = Cluster::start(1, &[]);
+    for (bytes, reason) in [
+        (commands("MULTI;SET k half;FT.CREATE index;EXEC"), "cannot replay the command \"FT.CREATE\""),
+        (commands("SELECT 16;SET k v"), "database 16"),
+        (b"*1\r\n$999999999999\r\n".to_vec(), "damaged"),
+        (commands("LPUSH k v"), "LPUSH \"k\" failed: WRONGTYPE"),
+    ] {
+        let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), &string_record("k", "whole"));
+        link.write(&bytes);
+        while let Ok(request) = read_reply(&mut link.socket) {
+            let offset: usize = request.items()[2].text().parse().unwrap();
+            assert!(offset < 100 + bytes.len(), "{reason}");
+        }
+        await_info(&cluster.nodes[0], reason);
+        assert_eq!(cluster.nodes[0].ask(&["GET", "k"]).text(), "whole");
+    }
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    node.start();
+    await_info(node, "master_link_state:stopped");
+    eventually(WAIT, || "the metric".to_owned(), || node.ask_http("/metrics").contains("\nkvorum_follow_stopped 1"));
+    assert!(succeed(&cluster, &["cluster", "status"]).contains("LPUSH \"k\" failed"));
+    let _link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"\xfe\x20\0\x01k\x01v");
+    await_info(&cluster.nodes[0], "database 32");
+    assert_eq!(say(&mut cluster.nodes[0].connect(), "REPLICAOF NO ONE;GET k"), "OK;whole");
+}
+
+#[test]
+fn a_full_cluster_evicts_nothing_and_a_part_of_a_snapshot_is_never_served() {
+    let cluster = Cluster::start(1, &["--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru"]);
+    let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
+    let records: Vec<u8> = (0..100).flat_map(|key| string_record(&key.to_string(), &"x".repeat(50_000))).collect();
+    let _link = Link::with_snapshot(&follow_scripted(node), &records);
+    await_info(node, "exceeds maxmemory");
+    assert!(say(client, "GET 0").starts_with("LOADING"));
+    assert_eq!(say(client, "REPLICAOF NO ONE;DBSIZE"), "OK;0");
+    let mut link = Link::with_snapshot(&follow_scripted(node), &records);
+    await_info(node, "exceeds maxmemory");
+    say(client, "CONFIG SET maxmemory 20mb");
+    link.commit("PING");
+    assert_eq!(say(client, "DBSIZE"), "100");
+}
+
+#[test]
+fn a_real_redis_is_copied_with_functions_and_messages_while_clients_can_only_read() {
+    let Some(source) = start_oracle("redis-server-7.4", &[]) else { return };
+    let (cluster, redis) = (Cluster::start(1, PLAIN), &mut source.connect());
+    let node = &cluster.nodes[0];
+    let [client, blocked, subscriber] = &mut [(); 3].map(|()| node.connect());
+    fill(redis);
+    fill_collections(redis, "large", 300, 8000);
+    blocked.send(&["BLPOP", "small:list", "0"]).unwrap();
+    eventually(WAIT, || "it blocks".to_owned(), || say(client, "INFO clients").contains("blocked_clients:1"));
+    follow(node, source.port());
+    await_copy(node, redis);
+    assert!(blocked.receive().unwrap().text().starts_with("READONLY"));
+    for line in ["SET k v", "FLUSHALL", "FUNCTION FLUSH", "EVAL redis.call('del','number') 0", "MULTI;DEL number;EXEC"]
+    {
+        assert!(say(client, line).contains("READONLY"), "{line}");
+    }
+    assert_same(&contents(&[node.port]), &contents(&[source.port()]), "the snapshot");
+    assert!(say(client, "ROLE").starts_with(&format!("slave 127.0.0.1 {} connected ", source.port())));
+    fail(&cluster, &["cluster", "set-groups", "2"], "finish the migration first");
+    say(subscriber, "SUBSCRIBE news");
+    assert_eq!(say(redis, "FUNCTION DELETE sample;SWAPDB 0 3;FLUSHDB;PUBLISH news hello;WAIT 1 0"), "OK;OK;OK;0;1");
+    assert_eq!(say(client, "FUNCTION LIST;GET number;SELECT 15;DBSIZE"), ";-73;OK;0");
+    assert_eq!(subscriber.receive().unwrap().text(), "message news hello");
+}
+
+#[test]
+fn a_write_that_races_with_replicaof_either_prevents_it_or_is_refused() {
+    let (cluster, source) = (Cluster::start(1, &[]), TcpListener::bind("127.0.0.1:0").unwrap());
+    let [admin, writer] = &mut [(); 2].map(|()| cluster.nodes[0].connect());
+    for delay in 0..20 {
+        admin.send(&["REPLICAOF", "127.0.0.1", &source.local_addr().unwrap().port().to_string()]).unwrap();
+        let written = say(writer, &("PING;".repeat(delay) + "SET k v"));
+        let followed = admin.receive().unwrap().text();
+        assert_ne!(written.ends_with("OK"), followed == "OK", "{written} {followed}");
+        assert_eq!(say(admin, "REPLICAOF NO ONE;FLUSHALL"), "OK;OK");
+    }
+}
+
+#[test]
+fn the_directives_follow_over_tls_once_and_show_the_password_nowhere() {
+    let (site, port) = (Site::generate(), free_ports(1)[0].to_string());
+    let files = site.flags();
+    let files: Vec<&str> =
+        files.iter().filter(|flag| flag.contains("-file=")).flat_map(|flag| flag.splitn(2, '=')).collect();
+    let Some(source) = start_oracle("redis-server", &[&["--tls-port", &port], &files[..]].concat()) else { return };
+    let redis = &mut source.connect();
+    say(redis, "SET k 1;ACL SETUSER copy on >sesame +psync +replconf +ping;CONFIG SET requirepass other");
+    let line = format!("--replicaof localhost {port} --masteruser copy --masterauth sesame --tls-replication yes");
+    let mut cluster = Cluster::start(3, &[PLAIN, STEADY, &files, &line.split(' ').collect::<Vec<_>>()].concat());
+    let node = &mut cluster.nodes[1];
+    await_copy(node, redis);
+    let lines = format!(
+        "CONFIG SET slowlog-log-slower-than 0;REPLICAOF localhost {port} AUTH copy sesame;SLOWLOG GET;CONFIG GET *;\
+         INFO everything;CLUSTER KVORUM STATUS"
+    );
+    let shown = say(&mut node.connect(), &lines);
+    assert!(shown.starts_with("OK;OK;") && !(shown + &node.log()).contains("sesame"));
+    say(&mut node.connect(), &format!("REPLICAOF localhost {port} AUTH copy wrong"));
+    await_info(node, "WRONGPASS");
+    assert_eq!(say(&mut node.connect(), "REPLICAOF NO ONE;INCR k"), "OK;2");
+    node.kill();
+    node.start();
+    eventually(WAIT, || node.log(), || node.log().contains("replicaof is ignored"));
+    assert_eq!(node.ask(&["INCR", "k"]).text(), "3");
+}
+
+#[test]
+fn what_cannot_follow_or_be_followed_is_told_what_to_do() {
+    let (cluster, several) = (Cluster::start(1, &[]), Cluster::start(1, &["--groups", "2"]));
+    let node = &cluster.nodes[0];
+    assert!(say(&mut several.nodes[0].connect(), "REPLICAOF 127.0.0.1 0").contains("set-groups 1"));
+    for (lines, expected) in [
+        ("REPLICAOF 127.0.0.1 70000", "Invalid master port"),
+        ("REPLICAOF a\r\nb 0", "the host must be"),
+        ("REPLICAOF 127.0.0.1 0 TLS", "syntax error"),
+        ("ACL SETUSER app on nopass +@all -@admin;AUTH app x;REPLICAOF 127.0.0.1 0", "NOPERM"),
+        ("SET k v;REPLICAOF 127.0.0.1 0;DEL k", "FLUSHALL and FUNCTION FLUSH first;1"),
+        ("SYNC", "kvorum backup"),
+    ] {
+        let replies = say(&mut node.connect(), lines);
+        assert!(replies.contains(expected), "{lines}: {replies}");
+    }
+    follow(node, several.nodes[0].port);
+    await_info(node, "--join");
+    let Some(source) = start_oracle("valkey-server", &["--cluster-enabled", "yes"]) else { return };
+    follow(node, source.port());
+    await_info(node, "Redis Cluster, which cannot be followed");
+}
