@@ -62,6 +62,11 @@ impl Tally {
         }
     }
 
+    /// The commands that have succeeded, each once.
+    pub fn done(&self) -> impl Iterator<Item = &'static Row> {
+        self.commands.iter().filter(|(_, verdict, _)| *verdict == Verdict::Done).filter_map(|(named, _, _)| named.0)
+    }
+
     pub fn note_denials(&self, shared: &Shared, client: &Client) {
         for (denial, count) in &self.denials {
             shared.note_denial(denial, *count, DenialContext::Script, client);
