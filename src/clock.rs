@@ -29,6 +29,11 @@ impl Timestamp {
         self.0
     }
 
+    /// `2026-01-31T12:00:00.000Z`.
+    pub(crate) fn to_rfc3339(self) -> String {
+        chrono::DateTime::from_timestamp_millis(self.0).unwrap_or_default().format("%FT%T%.3fZ").to_string()
+    }
+
     pub fn saturating_add(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)))
     }

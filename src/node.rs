@@ -11,6 +11,7 @@ mod error;
 mod file_modes;
 mod first_load;
 mod following;
+mod history;
 mod meeting;
 mod open_files;
 mod password;
@@ -40,7 +41,7 @@ use crate::metrics::Rendered;
 use crate::platform;
 use crate::raft::power_loss::{self, LOG_DIRECTORY, Resolution};
 use crate::raft::{
-    self, FormationConfig, JOIN_ANEW, LogOptions, Membership, NodeFile, NodeLog, OpenPort, RealDisk, Recovered,
+    self, FormationConfig, JOIN_OR_SALVAGE, LogOptions, Membership, NodeFile, NodeLog, OpenPort, RealDisk, Recovered,
     Replication, Transport,
 };
 use crate::rebalance;
@@ -248,6 +249,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
     background.spawn(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
     if replication.topology().storage() == Storage::Disk {
+        background.spawn(history::keep_history(shared.clone()));
         background.spawn(raft::watch_space(
             replication.space().clone(),
             config.data_dir.clone(),
@@ -395,7 +397,9 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
     if member && !set_aside && !NodeLog::is_in(&directory.join(LOG_DIRECTORY))? {
         // § Its votes and acknowledgements are gone: it must not come back as the replica it was. Said before a new log is begun, so
         // that the next start says it again.
-        return Err(format!("the log is missing from {}: restore it, or, {JOIN_ANEW}", directory.display()).into());
+        return Err(
+            format!("the log is missing from {}: restore it, or, {JOIN_OR_SALVAGE}", directory.display()).into()
+        );
     }
     let is_new = !directory.exists();
     let (log, recovered) = open_log(config, false)?;
@@ -403,7 +407,7 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
     if record.is_none() && !recovered.replicas.is_empty() {
         // § As an empty node it would found a cluster, or join one, beside what it has acknowledged.
         return Err(format!(
-            "{} is missing beside the log of its replicas: restore it, or, {JOIN_ANEW}",
+            "{} is missing beside the log of its replicas: restore it, or, {JOIN_OR_SALVAGE}",
             NodeFile::path(directory).display()
         )
         .into());
@@ -512,6 +516,7 @@ fn check_settings(config: &Config, formation: &FormationConfig, topology: &Topol
     let wanted = WantedSettings { groups: config.groups, replicas: config.replicas, ..formation.intent.settings };
     topology.check_wanted(wanted.with_hash_check_of(topology.settings()))?;
     topology.settings().check_storage(config.storage)?;
+    config.check_history(topology.storage())?;
     config.check_cluster(topology.nodes().len(), topology.settings().replicas)?;
     if topology.nodes().len() / 2 < config.min_replicas_to_write as usize {
         tracing::warn!("writes get NOREPLICAS until more nodes join, because of min-replicas-to-write");

@@ -83,6 +83,8 @@ enum Command {
     /// Save the whole cluster's data to one RDB file, which `kvorum import` and Redis can load.
     ///
     /// The cluster keeps serving. The file has every write that was acknowledged before the command began.
+    ///
+    /// With --data-dir it needs no running cluster: it saves what the directories hold, or held at an earlier time.
     Backup(BackupFlags),
     /// Print a script that completes commands and flags in a shell.
     ///

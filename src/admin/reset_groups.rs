@@ -7,6 +7,7 @@ use crate::admin::operate::{LOOK_INTERVAL, Members};
 use crate::client::say;
 use crate::cluster::{ClusterStatus, GroupId, GroupStatus, NodeState};
 use crate::rebalance::LostGroups;
+use crate::slot::{Slot, SlotSet};
 
 /// Long enough for an election, or for the meta leader to log that a node is away.
 const VERDICT_WAIT_MAX: Duration = Duration::from_secs(20);
@@ -107,7 +108,6 @@ fn describe(status: &ClusterStatus, lost: &[GroupStatus]) -> String {
 
 /// The slots of these groups, as `--slots` takes them.
 fn ranges(groups: &[GroupStatus]) -> String {
-    let sorted: BTreeSet<_> = groups.iter().flat_map(|group| &group.slot_ranges).collect();
-    let text = |(first, last): &(u16, u16)| if first == last { first.to_string() } else { format!("{first}-{last}") };
-    sorted.into_iter().map(text).collect::<Vec<_>>().join(",")
+    let slots = groups.iter().flat_map(|group| &group.slot_ranges).flat_map(|(first, last)| *first..=*last);
+    slots.filter_map(Slot::new).collect::<SlotSet>().to_string()
 }

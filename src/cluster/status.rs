@@ -114,6 +114,9 @@ pub struct NodeStatus {
     /// The availability zone, if the node names one.
     #[serde(default)]
     pub zone: Option<String>,
+    /// How far back `--history` reaches; `None` if the node keeps none or does not answer.
+    #[serde(default)]
+    pub history_seconds: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

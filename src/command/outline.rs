@@ -52,6 +52,11 @@ impl<'a> Outline<'a> {
             || matches!(code, OpCode::FLUSH | OpCode::FLUSH_ALL | OpCode::FLUSH_SLOTS)
     }
 
+    pub(crate) fn is_flush_or_swap(self) -> bool {
+        let is_swap = || table::row_of(self.header.code).is_some_and(|row| row.name == "swapdb");
+        self.concerns_all_keys() && (self.header.code.is_group_wide() || is_swap())
+    }
+
     /// The op's command and first argument, for a message.
     pub(crate) fn shown(self) -> String {
         let name = table::row_of(self.header.code).map_or("a write".to_owned(), |row| row.name.to_uppercase());

@@ -7,6 +7,7 @@
 //!
 //! Layer 0: nothing here reads a file or a clock; callers bring the text.
 
+mod checks;
 mod directives;
 mod environment;
 mod keyspace_events;
@@ -20,6 +21,7 @@ mod rewrite_redis;
 mod sentinel;
 mod syntax;
 mod table;
+mod time_span;
 mod tls;
 mod translate;
 mod units;
@@ -35,6 +37,7 @@ pub(crate) use proxy::{flags_for_proxy, load_proxy, proxy_help};
 pub(crate) use rewrite_redis::with_users;
 pub use syntax::Syntax;
 pub use table::{BufferLimit, ConfigTable, Tunables};
+pub use time_span::TimeSpan;
 pub use tls::{TlsAuthClients, TlsProtocols};
 pub(crate) use translate::Files;
 pub use units::{

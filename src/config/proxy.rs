@@ -24,6 +24,7 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
             "log-segment-bytes",
             "log-bytes-max",
             "disk-free-min",
+            "history",
         ],
     ),
     ("no other node connects to it", &["peer-port", "announce-"]),

@@ -128,6 +128,10 @@ impl NodeMetrics {
         gauge!(names::DISK_FULL)
     }
 
+    pub(crate) fn history_seconds() -> Gauge {
+        gauge!(names::HISTORY)
+    }
+
     /// The counter of a named limit ("maxclients", "peer_queue", ..); keep it where the limit is.
     pub fn limit_reached(limit: &'static str) -> Counter {
         counter!(names::LIMIT_REACHED, "limit" => limit)

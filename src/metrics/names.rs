@@ -44,6 +44,7 @@ pub(super) const FOLLOW_LINK_UP: &str = "kvorum_follow_link_up";
 pub(super) const FOLLOW_STOPPED: &str = "kvorum_follow_stopped";
 pub(super) const FOLLOW_LAG_BYTES: &str = "kvorum_follow_lag_bytes";
 pub(super) const SLOTS_MOVING: &str = "kvorum_slots_moving";
+pub(super) const HISTORY: &str = "kvorum_history_seconds";
 pub(super) const LAST_BACKUP: &str = "kvorum_last_backup_timestamp_seconds";
 pub(super) const REBALANCE_PAUSED: &str = "kvorum_rebalance_paused";
 pub(super) const KEYS: &str = "kvorum_keys";
@@ -138,6 +139,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (FOLLOW_STOPPED, Gauge, "1 if that link has stopped at something that Kvorum cannot apply."),
     (FOLLOW_LAG_BYTES, Gauge, "Bytes that this node has received from that Redis and not yet committed."),
     (SLOTS_MOVING, Gauge, "Slots that are moving to another group, or waiting to."),
+    (HISTORY, Gauge, "How far back this node's history reaches; 0 if it keeps none."),
     (LAST_BACKUP, Gauge, "Unix time at which a backup of the cluster was last verified and stored; 0 if never."),
     (REBALANCE_PAUSED, Gauge, "1 while an operator has paused rebalancing."),
     (KEYS, Gauge, "Keys, by group."),

@@ -3,10 +3,9 @@
 //! Without room for one more file the log could begin no segment, no snapshot could be written and no peer be accepted: clients get what is
 //! left after a reserve for those. As in Redis the soft limit is raised to the hard one, and `maxclients` lowered where that does not suffice.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
 use super::NodeError;
 use crate::config::Config;
+use crate::platform::raise_open_files_limit;
 
 /// For segments of the log, snapshots that are written, sent and received, peers, the HTTP port, and what each worker thread waits by.
 const RESERVED: u64 = 256;
@@ -17,7 +16,7 @@ const OPEN_FILES_MAX: u64 = 1_000_000 + RESERVED;
 pub fn make_room_for_clients(config: &mut Config) -> Result<u32, NodeError> {
     // The Sentinel port admits `maxclients` connections of its own.
     let port_count = 1 + u32::from(config.sentinel_port().is_some());
-    let most = clients_max(raise_limit())?.div_ceil(port_count);
+    let most = clients_max(raise_open_files_limit(OPEN_FILES_MAX))?.div_ceil(port_count);
     if config.maxclients > most {
         tracing::warn!(
             asked_for = config.maxclients,
@@ -28,24 +27,6 @@ pub fn make_room_for_clients(config: &mut Config) -> Result<u32, NodeError> {
         config.maxclients = most;
     }
     Ok(most)
-}
-
-/// What the limit is then.
-fn raise_limit() -> u64 {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let (current, wanted) = (current.unwrap_or(u64::MAX), maximum.unwrap_or(u64::MAX).min(OPEN_FILES_MAX));
-    if current >= wanted {
-        return current;
-    }
-    highest_accepted(current, wanted, |limit| {
-        setrlimit(Resource::Nofile, Rlimit { current: Some(limit), maximum }).is_ok()
-    })
-}
-
-/// Halves `wanted` until `set` accepts it. macOS reports no hard limit, but refuses more than `kern.maxfilesperproc`.
-fn highest_accepted(current: u64, wanted: u64, set: impl Fn(u64) -> bool) -> u64 {
-    let halves = std::iter::successors(Some(wanted), |limit| Some(limit / 2));
-    halves.take_while(|limit| *limit > current).find(|limit| set(*limit)).unwrap_or(current)
 }
 
 fn clients_max(limit: u64) -> Result<u32, NodeError> {
@@ -62,13 +43,6 @@ fn clients_max(limit: u64) -> Result<u32, NodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_limit_that_the_kernel_refuses_is_halved() {
-        assert_eq!(highest_accepted(256, 80_000, |_| true), 80_000);
-        assert_eq!(highest_accepted(256, 80_000, |limit| limit <= 10_240), 10_000);
-        assert_eq!(highest_accepted(256, 80_000, |_| false), 256);
-    }
 
     #[test]
     fn clients_get_what_the_reserve_leaves() {

@@ -4,6 +4,7 @@ mod huge_pages;
 mod linux;
 mod listen;
 mod memory;
+mod open_files;
 mod resident;
 mod socket_file;
 
@@ -11,5 +12,6 @@ pub use huge_pages::{HugePages, disable_automatic_huge_pages};
 pub use linux::{boot_id, direct_write_flags, limit_unsent_bytes, proc_text, reserve_space};
 pub use listen::{check_listen, listen};
 pub use memory::memory_bytes_max;
+pub(crate) use open_files::raise_open_files_limit;
 pub use resident::{anonymous_resident_bytes, collect_empty_pages, release_free_memory};
 pub use socket_file::{SocketFile, check_listen_unix, listen_unix};

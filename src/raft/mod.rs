@@ -4,6 +4,7 @@
 //!
 //! | folder | what it holds |
 //! |---|---|
+//! | `offline` | replaying data directories without Raft, for `kvorum backup --data-dir` |
 //! | `replication` | all replicas of a node, the topology, routing, calls between nodes |
 //! | `group` | one running replica: its handle and its tasks |
 //! | `memory` | the memory limit: what nodes use, and what each leader evicts |
@@ -32,6 +33,7 @@ mod lease;
 mod level;
 mod log;
 mod memory;
+mod offline;
 mod outcomes;
 mod proposal;
 mod replication;
@@ -51,7 +53,7 @@ pub use bootstrap::{FormationConfig, FormationError, Formed, Newcomer, form, pow
 pub use calls::Callee;
 pub(crate) use calls::{Answer, Call, Origin, Proof};
 pub use disk::{JOIN_ANEW, Membership, NodeFile, NodeRecord, replace_file};
-pub(crate) use disk::{is_full, named, sync_directory};
+pub(crate) use disk::{JOIN_OR_SALVAGE, is_full, named, sync_directory};
 pub use failpoints as halts;
 pub use group::{
     ChangeError, Confirmation, Group, Heir, MembershipStatus, NoLeader, OUTCOME_WAIT_MAX, ProposeError, Reads,
@@ -60,11 +62,12 @@ pub use group::{
 pub use lease::{LeaseGuard, restart_vote_delay as promise};
 pub use level::{check_level, known_level};
 pub(crate) use level::{newer_format, version_in_magic};
-pub(crate) use log::Room;
 pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, watch_space};
+pub(crate) use log::{History, Room};
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
 pub use memory::MemoryAccounts;
+pub(crate) use offline::{GroupCopy, Salvage, SalvageError, salvage_directories};
 pub(crate) use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, TICKET_LEVEL};
 pub(crate) use proposal::FollowFence;
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation};

@@ -6,14 +6,13 @@
 //! From Redis 7 on, a directory holds a base file, incremental files, and a manifest with a line for each:
 //! `file NAME seq NUMBER type b|i|h`, where `h` is a file that is about to be deleted. Any file may start with a snapshot.
 
-use std::cell::RefCell;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
 use super::dump::Dump;
 use super::error::TransferError;
+use super::images::write_images;
 use super::replay::{CommandReader, LibraryStep, ReplayError, Sources, Writes};
 use crate::client::progress;
 use crate::clock::Timestamp;
@@ -23,7 +22,7 @@ use crate::files::temporary_file;
 use crate::keyspace::{HashSecret, Keyspace, NOTHING_DUE, Position, SlotState};
 use crate::protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
 use crate::random;
-use crate::rdb::file::{Checksum, FileReader, KeyWriter, Record, Version, file_head};
+use crate::rdb::file::{FileReader, Record, Version, file_head};
 use crate::slot::{KeySlot, Slot, SlotSet};
 
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
@@ -88,7 +87,7 @@ pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -
             result => result.map_err(|source| TransferError::Replay { name: name.clone(), source })?,
         }
     }
-    let file = temporary_file(temp_dir).and_then(|file| replay.save(file.try_clone()?).map(|()| file));
+    let file = temporary_file(temp_dir).and_then(|file| replay.save(file));
     Ok(Dump { name, file: file.map_err(TransferError::of_file(temp_dir))?, only_database: None, is_cut_off })
 }
 
@@ -142,20 +141,8 @@ impl Replay {
         library_steps.into_iter().try_for_each(|step| step.apply(&mut self.libraries))
     }
 
-    fn save(self, mut file: File) -> io::Result<()> {
+    fn save(self, file: File) -> io::Result<File> {
         let head = file_head(Version::REDIS_8_8, &[], &self.libraries.values().map(Vec::as_slice).collect::<Vec<_>>());
-        // The writer must own its sink.
-        let progress = Rc::new(RefCell::new((Checksum::default(), None)));
-        let (shared, mut copy) = (progress.clone(), file.try_clone()?);
-        let mut sink = move |piece: Vec<u8>| {
-            let (checksum, failure) = &mut *shared.borrow_mut();
-            checksum.add(&piece);
-            copy.write_all(&piece).map_err(|error| *failure = Some(error)).ok()
-        };
-        sink(head);
-        let (mut writer, image) = (KeyWriter::new(sink), self.keyspace.image(SlotSet::ALL, NOTHING_DUE));
-        image.drain(|key| writer.write(&key)).and_then(|()| writer.finish());
-        let (checksum, failure) = progress.take();
-        failure.map_or_else(|| file.write_all(&checksum.into_end()), Err)
+        write_images(&head, vec![self.keyspace.image(SlotSet::ALL, NOTHING_DUE)], file).map(|(file, _)| file)
     }
 }

@@ -1,5 +1,5 @@
 //! `kvorum backup`. The node assembles the file (`server/backup/`); this command verifies and stores it, and then tells
-//! the cluster so.
+//! the cluster so. `recover.rs` makes the file from data directories instead.
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,9 @@ use clap::Args;
 use indicatif::HumanBytes;
 
 use super::destination::{Destination, is_stream};
-use super::download::{Downloaded, SILENCE_MAX, receive_file, request_file};
+use super::download::{FileSummary, SILENCE_MAX, receive_file, request_file};
 use super::error::{TransferError, keys};
+use super::recover::{RecoveryFlags, recover};
 use super::series::Series;
 use crate::client::{Access, AccessFlags, ClientError, Connection};
 use crate::config::HostPort;
@@ -33,6 +34,8 @@ pub struct BackupFlags {
     #[arg(long, value_name = "COUNT")]
     keep: Option<NonZeroUsize>,
     #[command(flatten)]
+    recovery: RecoveryFlags,
+    #[command(flatten)]
     pub access: AccessFlags,
 }
 
@@ -44,6 +47,16 @@ pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
     let series = flags.keep.map(|keep_count| Series { directory: &flags.file, keep_count });
     let path = series.as_ref().map_or_else(|| Ok(flags.file.clone()), Series::prepare).map_err(failed)?;
     let mut destination = Destination::open(&path).map_err(failed)?;
+    if !flags.recovery.data_dir.is_empty() {
+        // Its time is not recorded, because it may hold old data or only a part.
+        let name = destination.name();
+        let (summary, sources) = recover(&flags.recovery, flags.with_settings, destination).map_err(failed)?;
+        let mut text = sources + &report(flags, &summary, &name);
+        if is_stream(&path) {
+            eprint!("{}", std::mem::take(&mut text));
+        }
+        return Ok(text);
+    }
     let downloaded = download(flags, access, &mut destination).map_err(failed)?;
     let mut text = report(flags, &downloaded, &destination.name());
     destination.complete().map_err(failed)?;
@@ -70,7 +83,7 @@ pub(crate) fn record_backup(node: &HostPort, access: &Access) -> Result<(), Clie
     connection.request(&["REPLCONF", "rdb-stored", "1"]).map(drop)
 }
 
-fn download(flags: &BackupFlags, access: &Access, destination: &mut Destination) -> Result<Downloaded, TransferError> {
+fn download(flags: &BackupFlags, access: &Access, destination: &mut Destination) -> Result<FileSummary, TransferError> {
     let mut connection = Connection::open(&flags.node, access, SILENCE_MAX)?;
     connection.require_kvorum()?;
     if flags.with_settings {
@@ -81,19 +94,20 @@ fn download(flags: &BackupFlags, access: &Access, destination: &mut Destination)
     receive_file(connection, destination, &name)
 }
 
-fn report(flags: &BackupFlags, downloaded: &Downloaded, name: &Path) -> String {
-    let readers = match downloaded.version {
+fn report(flags: &BackupFlags, summary: &FileSummary, name: &Path) -> String {
+    let readers = match summary.version {
         Version::REDIS_5_0 => "Valkey, and Redis 5",
         Version::REDIS_7_0 => "Valkey, and Redis 7.0",
         Version::REDIS_7_2 => "Valkey, and Redis 7.2",
         Version::REDIS_7_4 => "Redis 7.4",
         Version(_) => "Redis 8.8",
     };
+    let modules = if summary.needs_modules { ", given modules that read its JSON or Bloom keys" } else { "" };
     let settings = if flags.with_settings {
         "It includes the ACL users and the cluster-wide settings."
     } else {
         "It leaves out ACL users and settings; --with-settings includes them."
     };
-    let (keys, size, name) = (keys(downloaded.key_count), HumanBytes(downloaded.bytes), name.display());
-    format!("Saved {keys} ({size}) to {name}.\nThe file also loads in {readers} or later.\n{settings}\n")
+    let (keys, size, name) = (keys(summary.key_count), HumanBytes(summary.bytes), name.display());
+    format!("Saved {keys} ({size}) to {name}.\nThe file also loads in {readers} or later{modules}.\n{settings}\n")
 }

@@ -16,10 +16,12 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(300);
 const REPORT_INTERVAL_BYTES: u64 = 1 << 20;
 
 #[derive(Debug)]
-pub struct Downloaded {
+pub struct FileSummary {
     pub key_count: u64,
     pub bytes: u64,
     pub version: Version,
+    /// It has JSON documents or Bloom filters.
+    pub needs_modules: bool,
 }
 
 /// Writes what is read through it.
@@ -50,7 +52,7 @@ pub fn request_file(connection: &mut Connection) -> Result<(), ClientError> {
 }
 
 /// Copies the requested file to `file`. `path` names that file in errors.
-pub fn receive_file(connection: Connection, file: impl Write, path: &Path) -> Result<Downloaded, TransferError> {
+pub fn receive_file(connection: Connection, file: impl Write, path: &Path) -> Result<FileSummary, TransferError> {
     let name = connection.address.to_string();
     let mut tee = Tee { source: connection.stream, copy: BufWriter::new(file), has_copy_failed: false };
     match read_to_end(&mut tee, &name) {
@@ -60,10 +62,12 @@ pub fn receive_file(connection: Connection, file: impl Write, path: &Path) -> Re
     }
 }
 
-fn read_to_end(source: impl Read, name: &str) -> Result<Downloaded, FileError> {
+fn read_to_end(source: impl Read, name: &str) -> Result<FileSummary, FileError> {
     let mut reader = FileReader::new(source)?.without_values();
     let (mut bar, mut key_count, mut report_at) = (progress::bar(None), 0, 0);
+    let mut needs_modules = false;
     while let Some(record) = reader.next_record()? {
+        needs_modules |= matches!(&record, Record::Key(key) if key.is_of_module());
         match record {
             Record::Key(_) | Record::ForeignKey { .. } => key_count += 1,
             Record::Field { name, value } if name == KEY_COUNT_FIELD => {
@@ -78,7 +82,7 @@ fn read_to_end(source: impl Read, name: &str) -> Result<Downloaded, FileError> {
             bar.set_message(format!("received {} from {name}", HumanBytes(reader.offset())));
         }
     }
-    Ok(Downloaded { key_count, bytes: reader.offset(), version: reader.version() })
+    Ok(FileSummary { key_count, bytes: reader.offset(), version: reader.version(), needs_modules })
 }
 
 impl<R: Read, W: Write> Read for Tee<R, W> {

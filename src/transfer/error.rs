@@ -9,6 +9,7 @@ use super::replay::ReplayError;
 use crate::client::ClientError;
 use crate::config::HostPort;
 use crate::files::CarriedError;
+use crate::raft::SalvageError;
 use crate::rdb::file::{FileError, shown_key};
 use crate::tls::TlsError;
 
@@ -18,6 +19,8 @@ pub enum TransferError {
     Client(#[from] ClientError),
     #[error(transparent)]
     Tls(#[from] TlsError),
+    #[error(transparent)]
+    Salvage(#[from] SalvageError),
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
     #[error("{name}: {source}")]

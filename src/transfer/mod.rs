@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `backup`, `import` | the two commands |
 //! | `destination`, `series` | where a backup goes: a file or standard output; a directory with retention |
+//! | `recover`, `images` | a backup from data directories; writing keys that this process holds |
 //! | `in_process` | the import that a new node runs for itself |
 //! | `check`, `load` | an import's two passes over its dumps |
 //! | `settings` | restoring the users and settings that a backup carries |
@@ -24,6 +25,7 @@ mod download;
 mod dump;
 mod error;
 mod follow;
+mod images;
 mod import;
 mod in_process;
 mod large;
@@ -31,6 +33,7 @@ mod load;
 mod migrate;
 mod pieces;
 mod rebuild;
+mod recover;
 mod replay;
 mod scan;
 mod series;

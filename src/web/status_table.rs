@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use comfy_table::{Table, presets};
 
 use crate::cluster::{
     ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, ReplicaStatus,
 };
-use crate::config::Storage;
+use crate::config::{Storage, TimeSpan};
 
 /// First what is wrong, then the nodes, then the groups.
 pub fn table(status: &ClusterStatus) -> String {
@@ -22,28 +23,7 @@ pub fn table(status: &ClusterStatus) -> String {
     status.following.iter().for_each(|following| line(format_args!("{following}")));
     line(format_args!(""));
 
-    let nodes = status.nodes.iter().map(|node| {
-        let data = status.groups.iter().filter(|group| group.id != 0);
-        let leads = data.filter(|group| group.leader.as_ref() == Some(&node.id)).count();
-        let asked = if node.id == status.asked { "*" } else { "" };
-        let id = node.id.chars().take(8).collect();
-        vec![
-            format!("{}{asked}", node.address),
-            if node.leaves && node.state != NodeState::Leaving {
-                format!("{}, leaving", word(node.state))
-            } else {
-                word(node.state).to_string()
-            },
-            leads.to_string(),
-            node.peer_address.clone(),
-            id,
-            node.memory.map_or("?".to_owned(), memory_text),
-            node.zone.clone().unwrap_or_default(),
-        ]
-    });
-    let zone = if status.nodes.iter().any(|node| node.zone.is_some()) { "ZONE" } else { "" };
-    let titles = ["NODE", "STATE", "LEADS", "PEER ADDRESS", "ID", "MEMORY", zone];
-    line(format_args!("{}", columns(&titles, nodes.collect())));
+    line(format_args!("{}", node_table(status)));
     for [one, other] in &status.cuts {
         line(format_args!("{one} and {other} are not connected to each other: their logs say why"));
     }
@@ -81,6 +61,33 @@ pub fn table(status: &ClusterStatus) -> String {
         line(format_args!("{held}"));
     }
     text
+}
+
+fn node_table(status: &ClusterStatus) -> String {
+    let has_zones = status.nodes.iter().any(|node| node.zone.is_some());
+    let has_history = status.nodes.iter().any(|node| node.history_seconds.is_some());
+    let rows = status.nodes.iter().map(|node| {
+        let data = status.groups.iter().filter(|group| group.id != 0);
+        let leads = data.filter(|group| group.leader.as_ref() == Some(&node.id)).count();
+        let asked = if node.id == status.asked { "*" } else { "" };
+        let leaving = if node.leaves && node.state != NodeState::Leaving { ", leaving" } else { "" };
+        let history = node.history_seconds.map(|seconds| TimeSpan(Duration::from_secs(seconds)).rounded());
+        let mut row = vec![
+            format!("{}{asked}", node.address),
+            format!("{}{leaving}", word(node.state)),
+            leads.to_string(),
+            node.peer_address.clone(),
+            node.id.chars().take(8).collect(),
+            node.memory.map_or("?".to_owned(), memory_text),
+        ];
+        row.extend(has_zones.then(|| node.zone.clone().unwrap_or_default()));
+        row.extend(history);
+        row
+    });
+    let mut titles = vec!["NODE", "STATE", "LEADS", "PEER ADDRESS", "ID", "MEMORY"];
+    titles.extend(has_zones.then_some("ZONE"));
+    titles.extend(has_history.then_some("HISTORY"));
+    columns(&titles, rows.collect())
 }
 
 fn proxy_rows(status: &ClusterStatus) -> Vec<Vec<String>> {
@@ -381,6 +388,7 @@ pub fn example() -> ClusterStatus {
         peer_address: format!("10.0.0.{number}:17001"),
         state,
         zone: None,
+        history_seconds: None,
         leaves: state == NodeState::Leaving,
         memory: (number < 3).then(|| NodeMemory { used_bytes: 3 << 19, max_bytes: u64::from(number - 1) << 21 }),
     };

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::harness::{Cluster, ClusterClient, Node, Reply, eventually, read_reply};
+use crate::transfer::tools::{digests_in, digests_of, directories_of, recover};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const TAR_BLOCK_BYTES: usize = 512;
@@ -155,4 +156,18 @@ fn the_directories_of_a_cluster_of_release_0_2_open_with_every_value_user_and_fu
 #[test]
 fn the_directory_of_a_single_node_of_release_0_2_opens_with_every_value_user_and_function() {
     check_fixture_of_0_2("single.tar.xz", 1);
+}
+
+#[test]
+fn a_backup_from_the_directories_of_each_release_has_what_their_nodes_serve() {
+    for release in ["0.1", "0.2"] {
+        for (fixture, node_count) in [("single", 1), ("cluster", 3)] {
+            let (mut cluster, _) = unpack_archive(&format!("release-{release}/{fixture}.tar.xz"), node_count);
+            let (file, report) = recover(&directories_of(&cluster), &[]).unwrap();
+            assert!(!report.contains("Warning"), "{report}");
+            cluster.nodes.iter_mut().for_each(Node::start);
+            cluster.wait_ready();
+            assert_eq!(digests_in(&file), digests_of(&cluster), "{release} {fixture}");
+        }
+    }
 }

@@ -16,6 +16,7 @@ CHART = CONF / "helm/kvorum"
 MINIMAL = {"auth": {"password": PASSWORD}}
 EVERYTHING = {
     "size": 4,
+    "history": "6h",
     "auth": {"existingSecret": "login"},
     "memory": {"maxmemory": 100_000_000},
     "tls": {"enabled": True, "existingSecret": "certificate"},
@@ -72,9 +73,6 @@ def check_values(network: Network) -> None:
         words = ["helm", "template", CHART, "--kube-version", "1.34.0", "--set", f"auth.password=x,{values}"]
         done = subprocess.run(words, capture_output=True, text=True)
         assert done.returncode != 0 and expected in done.stderr, (values, done.stderr)
-    for history, flags in ("", []), ("6h", ["--history", "6h"]):
-        pod = render("kvorum", MINIMAL | {"history": history})["StatefulSet", "kvorum"]["spec"]["template"]["spec"]
-        assert pod["containers"][0]["args"] == ["server", *flags]
     ok("helm: the chart passes helm lint, and refuses wrong values")
 
 
@@ -126,6 +124,7 @@ def check_monitoring(objects: Objects, name: str, node: NodePod) -> None:
     (endpoint,) = monitor["podMetricsEndpoints"]
     url = f"{endpoint['scheme']}://{node.address}:{node.ports[endpoint['port']]}/metrics"
     wait("the backup's time", lambda: re.search(r"\nkvorum_last_backup_timestamp_seconds [1-9]", get(url)))
+    wait("the history", lambda: re.search(r"\nkvorum_history_seconds [1-9]", get(url)))
     (group,) = yaml.safe_load((CONF / "prometheus/alerts.yaml").read_text())["groups"]
     group["rules"] = [rule for rule in group["rules"] if rule["alert"] != "KvorumNoBackup"]
     assert objects["PrometheusRule", name]["spec"]["groups"] == [group]

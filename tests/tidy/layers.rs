@@ -63,6 +63,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "memory",
             "group",
             "replication",
+            "offline",
         ],
     ),
     (

@@ -1,10 +1,11 @@
 //! Runs the two commands, and makes and reads RDB files.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use kvorum::command::rdb_file::{Checksum, FileReader, Record};
+use kvorum::command::rdb_file::{Checksum, FileReader, Record, payload_of};
 use kvorum::keyspace::AnyValue;
 
 use crate::cluster::harness::Cluster;
@@ -78,4 +79,52 @@ pub fn keys_in(file: &[u8]) -> BTreeMap<String, String> {
 pub fn backed_up(cluster: &Cluster) -> BTreeMap<String, String> {
     succeed(cluster, &["backup", "backup.rdb"]);
     keys_in(&std::fs::read(cluster.directory().join("backup.rdb")).expect("it was written"))
+}
+
+/// A checksum of each function library, and of each key's value and expiry.
+pub type Digests = BTreeMap<String, u32>;
+
+pub fn digests_in(file: &[u8]) -> Digests {
+    let (mut reader, mut digests) = (FileReader::new(file).expect("an RDB file"), Digests::new());
+    while let Some(record) = reader.next_record().expect("a sound file") {
+        let (name, bytes) = match record {
+            Record::Key(key) => {
+                let name = format!("{} {} {:?}", key.database, key.name.escape_ascii(), key.expire_at);
+                (name, payload_of(key.decode().expect("a sound value")))
+            }
+            Record::Library(source) => (format!("{:.30}", source.escape_ascii().to_string()), source),
+            _ => continue,
+        };
+        assert!(digests.insert(name, crc32fast::hash(&bytes)).is_none(), "{VIOLATION}a key is in the file twice");
+    }
+    digests
+}
+
+/// The digests of what the cluster serves now.
+pub fn digests_of(cluster: &Cluster) -> Digests {
+    succeed(cluster, &["backup", "backup.rdb"]);
+    digests_in(&std::fs::read(cluster.directory().join("backup.rdb")).expect("it was written"))
+}
+
+/// The file and the report of `kvorum backup - --data-dir`, or its error.
+pub fn recover(directories: &[&Path], flags: &[&str]) -> Result<(Vec<u8>, String), String> {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_kvorum"));
+    let output = command.args(["backup", "-", "--data-dir"]).args(directories).args(flags).output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(matches!(output.status.code(), Some(0..=2)), "{text}");
+    if output.status.success() { Ok((output.stdout, text)) } else { Err(text) }
+}
+
+pub fn directories_of(cluster: &Cluster) -> Vec<&Path> {
+    cluster.nodes.iter().map(|node| node.directory.as_path()).collect()
+}
+
+/// Draws numbers below its argument. `KVORUM_RECOVERY_SEED` selects other ones.
+pub fn seeded() -> impl FnMut(usize) -> usize {
+    let mut state: u64 = std::env::var("KVORUM_RECOVERY_SEED").map_or(1, |seed| seed.parse().expect("a number"));
+    println!("KVORUM_RECOVERY_SEED={state}");
+    move |limit| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 33) as usize % limit
+    }
 }

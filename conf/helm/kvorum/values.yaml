@@ -30,7 +30,7 @@ storage:
   # Default: the default StorageClass.
   className: ""
 
-# Leave this empty: nodes do not accept --history yet, and would not start.
+# How far back `kvorum backup --until` can go, such as 6h. It needs disk storage, and room for the writes of that time.
 history: ""
 
 memory:

@@ -44,7 +44,7 @@ const ROLLBACK_TEXT: &str = "A leader has found that entries which this node ack
     restored from an older copy, or the disk lost them.";
 const POWER_LOSS_TEXT: &str = "This machine was restarted while the node ran with appendfsync everysec or no and had not been stopped, or its disk failed \
     to sync the log in such a mode. Writes that it acknowledged before may be missing here: about the last second's with everysec, about the last half minute's with no.";
-pub const LOG_DIRECTORY: &str = "log";
+pub const LOG_DIRECTORY: &str = crate::raft::disk::LOG_DIRECTORY;
 /// All that a node has.
 const MOVED: [&str; 3] = ["groups", LOG_DIRECTORY, node_file::FILE_NAME];
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);

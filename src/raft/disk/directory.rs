@@ -7,6 +7,10 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
+/// The folders of a data directory that hold the log, and the replicas' snapshots.
+pub const LOG_DIRECTORY: &str = "log";
+pub const GROUPS_DIRECTORY: &str = "groups";
+
 /// Options for writing a file which, if it is created, only its owner can read.
 pub fn private_file() -> OpenOptions {
     let mut options = File::options();

@@ -6,5 +6,8 @@
 mod directory;
 pub mod node_file;
 
-pub use directory::{create_directory, is_crowded, is_full, named, private_file, replace_file, sync_directory};
-pub use node_file::{JOIN_ANEW, Membership, NodeFile, NodeRecord, SET_ASIDE};
+pub use directory::{
+    GROUPS_DIRECTORY, LOG_DIRECTORY, create_directory, is_crowded, is_full, named, private_file, replace_file,
+    sync_directory,
+};
+pub use node_file::{JOIN_ANEW, JOIN_OR_SALVAGE, Membership, NodeFile, NodeRecord, SET_ASIDE};

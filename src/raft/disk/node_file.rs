@@ -31,6 +31,9 @@ pub const SET_ASIDE: &str = "set-aside";
 /// that clients of the old one know.
 pub const JOIN_ANEW: &str =
     "if other nodes hold its data, move the data directory away and start with --join HOST:PORT of one of them";
+/// The same advice for a directory that is damaged.
+pub const JOIN_OR_SALVAGE: &str = "if other nodes hold its data, move the data directory away and start with --join \
+    HOST:PORT of one of them. If none does, save what can be read with `kvorum backup FILE --data-dir DIR`";
 
 /// What survives a restart beside the log and the snapshots.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -132,7 +135,7 @@ impl NodeFile {
     pub fn read(directory: &Path) -> io::Result<Option<NodeRecord>> {
         let path = Self::path(directory);
         let damaged = || {
-            let text = format!("{} is damaged: restore it from a backup, or, {JOIN_ANEW}", path.display());
+            let text = format!("{} is damaged: restore it from a backup, or, {JOIN_OR_SALVAGE}", path.display());
             io::Error::new(io::ErrorKind::InvalidData, text)
         };
         match fs::read(&path) {

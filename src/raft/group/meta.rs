@@ -34,17 +34,50 @@ const PROPOSAL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// What the meta group's state machine holds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct MetaContent {
-    log_id: Option<LogId>,
+pub struct MetaContent {
+    pub log_id: Option<LogId>,
     membership: StoredMembership,
     /// `None` until the founding plan has been applied.
-    topology: Option<Topology>,
+    pub topology: Option<Topology>,
     /// Events before those of the topology. In a snapshot they follow the rest, where builds that kept none neither write nor read.
     #[serde(skip)]
     archive: VecDeque<Event>,
 }
 
 impl MetaContent {
+    pub fn read(mut reader: SnapshotReader) -> io::Result<Self> {
+        let (mut block, mut rest) = (Vec::new(), Vec::new());
+        if !reader.next(&mut block)? || reader.next(&mut rest)? {
+            return Err(reader.damaged("a meta snapshot has exactly one block"));
+        }
+        Self::decode(&block).map_err(|_| reader.damaged("its content does not decode"))
+    }
+
+    /// Returns the header and the answer of the entry's op, if it has one.
+    pub fn apply(&mut self, entry: &Entry) -> io::Result<Option<(BatchHeader, Answer)>> {
+        let mut answered = None;
+        match &entry.payload {
+            EntryPayload::Blank => (),
+            EntryPayload::Membership(membership) => {
+                self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+            }
+            EntryPayload::Normal(batch) => answered = Some(self.apply_batch(batch)?),
+        }
+        self.log_id = Some(entry.log_id);
+        Ok(answered)
+    }
+
+    fn apply_batch(&mut self, batch: &Batch) -> io::Result<(BatchHeader, Answer)> {
+        let (header, body) = batch::decode(batch).map_err(io::Error::other)?;
+        if header.kind != BatchKind::Meta {
+            return Err(io::Error::other("ops of a data group in the meta group's log"));
+        }
+        let op: MetaOp = postcard::from_bytes(&body).map_err(io::Error::other)?;
+        let answer = apply_meta(&mut self.topology, &op, header.stamp);
+        self.topology.iter_mut().for_each(|topology| topology.archive_events(&mut self.archive));
+        Ok((header, answer))
+    }
+
     fn encode(&self) -> postcard::Result<Vec<u8>> {
         let trailer = self.topology.as_ref().map(Topology::encode_trailer).unwrap_or_default();
         Ok([postcard::to_stdvec(&(self, &self.archive))?, trailer].concat())
@@ -222,27 +255,8 @@ impl MetaMachine {
 
     fn apply_entry(&self, entry: &Entry) -> io::Result<()> {
         let mut content = self.state.content.lock();
-        match &entry.payload {
-            EntryPayload::Blank => (),
-            EntryPayload::Membership(membership) => {
-                content.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-            }
-            EntryPayload::Normal(batch) => self.apply_batch(&mut content, batch)?,
-        }
-        content.log_id = Some(entry.log_id);
-        Ok(())
-    }
-
-    fn apply_batch(&self, content: &mut MetaContent, batch: &Batch) -> io::Result<()> {
-        let (header, body) = batch::decode(batch).map_err(io::Error::other)?;
-        if header.kind != BatchKind::Meta {
-            return Err(io::Error::other("ops of a data group in the meta group's log"));
-        }
-        let op: MetaOp = postcard::from_bytes(&body).map_err(io::Error::other)?;
-        let MetaContent { topology, archive, .. } = content;
-        let answer = apply_meta(topology, &op, header.stamp);
-        topology.iter_mut().for_each(|topology| topology.archive_events(archive));
-        self.state.publish(topology.as_ref());
+        let Some((header, answer)) = content.apply(entry)? else { return Ok(()) };
+        self.state.publish(content.topology.as_ref());
         if header.origin == self.state.origin
             && let Some(waiting) = self.state.waiting.lock().remove(&header.seq)
         {
@@ -254,12 +268,7 @@ impl MetaMachine {
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> io::Result<MetaContent> {
-    let mut reader = SnapshotReader::open(disk, path)?;
-    let (mut block, mut rest) = (Vec::new(), Vec::new());
-    if !reader.next(&mut block)? || reader.next(&mut rest)? {
-        return Err(reader.damaged("a meta snapshot has exactly one block"));
-    }
-    MetaContent::decode(&block).map_err(|_| reader.damaged("its content does not decode"))
+    MetaContent::read(SnapshotReader::open(disk, path)?)
 }
 
 /// Holds a copy of the content as of its creation.

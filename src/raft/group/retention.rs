@@ -13,6 +13,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftStateMachine;
 
 use crate::cluster::{GroupId, ReplicaId};
+use crate::raft::disk::GROUPS_DIRECTORY;
 use crate::raft::group::maintenance::ENTRIES_PURGED_AT_ONCE;
 use crate::raft::log::{GroupLog, NodeLog, Pin};
 use crate::raft::types::TypeConfig;
@@ -75,7 +76,7 @@ pub fn forget_others(
 }
 
 fn replicas_directory(data_directory: &Path) -> PathBuf {
-    data_directory.join("groups")
+    data_directory.join(GROUPS_DIRECTORY)
 }
 
 /// Where a replica's snapshots are.
@@ -84,7 +85,7 @@ pub fn replica_directory(data_directory: &Path, group: GroupId, replica: Replica
 }
 
 /// The replica whose directory this is; `None` for what others have put there.
-fn replica_of(directory: &Path) -> Option<(GroupId, ReplicaId)> {
+pub fn replica_of(directory: &Path) -> Option<(GroupId, ReplicaId)> {
     let (group, replica) = directory.file_name()?.to_str()?.split_once('-')?;
     Some((GroupId(group.parse().ok()?), ReplicaId(replica.parse().ok()?)))
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::platform;
 use crate::raft::disk::{create_directory, private_file, sync_directory};
 use crate::raft::log::direct::DirectFile;
+use crate::raft::log::history;
 use crate::raft::log::removal::{self, mark_open};
 
 pub trait Disk: std::fmt::Debug + Send + Sync {
@@ -28,6 +29,10 @@ pub trait Disk: std::fmt::Debug + Send + Sync {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
     /// Who has it open can read it; its space may come back later.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Removes a segment or a snapshot that is no longer needed. `--history` may keep it under another name.
+    fn retire(&self, path: &Path) -> io::Result<()> {
+        self.remove(path)
+    }
     /// In place of what `to` was, if there was anything.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// What this process may still take of the directory's file system.
@@ -82,6 +87,10 @@ impl Disk for RealDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         removal::remove(path)
+    }
+
+    fn retire(&self, path: &Path) -> io::Result<()> {
+        history::retire(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

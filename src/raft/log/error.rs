@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::raft::disk::{JOIN_ANEW, is_crowded};
+use crate::raft::disk::{JOIN_OR_SALVAGE, is_crowded};
 use crate::raft::level::newer_format;
 use crate::raft::log::format::VERSION;
 
@@ -29,22 +29,22 @@ pub enum LogError {
     Locked { path: PathBuf },
     #[error(
         "{} is corrupt at byte {offset}: batch {lsn} had reached the disk and is damaged or missing. This is not a torn write; \
-         restore the file, or, {JOIN_ANEW}",
+         restore the file, or, {JOIN_OR_SALVAGE}",
         path.display()
     )]
     Corrupt { path: PathBuf, offset: u64, lsn: u64 },
     #[error(
         "{} holds a batch at byte {offset} that matches its checksum but makes no sense: it was written by another version or a faulty one. Start the \
-         version that wrote it, or, {JOIN_ANEW}",
+         version that wrote it, or, {JOIN_OR_SALVAGE}",
         path.display()
     )]
     Undecodable { path: PathBuf, offset: u64 },
     #[error(
-        "log segments before {} are missing: it needs entries up to {index} of group {group}. Restore them, or, {JOIN_ANEW}",
+        "log segments before {} are missing: it needs entries up to {index} of group {group}. Restore them, or, {JOIN_OR_SALVAGE}",
         path.display()
     )]
     Missing { path: PathBuf, group: u32, index: u64 },
-    #[error("{} is corrupt at byte 0: it does not begin as a log segment does. Restore the file, or, {JOIN_ANEW}", path.display())]
+    #[error("{} is corrupt at byte 0: it does not begin as a log segment does. Restore the file, or, {JOIN_OR_SALVAGE}", path.display())]
     Foreign { path: PathBuf },
     #[error("{}", newer_format(path, *version, VERSION))]
     Version { path: PathBuf, version: u32 },

@@ -162,6 +162,10 @@ pub fn read_segment_header(bytes: &[u8]) -> SegmentHeader {
     }
 }
 
+pub fn unchecked_salt(header: &[u8; SEGMENT_HEADER_BYTES]) -> Salt {
+    Salt((&header[SEGMENT_MAGIC.len() + size_of_val(&VERSION)..]).get_u64_le())
+}
+
 /// Writes the header of a batch over the first bytes of `batch`, which hold `BATCH_HEADER_BYTES` of room and the body. Returns the crc.
 pub fn seal(batch: &mut [u8], salt: Salt, header: BatchHeader) -> u32 {
     let body_bytes = u32::try_from(batch.len() - BATCH_HEADER_BYTES).expect("a batch is far below 4 GiB");

@@ -14,6 +14,8 @@
 //! | `durable_lsn` | how far the log was synced, for the next start |
 //! | `recover` | reading the segments at start: torn tail or corruption |
 //! | `search` | behind damage, for a batch that tells corruption from a torn tail |
+//! | `salvage` | reading what is sound in the segments, for a backup from a directory |
+//! | `history` | old segments and snapshots that `--history` keeps |
 //! | `disk` | the file operations, also of snapshots, which tests replace (`memory_disk`) |
 //! | `node_log` | opening, the handles, closing |
 //! | `failed_sync` | the mark that a sync failed, where it was not waited for |
@@ -29,6 +31,7 @@ mod format;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod held;
+mod history;
 #[cfg(test)]
 mod memory_disk;
 mod node_log;
@@ -37,6 +40,7 @@ mod queue;
 mod recover;
 mod removal;
 mod room;
+mod salvage;
 mod search;
 mod segments;
 #[cfg(test)]
@@ -53,13 +57,17 @@ mod tests_moved;
 mod writer;
 
 pub use disk::{Disk, DiskFile, RealDisk};
+pub use durable_lsn::read as read_durable_lsn;
 pub use error::LogError;
-pub use format::entries_of;
+pub use format::{LogKey, Record, entries_of};
+pub(crate) use history::{HISTORY_DIRECTORY, History, parse_retired, retire_replica};
 #[cfg(test)]
 pub use memory_disk::{Fault, MemoryDisk};
 pub use node_log::{Fsync, LogOptions, NodeLog, Pin, Recovered};
-pub use removal::remove_directory;
+pub use removal::mark_open;
 pub use room::Room;
+pub use salvage::{Salvaged, StoredSegment, salvage};
+pub use segments::first_lsn;
 #[cfg(test)]
 pub use simulated::{SimulatedLog, SimulatedWriter};
 pub use space::{Space, watch_space};

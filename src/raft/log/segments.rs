@@ -547,7 +547,7 @@ impl Segments {
             if oldest.is_needed(marks) {
                 break;
             }
-            match self.disk.remove(&oldest.path).map_err(|error| LogError::io("remove", &oldest.path, error)) {
+            match self.disk.retire(&oldest.path).map_err(|error| LogError::io("remove", &oldest.path, error)) {
                 Ok(()) => (),
                 // Some file systems need space for that, too. It goes later.
                 Err(LogError::Full { .. }) => break,

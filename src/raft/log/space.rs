@@ -38,6 +38,8 @@ pub struct Space {
     refused: Mutex<BTreeMap<GroupId, Refused>>,
     /// Peers that are connected.
     peers: Mutex<BTreeMap<NodeId, DiskSpace>>,
+    /// How far back `--history` reaches on this disk; `None` if it is off.
+    pub(crate) history_seconds: Mutex<Option<u64>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +57,7 @@ impl Refused {
 
 impl Space {
     pub fn new(room: Arc<Room>) -> Self {
-        Self { room, refused: Mutex::default(), peers: Mutex::default() }
+        Self { room, refused: Mutex::default(), peers: Mutex::default(), history_seconds: Mutex::default() }
     }
 
     pub fn room(&self) -> Arc<Room> {

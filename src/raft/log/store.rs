@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::raft::blocking::blocking;
-use crate::raft::disk::JOIN_ANEW;
+use crate::raft::disk::JOIN_OR_SALVAGE;
 use crate::raft::lease::LeaseCell;
 use crate::raft::log::format::{LogKey, Record, put_entry};
 use crate::raft::log::place::Found;
@@ -122,7 +122,7 @@ impl GroupLog {
         Err(io::Error::new(
             io::ErrorKind::NotFound,
             format!(
-                "{} lacks the snapshot of entries up to {}, which the log no longer holds ({found}): restore the directory, or, {JOIN_ANEW}",
+                "{} lacks the snapshot of entries up to {}, which the log no longer holds ({found}): restore the directory, or, {JOIN_OR_SALVAGE}",
                 directory.display(),
                 purged.index
             ),

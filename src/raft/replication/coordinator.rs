@@ -23,7 +23,7 @@ use crate::keyspace::HashSecret;
 use crate::raft::blocking::blocking;
 use crate::raft::disk::{JOIN_ANEW, NodeFile, is_full};
 use crate::raft::group::{Founding, LeaderSighting, MetaReplica, Replica, ReplicaSeed, leader_transfer, retention};
-use crate::raft::log::{WRITTEN_AGAIN_MAX, remove_directory};
+use crate::raft::log::{WRITTEN_AGAIN_MAX, retire_replica};
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::parts::Parts;
 use crate::raft::replication::recovery::Recovery;
@@ -348,7 +348,7 @@ impl Coordinator {
             self.proposals.spawn(async move {
                 let removed = directory.clone();
                 // Tried again at the next change or start.
-                if let Err(error) = blocking(move || remove_directory(&removed)).await.flatten() {
+                if let Err(error) = blocking(move || retire_replica(&removed)).await.flatten() {
                     tracing::warn!(%error, directory = %directory.display(), "a removed replica's directory stays");
                 }
             });

@@ -1,17 +1,9 @@
 //! How much memory a node's replicas take, for INFO, /metrics and the cluster's status.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use futures_util::future::join_all;
-
-use crate::cluster::{NodeId, NodeMemory};
+use crate::cluster::NodeMemory;
 use crate::raft::replication::handle::Replication;
-use crate::raft::transport::Ask;
-
-/// A node that does not answer in this time is shown without its memory.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Replication {
     /// The data of all replicas here, led or not, and its limit.
@@ -32,15 +24,5 @@ impl Replication {
     /// About how much memory the logs of the data replicas here take.
     pub fn log_memory_bytes(&self) -> u64 {
         self.groups().iter().map(|group| group.log.resident_bytes()).sum()
-    }
-
-    /// The memory of this node and of each peer that answers.
-    pub(super) async fn memory_everywhere(&self) -> BTreeMap<NodeId, NodeMemory> {
-        let ask = async |node: NodeId| {
-            let answer = self.ask(node, Ask::Memory, &[], ANSWER_WAIT_MAX).await.ok()?;
-            Some((node, postcard::from_bytes(&answer).ok()?))
-        };
-        let peers = self.reachable().into_iter();
-        join_all(peers.map(ask)).await.into_iter().flatten().chain([(self.node, self.memory())]).collect()
     }
 }

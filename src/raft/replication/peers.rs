@@ -115,6 +115,7 @@ async fn answer(replication: &Arc<Replication>, kind: Ask, body: &Bytes) -> Vec<
         Ask::Survey => encode(&replication.replica_reports()),
         Ask::Config => encode(&replication.answer_config(body).await),
         Ask::Memory => encode(&replication.memory()),
+        Ask::History => encode(&*replication.space().history_seconds.lock()),
         Ask::LedGroups => replication.encoded_led_groups().await,
         Ask::Move => replication.answer_move(body).await,
         Ask::MovePart => encode(&replication.take_part(body)),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{
@@ -76,7 +77,12 @@ impl Replication {
     /// The cluster as this node sees it, with the leaders' own figures.
     pub async fn status(&self) -> ClusterStatus {
         let topology = self.topology();
-        let (led, memory) = tokio::join!(self.led_everywhere(), self.memory_everywhere());
+        let own_history = *self.space().history_seconds.lock();
+        let (led, memory, history) = tokio::join!(
+            self.led_everywhere(),
+            self.memory_everywhere(),
+            self.ask_all_nodes(Ask::History, own_history)
+        );
         let meta = topology.meta_members().into_iter().map(|(replica, (node, _))| (replica, node)).collect();
         let all =
             |info: &GroupInfo| info.replicas.iter().chain(&info.departing).map(|(id, node)| (*id, *node)).collect();
@@ -90,7 +96,7 @@ impl Replication {
             cluster_id: topology.cluster_id().to_string(),
             epoch: topology.epoch().0,
             asked: self.node().to_string(),
-            nodes: self.node_statuses(&topology, led.get(&GroupId::META), &memory),
+            nodes: self.node_statuses(&topology, led.get(&GroupId::META), &memory, &history),
             proxies: self.proxy_statuses(),
             following: self.follow_status().await,
             groups: groups.collect(),
@@ -118,6 +124,19 @@ impl Replication {
             led.extend(answer);
         }
         led
+    }
+
+    pub(super) async fn memory_everywhere(&self) -> BTreeMap<NodeId, NodeMemory> {
+        self.ask_all_nodes(Ask::Memory, self.memory()).await
+    }
+
+    /// This node's answer, and that of each peer that answers in time.
+    async fn ask_all_nodes<T: DeserializeOwned>(&self, kind: Ask, own: T) -> BTreeMap<NodeId, T> {
+        let ask = async |node: NodeId| {
+            let answer = self.ask(node, kind, &[], ANSWER_WAIT_MAX).await.ok()?;
+            Some((node, postcard::from_bytes(&answer).ok()?))
+        };
+        join_all(self.reachable().into_iter().map(ask)).await.into_iter().flatten().chain([(self.node, own)]).collect()
     }
 
     /// The answer to a peer that makes a status.
@@ -154,6 +173,7 @@ impl Replication {
         topology: &Topology,
         meta: Option<&LedGroup>,
         memory: &BTreeMap<NodeId, NodeMemory>,
+        history: &BTreeMap<NodeId, Option<u64>>,
     ) -> Vec<NodeStatus> {
         let connected: BTreeSet<NodeId> =
             self.peers().iter().filter(|peer| peer.connected_for.is_some()).map(|peer| peer.node).collect();
@@ -181,6 +201,7 @@ impl Replication {
             state: state(*node),
             leaves: topology.draining(*node).is_some(),
             memory: memory.get(node).copied(),
+            history_seconds: history.get(node).copied().flatten(),
             zone: topology.zones().of(*node).map(str::to_owned),
         };
         topology.nodes().iter().map(status).collect()

@@ -86,7 +86,7 @@ impl SnapshotFiles {
         }
         for other in others {
             // A leftover costs disk space only, and the next start tries again.
-            let _ = self.disk.remove(&other);
+            let _ = self.disk.retire(&other);
         }
         *self.current.lock() = Some((meta, SnapshotFile::new(path, len)));
         Ok(())
@@ -162,7 +162,7 @@ impl SnapshotFiles {
             && old.path != path
         {
             // A leftover costs disk space only, and the next start prefers the newer file.
-            let _ = self.disk.remove(&old.path);
+            let _ = self.disk.retire(&old.path);
         }
         Ok(Some(GroupSnapshot { meta: meta.clone(), snapshot }))
     }

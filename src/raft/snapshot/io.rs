@@ -20,7 +20,7 @@ use bytes::{BufMut, BytesMut};
 
 use crate::cluster::FIRST_LEVEL;
 use crate::command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
-use crate::raft::disk::JOIN_ANEW;
+use crate::raft::disk::JOIN_OR_SALVAGE;
 use crate::raft::level::{known_level, newer_format, version_in_magic};
 use crate::raft::log::{Disk, DiskFile};
 
@@ -143,6 +143,8 @@ pub struct SnapshotReader {
     offset: u64,
     blocks: u32,
     level: u16,
+    /// What an operator can do about damage.
+    advice: Option<&'static str>,
 }
 
 impl SnapshotReader {
@@ -153,8 +155,17 @@ impl SnapshotReader {
 
     /// `path` names the source in errors.
     pub fn new(source: Box<dyn Read + Send>, path: &Path) -> io::Result<Self> {
+        Self::begin(source, path, Some(JOIN_OR_SALVAGE))
+    }
+
+    /// Like [`Self::new`], but errors do not advise a salvage.
+    pub fn for_salvage(source: Box<dyn Read + Send>, path: &Path) -> io::Result<Self> {
+        Self::begin(source, path, None)
+    }
+
+    fn begin(source: Box<dyn Read + Send>, path: &Path, advice: Option<&'static str>) -> io::Result<Self> {
         let file = BufReader::with_capacity(BUFFER_BYTES, source);
-        let mut reader = Self { file, path: path.to_owned(), offset: 0, blocks: 0, level: 0 };
+        let mut reader = Self { file, path: path.to_owned(), offset: 0, blocks: 0, level: 0, advice };
         let version = version_in_magic(&reader.read_array::<8>()?, NAME).filter(|version| *version >= FIRST_LEVEL);
         reader.level = version.ok_or_else(|| reader.damaged("it does not start as a snapshot does"))?;
         if reader.level > known_level() {
@@ -199,11 +210,8 @@ impl SnapshotReader {
     }
 
     pub fn damaged(&self, what: &str) -> io::Error {
-        let text = format!(
-            "snapshot {} is damaged at byte {}: {what}; restore the file, or, {JOIN_ANEW}",
-            self.path.display(),
-            self.offset
-        );
+        let advice = self.advice.map(|advice| format!("; restore the file, or, {advice}")).unwrap_or_default();
+        let text = format!("snapshot {} is damaged at byte {}: {what}{advice}", self.path.display(), self.offset);
         io::Error::new(io::ErrorKind::InvalidData, text)
     }
 

@@ -10,6 +10,7 @@ use std::io;
 use bytes::Bytes;
 use openraft::EntryPayload;
 
+use crate::clock::Timestamp;
 use crate::command::op::{self, DecodeError, EntryFacts, Op};
 use crate::command::{Flag, Job, Outline, ReadOutcome, Target, Wait, WireError};
 use crate::keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
@@ -286,6 +287,9 @@ impl<'a> EntryRun<'a> {
         let position = Position { index: self.index, op: number };
         self.next_op += 1;
         self.wait = None;
+        if self.is_own && (op.is_joint || op.code.is_group_wide()) {
+            self.log_if_flush(&op);
+        }
         if op.code.is_group_wide() {
             group_op::apply(self.state, &op, position, reply).expect("the log's checksums held");
             // § A slot came with a later time: what the rest of the entry does to it must not be earlier. The same on replay, which skips no such op.
@@ -306,6 +310,15 @@ impl<'a> EntryRun<'a> {
             crate::raft::state_machine::probe::call(&self.state.keyspace, self.facts.stamp);
         }
         Ok(())
+    }
+
+    /// Gives an operator the last time that `kvorum backup --until` can undo a flush or SWAPDB with.
+    #[inline(never)]
+    fn log_if_flush(&self, op: &Op) {
+        if Outline::of(op).is_flush_or_swap() {
+            let before = Timestamp(self.facts.stamp.as_ms() - 1).to_rfc3339();
+            tracing::warn!(group = %self.state.id, %before, "keys were flushed or swapped");
+        }
     }
 
     /// Watches and the node's clients hear only of what this replica has proposed as the leader.

@@ -21,6 +21,7 @@ mod probe;
 mod slots;
 mod snapshot;
 
+pub use apply::apply_entry;
 pub use catch_up::{CatchUp, GrowthGate};
 pub(crate) use following::{FollowOp, FollowSource, FollowState, ResumePoint};
 #[cfg(test)]
@@ -30,7 +31,7 @@ pub use machine::{GroupMachine, GroupRaft};
 pub use observer::{Observation, Observer, ObserverCell, Reporter};
 #[cfg(test)]
 pub use probe::set_probe;
-pub use slots::{Attempt, Held, MoveOp, Outcome, checksum_of};
-pub use snapshot::SnapshotStore;
+pub use slots::{Attempt, Held, MoveOp, Outcome, SlotTable, checksum_of};
+pub use snapshot::{Head, SnapshotStore, newest_bucket, restore_offline};
 #[cfg(fuzzing)]
 pub(super) use snapshot::{empty_head, load};

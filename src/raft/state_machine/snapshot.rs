@@ -22,7 +22,7 @@ use crate::platform;
 use crate::raft::blocking::{
     blocking, blocking_interleaved, blocking_on_new_thread, interleave, pause, rest, run_unpaused,
 };
-use crate::raft::disk::{JOIN_ANEW, is_full};
+use crate::raft::disk::{JOIN_OR_SALVAGE, is_full};
 use crate::raft::log::{Disk, GroupLog, entries_of};
 use crate::raft::snapshot::{
     GroupSnapshot, PublishError, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotTurns, SnapshotWriter,
@@ -44,10 +44,10 @@ const REST_AT_ONCE: Duration = Duration::from_millis(10);
 
 /// § Group-wide state, captured at S between two entries, and replayed from S without skipping.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Head {
-    last_log_id: Option<LogId>,
+pub struct Head {
+    pub last_log_id: Option<LogId>,
     membership: StoredMembership,
-    stamp: Timestamp,
+    pub stamp: Timestamp,
     founded: bool,
     slots: SlotTable,
     /// Encoded behind the other fields, and only if the group has ever followed, which needs feature level 3.
@@ -92,6 +92,14 @@ impl Head {
             _ => postcard::to_stdvec(&(self, &self.following)),
         };
         encoded.map_err(io::Error::other)
+    }
+
+    pub fn read(reader: &mut SnapshotReader) -> io::Result<Self> {
+        let mut block = Vec::new();
+        if !reader.next(&mut block)? {
+            return Err(reader.damaged("it has no header"));
+        }
+        Self::decode(&block).map_err(|_| reader.damaged("its header does not decode"))
     }
 
     fn decode(block: &[u8]) -> postcard::Result<Self> {
@@ -208,7 +216,7 @@ fn apply_through_buckets(state: &GroupState, log: &GroupLog, directory: &Path) -
         let entries = log.read_entries(next, newest + 1)?;
         if entries.is_empty() {
             let text = format!(
-                "the snapshot in {} has data of entries up to {newest}, and the log ends before {next}: restore the log, or, {JOIN_ANEW}",
+                "the snapshot in {} has data of entries up to {newest}, and the log ends before {next}: restore the log, or, {JOIN_OR_SALVAGE}",
                 directory.display()
             );
             return Err(io::Error::new(io::ErrorKind::NotFound, text));
@@ -218,7 +226,7 @@ fn apply_through_buckets(state: &GroupState, log: &GroupLog, directory: &Path) -
 }
 
 /// The index of the last entry that any bucket reflects.
-fn newest_bucket(state: &GroupState) -> u64 {
+pub fn newest_bucket(state: &GroupState) -> u64 {
     KeySlot::all().map(|key_slot| state.keyspace.read(key_slot, Bucket::position).index).max().unwrap_or(0)
 }
 
@@ -261,14 +269,14 @@ pub(in crate::raft) fn load(disk: &dyn Disk, path: &Path, keyspace: &Keyspace) -
     run_unpaused(load_from(SnapshotReader::open(disk, path)?, keyspace, || async {}))
 }
 
+/// Loads a snapshot into an empty state that belongs to no running replica.
+pub fn restore_offline(reader: SnapshotReader, state: &GroupState) -> io::Result<()> {
+    run_unpaused(load_from(reader, &state.keyspace, || async {}))?.restore(state)
+}
+
 /// `pause` lets a simulation run other tasks, which then meet a keyspace that is partly loaded.
 async fn load_from<F: Future>(mut reader: SnapshotReader, keyspace: &Keyspace, pause: fn() -> F) -> io::Result<Loaded> {
-    let mut block = Vec::new();
-    if !reader.next(&mut block)? {
-        return Err(reader.damaged("it has no header"));
-    }
-    let head = Head::decode(&block).map_err(|_| reader.damaged("its header does not decode"))?;
-    let mut block_count = 0_u64;
+    let (head, mut block, mut block_count) = (Head::read(&mut reader)?, Vec::new(), 0_u64);
     while reader.next(&mut block)? {
         keyspace.import(&block).map_err(|error| reader.damaged(&error.to_string()))?;
         block_count += 1;

@@ -65,6 +65,8 @@ ask_kinds! {
     ReadIndex = 43, level 2;
     /// The body is for the server layer; see `server_questions.rs`.
     Server = 51, level 2;
+    /// The body is empty: how far back does `--history` reach there?
+    History = 59, level 3;
     /// A proxy asks for a piece of the topology; see `proxies/topology_copies.rs`.
     Topology = 60, level 3;
     /// A proxy asks a server to pass a question on to another proxy; see `proxies/relaying.rs`.

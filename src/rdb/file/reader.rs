@@ -175,7 +175,7 @@ impl<R: Read> FileReader<R> {
                         return Ok(Record::ForeignKey { database, name, type_name: modules::type_name(id) });
                     }
                 }
-                (cursor.expanded_bytes, if self.keeps_values { std::mem::take(&mut cursor.kept) } else { Vec::new() })
+                (cursor.expanded_bytes, if self.keeps_values { std::mem::take(&mut cursor.kept) } else { vec![kind] })
             }
         };
         let end_offset = cursor.offset;
@@ -191,6 +191,11 @@ impl<R: Read> FileReader<R> {
 }
 
 impl StoredKey {
+    /// Whether Redis needs a module for the value.
+    pub(crate) fn is_of_module(&self) -> bool {
+        self.body.first() == Some(&kinds::MODULE)
+    }
+
     /// Decodes the value, with all the checks of RESTORE.
     pub fn decode(&self) -> Result<AnyValue, FileError> {
         let (mut input, hasher) = (Input::new(&self.body, VALUE_BYTES_MAX), MemberHasher::new(HashSecret([0; 4])));

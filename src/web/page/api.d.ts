@@ -16,6 +16,7 @@ export interface Member {
   id: string;
   address: string;
   zone: string | null;
+  history_seconds: number | null;
   state: 'up' | 'down' | 'full' | 'joining' | 'leaving' | 'lost' | 'returned';
   memory: { used_bytes: number; max_bytes: number } | null;
 }

@@ -19,6 +19,7 @@ const TONES = {
 export function showNodes(cluster, traffic) {
   const nodes = [...cluster.nodes].sort((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
   const hasZones = nodes.some((node) => node.zone);
+  const hasHistory = nodes.some((node) => typeof node.history_seconds === 'number');
   const rows = nodes.map((node) => {
     const figures = traffic.nodes.find(({ id }) => id === node.id);
     const led = cluster.groups.filter((group) => group.leader === node.id).map((group) => groupLabel(group.id));
@@ -32,10 +33,11 @@ export function showNodes(cluster, traffic) {
       optional(figures?.uptime_seconds, duration),
       figures?.version ?? '–',
       ...(hasZones ? [node.zone ?? '–'] : []),
+      ...(hasHistory ? [optional(node.history_seconds ?? undefined, duration)] : []),
     ];
   });
   const headings = ['Address', 'State', 'Leads', 'Requests/s', 'Clients', 'Memory', 'Uptime', 'Version'];
-  showTable('nodes', hasZones ? [...headings, 'Zone'] : headings, rows);
+  showTable('nodes', [...headings, ...(hasZones ? ['Zone'] : []), ...(hasHistory ? ['History'] : [])], rows);
 }
 
 /** @type {(cluster: Cluster) => void} */

@@ -1,0 +1,40 @@
+//! The task that keeps `--history` within its time and the disk's space. `raft/log/history.rs` has the files.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::{Timestamp, until_tick};
+use crate::metrics::NodeMetrics;
+use crate::raft::{History, blocking};
+use crate::server::Shared;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+pub async fn keep_history(shared: Arc<Shared>) {
+    NodeMetrics::history_seconds().set(0);
+    while let Err(error) = maintain(&shared).await {
+        tracing::warn!(%error, "cannot maintain the history");
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+async fn maintain(shared: &Shared) -> io::Result<()> {
+    let (config, replication) = (&shared.config, &shared.replication);
+    let (directory, span) = (config.data_dir.clone(), config.history.0);
+    if span.is_zero() {
+        return blocking(move || History::discard(&directory)).await?;
+    }
+    let mut history = blocking(move || History::open(&directory, span, Timestamp::wall_now())).await??;
+    let gauge = NodeMetrics::history_seconds();
+    loop {
+        // There must be room for new snapshots of all data.
+        let free_bytes_min = (config.disk_free_min.0 + replication.memory().used_bytes) / 4 * 5;
+        history = blocking(move || history.trim(Timestamp::wall_now(), free_bytes_min).map(|()| history)).await??;
+        let seconds = (Timestamp::wall_now().as_ms() - history.since().as_ms()).max(0).unsigned_abs() / 1000;
+        *replication.space().history_seconds.lock() = Some(seconds);
+        gauge.set(seconds as f64);
+        tokio::time::sleep(until_tick(CHECK_INTERVAL)).await;
+    }
+}

@@ -1,0 +1,141 @@
+//! `--history`: log segments and snapshots that the node no longer needs, kept for `kvorum backup --until`.
+//!
+//! ```text
+//! log/history/<time>-wal-<first LSN>.log
+//! groups/history/<time>-<group>-<replica>-snapshot-<index>.kvs
+//! groups/history/since                                            how far back the history reaches
+//! ```
+//! Times are Unix milliseconds. While these folders exist, a file is *retired* into one of them instead of being
+//! deleted, and its name says when. There are two because the log may have a file system of its own.
+//!
+//! § Files are deleted in the order of their retirement. Everything that the directory has held since some time is
+//! therefore still there, and a node could have restarted from it at any later time.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::clock::Timestamp;
+use crate::raft::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY, create_directory, named, replace_file};
+use crate::raft::log::removal::{remove, remove_directory};
+
+pub const HISTORY_DIRECTORY: &str = "history";
+const SINCE_FILE: &str = "since";
+/// Left free for the writes between two checks. On a small disk, a quarter of it is.
+const MARGIN_BYTES_MAX: u64 = 1 << 30;
+
+pub(crate) struct History {
+    /// For segments and for snapshots.
+    folders: [PathBuf; 2],
+    span: Duration,
+    since: Timestamp,
+    /// No file is too old before this time.
+    due: Timestamp,
+}
+
+/// Moves a segment or a snapshot into the history, or deletes it if there is none.
+pub fn retire(path: &Path) -> io::Result<()> {
+    match retired_path(path, Timestamp::wall_now()).map(|retired| fs::rename(path, retired)) {
+        Some(Ok(())) => Ok(()),
+        Some(Err(_)) | None => remove(path),
+    }
+}
+
+/// Retires the snapshots of a replica that has left this node, and removes its directory.
+pub fn retire_replica(directory: &Path) -> io::Result<()> {
+    for file in fs::read_dir(directory).into_iter().flatten().flatten() {
+        // The removal below meets the same error.
+        let _ = retire(&file.path());
+    }
+    remove_directory(directory)
+}
+
+/// When a file of the history was retired, and the rest of its name.
+pub fn parse_retired(path: &Path) -> Option<(Timestamp, &str)> {
+    let (time, name) = path.file_name()?.to_str()?.split_once('-')?;
+    Some((Timestamp(time.parse().ok()?), name))
+}
+
+fn retired_path(path: &Path, Timestamp(now): Timestamp) -> Option<PathBuf> {
+    let (folder, name) = (path.parent()?, path.file_name()?.display());
+    match path.extension()?.to_str()? {
+        "log" => Some(folder.join(HISTORY_DIRECTORY).join(format!("{now}-{name}"))),
+        "kvs" => {
+            let replica = folder.file_name()?.display();
+            Some(folder.with_file_name(HISTORY_DIRECTORY).join(format!("{now}-{replica}-{name}")))
+        }
+        _ => None,
+    }
+}
+
+fn folders_in(data_directory: &Path) -> [PathBuf; 2] {
+    [LOG_DIRECTORY, GROUPS_DIRECTORY].map(|parent| data_directory.join(parent).join(HISTORY_DIRECTORY))
+}
+
+impl History {
+    /// Begins a history, or continues the one in the directory.
+    pub fn open(data_directory: &Path, span: Duration, now: Timestamp) -> io::Result<Self> {
+        let mut history = Self { folders: folders_in(data_directory), span, since: now, due: now };
+        let stored = fs::read_to_string(history.since_path()).ok().filter(|_| history.folders[0].is_dir());
+        for folder in &history.folders {
+            create_directory(folder).map_err(|error| named(folder, &error))?;
+        }
+        match stored.and_then(|text| text.parse().ok()) {
+            Some(since) => history.since = Timestamp(since),
+            None => history.store_since()?,
+        }
+        Ok(history)
+    }
+
+    pub fn discard(data_directory: &Path) -> io::Result<()> {
+        folders_in(data_directory).iter().rev().try_for_each(|folder| remove_directory(folder))
+    }
+
+    /// The earliest time that the directory's files are known to cover.
+    pub fn since(&self) -> Timestamp {
+        self.since
+    }
+
+    /// Deletes the files that are too old. § It also deletes younger ones until `free_bytes_min` and a margin are free, so
+    /// that the history never makes a node refuse writes.
+    pub fn trim(&mut self, now: Timestamp, free_bytes_min: u64) -> io::Result<()> {
+        let (mut lacking_bytes, mut files, since) = (0, Vec::new(), self.since);
+        for folder in &self.folders {
+            let disk = rustix::fs::statvfs(folder).map_err(|error| named(folder, &error.into()))?;
+            let [size, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+            lacking_bytes = lacking_bytes.max((free_bytes_min + MARGIN_BYTES_MAX.min(size / 4)).saturating_sub(free));
+        }
+        if lacking_bytes == 0 && now < self.due {
+            return Ok(());
+        }
+        for folder in &self.folders {
+            let paths = fs::read_dir(folder)?.flatten().map(|file| file.path());
+            files.extend(paths.filter_map(|path| Some((parse_retired(&path)?.0, path))));
+        }
+        files.sort();
+        self.due = now.saturating_add(self.span);
+        for (retired, path) in files {
+            if lacking_bytes > 0 {
+                lacking_bytes = lacking_bytes.saturating_sub(path.metadata()?.len());
+                // At once, so that the next check sees the space.
+                fs::remove_file(&path)?;
+            } else if retired.saturating_add(self.span) <= now {
+                remove(&path)?;
+            } else {
+                self.due = retired.saturating_add(self.span);
+                break;
+            }
+            self.since = self.since.max(retired);
+        }
+        if self.since == since { Ok(()) } else { self.store_since() }
+    }
+
+    fn since_path(&self) -> PathBuf {
+        self.folders[1].join(SINCE_FILE)
+    }
+
+    fn store_since(&self) -> io::Result<()> {
+        replace_file(&self.since_path(), &[self.since.as_ms().to_string().as_bytes()])
+    }
+}

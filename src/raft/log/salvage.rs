@@ -1,0 +1,152 @@
+//! Reads whatever is sound in a log's segments, without changing them. The node may be running.
+//!
+//! Unlike a start (`recover.rs`), this goes on behind damage and reports the gap. `raft/offline/chains.rs` decides which
+//! of the later entries can still be used.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+
+use bytes::BytesMut;
+use openraft::EntryPayload;
+
+use crate::raft::log::disk::DiskFile;
+use crate::raft::log::error::LogError;
+use crate::raft::log::format::{
+    BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SealedBatch, SegmentHeader, batch_offsets, payload,
+    read_batch, read_segment_header, take_record, unchecked_salt, unseal,
+};
+use crate::raft::types::{Batch, Entry, LogId};
+
+const READ_BYTES_MIN: usize = 4 << 20;
+const SECTOR_BYTES: usize = 4096;
+/// Stored values can look like batches. The search behind damage gives up after this many with a wrong checksum.
+const LOOKALIKES_MAX: usize = 256;
+
+pub struct StoredSegment {
+    file: File,
+    path: PathBuf,
+    first_lsn: u64,
+    /// As of the opening, so that reading a running node's log comes to an end.
+    bytes: u64,
+    salt: Salt,
+}
+
+pub enum Salvaged<'a> {
+    /// A whole entry, which begins in the segment with this position in the list.
+    Entry { key: LogKey, entry: Entry, segment: usize },
+    /// A record that is no entry or part of one.
+    Record(LogKey, Record),
+    /// Batches are damaged or missing from here on.
+    Gap { path: &'a Path, offset: u64 },
+}
+
+/// Large entries whose last part is still to come: each one's id, first segment and bytes.
+#[derive(Default)]
+struct Partials(BTreeMap<LogKey, (LogId, usize, BytesMut)>);
+
+/// Visits the contents of these segments in order. The log is known to have reached `durable_lsn`.
+pub fn salvage<B>(
+    segments: &[StoredSegment],
+    durable_lsn: u64,
+    mut visit: impl FnMut(Salvaged<'_>) -> ControlFlow<B>,
+) -> ControlFlow<B> {
+    let Some(first) = segments.first() else { return ControlFlow::Continue(()) };
+    let (mut next_lsn, mut path, mut offset) = (first.first_lsn, &first.path, 0);
+    let mut partials = Partials::default();
+    for (number, segment) in segments.iter().enumerate() {
+        if segment.first_lsn == next_lsn {
+            (path, offset) = (&segment.path, 0);
+        }
+        segment.read_batches(|SealedBatch { header, mut body, .. }, end| {
+            if header.lsn < next_lsn {
+                return ControlFlow::Continue(());
+            } else if header.lsn > next_lsn {
+                visit(Salvaged::Gap { path, offset })?;
+            }
+            while !body.is_empty() {
+                let Ok((key, record)) = take_record(&mut body) else { return visit(Salvaged::Gap { path, offset }) };
+                partials.join(key, record, number).into_iter().try_for_each(&mut visit)?;
+            }
+            (next_lsn, path, offset) = (header.lsn.saturating_add(1), &segment.path, end);
+            ControlFlow::Continue(())
+        })?;
+    }
+    if next_lsn <= durable_lsn { visit(Salvaged::Gap { path, offset }) } else { ControlFlow::Continue(()) }
+}
+
+impl StoredSegment {
+    pub fn new(file: File, path: PathBuf, first_lsn: u64) -> io::Result<Self> {
+        let segment = Self { bytes: file.length()?, file, path, first_lsn, salt: Salt(0) };
+        let mut header = [0; SEGMENT_HEADER_BYTES];
+        segment.read(&mut header, 0);
+        if let SegmentHeader::Version(version) = read_segment_header(&header) {
+            return Err(LogError::Version { path: segment.path, version }.to_io());
+        }
+        // The salt may have survived damage to the header. If not, no batch matches its checksum.
+        Ok(Self { salt: unchecked_salt(&header), ..segment })
+    }
+
+    /// Visits each sound batch, with the offset of its end.
+    fn read_batches<B>(&self, mut visit: impl FnMut(SealedBatch<'_>, u64) -> ControlFlow<B>) -> ControlFlow<B> {
+        let (mut window, mut start, mut at) = (Vec::new(), SEGMENT_HEADER_BYTES as u64, 0);
+        loop {
+            let rest = &window[at..];
+            if let Some(batch) = unseal(rest, self.salt) {
+                at += BATCH_HEADER_BYTES + batch.body.len();
+                visit(batch, start + at as u64)?;
+            } else if start + (window.len() as u64) < self.bytes {
+                (start, at) = (start + at as u64, 0);
+                window.resize(READ_BYTES_MIN.max(2 * rest.len()).min((self.bytes - start) as usize), 0);
+                self.read(&mut window, start);
+            } else {
+                let lookalikes = batch_offsets(rest).filter(|offset| read_batch(&rest[*offset..]).is_some());
+                match lookalikes.take(LOOKALIKES_MAX).find(|offset| unseal(&rest[*offset..], self.salt).is_some()) {
+                    Some(offset) => at += offset,
+                    None => return ControlFlow::Continue(()),
+                }
+            }
+        }
+    }
+
+    /// Sectors that the disk cannot read come back as zeros, and so count as damage.
+    fn read(&self, bytes: &mut [u8], offset: u64) {
+        match self.file.read_at(bytes, offset) {
+            Ok(count) => bytes[count..].fill(0),
+            Err(_) if bytes.len() <= SECTOR_BYTES => bytes.fill(0),
+            Err(_) => {
+                let sectors = bytes.chunks_mut(SECTOR_BYTES).zip((offset..).step_by(SECTOR_BYTES));
+                sectors.for_each(|(sector, offset)| self.read(sector, offset));
+            }
+        }
+    }
+}
+
+impl Partials {
+    /// § An entry is returned whole or not at all.
+    fn join(&mut self, key: LogKey, record: Record, segment: usize) -> Option<Salvaged<'static>> {
+        match record {
+            Record::Entry(entry) => Some(Salvaged::Entry { key, entry, segment }),
+            Record::Part { log_id, offset, bytes } => {
+                if offset == 0 {
+                    self.0.insert(key, (log_id, segment, BytesMut::new()));
+                }
+                self.extend(key, log_id, offset, &bytes).and(None)
+            }
+            Record::Rest { entry, offset } => {
+                self.extend(key, entry.log_id, offset, payload(&entry))?;
+                let (log_id, segment, bytes) = self.0.remove(&key)?;
+                let entry = Entry { log_id, payload: EntryPayload::Normal(Batch(bytes.freeze())) };
+                Some(Salvaged::Entry { key, entry, segment })
+            }
+            other => Some(Salvaged::Record(key, other)),
+        }
+    }
+
+    fn extend(&mut self, key: LogKey, log_id: LogId, offset: u64, part: &[u8]) -> Option<()> {
+        let (id, _, bytes) = self.0.get_mut(&key)?;
+        (*id == log_id && bytes.len() as u64 == offset).then(|| bytes.extend_from_slice(part))
+    }
+}

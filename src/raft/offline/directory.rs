@@ -1,0 +1,141 @@
+//! One data directory after the first reading of its log, and the ways in which it can supply a group.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+
+use openraft::EntryPayload;
+
+use crate::clock::Timestamp;
+use crate::cluster::{GroupId, Topology};
+use crate::raft::batch;
+use crate::raft::disk::{LOG_DIRECTORY, Membership, NodeFile, named};
+use crate::raft::log::{LogKey, RealDisk, Record, Salvaged, StoredSegment, read_durable_lsn, salvage};
+use crate::raft::offline::chains::{Chain, Chains};
+use crate::raft::offline::files::{StoredSnapshot, open_segments, open_snapshots};
+use crate::raft::types::{Entry, LogId};
+
+/// How many damaged places of one log are named.
+const DAMAGE_COUNT_MAX: usize = 8;
+
+pub struct Directory {
+    pub path: PathBuf,
+    /// What the node last wrote down, if that can be read.
+    pub topology: Option<Topology>,
+    pub segments: Vec<StoredSegment>,
+    pub snapshots: Vec<StoredSnapshot>,
+    pub logs: BTreeMap<LogKey, Chains>,
+    /// They are few, and needed before the second reading.
+    pub meta_entries: BTreeMap<LogId, Entry>,
+    pub damage: Vec<String>,
+}
+
+/// A snapshot, a chain from the group's first entry, or a snapshot and a chain that continues it.
+#[derive(Clone, Copy)]
+pub struct Source<'a> {
+    pub directory: &'a Directory,
+    pub snapshot: Option<&'a StoredSnapshot>,
+    pub chain: Option<&'a Chain>,
+}
+
+impl Directory {
+    pub fn read(path: &Path, until: Option<Timestamp>) -> io::Result<Self> {
+        path.read_dir().map_err(|error| named(path, &error))?;
+        NodeFile::check_version(path)?;
+        // Before the segments are opened, because a running node raises it.
+        let durable_lsn = read_durable_lsn(&RealDisk, &path.join(LOG_DIRECTORY)).unwrap_or(0);
+        let (snapshots, segments) = (open_snapshots(path)?, open_segments(path)?);
+        if snapshots.is_empty() && segments.is_empty() {
+            return Err(named(path, &io::Error::other("it has no log and no snapshot; name a node's data directory")));
+        }
+        let topology = NodeFile::read(path).ok().flatten().and_then(|record| match record.membership {
+            Membership::Member { topology, .. } => Some(*topology),
+            Membership::Empty | Membership::Planned(_) => None,
+        });
+        let (path, (logs, meta_entries, damage)) = (path.to_owned(), Default::default());
+        let mut directory = Self { path, topology, segments: Vec::new(), snapshots, logs, meta_entries, damage };
+        let _ = salvage(&segments, durable_lsn, |found| {
+            directory.note(found, until);
+            ControlFlow::<()>::Continue(())
+        });
+        Ok(Self { segments, ..directory })
+    }
+
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.logs.keys().chain(self.snapshots.iter().map(|snapshot| &snapshot.key)).map(|(group, _)| *group)
+    }
+
+    pub fn chains_of(&self, group: GroupId) -> impl Iterator<Item = (LogKey, &Chain)> {
+        let logs = self.logs.iter().filter(move |(key, _)| key.0 == group);
+        logs.flat_map(|(key, chains)| chains.all.iter().map(|chain| (*key, chain)))
+    }
+
+    pub fn sources_of(&self, group: GroupId) -> Vec<Source<'_>> {
+        let snapshots = || self.snapshots.iter().filter(|snapshot| snapshot.key.0 == group);
+        let source = |snapshot, chain| Source { directory: self, snapshot, chain };
+        let mut sources: Vec<_> = snapshots().map(|snapshot| source(Some(snapshot), None)).collect();
+        for (key, chain) in self.chains_of(group) {
+            let bases = snapshots().filter(|snapshot| snapshot.key == key).map(Some).chain([None]);
+            let continued = bases.map(|base| source(base, Some(chain)));
+            sources.extend(continued.filter(|source| chain.can_resume_at(source.first_index())));
+        }
+        sources
+    }
+
+    fn note(&mut self, found: Salvaged<'_>, until: Option<Timestamp>) {
+        match found {
+            Salvaged::Entry { key, entry, segment } => {
+                let is_late = until.is_some_and(|until| stamp_of(&entry) > Some(until));
+                self.logs.entry(key).or_default().append(entry.log_id, segment, is_late);
+                if key.0 == GroupId::META {
+                    self.meta_entries.insert(entry.log_id, entry);
+                }
+            }
+            Salvaged::Record(key, Record::Truncate { from, last }) => {
+                let chains = self.logs.entry(key).or_default();
+                chains.truncate(from);
+                chains.note_last(last);
+            }
+            Salvaged::Record(key, Record::Last(last)) => self.logs.entry(key).or_default().note_last(Some(last)),
+            Salvaged::Record(key, Record::Purge(purged)) => self.logs.entry(key).or_default().note_purge(purged),
+            // § A replica that has left the node would pass its old data off as the group's last.
+            Salvaged::Record(key, Record::Remove) if until.is_none() => {
+                self.logs.remove(&key);
+                self.snapshots.retain(|snapshot| snapshot.key != key);
+            }
+            Salvaged::Record(..) => (),
+            Salvaged::Gap { path, offset } => {
+                self.logs.values_mut().for_each(Chains::interrupt);
+                if self.damage.len() < DAMAGE_COUNT_MAX {
+                    self.damage.push(format!("the log is damaged or cut off at byte {offset} of {}", path.display()));
+                }
+            }
+        }
+    }
+}
+
+impl Source<'_> {
+    /// The index of the first entry to be applied.
+    pub fn first_index(&self) -> u64 {
+        self.snapshot.map_or(0, |snapshot| snapshot.index.saturating_add(1))
+    }
+
+    /// The index behind the last entry to be applied.
+    pub fn end(&self) -> u64 {
+        self.chain.map_or(self.first_index(), Chain::end)
+    }
+
+    /// Whether the loaded snapshot, which ends with `applied`, is the one that its name and the chain expect.
+    pub fn fits(&self, applied: Option<LogId>) -> bool {
+        applied.map_or(0, |applied| applied.index + 1) == self.first_index()
+            && !applied.zip(self.chain).is_some_and(|(applied, chain)| chain.contradicts(applied))
+    }
+}
+
+fn stamp_of(entry: &Entry) -> Option<Timestamp> {
+    match &entry.payload {
+        EntryPayload::Normal(batch) => batch::decode(batch).ok().map(|(header, _)| header.stamp),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    }
+}

@@ -1,0 +1,92 @@
+//! `kvorum backup --data-dir`: a backup from data directories, which `raft/offline/` replays.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::destination::Destination;
+use super::download::FileSummary;
+use super::error::{TransferError, keys};
+use super::images::write_images;
+use crate::client::progress;
+use crate::clock::Timestamp;
+use crate::files::settings_field;
+use crate::keyspace::ValueType;
+use crate::platform;
+use crate::raft::{GroupCopy, Salvage, salvage_directories};
+use crate::rdb::file::{Version, file_head, own_fields, version_needed};
+use crate::slot::{SlotSet, Slots};
+
+/// All segments and snapshots are open at once, and a long history has many.
+const OPEN_FILES_MAX: u64 = 1 << 20;
+/// § No copy is called complete, since only a quorum knows what was committed.
+const CAVEAT: &str = "A copy may lack acknowledged writes, and may end in writes that were never acknowledged.\n";
+
+#[derive(Debug, Args)]
+pub struct RecoveryFlags {
+    /// Read these data directories of one cluster instead of asking a node. They are not changed, and their nodes may be
+    /// running.
+    #[arg(long, value_name = "DIR", num_args = 1.., conflicts_with_all = ["node", "keep"])]
+    pub data_dir: Vec<PathBuf>,
+    /// With --data-dir, save the data as of this time, such as 2026-01-31T12:00:00Z. The nodes' --history sets how far
+    /// back this works.
+    #[arg(long, value_name = "TIME", requires = "data_dir", conflicts_with_all = ["node", "keep"], value_parser = parse_time)]
+    until: Option<Timestamp>,
+    /// With --data-dir, save only these slots, such as 0-99,200.
+    #[arg(long, value_name = "SLOTS", requires = "data_dir", conflicts_with_all = ["node", "keep"], value_parser = parse_slots)]
+    slots: Option<SlotSet>,
+}
+
+/// Writes and completes the file. Returns its summary, and a text that says where its data comes from.
+pub fn recover(
+    flags: &RecoveryFlags,
+    with_settings: bool,
+    destination: Destination,
+) -> Result<(FileSummary, String), TransferError> {
+    platform::raise_open_files_limit(OPEN_FILES_MAX);
+    let bar = progress::bar(None).with_message("replaying the directories");
+    let Salvage { topology, copies, warnings } =
+        salvage_directories(&flags.data_dir, flags.slots.unwrap_or(SlotSet::ALL), flags.until)?;
+    bar.set_message("writing the file");
+    let libraries: Vec<&[u8]> = topology.libraries().iter().map(|library| &library.source[..]).collect();
+    let version = if libraries.is_empty() { Version::REDIS_5_0 } else { Version::REDIS_7_0 };
+    let mut summary = FileSummary { key_count: 0, bytes: 0, version, needs_modules: false };
+    let mut text: String = copies.iter().map(|copy| survey(copy, &mut summary)).collect();
+    text.extend(warnings.iter().map(|warning| format!("Warning: {warning}.\n")));
+
+    let settings = with_settings.then(|| settings_field(&topology));
+    let fields: Vec<_> = own_fields(summary.key_count, Timestamp::wall_now()).into_iter().chain(settings).collect();
+    let (head, name) = (file_head(summary.version, &fields, &libraries), destination.name());
+    let images = copies.into_iter().map(|copy| copy.image).collect();
+    let (destination, bytes) = write_images(&head, images, destination).map_err(TransferError::of_file(&name))?;
+    destination.complete()?;
+    Ok((FileSummary { bytes, ..summary }, text + CAVEAT))
+}
+
+/// Adds the copy's keys to the summary, and describes the copy.
+fn survey(GroupCopy { group, directory, reached, flushed_at, image }: &GroupCopy, summary: &mut FileSummary) -> String {
+    let before = summary.key_count;
+    for key in image.keys() {
+        summary.key_count += 1;
+        summary.version = summary.version.max(version_needed(&key));
+        summary.needs_modules |= matches!(key.value_type(), ValueType::Json | ValueType::Bloom);
+    }
+    let (keys, slots, reached) = (keys(summary.key_count - before), image.slots(), reached.to_rfc3339());
+    let mut text = format!("Group {group}: {keys} in slots {slots}, from {}, up to {reached}.\n", directory.display());
+    if let Some(Timestamp(at)) = flushed_at {
+        text +=
+            &format!("  This is after a flush or SWAPDB; --until {} is just before.\n", Timestamp(at - 1).to_rfc3339());
+    }
+    text
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, String> {
+    let form = "give a date, a time and a time zone, such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00.250+01:00";
+    let time = Timestamp(chrono::DateTime::parse_from_rfc3339(text.trim()).map_err(|_| form)?.timestamp_millis());
+    let now = Timestamp::wall_now();
+    if time > now { Err(format!("that is in the future; it is {} now", now.to_rfc3339())) } else { Ok(time) }
+}
+
+fn parse_slots(text: &str) -> Result<SlotSet, &'static str> {
+    Ok(Slots::parse(text).ok_or("give slots from 0 to 1023, such as 0-99,200")?.0.into_iter().collect())
+}

@@ -1,0 +1,157 @@
+//! `--history`, `kvorum backup --until`, and the log lines that give a time for it.
+
+use std::time::Duration;
+
+use kvorum::clock::Timestamp;
+use kvorum::slot::KeySlot;
+
+use super::directories::SMALL_FILES;
+use super::sample::ask;
+use super::tools::{STEADY, WAIT, digests_in, digests_of, directories_of, keys_in, recover, seeded, succeed};
+use crate::cluster::harness::{Cluster, Node, eventually};
+
+const TAG_COUNT: usize = 6;
+/// `%` is a hash tag, and `#` a number.
+const WRITES: &[&str] = &[
+    "SET %string # PX 9999999#",
+    "INCRBY %counter #",
+    "SETBIT %bits # 1",
+    "PFADD %visitors #",
+    "RPUSH %list # a#",
+    "LPOP %list",
+    "SADD %set # a# b#",
+    "SPOP %set",
+    "ZINCRBY %zset 1.5 #",
+    "ZUNIONSTORE %union 2 %zset %set",
+    "HSETEX %hash EX 9999# FIELDS 1 # v",
+    "XADD %stream * field #",
+    "XGROUP CREATE %stream readers 0 MKSTREAM",
+    "XREADGROUP GROUP readers c# COUNT 1 STREAMS %stream >",
+    "JSON.SET %json $ {\"list\":[#]}",
+    "JSON.ARRAPPEND %json $.list #",
+    "BF.ADD %filter #",
+    "EVAL return(redis.call('append',KEYS[1],#)) 1 %script",
+    "DEL %union",
+];
+
+/// A time between all earlier and all later writes, also by the groups' clocks.
+fn quiet_time() -> String {
+    let time = Timestamp::wall_now().saturating_add(Duration::from_millis(100));
+    eventually(WAIT, String::new, || Timestamp::wall_now() > time.saturating_add(Duration::from_millis(100)));
+    chrono::DateTime::from_timestamp_millis(time.as_ms()).expect("a date").to_rfc3339()
+}
+
+fn retired_count(node: &Node, folder: &str) -> usize {
+    let files = std::fs::read_dir(node.directory.join(folder).join("history")).into_iter().flatten().flatten();
+    files.filter(|file| file.path().extension().is_some()).count()
+}
+
+/// Logs enough to make snapshots and segments obsolete, until `is_done`.
+fn churn(cluster: &Cluster, mut is_done: impl FnMut() -> bool) {
+    let (mut client, ballast) = (cluster.client(), "x".repeat(100_000));
+    eventually(
+        WAIT,
+        || cluster.nodes[0].log(),
+        || {
+            (0..TAG_COUNT).for_each(|tag| drop(client.call(&["SET", &format!("{{{tag}}}ballast"), &ballast])));
+            is_done()
+        },
+    );
+}
+
+#[test]
+fn earlier_times_come_back_through_snapshots_moves_and_changes_of_leader() {
+    let flags = [SMALL_FILES, STEADY, &["--history", "1h", "--cluster-enabled", "no", "--groups", "2"]].concat();
+    let (mut cluster, mut below, mut moments) = (Cluster::start(3, &flags), seeded(), Vec::new());
+    for round in 0..6 {
+        let connection = &mut cluster.nodes[0].connect();
+        let library = format!("#!lua name=l\nredis.register_function('f', function() return {round} end)");
+        connection.call(&["FUNCTION", "LOAD", "REPLACE", &library]).unwrap();
+        for step in 0..150 {
+            let tag = format!("{{{}}}", below(TAG_COUNT));
+            let line = match step % 30 {
+                0 => format!("SELECT {}", below(2)),
+                29 => format!("CLUSTER KVORUM MOVE {} {}", KeySlot::of_key(tag.as_bytes()).slot(), 1 + below(2)),
+                _ => WRITES[below(WRITES.len())].replace('%', &tag).replace('#', &below(500).to_string()),
+            };
+            connection.call(&line.split(' ').collect::<Vec<_>>()).unwrap();
+        }
+        moments.push((digests_of(&cluster), quiet_time()));
+        let before = retired_count(&cluster.nodes[0], "groups");
+        churn(&cluster, || retired_count(&cluster.nodes[0], "groups") > before);
+        if round % 2 == 1 {
+            cluster.nodes[round / 2].kill();
+            let other = &cluster.nodes[(round / 2 + 1) % 3];
+            eventually(WAIT, || "new leaders".into(), || other.ask(&["DBSIZE"]).text().parse::<u64>().is_ok());
+            cluster.nodes[round / 2].start();
+            cluster.wait_ready();
+        }
+    }
+    assert!(succeed(&cluster, &["cluster", "events"]).contains("slot"));
+    assert!(retired_count(&cluster.nodes[0], "log") > 0 && moments[5].0.len() > 100);
+    eventually(WAIT, || "a flush".into(), || cluster.nodes[0].ask(&["FLUSHALL"]).text() == "OK");
+    for (expected, time) in moments {
+        let (file, report) = recover(&directories_of(&cluster), &["--until", &time]).unwrap();
+        assert!(!report.contains("Warning"), "{report}");
+        assert_eq!(digests_in(&file), expected, "{time}: {report}");
+    }
+}
+
+#[test]
+fn every_flush_and_swap_is_logged_with_a_time_that_brings_the_keys_back() {
+    let cluster = Cluster::start(3, &[STEADY, &["--history", "1h", "--cluster-enabled", "no"]].concat());
+    ask(&mut cluster.nodes[0].connect(), "ACL SETUSER intern on >secret +@all ~*");
+    let mistakes = ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1", "MULTI;FLUSHDB;EXEC", "EVAL redis.call('flushall') 0"];
+    for node in &cluster.nodes[..2] {
+        let connection = &mut node.connect();
+        ask(connection, "AUTH intern secret");
+        let lines = || node.log().lines().filter(|line| line.contains("a client ran")).map(str::to_owned).collect();
+        for (number, mistake) in mistakes.iter().enumerate() {
+            connection.call(&["FLUSHALL", "refused"]).unwrap();
+            ask(connection, &format!("SET key{number} v"));
+            let (expected, _) = (digests_of(&cluster), quiet_time());
+            mistake.split(';').for_each(|line| drop(ask(connection, line)));
+            eventually(WAIT, || node.log(), || Vec::<String>::len(&lines()) == number + 1);
+            let line = &lines()[number];
+            assert!(line.contains("user=\"intern\"") && line.contains("client=127.0.0.1:"), "{line}");
+            let (_, report) = recover(&directories_of(&cluster), &[]).unwrap();
+            let logs: String = cluster.nodes.iter().map(Node::log).collect();
+            let of_leader = logs.lines().filter(|line| line.contains("flushed or swapped")).max().unwrap();
+            for (text, mark) in [(of_leader, "before="), (&report, "--until ")] {
+                let time = text.split_once(mark).expect(text).1.split(' ').next().unwrap();
+                let (file, report) = recover(&directories_of(&cluster), &["--until", time]).unwrap();
+                assert_eq!(digests_in(&file), expected, "{mistake}: {text}\n{report}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_history_survives_a_restart_and_gives_way_to_its_time_to_the_disk_and_to_being_turned_off() {
+    let mut cluster = Cluster::start(1, &[SMALL_FILES, &["--history", "1h", "--disk-free-min", "0"]].concat());
+    let restart = |cluster: &mut Cluster, flag: &str, value: &str| {
+        cluster.nodes[0].kill();
+        cluster.nodes[0].replace_flag(flag, value);
+        cluster.nodes[0].start();
+        cluster.wait_ready();
+    };
+    let disk = rustix::fs::statvfs(cluster.directory()).unwrap();
+    let cases = [("--history", "1s", "1h"), ("--history", "0", "1h"), ("--disk-free-min", "1024gb", "0")];
+    for (flag, value, usual) in cases.into_iter().take(if disk.f_bavail * disk.f_frsize < 1 << 40 { 3 } else { 2 }) {
+        ask(&mut cluster.nodes[0].connect(), "SET key old");
+        let time = quiet_time();
+        ask(&mut cluster.nodes[0].connect(), "SET key new");
+        let counts = |node: &Node| ["log", "groups"].map(|folder| retired_count(node, folder));
+        churn(&cluster, || counts(&cluster.nodes[0]).iter().all(|count| *count > 1));
+        restart(&mut cluster, flag, usual);
+        assert_eq!(keys_in(&recover(&directories_of(&cluster), &["--until", &time]).unwrap().0)["key"], "old");
+        let status = || succeed(&cluster, &["cluster", "status"]);
+        eventually(WAIT, status, || status().contains("HISTORY"));
+
+        restart(&mut cluster, flag, value);
+        eventually(WAIT, || format!("{flag} {value} deletes the history"), || counts(&cluster.nodes[0]) == [0, 0]);
+        let error = recover(&directories_of(&cluster), &["--until", &time]).unwrap_err();
+        assert!(error.contains("do not reach back"), "{error}");
+        restart(&mut cluster, flag, usual);
+    }
+}
