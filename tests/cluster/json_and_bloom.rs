@@ -41,6 +41,39 @@ fn input_beyond_a_limit_is_refused_and_changes_nothing() {
 }
 
 #[test]
+fn an_ordinary_regular_expression_can_search_megabytes_of_strings() {
+    let cluster = Cluster::start(1, PLAIN);
+    let set = format!(r#"JSON.SET k $ [{}"item-7"]"#, format!(r#""{}","#, "x".repeat(1000)).repeat(6000));
+    check(&mut cluster.nodes[0].connect(), &[(&set, "OK"), ("JSON.GET k $[?@=~'^item-[0-9]+$']", r#"["item-7"]"#)]);
+}
+
+#[test]
+fn arrtrim_moves_bounds_before_the_start_to_the_first_element() {
+    let cluster = Cluster::start(1, PLAIN);
+    for (bounds, kept) in [("0 -9", "[1]"), ("-9 1", "[1,2]"), ("1 -9", "[]"), ("2 9", "[3]"), ("9 9", "[]")] {
+        let trim = format!("JSON.ARRTRIM k $ {bounds}");
+        check(&mut cluster.nodes[0].connect(), &[("JSON.SET k $ [1,2,3]", "OK"), (&trim, ""), ("JSON.GET k", kept)]);
+    }
+}
+
+#[test]
+fn a_filter_has_the_same_bits_whether_or_not_its_pages_have_gaps() {
+    let cluster = Cluster::start(1, PLAIN);
+    let client = &mut cluster.nodes[0].connect();
+    let mut items: Vec<_> = (0..2000).map(|item| item.to_string()).collect();
+    // The items that meet gaps in one filter meet none in the other.
+    let [first, second] = ["a", "b"].map(|key| {
+        items.reverse();
+        let add = format!("BF.INSERT {key} CAPACITY 300000 ITEMS {}", items.join(" "));
+        let ask = format!("BF.MEXISTS {key} {}", items.join(" "));
+        let [ones, zeros] = ["1", "0"].map(|answer| vec![answer; items.len()].join(" "));
+        check(client, &[(&add, &ones), (&ask, &ones), (&add, &zeros)]);
+        client.call(&["DUMP", key]).unwrap()
+    });
+    assert!(first == second);
+}
+
+#[test]
 fn both_types_work_with_transactions_scripts_notifications_tracking_and_acl() {
     let modules = ["--loadmodule", "/modules/rejson.so", "--loadmodule", "redisbloom.so"];
     let cluster = Cluster::start(1, &[PLAIN, &modules, &["--notify-keyspace-events", "Ed"]].concat());

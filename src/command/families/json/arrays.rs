@@ -5,7 +5,7 @@ use super::plan::{change_each, parse_value};
 use super::render::{Format, reply_count, reply_optional, reply_results};
 use super::select::Match;
 use crate::command::errors::{JsonError, WireError};
-use crate::command::parse::{Argv, Ranks, integer_argument, rank_of};
+use crate::command::parse::{Argv, integer_argument, rank_of};
 use crate::command::spec::{DbMut, commands};
 use crate::keyspace::Event;
 use crate::keyspace::types::json::{Kind, Node, Text};
@@ -53,10 +53,12 @@ fn json_arrpop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) ->
 }
 
 fn json_arrtrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path, ranks) = (args.word()?, Path::parse(args.word()?)?, Ranks::parse(&mut args)?);
+    let (key, path, bounds) = (args.word()?, Path::parse(args.word()?)?, [args.integer()?, args.integer()?]);
     let results = change_each(db, (key, &path), Event::JsonArrtrim, |array, plan| {
         let Some(len) = len_of(array) else { return Ok(None) };
-        let kept = ranks.within(len);
+        // Unlike in LTRIM, a stop before the start of the array keeps the first element.
+        let [start, stop] = bounds.map(|index| rank_of(index, len).unwrap_or(0).min(len));
+        let kept = start..(stop + 1).clamp(start, len);
         plan.remove_children(array, 0..kept.start)?;
         plan.remove_children(array, kept.end..len).map(|()| Some(kept.len()))
     })?;

@@ -13,7 +13,8 @@ const PATTERN_BYTES_MAX: usize = 1024;
 /// A search takes time in proportion to the compiled size, which the crate does not tell. So these limits are tried in
 /// turn, and the first that is enough sets the price.
 const COMPILED_BYTES: [usize; 5] = [256, 1 << 10, 4 << 10, 16 << 10, 64 << 10];
-const COMPILED_BYTES_PER_WORK_BYTE: usize = 8;
+/// The size of one state. A search visits each state at most once per byte, and usually only a few of them.
+const COMPILED_BYTES_PER_WORK_BYTE: usize = 32;
 /// Patterns can come from the document, so there may be many.
 const CACHED_COUNT_MAX: usize = 16;
 

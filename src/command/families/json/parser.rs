@@ -19,9 +19,8 @@ pub const PATH_BYTES_MAX: usize = 16 << 10;
 /// How deeply filters, parentheses and negations may nest.
 const NESTING_MAX: usize = 32;
 
-const OPERATORS: [(&str, Operator); 7] = [
+const OPERATORS: [(&str, Operator); 6] = [
     ("==", Operator::Equal),
-    ("!=", Operator::Unequal),
     ("=~", Operator::Matches),
     ("<=", Operator::Order(Ordering::is_le)),
     (">=", Operator::Order(Ordering::is_ge)),
@@ -117,6 +116,9 @@ impl<'a> Parser<'a> {
             return if self.take(")") { Ok(filter) } else { Err(self.expected("an operator, ')'")) };
         }
         let left = self.operand()?;
+        if self.take("!=") {
+            return Ok(Filter::Not(Box::new(Filter::Compare(left, Operator::Equal, self.operand()?))));
+        }
         Ok(match OPERATORS.into_iter().find(|(token, _)| self.take(token)) {
             Some((_, operator)) => Filter::Compare(left, operator, self.operand()?),
             None => Filter::Exists(left),

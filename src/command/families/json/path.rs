@@ -42,6 +42,7 @@ pub enum Filter {
     All(Vec<Filter>),
     Not(Box<Filter>),
     Exists(Operand),
+    /// Holds if it does for any pair of the operands' values.
     Compare(Operand, Operator, Operand),
 }
 
@@ -57,7 +58,6 @@ pub enum Operand {
 #[derive(Debug, Clone, Copy)]
 pub enum Operator {
     Equal,
-    Unequal,
     Order(fn(Ordering) -> bool),
     /// The right operand is a regular expression.
     Matches,

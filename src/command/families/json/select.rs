@@ -85,7 +85,10 @@ impl<'a> Search<'a, '_> {
             found.push(parent.child(index, node));
             work.spend(VISIT_BYTES * (2 + parent.location.len()))
         };
-        let rank = |index: i64| usize::try_from(index).ok().or_else(|| rank_of(index, container.child_count()));
+        // As in Redis, an index before the start means the first element.
+        let rank = |index: i64| {
+            usize::try_from(index).unwrap_or_else(|_| rank_of(index, container.child_count()).unwrap_or(0))
+        };
         for selector in &step.selectors {
             self.work.visit(container)?;
             match selector {
@@ -95,11 +98,11 @@ impl<'a> Search<'a, '_> {
                 }
                 Selector::Index(_) | Selector::Slice { .. } if container.kind() != Kind::Array => (),
                 Selector::Index(index) => {
-                    let element = rank(*index).and_then(|index| Some((index, container.children().nth(index)?.node)));
-                    element.map_or(Ok(()), |element| keep(self.work, element))?;
+                    let index = rank(*index);
+                    container.children().nth(index).map_or(Ok(()), |element| keep(self.work, (index, element.node)))?;
                 }
                 Selector::Slice { start, end, stride } => {
-                    let [start, end] = [*start, *end].map(|index| rank(index).unwrap_or(0));
+                    let [start, end] = [*start, *end].map(rank);
                     let elements = container.children().skip(start).step_by(*stride).map(|child| child.node);
                     (start..end).step_by(*stride).zip(elements).try_for_each(|element| keep(self.work, element))?;
                 }
@@ -131,18 +134,22 @@ impl<'a> Search<'a, '_> {
             Filter::Exists(operand) => self.values(operand, current).map(|values| !values.is_empty()),
             Filter::Compare(left, operator, right) => {
                 let (left, right) = (self.values(left, current)?, self.values(right, current)?);
-                let (&[left], &[right]) = (&left[..], &right[..]) else { return Ok(false) };
-                self.compare(left, *operator, right)
+                for (left, right) in left.iter().flat_map(|left| right.iter().map(move |right| (*left, *right))) {
+                    if self.compare(left, *operator, right)? {
+                        return Ok(true);
+                    }
+                }
+                Ok(false)
             }
         }
     }
 
     fn compare(&mut self, left: Node<'_>, operator: Operator, right: Node<'_>) -> Result<bool, JsonError> {
         self.work.visit(left).and_then(|()| self.work.visit(right))?;
-        let mut is_equal = || order(left, right).map_or_else(|| are_equal(left, right, self.work), |it| Ok(it.is_eq()));
         match operator {
-            Operator::Equal => is_equal(),
-            Operator::Unequal => is_equal().map(|is_equal| !is_equal),
+            Operator::Equal => {
+                order(left, right).map_or_else(|| are_equal(left, right, self.work), |it| Ok(it.is_eq()))
+            }
             Operator::Order(holds) => Ok(order(left, right).is_some_and(holds)),
             Operator::Matches => match left.string().zip(right.string()) {
                 Some((string, pattern)) => self.patterns.is_match(&pattern, &string, self.work),
