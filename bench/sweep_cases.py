@@ -193,7 +193,7 @@ FAMILIES = {
         small="BF.ADD k a{i}; BF.RESERVE a{i} 0.01 {n}; BF.LOADCHUNK a{i} 33 VALUE; BF.INSERT b{i} ITEMS 1",
         bulk="BF.INSERT a CAPACITY {end} ITEMS [{j}]; BF.LOADCHUNK a 99999 BLOCK; BF.MADD k [a{j}]",
         amplifying="""
-            BF.INSERT c{i} CAPACITY {bits} ITEMS [{j}]
+            BF.INSERT c{i} CAPACITY {end} ITEMS [{j}]
             RESTORE c{i} 0 PAYLOAD""",
     ),
     "hyperloglog": Family(

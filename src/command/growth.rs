@@ -3,9 +3,9 @@
 use std::sync::LazyLock;
 
 use crate::clock::Timestamp;
-use crate::command::families::{SET_IF, SET_IF_EQUAL, bitfield_offsets, restored_bytes_min};
+use crate::command::families::{SET_IF, SET_IF_EQUAL, bitfield_offsets, reserved_bytes, restored_bytes_min};
 use crate::command::outline::Outline;
-use crate::command::parse::parse_integer;
+use crate::command::parse::{Argv, parse_integer};
 use crate::command::spec::{Flag, OpCode, Row};
 use crate::command::table;
 use crate::keyspace::{Keyspace, Lookup, Time};
@@ -70,6 +70,9 @@ pub fn needed_bytes(row: &Row, args: &Args<'_>) -> Option<u64> {
         "setbit" => offset() / 8,
         "bitfield" => bitfield_offsets(args).into_iter().max().unwrap_or(0) as u64,
         "restore" => restored_bytes_min(&args[3]).saturating_sub(args[3].len() as u64),
+        "bf.reserve" | "bf.insert" | "bf.loadchunk" => {
+            reserved_bytes(row.name, Argv::of_words(args.behind(2))).unwrap_or(0) as u64
+        }
         _ => 0,
     };
     Some(args.span() as u64 + padding)

@@ -71,12 +71,24 @@ fn wildcard_paths_and_new_pages_of_filters_get_oom_once_the_limit_is_reached() {
     let items: String = (0..100).map(|item| format!(" #:{item}")).collect();
     for (setup, template) in [
         (format!("JSON.SET k $ [{}[]]", "[],".repeat(999)), format!("JSON.ARRAPPEND k $[*] \"{}\"", "x".repeat(600))),
-        ("BF.RESERVE k 0.0001 100000000".to_owned(), format!("BF.MADD k{items}")),
+        (repeated("BF.RESERVE k# 0.0001 3000000", 40), format!("BF.MADD k#{items}")),
     ] {
         run(&mut connection, &format!("FLUSHALL; {setup}"));
         assert_eq!(run(&mut connection, &repeated(&template, 40))[39].text(), OOM, "{setup:.20}");
         assert_near_limit(&mut connection, &template);
     }
+}
+
+#[test]
+fn a_filter_that_could_never_fit_is_not_created() {
+    let cluster = start(1, "allkeys-lru");
+    let mut connection = cluster.nodes[0].connect();
+    let replies = run(&mut connection, "BF.RESERVE k 0.01 9000000; BF.INSERT k CAPACITY 9000000 ITEMS a; EXISTS k");
+    assert_eq!(replies.iter().map(Reply::text).collect::<Vec<_>>(), [OOM, OOM, "0"]);
+
+    let replies = run(&mut connection, "BF.RESERVE k 0.01 7000000; BF.SCANDUMP k 0; CONFIG SET maxmemory 5mb");
+    let Reply::Bulk(header) = replies[1].items()[1].clone() else { panic!("{replies:?}") };
+    assert_eq!(connection.call(&[&b"BF.LOADCHUNK"[..], b"copy", b"1", &header]).unwrap().text(), OOM);
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod zset;
 use crate::command::spec::{Applier, Duration, Family, OpCode};
 
 pub use bitmap::bitfield_offsets;
+pub(crate) use bloom::reserved_bytes;
 pub use dump::{dump_libraries, open_libraries, restored_bytes_min};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
 pub use geo::found_bytes;

@@ -58,8 +58,14 @@ impl Tree {
     /// Like [`Self::locate`], in a tree whose elements start with distinct big-endian numbers of eight bytes.
     #[inline]
     pub(crate) fn locate_number(&self, number: u64) -> (Path, Option<&[u8]>) {
-        let (path, element) = self.descend(None, |child| child.first <= number, |element| prefix_of(element) < number);
-        (path, element.filter(|element| prefix_of(element) == number))
+        let (tree, mut path, next_first) = self.descend_to_lowest(|child| child.first <= number);
+        // A leaf without gaps needs no search, each step of which would wait for memory.
+        if tree.first <= number && next_first.is_some_and(|next| next - tree.first == tree.len as u64) {
+            path.index = (number - tree.first) as usize;
+            return (path, Some(tree.element(path.index)));
+        }
+        let (within, element) = tree.descend(None, |_| false, |element| prefix_of(element) < number);
+        (Path { index: within.index, ..path }, element.filter(|element| prefix_of(element) == number))
     }
 
     /// The rank of the first element for which `is_before` is false. It must be false for all later elements too.
@@ -126,12 +132,7 @@ impl Tree {
         starts_before: impl Fn(&Self) -> bool,
         is_before: impl Fn(&[u8]) -> bool,
     ) -> (Path, Option<&[u8]>) {
-        let (mut tree, mut path, mut next_first) = (self, Path::default(), None);
-        while let Node::Inner(children) = &tree.node {
-            let child = children[1..].partition_point(&starts_before);
-            path.turn(child);
-            (tree, next_first) = (&children[child], children.get(child + 1).map(|next| next.first).or(next_first));
-        }
+        let (tree, mut path, next_first) = self.descend_to_lowest(starts_before);
         path.index = match &tree.node {
             Node::Leaf(leaf) => {
                 let guess = key_prefix.zip(next_first).and_then(|(key, next)| tree.interpolate(key, next));
@@ -141,6 +142,18 @@ impl Tree {
             Node::Empty | Node::Inner(_) => 0,
         };
         (path, (path.index < tree.len).then(|| tree.element(path.index)))
+    }
+
+    /// The last leaf or single element that `starts_before`, the path to it, and how the next one starts.
+    #[inline]
+    fn descend_to_lowest(&self, starts_before: impl Fn(&Self) -> bool) -> (&Self, Path, Option<u64>) {
+        let (mut tree, mut path, mut next_first) = (self, Path::default(), None);
+        while let Node::Inner(children) = &tree.node {
+            let child = children[1..].partition_point(&starts_before);
+            path.turn(child);
+            (tree, next_first) = (&children[child], children.get(child + 1).map(|next| next.first).or(next_first));
+        }
+        (tree, path, next_first)
     }
 
     /// Where in this leaf a key lies if the elements are spread evenly up to the next leaf's first, as hashes are.

@@ -100,15 +100,15 @@ impl Tree {
         }
     }
 
-    /// Overwrites a part of the element that `path` leads to.
-    pub(crate) fn overwrite_at(&mut self, path: &Path, offset: usize, bytes: &[u8]) {
+    /// Lets `change` overwrite bytes of the element that `path` leads to.
+    pub(crate) fn overwrite_at(&mut self, path: &Path, change: impl Fn(&mut [u8])) {
         self.edit(path.turns(), &mut |lowest| {
             let element = match lowest {
                 Node::Leaf(leaf) => leaf.get_mut(path.index),
                 Node::Single(element) => Arc::make_mut(element).as_mut_slice(),
                 Node::Empty | Node::Inner(_) => unreachable!("the path leads to an element"),
             };
-            element[offset..][..bytes.len()].copy_from_slice(bytes);
+            change(element);
             true
         });
     }

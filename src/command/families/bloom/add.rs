@@ -32,28 +32,25 @@ struct Sizing {
     expansion: u32,
 }
 
-fn bf_reserve(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, error_rate) = (args.word()?, error_rate_of(args.word()?)?);
-    let capacity = bounded("capacity", args.word()?, CAPACITIES)?;
-    let (mut expansion, mut scales) = (None, true);
-    while let Some(keyword) = args.keyword() {
-        match keyword.as_bytes() {
-            b"nonscaling" => scales = false,
-            b"expansion" => {
-                expansion = Some(bounded("expansion", args.next().ok_or(BloomError::NoExpansion)?, EXPANSIONS)?);
-            }
-            _ => return Err(WireError::Syntax),
-        }
-    }
-    let expansion = match (scales, expansion) {
-        (true, _) => expansion.unwrap_or(DEFAULTS.expansion),
-        (false, None | Some(0)) => 0,
-        (false, Some(_)) => return Err(BloomError::NonScalingExpansion.into()),
+/// The full size of the filter that BF.RESERVE, BF.INSERT or BF.LOADCHUNK would create. `args` follow the key.
+///
+/// A filter takes its memory only as bits are set, but one BF.MADD or DUMP can then need nearly all of it.
+pub(crate) fn reserved_bytes(command: &str, mut args: Argv<'_>) -> Option<usize> {
+    let Sizing { capacity, error_rate, expansion } = match command {
+        "bf.reserve" => Sizing::parse_reserve(args).ok()?,
+        "bf.insert" => Sizing::parse_insert(&mut args).ok()??,
+        _ if args.integer().ok()? == 1 => return BloomFilter::announced_bytes(args.next()?),
+        _ => return None,
     };
+    Some(Growth::new(expansion).first_layer(capacity.into(), error_rate).bitmap_bytes())
+}
+
+fn bf_reserve(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, sizing) = (args.word()?, Sizing::parse_reserve(args)?);
     if db.get::<BloomFilter>(key)?.is_some() {
         return Err(BloomError::Exists.into());
     }
-    db.update(key, |filter| Sizing { capacity, error_rate, expansion }.create(filter))?;
+    db.update(key, |filter| sizing.create(filter))?;
     db.notify(Event::Silent, key);
     reply.ok();
     Ok(())
@@ -72,27 +69,11 @@ fn bf_madd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 }
 
 fn bf_insert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    const ARITY: WireError = WireError::WrongArity("bf.insert");
-    let (key, mut sizing, mut creates, mut scales) = (args.word()?, DEFAULTS, true, true);
-    loop {
-        let keyword = args.keyword().filter(|_| !args.is_empty()).ok_or(ARITY)?;
-        let integer = |name, word, range| bounded(name, word, range).or(Err(BloomError::InsertOption(name)));
-        match keyword.as_bytes() {
-            b"capacity" => sizing.capacity = integer("capacity", args.word()?, CAPACITIES)?,
-            b"expansion" => sizing.expansion = integer("expansion", args.word()?, EXPANSIONS)?,
-            b"error" => {
-                sizing.error_rate = error_rate_of(args.word()?).or(Err(BloomError::InsertOption("error rate")))?
-            }
-            b"nocreate" => creates = false,
-            b"nonscaling" => scales = false,
-            b"items" => break,
-            _ => return Err(BloomError::UnknownOption.into()),
-        }
-    }
-    if !creates && db.get::<BloomFilter>(key)?.is_none() {
+    let (key, sizing) = (args.word()?, Sizing::parse_insert(&mut args)?);
+    if sizing.is_none() && db.get::<BloomFilter>(key)?.is_none() {
         return Err(BloomError::NotFound.into());
     }
-    add_all(key, args, if scales { sizing } else { Sizing { expansion: 0, ..sizing } }, db, reply)
+    add_all(key, args, sizing.unwrap_or(DEFAULTS), db, reply)
 }
 
 /// The reply ends with an error at the first item that does not fit. The items before it stay.
@@ -119,6 +100,49 @@ fn add_all(
 }
 
 impl Sizing {
+    fn parse_reserve(mut args: Argv<'_>) -> Result<Self, WireError> {
+        let error_rate = error_rate_of(args.word()?)?;
+        let capacity = bounded("capacity", args.word()?, CAPACITIES)?;
+        let (mut expansion, mut scales) = (None, true);
+        while let Some(keyword) = args.keyword() {
+            match keyword.as_bytes() {
+                b"nonscaling" => scales = false,
+                b"expansion" => {
+                    expansion = Some(bounded("expansion", args.next().ok_or(BloomError::NoExpansion)?, EXPANSIONS)?);
+                }
+                _ => return Err(WireError::Syntax),
+            }
+        }
+        let expansion = match (scales, expansion) {
+            (true, _) => expansion.unwrap_or(DEFAULTS.expansion),
+            (false, None | Some(0)) => 0,
+            (false, Some(_)) => return Err(BloomError::NonScalingExpansion.into()),
+        };
+        Ok(Self { capacity, error_rate, expansion })
+    }
+
+    /// Leaves the items in `args`. `None` for NOCREATE.
+    fn parse_insert(args: &mut Argv<'_>) -> Result<Option<Self>, WireError> {
+        const ARITY: WireError = WireError::WrongArity("bf.insert");
+        let (mut sizing, mut creates, mut scales) = (DEFAULTS, true, true);
+        loop {
+            let keyword = args.keyword().filter(|_| !Argv::is_empty(args)).ok_or(ARITY)?;
+            let integer = |name, word, range| bounded(name, word, range).or(Err(BloomError::InsertOption(name)));
+            match keyword.as_bytes() {
+                b"capacity" => sizing.capacity = integer("capacity", args.word()?, CAPACITIES)?,
+                b"expansion" => sizing.expansion = integer("expansion", args.word()?, EXPANSIONS)?,
+                b"error" => {
+                    sizing.error_rate = error_rate_of(args.word()?).or(Err(BloomError::InsertOption("error rate")))?
+                }
+                b"nocreate" => creates = false,
+                b"nonscaling" => scales = false,
+                b"items" => break,
+                _ => return Err(BloomError::UnknownOption.into()),
+            }
+        }
+        Ok(creates.then_some(if scales { sizing } else { Self { expansion: 0, ..sizing } }))
+    }
+
     /// Leaves a filter that exists as it is.
     fn create(self, filter: &mut BloomFilter) -> Result<(), WireError> {
         if !filter.exists() {

@@ -11,9 +11,11 @@
 use std::ops::Range;
 
 use bytes::Buf;
+use smallvec::SmallVec;
 
 use crate::keyspace::collection::{Collection, CollectionType};
 use crate::keyspace::shape::ValueType;
+use crate::keyspace::storage::prefetch;
 use crate::keyspace::tree::Tree;
 use crate::keyspace::types::bloom::layer::{Hashes, LAYER_BYTES, Layer};
 
@@ -54,6 +56,11 @@ impl Growth {
         Self { options: EXACT_SIZE | WIDE_HASHES | if expansion == 0 { NON_SCALING } else { 0 }, expansion }
     }
 
+    /// The error rates of all layers add up to less than the given rate.
+    pub(crate) fn first_layer(self, capacity: u64, error_rate: f64) -> Layer {
+        Layer::new(capacity, if self.scales() { error_rate / 2.0 } else { error_rate })
+    }
+
     pub fn scales(self) -> bool {
         self.options & NON_SCALING == 0
     }
@@ -66,8 +73,7 @@ impl BloomFilter {
 
     /// Sets up a filter that does not exist yet.
     pub fn create(&mut self, capacity: u64, error_rate: f64, growth: Growth) -> Result<(), Refusal> {
-        // The error rates of all layers then add up to less than the given rate.
-        self.push_layer(Layer::new(capacity, if growth.scales() { error_rate / 2.0 } else { error_rate }), growth)
+        self.push_layer(growth.first_layer(capacity, error_rate), growth)
     }
 
     /// Adds a layer with no bit set, unless its figures are unsound or pass a limit.
@@ -113,31 +119,27 @@ impl BloomFilter {
     }
 
     pub fn contains(&self, item: &[u8]) -> bool {
-        self.has(Hashes::of(item))
+        let hashes = Hashes::of(item);
+        self.layers().rev().any(|(index, layer)| self.has(index, &layer, hashes))
     }
 
     /// False if the filter seems to have the item already.
     pub fn add(&mut self, item: &[u8]) -> Result<bool, Refusal> {
         let hashes = Hashes::of(item);
-        if self.has(hashes) {
+        let (mut index, mut layer) = self.layers().next_back().expect("the filter exists");
+        let is_full = layer.item_count >= layer.capacity;
+        // In a layer with room, setting the bits also tests them.
+        if self.layers().rev().skip(usize::from(!is_full)).any(|(index, layer)| self.has(index, &layer, hashes)) {
             return Ok(false);
         }
-        let (mut index, mut layer) = self.layers().next_back().expect("the filter exists");
-        if layer.item_count >= layer.capacity {
+        if is_full {
             let growth = Some(self.growth()).filter(|growth| growth.scales()).ok_or(Refusal::Full)?;
             layer = Layer::new(layer.capacity.saturating_mul(growth.expansion.into()), layer.error_rate / 2.0);
             self.push_layer(layer, growth)?;
             index += 1;
         }
-        for bit in layer.bits_of(hashes) {
-            let (offset, mask) = ((bit / 8) as usize, 1 << (bit % 8));
-            let within = NUMBER_BYTES + offset % PAGE_BYTES;
-            let (path, page) = self.tree().locate_number(page_number(index, offset));
-            match page.map(|page| page[within]) {
-                Some(byte) if byte & mask != 0 => (),
-                Some(byte) => self.0.part_mut(0).overwrite_at(&path, within, &[byte | mask]),
-                None => self.write_bitmap(index, offset, &[mask]),
-            }
+        if !self.set_bits(index, &layer, hashes) {
+            return Ok(false);
         }
         layer.item_count += 1;
         self.put(1 + index as u64, &layer.encode());
@@ -178,13 +180,46 @@ impl BloomFilter {
         (self.exists() && self.header() == header).then_some(self)
     }
 
-    fn has(&self, hashes: Hashes) -> bool {
-        self.layers().rev().any(|(index, layer)| {
-            layer.bits_of(hashes).all(|bit| {
-                let offset = (bit / 8) as usize;
-                self.page(index, offset)[offset % PAGE_BYTES] & 1 << (bit % 8) != 0
-            })
+    /// The bytes of the bitmaps that a header describes; `None` if no filter can have so many.
+    pub(crate) fn announced_bytes(header: &[u8]) -> Option<usize> {
+        let (layers, _) = header.get(size_of::<u64>() + 3 * size_of::<u32>()..)?.as_chunks::<LAYER_BYTES>();
+        let sizes = layers.iter().take(LAYER_COUNT_MAX).map(|layer| Layer::decode(layer).bitmap_bytes());
+        Some(sizes.fold(0, usize::saturating_add)).filter(|bytes| *bytes <= FILTER_BYTES_MAX)
+    }
+
+    fn has(&self, index: usize, layer: &Layer, hashes: Hashes) -> bool {
+        layer.bits_of(hashes).all(|bit| {
+            let offset = (bit / 8) as usize;
+            self.page(index, offset)[offset % PAGE_BYTES] & 1 << (bit % 8) != 0
         })
+    }
+
+    /// Sets an item's bits in a layer, and says whether any of them was clear.
+    fn set_bits(&mut self, index: usize, layer: &Layer, hashes: Hashes) -> bool {
+        let (mut stored, mut missing) = (SmallVec::<[_; 16]>::new(), Vec::new());
+        // All bytes are located before any is read, so that the waits for memory overlap.
+        for bit in layer.bits_of(hashes) {
+            let (offset, mask) = ((bit / 8) as usize, 1_u8 << (bit % 8));
+            let within = NUMBER_BYTES + offset % PAGE_BYTES;
+            match self.tree().locate_number(page_number(index, offset)) {
+                (path, Some(page)) => {
+                    prefetch(&page[within], 0);
+                    stored.push((&page[within], path, within, mask));
+                }
+                (_, None) => missing.push((offset, mask)),
+            }
+        }
+        let clear = stored.into_iter().filter(|(byte, .., mask)| **byte & mask == 0);
+        let clear: SmallVec<[_; 16]> = clear.map(|(_, path, within, mask)| (path, within, mask)).collect();
+        for &(path, within, mask) in &clear {
+            self.0.part_mut(0).overwrite_at(&path, |page| page[within] |= mask);
+        }
+        // § New pages come last, because they invalidate the paths. Two bits may share a byte.
+        for &(offset, mask) in &missing {
+            let byte = self.page(index, offset)[offset % PAGE_BYTES];
+            self.write_bitmap(index, offset, &[byte | mask]);
+        }
+        !(clear.is_empty() && missing.is_empty())
     }
 
     /// The page that holds the byte at `offset` of a layer's bitmap.
@@ -200,7 +235,7 @@ impl BloomFilter {
     fn put(&mut self, number: u64, content: &[u8]) {
         let tree = self.0.part_mut(0);
         match tree.locate_number(number) {
-            (path, Some(_)) => tree.overwrite_at(&path, NUMBER_BYTES, content),
+            (path, Some(_)) => tree.overwrite_at(&path, |element| element[NUMBER_BYTES..].copy_from_slice(content)),
             (path, None) => tree.insert_at(&path, &[&number.to_be_bytes()[..], content].concat()),
         }
     }
