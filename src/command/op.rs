@@ -136,6 +136,7 @@ fn extra_bytes_of(op: Outline<'_>) -> Option<usize> {
         Some(Applier::Logged { duration: Duration::LongBeyond(count), .. }) if op.words().nth(count).is_some() => {
             return None;
         }
+        Some(Applier::Logged { duration: Duration::ByTrim, .. }) if may_visit_pending(op) => return None,
         Some(Applier::Logged { duration: Duration::Edits, .. }) => op.body.len().div_ceil(EDIT_BYTES_MIN) * PIECE_BYTES,
         Some(Applier::Planned(_)) if op.header.code == OpCode::SETRANGE => PIECE_BYTES,
         // Other tasks get a turn between small ops, but not within a large one.
@@ -146,6 +147,12 @@ fn extra_bytes_of(op: Outline<'_>) -> Option<usize> {
         }
         Some(Applier::Logged { .. } | Applier::Planned(_) | Applier::Group) | None => 0,
     })
+}
+
+/// A field may pass for one of these options, which costs only speed.
+fn may_visit_pending(op: Outline<'_>) -> bool {
+    let mut words = op.words().take(COUNTED_WORDS_MAX).skip(1);
+    words.any(|word| word.eq_ignore_ascii_case(b"delref") || word.eq_ignore_ascii_case(b"acked"))
 }
 
 /// Like [`extra_bytes_max`], for removing the hash fields that the ops find due at `stamp`.
@@ -405,6 +412,9 @@ mod tests {
             ("LREM {k}small 0 v; ZREMRANGEBYSCORE {k}none 0 1", true),
             ("LREM {k}large 0 v", false),
             ("LMPOP 2 {k}small {k}large LEFT COUNT 9", false),
+            ("XADD {k}large MAXLEN 9 * f v; XADD {k}small DELREF MAXLEN 9 * f v", true),
+            ("XADD {k}large DELREF MAXLEN 9 * f v", false),
+            ("XADD {k}large MINID 9 acked * f v", false),
             ("XGROUP DESTROY {k}large group", false),
             ("RENAME {k}large {k}small; LREM {k}small 0 v", false),
             ("COPY {k}large {k}none; LREM {k}none 0 v", false),

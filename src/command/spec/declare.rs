@@ -22,6 +22,7 @@
 //! | `long_write(code, function)` | the same, for work that grows with the stored values |
 //! | `counted_write(code, function, n)` | the same, if that is so only with more than `n` arguments, such as a count |
 //! | `path_write(code, function)` | the same, for a JSON command, whose work depends on its paths |
+//! | `trim_write(code, function)` | the same, for XADD, whose work depends on how it trims |
 //! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
 //! | `joint(code, function)` | beside `planned`: a `write` function for keys of several key slots |
@@ -129,6 +130,9 @@ macro_rules! clause {
     };
     ($line:ident $name:literal path_write($code:literal, $function:path)) => {
         clause!($line $name logged($code, $function, ByPath))
+    };
+    ($line:ident $name:literal trim_write($code:literal, $function:path)) => {
+        clause!($line $name logged($code, $function, ByTrim))
     };
     ($line:ident $name:literal joint($code:literal, $function:path)) => {
         $line.joint(spec::OpCode($code), $function)

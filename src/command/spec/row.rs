@@ -70,6 +70,8 @@ pub enum Duration {
     LongBeyond(usize),
     /// Short or long, depending on its JSON paths.
     ByPath,
+    /// Long if it trims a stream with DELREF or ACKED, which look at each pending entry.
+    ByTrim,
 }
 
 /// What applies the ops of one code.

@@ -12,7 +12,7 @@ use crate::keyspace::types::stream::{Figures, Receipt, Stream, StreamId};
 use crate::protocol::Reply;
 
 commands! { [Stream]
-    "xadd"   -5 [Write DenyOom Fast] key(1, Edit) tips(Varies) write(230, xadd);
+    "xadd"   -5 [Write DenyOom Fast] key(1, Edit) tips(Varies) trim_write(230, xadd);
     "xsetid" -3 [Write DenyOom Fast] key(1, Edit) write(232, xsetid);
 }
 
