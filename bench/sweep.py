@@ -168,7 +168,9 @@ class Sweep:
             fill = encode(b"FLUSHALL", b"SYNC") + b"".join(expand(family.setup, "bulk", size, blobs))
             for node in (leader, peer):
                 send(node.port, [fill, encode(b"FUNCTION", b"LOAD", LIBRARY)])
-            blobs |= {b"PAYLOAD": fetch(peer.port, b"DUMP", b"k"), b"LIBRARIES": fetch(peer.port, b"FUNCTION", b"DUMP")}
+            # Valkey has no JSON documents or Bloom filters to dump.
+            payload = fetch(peer.port, b"DUMP", b"k") or fetch(leader.port, b"DUMP", b"k")
+            blobs |= {b"PAYLOAD": payload, b"LIBRARIES": fetch(peer.port, b"FUNCTION", b"DUMP")}
             bound = bound_bytes(int(ask(leader.port, "memory", "usage", "k").strip() or 0))
             for kind, template in loads:
                 requests, term = expand(template, kind, size, blobs), leader.groups("term")
