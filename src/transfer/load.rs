@@ -1,6 +1,6 @@
 //! The second pass of an import, which writes the function libraries and then the keys.
 //!
-//! § A key is written by one RESTORE with an absolute expiry, which is safe to repeat after a failover.
+//! § A key is written by one SET or RESTORE with an absolute expiry, which is safe to repeat after a failover.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 
@@ -12,8 +12,11 @@ use super::rebuild::RESTORE_BYTES_MAX;
 use super::target::{Batch, Outcome, Target};
 use crate::cluster::LIBRARY_COUNT_MAX;
 use crate::command::{dump_libraries, open_libraries};
-use crate::protocol::{FRAME_BYTES_MAX, Frame};
+use crate::protocol::{FRAME_BYTES_MAX, Frame, IntegerText};
 use crate::rdb::file::{Record, StoredKey};
+
+/// A longer string is sent as the dump has it, which is often compressed.
+const SET_BYTES_MAX: u64 = 512;
 
 /// What the thread that reads the dump hands to the one that sends it.
 enum Portion {
@@ -99,12 +102,22 @@ fn read_portions(
         if key.expanded_bytes > RESTORE_BYTES_MAX {
             return send(Portion::Large(key));
         }
-        let (expiry, payload) = (key.expire_at.map_or(0, |at| at.as_ms()).to_string(), key.payload());
-        let words: [&[u8]; 6] = [b"RESTORE", &key.name, expiry.as_bytes(), &payload, b"ABSTTL", b"REPLACE"];
-        batch.push(key.database, if existing == Existing::Replace { &words } else { &words[..5] });
+        push_key(&key, existing, &mut batch);
         if batch.is_full() { send(Portion::Small(std::mem::take(&mut batch))) } else { Ok(()) }
     })?;
     send(Portion::Small(batch))
+}
+
+/// A SET takes the cluster about a third less time than a RESTORE.
+fn push_key(key: &StoredKey, existing: Existing, batch: &mut Batch) {
+    let (at, replaces) = (IntegerText::new(key.expire_at.map_or(0, |at| at.as_ms())), existing == Existing::Replace);
+    let mut push =
+        |words: &[&[u8]], has_last: bool| batch.push(key.database, &words[..words.len() - usize::from(!has_last)]);
+    match ((key.expanded_bytes <= SET_BYTES_MAX).then(|| key.string()).flatten(), key.expire_at) {
+        (Some(string), None) => push(&[b"SET", &key.name, &string, b"NX"], !replaces),
+        (Some(string), Some(_)) => push(&[b"SET", &key.name, &string, b"PXAT", at.as_bytes(), b"NX"], !replaces),
+        (None, _) => push(&[b"RESTORE", &key.name, at.as_bytes(), &key.payload(), b"ABSTTL", b"REPLACE"], replaces),
+    }
 }
 
 impl Tally {
@@ -116,7 +129,7 @@ impl Tally {
                 Err(message) if !message.starts_with("BUSYKEY ") => {
                     refusal.get_or_insert(TransferError::KeyRefused { key, message });
                 }
-                Err(_) if !is_repeat => self.kept += 1,
+                Ok(Frame::Null) | Err(_) if !is_repeat => self.kept += 1,
                 // A repeat usually finds the key that its first attempt wrote.
                 Ok(_) | Err(_) => self.written += 1,
             }
