@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use super::dump::Dump;
 use super::error::TransferError;
 use super::images::write_images;
-use super::replay::{CommandReader, LibraryStep, ReplayError, Sources, Writes};
+use super::replay::{CommandReader, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
 use crate::client::progress;
 use crate::clock::Timestamp;
 use crate::cluster::LATEST_LEVEL;
@@ -30,6 +30,7 @@ const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 struct Replay {
     keyspace: Keyspace,
     libraries: Sources,
+    dialect: JsonDialect,
     op_count: u64,
     now: Timestamp,
 }
@@ -79,7 +80,13 @@ pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -
     let keyspace = Keyspace::new(HashSecret(std::array::from_fn(|_| random::draw_u64())));
     Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
     keyspace.set_expiry_suspended(true);
-    let mut replay = Replay { keyspace, libraries: Sources::new(), op_count: 0, now: Timestamp::wall_now() };
+    let mut replay = Replay {
+        keyspace,
+        libraries: Sources::new(),
+        dialect: JsonDialect::Redis,
+        op_count: 0,
+        now: Timestamp::wall_now(),
+    };
     let mut is_cut_off = false;
     for (index, (name, file)) in files.iter().enumerate() {
         match replay.read_file(name, file) {
@@ -100,6 +107,7 @@ impl Replay {
             self.read_snapshot(FileReader::new(&mut source)?)?;
         }
         let (mut reader, mut writes) = (CommandReader::new(source), Writes::new(LATEST_LEVEL));
+        writes.dialect = self.dialect;
         while reader.advance()? {
             writes.add_unit(reader.unit(), self.now)?;
             self.apply(&mut writes)?;
@@ -116,6 +124,7 @@ impl Replay {
                     return Err(ReplayError::ForeignKey { key: name, type_name });
                 }
                 Record::Library(source) => LibraryStep::Put(source).apply(&mut self.libraries)?,
+                Record::Field { name, .. } if name == b"valkey-ver" => self.dialect = JsonDialect::Valkey,
                 Record::ModuleState(_) | Record::Field { .. } => (),
             }
         }
@@ -133,8 +142,7 @@ impl Replay {
                 OpCode::FLUSH_ALL => KeySlot::all().for_each(|slot| keyspace.flush(slot, position)),
                 _ => drop(op::apply(&op, position, self.now, keyspace, &mut reply)),
             }
-            if reply.is_error_since(0) {
-                let message = String::from_utf8_lossy(reply.buffer()[1..].trim_ascii_end()).into_owned();
+            if let Some(message) = reply.replay_failure() {
                 return Err(ReplayError::Failed { command: Outline::of(&op).shown(), message });
             }
         }

@@ -15,8 +15,11 @@ use crate::command::open_libraries;
 use crate::protocol::{Frame, encode_command};
 use crate::rdb::file::{Checksum, Version, dumped_key, file_head};
 
-/// The source buffers the values of one page.
 const PAGE_KEY_COUNT: &[u8] = b"100";
+/// § The source buffers the replies of a pipeline. That counts towards its `maxmemory`, and can make it evict keys.
+const PIPELINE_BYTES_MAX: u64 = 1 << 20;
+/// For a source that refuses MEMORY USAGE.
+const ASSUMED_VALUE_BYTES: u64 = PIPELINE_BYTES_MAX / 8;
 
 /// Fills `dump`, whose file lies in `directory`.
 pub fn scan_to_file(mut connection: Connection, dump: &Dump, directory: &Path) -> Result<(), TransferError> {
@@ -34,7 +37,9 @@ pub fn scan_to_file(mut connection: Connection, dump: &Dump, directory: &Path) -
         let mut cursor = b"0".to_vec();
         loop {
             let names = next_page(&mut connection, &mut cursor)?;
-            copy_keys(&mut connection, database, &names, &mut write)?;
+            for names in pipelines(measure(&mut connection, &names)?) {
+                copy_keys(&mut connection, database, &names, &mut write)?;
+            }
             bar.inc(names.len() as u64);
             bar.set_message(format!("received {} from {}", keys(bar.position()), dump.name));
             if cursor == b"0" {
@@ -65,10 +70,41 @@ pub fn next_page(connection: &mut Connection, cursor: &mut Vec<u8>) -> Result<Ve
     Err(connection.malformed())
 }
 
+/// Each key with the approximate size of its value.
+pub(crate) fn measure<'n>(
+    connection: &mut Connection,
+    names: &'n [Vec<u8>],
+) -> Result<Vec<(&'n [u8], u64)>, ClientError> {
+    let mut commands = Vec::new();
+    names.iter().for_each(|name| encode_command(&[b"MEMORY", b"USAGE", name], &mut commands));
+    connection.send(&commands)?;
+    let measured = names.iter().map(|name| match connection.receive() {
+        Ok(Frame::Integer(bytes)) => Ok((&name[..], bytes.unsigned_abs())),
+        Ok(_) | Err(ClientError::Refused { .. }) => Ok((&name[..], ASSUMED_VALUE_BYTES)),
+        Err(error) => Err(error),
+    });
+    measured.collect()
+}
+
+/// Groups the keys whose values may be requested together.
+pub(crate) fn pipelines(measured: Vec<(&[u8], u64)>) -> Vec<Vec<&[u8]>> {
+    let (mut pipelines, mut total_bytes) = (Vec::<Vec<_>>::new(), 0_u64);
+    for (name, bytes) in measured {
+        total_bytes = total_bytes.saturating_add(bytes);
+        if let Some(last) = pipelines.last_mut().filter(|_| total_bytes <= PIPELINE_BYTES_MAX) {
+            last.push(name);
+        } else {
+            pipelines.push(vec![name]);
+            total_bytes = bytes;
+        }
+    }
+    pipelines
+}
+
 fn copy_keys(
     connection: &mut Connection,
     database: u64,
-    names: &[Vec<u8>],
+    names: &[&[u8]],
     write: &mut impl FnMut(&[u8]) -> Result<(), TransferError>,
 ) -> Result<(), TransferError> {
     let mut commands = Vec::new();
@@ -85,7 +121,7 @@ fn copy_keys(
             (Frame::Bulk(payload), Frame::Integer(ttl_ms)) => {
                 let expire_at = (ttl_ms >= 0).then(|| Timestamp(Timestamp::wall_now().as_ms().saturating_add(ttl_ms)));
                 let unreadable =
-                    || TransferError::UnreadableDump { address: connection.address.clone(), key: name.clone() };
+                    || TransferError::UnreadableDump { address: connection.address.clone(), key: name.to_vec() };
                 write(&dumped_key(database, name, expire_at, &payload).ok_or_else(unreadable)?)?;
             }
             (_, _) => return Err(connection.malformed().into()),

@@ -49,6 +49,23 @@ fn a_cut_off_end_is_left_out_with_its_whole_transaction() {
 }
 
 #[test]
+fn the_writes_of_modules_have_the_effect_that_they_had_at_the_source() {
+    let cluster = Cluster::start(1, &[]);
+    let writes = commands(
+        "JSON.SET a $ 1;PEXPIREAT a 9;JSON.SET a . 2;JSON.SET b $ {\"x\":1};JSON.DEL b $.x;JSON.SET c $ [1];JSON.DEL c $[0];\
+         JSON.SET d $ [1,2,3];JSON.ARRTRIM d $ -1 1;BF.RESERVE f 0.001 1 NONSCALING;BF.ADD f x;BF.ADD f y",
+    );
+    for (field, expected) in [(&b""[..], "(nil);(nil);(nil);[];1"), (b"\xfa\x0avalkey-ver\x019", "2;{};[];[1,2];1")] {
+        fs::write(cluster.directory().join("a.aof"), [&rdb(field)[..], &writes].concat()).unwrap();
+        succeed(&cluster, &["import", "a.aof", "--replace"]);
+        assert_eq!(
+            say(&mut cluster.nodes[0].connect(), "JSON.GET a;JSON.GET b;JSON.GET c;JSON.GET d;BF.CARD f"),
+            expected
+        );
+    }
+}
+
+#[test]
 fn damage_elsewhere_imports_nothing() {
     let (cluster, sound) = (Cluster::start(1, &[]), commands("SET k v"));
     let manifest = |name| format!("file {name} seq 1 type i\nfile a.aof seq 2 type i\n").into_bytes();
@@ -56,6 +73,7 @@ fn damage_elsewhere_imports_nothing() {
         ("a.aof", [&sound[..], b"\0\0\0"].concat(), "damaged behind their byte 27"),
         ("a.aof", commands("SET k v;TS.ADD t 1 1"), "cannot replay the command \"TS.ADD\""),
         ("a.aof", commands("SET k v;INCR k"), "INCR \"k\" failed"),
+        ("a.aof", commands("BF.RESERVE f 1e-323 1;BF.MADD f a b c"), "BF.MADD \"f\" failed"),
         ("a.1.incr.aof", sound[..9].to_vec(), "name its directory"),
         ("a.manifest", manifest("a.1.incr.aof"), "a.1.incr.aof: the last command or transaction is cut off"),
         ("a.manifest", manifest("missing"), "missing: No such file"),

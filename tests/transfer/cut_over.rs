@@ -1,8 +1,8 @@
 //! `kvorum migrate` from a real server.
 
-use super::copies::{PLAIN, assert_equal, await_copy, follow, say, url};
+use super::copies::{PLAIN, assert_equal, await_copy, await_info, follow, say, url};
 use super::sample::fill;
-use super::tools::{STEADY, fail, start_oracle, succeed};
+use super::tools::{STEADY, fail, kvorum, start_oracle, succeed};
 use crate::cluster::harness::Cluster;
 
 #[test]
@@ -65,4 +65,50 @@ fn a_cut_over_that_was_interrupted_halfway_is_finished_by_the_next_run() {
     assert!(succeed(&cluster, &["migrate", &url(&source)]).contains("Finished an interrupted cut-over"));
     assert_eq!(cluster.nodes[0].ask(&["INCR", "k"]).text(), "2");
     assert!(succeed(&cluster, &["migrate", &url(&source)]).contains("has been cut over before"));
+    fail(&Cluster::start(1, &[]), &["migrate", &url(&source), "--yes"], "this cluster is empty");
+}
+
+#[test]
+fn reading_large_values_does_not_make_the_source_evict_keys() {
+    let flags = ["--maxmemory-policy", "allkeys-lru", "--rdbcompression", "no", "--maxmemory", "36mb"];
+    let Some(source) = start_oracle("redis-server-7.4", &flags) else { return };
+    let (cluster, redis) = (Cluster::start(1, &[]), &mut source.connect());
+    (0..50).for_each(|key| drop(say(redis, &format!("SETRANGE {key} 500000 x"))));
+    assert!(succeed(&cluster, &["migrate", &url(&source)]).contains("Compared 50 keys"));
+    say(&mut cluster.nodes[0].connect(), "REPLICAOF NO ONE");
+    succeed(&cluster, &["import", &url(&source), "--scan", "--dry-run", "--replace"]);
+    assert_eq!(say(redis, "DBSIZE"), "50");
+}
+
+#[test]
+fn a_copy_may_take_longer_than_the_sources_timeout() {
+    let flags = ["--timeout", "2", "--repl-diskless-sync-delay", "5"];
+    let Some(source) = start_oracle("redis-server-7.4", &flags) else { return };
+    succeed(&Cluster::start(1, &[]), &["migrate", &url(&source), "--yes"]);
+}
+
+#[test]
+fn a_migration_outlasts_a_restart_of_the_cluster() {
+    let Some(source) = start_oracle("redis-server-7.4", &["--repl-diskless-sync-delay", "999"]) else { return };
+    let mut cluster = Cluster::start(3, &[PLAIN, STEADY].concat());
+    let mut command = kvorum(&cluster, &["migrate", &url(&source), "--yes"]);
+    let migration = std::thread::spawn(move || command.output().unwrap());
+    cluster.nodes.iter().for_each(|node| await_info(node, "master_link_state:sync"));
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.nodes.iter_mut().for_each(|node| node.start());
+    say(&mut source.connect(), "CONFIG SET repl-diskless-sync-delay 0");
+    let output = migration.join().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn a_deleted_entry_that_is_pending_on_one_side_is_no_difference() {
+    let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
+    let (cluster, redis) = (Cluster::start(1, &[]), &mut source.connect());
+    say(redis, "XADD s 1-1 f v;XGROUP CREATE s g 0;XREADGROUP GROUP g c STREAMS s >;XDEL s 1-1");
+    follow(&cluster.nodes[0], source.port());
+    await_copy(&cluster.nodes[0], redis);
+    // Redis does not pass this on.
+    say(redis, "XDELEX s DELREF IDS 1 1-1");
+    succeed(&cluster, &["migrate", &url(&source), "--yes"]);
 }

@@ -90,10 +90,20 @@ fn keys_that_are_due_are_hidden_but_kept_until_the_source_or_the_cut_over_ends_t
 }
 
 #[test]
+fn a_due_key_is_not_listed_while_the_source_is_quiet() {
+    let cluster = Cluster::start(1, &[]);
+    let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"");
+    // An idle group logs its time only every ten seconds, which would hide both keys together.
+    link.commit("SET early 1 PX 200;SET late 1 PX 9000");
+    eventually(WAIT, || "only one key".to_owned(), || cluster.nodes[0].ask(&["KEYS", "*"]).text() == "late");
+}
+
+#[test]
 fn the_forms_that_only_a_primary_sends_and_the_writes_of_modules_are_applied() {
     let cluster = Cluster::start(1, &[]);
     let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"");
     link.commit("XADD s IDMP p r 1-1 f v;XADD s IDMP p r * f v;XADD s IDMPAUTO p MAXLEN = 2 LIMIT 1 2-1 limit 9");
+    link.commit("BF.RESERVE full 0.001 1 NONSCALING;BF.MADD full a b;BF.ADD full c");
     link.commit("JSON.SET j $ [1];JSON.ARRAPPEND j $ 2;BF.ADD b x;SCRIPT FLUSH;PFCOUNT h");
     assert_eq!(
         say(&mut cluster.nodes[0].connect(), "XRANGE s - +;JSON.GET j;BF.EXISTS b x"),

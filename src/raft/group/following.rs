@@ -16,7 +16,7 @@ use crate::raft::group::handle::Group;
 use crate::raft::group::proposer::{Leadership, Proposer};
 use crate::raft::proposal::{Chunk, ChunkOutcome, FollowFence, Item, Submission, reroute};
 use crate::raft::state_machine::{FollowOp, FollowState, GroupState};
-use crate::slot::Slot;
+use crate::slot::{KeySlot, Slot};
 
 impl Group {
     #[inline]
@@ -49,6 +49,15 @@ impl Group {
         let (replication_id, offset) = point.map(|point| (point.replication_id, point.offset)).unwrap_or_default();
         let key_count = self.keyspace().counters().keys;
         Some(FollowStatus { host: source.host, port: source.port, replication_id, offset, key_count, link })
+    }
+
+    /// Logs the time if a key is due. KEYS, SCAN and RANDOMKEY go by the log's time, which a quiet source does not advance.
+    pub(crate) async fn hide_due_keys(&self) {
+        let mut due = Vec::new();
+        self.keyspace().collect_due_keys(self.time().clock, 1, &mut KeySlot::of_key(b""), &mut due);
+        if !due.is_empty() && !self.refuses_writes() {
+            self.stamp().await;
+        }
     }
 
     /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied. The caller has

@@ -64,9 +64,10 @@ impl Replication {
         Ok(())
     }
 
-    /// `None` if the cluster follows nothing. A node with a replica knows that without asking.
+    /// `None` if the cluster follows nothing. A node whose replica has replayed its log knows that without asking.
     pub(crate) async fn follow_status(&self) -> Option<FollowStatus> {
-        let may_follow = self.first_replica().map_or(self.topology().groups().len() == 1, |group| group.is_following());
+        let informed = self.first_replica().filter(|group| group.state().has_replayed());
+        let may_follow = informed.map_or(self.topology().groups().len() == 1, |group| group.is_following());
         if !may_follow {
             return None;
         }

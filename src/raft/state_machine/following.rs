@@ -18,6 +18,9 @@ use crate::raft::proposal::Chunk;
 use crate::raft::state_machine::group_state::GroupState;
 use crate::slot::KeySlot;
 
+/// Redis passes on the additions that a full Bloom filter has refused with this error.
+const FULL_FILTER: &[u8] = b"ERR non scaling filter is full";
+
 /// The server that is followed, and how to log in to it. § It has no `Debug`, which would show the password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FollowSource {
@@ -105,6 +108,15 @@ impl Chunk {
     }
 }
 
+impl Reply {
+    /// The error in the reply to a replayed write, unless Redis had it too. BF.MADD puts its error behind some numbers.
+    pub(crate) fn replay_failure(&self) -> Option<String> {
+        let mut lines = self.buffer()[..].split(|byte| *byte == b'\n');
+        let error = lines.find(|line| !matches!(line, [b'*' | b':', ..]))?.strip_prefix(b"-")?.trim_ascii_end();
+        (error != FULL_FILTER).then(|| String::from_utf8_lossy(error).into_owned())
+    }
+}
+
 impl GroupState {
     #[inline]
     pub(crate) fn is_following(&self) -> bool {
@@ -138,14 +150,14 @@ pub(super) fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(
 /// § Every replica notes a write of the source that fails, since the leader may die before it has stopped the link. A
 /// replay that skips the op cannot tell, and so doubts this entry until the link, which knew, has logged another.
 pub(super) fn check_write(state: &GroupState, op: &Op, applied: &Applied<()>, reply: &Reply) {
-    if op.code.is_expiry() || (*applied == Applied::Done(()) && !reply.is_error_since(0)) {
+    let failure = reply.replay_failure();
+    if op.code.is_expiry() || (*applied == Applied::Done(()) && failure.is_none()) {
         return;
     }
     let mut following = state.following.lock();
-    if reply.is_empty() {
-        following.doubted_version = Some(following.version + 1);
-    } else {
-        let error = String::from_utf8_lossy(reply.buffer()[1..].trim_ascii_end());
+    if let Some(error) = failure {
         following.failure.get_or_insert_with(|| format!("{} failed: {error}", Outline::of(op).shown()));
+    } else {
+        following.doubted_version = Some(following.version + 1);
     }
 }

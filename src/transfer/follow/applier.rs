@@ -18,7 +18,7 @@ use crate::protocol::OwnedArgs;
 use crate::raft::{FollowFence, FollowOp, ResumePoint};
 use crate::rdb::file::Record;
 use crate::server::{publish, reset_libraries};
-use crate::transfer::replay::{CommandReader, LibraryStep, ReplayError, Sources, Writes};
+use crate::transfer::replay::{CommandReader, JsonDialect, LibraryStep, ReplayError, Sources, Writes};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -43,7 +43,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Returns when the spool is closed and all its whole units are committed.
-    pub fn run(mut self, start: Start) -> Result<(), LinkError> {
+    pub fn run(mut self, start: Start, dialect: JsonDialect) -> Result<(), LinkError> {
         let mut source = BufReader::with_capacity(BUFFER_BYTES, self.spool);
         let mut writes = Writes::new(self.link.shared.replication.topology().level().max(OpCode::FOLLOW.level()));
         let start = match start {
@@ -54,7 +54,7 @@ impl<'a> Applier<'a> {
             }
             Start::Stream(point) => point,
         };
-        writes.database = start.database;
+        (writes.database, writes.dialect) = (start.database, dialect);
         self.propose(&mut writes, Some(start.clone())).and_then(|()| self.settle())?;
         self.link.report(|status| status.state = LinkState::Connected);
         let (mut reader, mut offset) = (CommandReader::new(source), start.offset);

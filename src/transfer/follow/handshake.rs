@@ -6,8 +6,10 @@ use super::link::{Link, LinkError, POLL};
 use crate::client::{Access, ClientError, Connection, encoded};
 use crate::cluster::LinkState;
 use crate::config::{HostPort, Secret};
+use crate::protocol::Frame;
 use crate::raft::ResumePoint;
 use crate::tls::{Connector, IdentityFiles};
+use crate::transfer::replay::JsonDialect;
 use crate::transfer::survey::{SourceKind, source_kind};
 
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -29,11 +31,12 @@ pub fn check_kind(connection: &mut Connection) -> Result<(), LinkError> {
 }
 
 /// Afterwards a read of the connection waits no longer than [`POLL`].
-pub fn shake_hands(link: &Link, point: Option<&ResumePoint>) -> Result<(Connection, Start), LinkError> {
+pub fn shake_hands(link: &Link, point: Option<&ResumePoint>) -> Result<(Connection, Start, JsonDialect), LinkError> {
     let address = HostPort { host: link.source.host.clone(), port: link.source.port };
     let (mut connection, socket) =
         Connection::open_with_socket(&address, &access(link)?, REPLY_WAIT_MAX).map_err(advise)?;
     check_kind(&mut connection)?;
+    let dialect = json_dialect(&mut connection)?;
     let port = link.shared.config.announce().port.to_string();
     // Without `version`, which Redis does not know, Valkey 9 gives up at a hash field that expires.
     for [name, value] in [["listening-port", &port], ["capa", "eof"], ["capa", "psync2"], ["version", "9.0.0"]] {
@@ -63,7 +66,19 @@ pub fn shake_hands(link: &Link, point: Option<&ResumePoint>) -> Result<(Connecti
         ),
     }
     socket.set_read_timeout(Some(POLL))?;
-    Ok((connection, start))
+    Ok((connection, start, dialect))
+}
+
+/// HELLO lists the modules, and no ACL rule forbids it. RedisJSON is called `ReJSON`.
+fn json_dialect(connection: &mut Connection) -> Result<JsonDialect, ClientError> {
+    fn field<'a>(map: &'a Frame, name: &str) -> Option<&'a Frame> {
+        let Frame::Array(words) = map else { return None };
+        words.chunks_exact(2).find(|pair| pair[0] == Frame::Bulk(name.into())).map(|pair| &pair[1])
+    }
+    let hello = connection.try_call(&[b"HELLO", b"2"])?.unwrap_or(Frame::Null);
+    let is_valkeys = |module| field(module, "name") == Some(&Frame::Bulk("json".into()));
+    let has_valkeys = matches!(field(&hello, "modules"), Some(Frame::Array(modules)) if modules.iter().any(is_valkeys));
+    Ok(if has_valkeys { JsonDialect::Valkey } else { JsonDialect::Redis })
 }
 
 fn parse_start(line: &str, point: Option<&ResumePoint>) -> Option<Start> {

@@ -22,6 +22,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// While connections end soon after the source has forked for them.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
+const HIDING_INTERVAL: Duration = Duration::from_millis(100);
 const REASON_CHARS_MAX: usize = 1024;
 
 /// Ends the link when it is dropped, as when the node stops.
@@ -45,6 +46,11 @@ pub async fn keep_link(shared: Arc<Shared>) {
         tokio::select! {
             _ = changes.changed() => (),
             Some(_) = threads.join_next() => (),
+            () = tokio::time::sleep(HIDING_INTERVAL), if held.is_some() => {
+                if let Some(Held(link)) = &held {
+                    link.group.hide_due_keys().await;
+                }
+            }
         }
     }
 }
@@ -73,7 +79,7 @@ fn connect_and_follow(link: &Link, pause_max: &mut Duration) -> Result<(), LinkE
     } else if let Some(failure) = known.failure {
         return Err(LinkError::Failed(failure));
     }
-    let (connection, start) = shake_hands(link, known.resume_point())?;
+    let (connection, start, dialect) = shake_hands(link, known.resume_point())?;
     let config = &link.shared.config;
     let spool = Spool::new(config.data_dir.clone(), config.disk_free_min.0);
     let mut feed = BufReader::with_capacity(BUFFER_BYTES, Feed::new(link, connection, &spool));
@@ -85,7 +91,7 @@ fn connect_and_follow(link: &Link, pause_max: &mut Duration) -> Result<(), LinkE
     feed.get_mut().is_streaming = true;
     std::thread::scope(|scope| {
         let apply = || {
-            let applied = Applier::new(link, &spool, known.version).run(start);
+            let applied = Applier::new(link, &spool, known.version).run(start, dialect);
             spool.close();
             applied
         };

@@ -51,6 +51,11 @@ pub fn migrate(flags: &MigrateFlags, access: &Access) -> Result<String, String> 
             "{error}\nThe cut-over is unfinished, and both sides may refuse writes. Run this command again. To go back \
              instead, check that the cluster's ROLE is still slave, and send REPLICAOF NO ONE to the source."
         ),
+        MigrateError::Differs { .. } | MigrateError::Counts { .. } => format!(
+            "{error}\nNothing was cut over, and the source goes on as it was. To copy it anew, send REPLICAOF NO ONE, \
+             FLUSHALL and FUNCTION FLUSH to Kvorum at {}, and run this command again.",
+            flags.node
+        ),
         _ => format!("{error}\nNothing was cut over, and the source goes on as it was."),
     })
 }

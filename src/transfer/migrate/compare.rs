@@ -16,12 +16,12 @@ use crate::client::progress;
 use crate::clock::Timestamp;
 use crate::protocol::{Frame, encode_command};
 use crate::transfer::error::{TransferError, keys};
-use crate::transfer::scan::next_page;
+use crate::transfer::scan::{measure, next_page, pipelines};
 use crate::transfer::survey::databases;
 use crate::transfer::target::{Batch, Outcome};
 
-/// DUMP of a larger value would hold up the source's clients. A page has about a hundred values.
-const VALUE_BYTES_MAX: i64 = 8 << 20;
+/// DUMP of a larger value would hold up the source's clients.
+const VALUE_BYTES_MAX: u64 = 8 << 20;
 /// The two sides' clocks may differ by so much.
 const EXPIRY_MARGIN_MS: i64 = 5000;
 
@@ -55,7 +55,7 @@ pub fn compare(sides: &mut Sides) -> Result<Compared, MigrateError> {
         loop {
             let names = next_page(&mut comparison.sides.source, &mut cursor)?;
             bar.inc(names.len() as u64);
-            comparison.compare_page(names.iter().map(Vec::as_slice).collect())?;
+            comparison.compare_page(&names)?;
             if cursor == b"0" {
                 break;
             }
@@ -65,11 +65,14 @@ pub fn compare(sides: &mut Sides) -> Result<Compared, MigrateError> {
 }
 
 impl Comparison<'_> {
-    fn compare_page(&mut self, mut names: Vec<&[u8]>) -> Result<(), MigrateError> {
-        let mut sizes = self.ask_source(&[b"MEMORY", b"USAGE"], &names)?.into_iter();
-        let is_large = |_: &mut &[u8]| matches!(sizes.next(), Some(Frame::Integer(VALUE_BYTES_MAX..)));
-        self.tally.large += names.extract_if(.., is_large).count() as u64;
-        let (suspects, first_views): (Vec<_>, Vec<_>) = self.differing(&names)?.into_iter().unzip();
+    fn compare_page(&mut self, names: &[Vec<u8>]) -> Result<(), MigrateError> {
+        let mut measured = measure(&mut self.sides.source, names)?;
+        self.tally.large += measured.extract_if(.., |(_, bytes)| *bytes >= VALUE_BYTES_MAX).count() as u64;
+        pipelines(measured).iter().try_for_each(|names| self.compare_keys(names))
+    }
+
+    fn compare_keys(&mut self, names: &[&[u8]]) -> Result<(), MigrateError> {
+        let (suspects, first_views): (Vec<_>, Vec<_>) = self.differing(names)?.into_iter().unzip();
         if suspects.is_empty() {
             return Ok(());
         }
@@ -87,10 +90,10 @@ impl Comparison<'_> {
     fn compare_watched(&mut self, name: &[u8]) -> Result<(), MigrateError> {
         self.sides.source.call(&[b"WATCH", name])?;
         // WATCH does not notice the changes of a consumer group.
-        let before = self.ask_source(&[b"DUMP"], &[name])?;
+        let before = self.ask_source(b"DUMP", &[name])?;
         self.sides.catch_up(&ProgressBar::hidden())?;
         let differs = !self.differing(&[name])?.is_empty();
-        let after = self.ask_source(&[b"DUMP"], &[name])?;
+        let after = self.ask_source(b"DUMP", &[name])?;
         self.sides.source.call(&[b"MULTI"])?;
         if self.sides.source.call(&[b"EXEC"])? != Frame::Null && before == after && differs {
             return Err(MigrateError::Differs { database: self.database, key: name.to_vec() });
@@ -103,7 +106,7 @@ impl Comparison<'_> {
     fn differing<'n>(&mut self, names: &[&'n [u8]]) -> Result<Vec<(&'n [u8], View)>, MigrateError> {
         let expiry: &[u8] = if self.has_exact_times { b"PEXPIRETIME" } else { b"PTTL" };
         let ours = [self.ask_cluster(b"DUMP", names)?, self.ask_cluster(expiry, names)?];
-        let theirs = [self.ask_source(&[b"DUMP"], names)?, self.ask_source(&[expiry], names)?];
+        let theirs = [self.ask_source(b"DUMP", names)?, self.ask_source(expiry, names)?];
         let due_at = Timestamp(self.sides.cluster.time()?.as_ms().saturating_add(EXPIRY_MARGIN_MS));
         let mut differing = Vec::new();
         for (index, name) in names.iter().enumerate() {
@@ -130,9 +133,9 @@ impl Comparison<'_> {
         Some((digest(payload, due_at), expire_at)).filter(|(digest, _)| *digest != Some(0))
     }
 
-    fn ask_source(&mut self, command: &[&[u8]], names: &[&[u8]]) -> Result<Vec<Frame>, MigrateError> {
+    fn ask_source(&mut self, command: &[u8], names: &[&[u8]]) -> Result<Vec<Frame>, MigrateError> {
         let mut commands = Vec::new();
-        names.iter().for_each(|name| encode_command(&[command, &[name]].concat(), &mut commands));
+        names.iter().for_each(|name| encode_command(&[command, name], &mut commands));
         self.sides.source.send(&commands)?;
         Ok(names.iter().map(|_| self.sides.source.receive()).collect::<Result<_, _>>()?)
     }

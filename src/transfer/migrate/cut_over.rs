@@ -62,6 +62,9 @@ pub fn cut_over(sides: &mut Sides, counts: Counts) -> Result<String, MigrateErro
 /// Completes a cut-over that was interrupted after the source had retired.
 pub fn finish(sides: &mut Sides, info: &Info) -> Result<String, MigrateError> {
     match sides.following() {
+        Err(MigrateError::NotFollowing) if sides.cluster.was_empty && info.key_count() > 0 => {
+            return Err(MigrateError::Retired);
+        }
         Err(MigrateError::NotFollowing) => {
             return Ok("The source has been cut over before. REPLICAOF NO ONE makes it take writes again.\n".to_owned());
         }

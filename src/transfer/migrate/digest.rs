@@ -4,10 +4,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::clock::Timestamp;
 use crate::command::hyperloglog_registers;
+use crate::keyspace::types::bloom::BloomFilter;
+use crate::keyspace::types::json::{Document, Kind, Node, Number};
 use crate::keyspace::types::stream::{Stream, StreamId};
 use crate::keyspace::{AnyValue, Value, ValueType};
 use crate::rdb::Element;
-use crate::rdb::file::{FileReader, Record, Version, dumped_key, file_head, payload_of};
+use crate::rdb::file::{FileReader, Record, Version, dumped_key, file_head};
 
 /// Of a reply to DUMP, without the hash fields that are due at `due_at`; 0 if none remain. `None` if it cannot be read.
 pub fn digest(payload: &[u8], due_at: Timestamp) -> Option<u64> {
@@ -35,12 +37,42 @@ fn of_decoded(value: AnyValue) -> u64 {
         AnyValue::String(string) => {
             hyperloglog_registers(&Value::Shared(string.clone())).map_or_else(|| hash(string.to_bytes()), hash)
         }
-        AnyValue::Collection(stream) if stream.value_type() == ValueType::Stream => of_stream(&stream.into()),
-        AnyValue::Collection(_) => hash(payload_of(value)),
+        AnyValue::Collection(collection) => match collection.value_type() {
+            ValueType::Stream => of_stream(&collection.into()),
+            ValueType::Json => of_json(Document::from(collection).root()),
+            ValueType::Bloom => of_filter(&collection.into()),
+            ValueType::String | ValueType::List | ValueType::Set | ValueType::SortedSet | ValueType::Hash => {
+                unreachable!("these types are walked without being decoded")
+            }
+        },
     }
 }
 
-/// Leaves out the times and counters, which Redis does not replicate exactly.
+/// Ignores the order of members, which Redis changes when it removes one, and takes 3.0 for 3, as Valkey does.
+fn of_json(node: Node<'_>) -> u64 {
+    match (node.kind(), node.number()) {
+        (Kind::Array, _) => node.children().fold(1, |sum, child| hash((sum, of_json(child.node)))),
+        (Kind::Object, _) => {
+            node.children().map(|child| hash((child.label, of_json(child.node)))).fold(2, u64::wrapping_add)
+        }
+        (_, Some(Number::Integer(number))) => hash(number),
+        (_, Some(Number::Float(number))) if number.fract() == 0.0 && number.abs() <= u64::MAX as f64 => {
+            hash(number as i128)
+        }
+        (Kind::Null | Kind::Boolean | Kind::Number | Kind::String, _) => hash(node.to_text()),
+    }
+}
+
+/// Ignores the expansion of a filter that does not scale, for which Redis stores its default.
+fn of_filter(filter: &BloomFilter) -> u64 {
+    let growth = filter.growth();
+    filter.layers().fold(hash(growth.scales().then_some(growth.expansion)), |sum, (index, layer)| {
+        let figures = hash((sum, layer.bit_count, layer.item_count, layer.hash_count, layer.capacity));
+        filter.read_bitmap(index, 0..layer.bitmap_bytes()).fold(figures, |sum, page| hash((sum, page)))
+    })
+}
+
+/// Leaves out what Redis does not replicate exactly: times, counters, and whether a deleted entry is still pending.
 fn of_stream(stream: &Stream) -> u64 {
     let mut sum = hash(stream.figures().last_id.to_bits());
     for entry in stream.entries(0..stream.len()) {
@@ -48,7 +80,8 @@ fn of_stream(stream: &Stream) -> u64 {
     }
     for (name, group) in stream.groups() {
         sum = hash((sum, name, group.last_id.to_bits()));
-        for pending in stream.pending_from(&group, StreamId::ZERO) {
+        for pending in stream.pending_from(&group, StreamId::ZERO).filter(|pending| stream.entry(pending.id).is_some())
+        {
             sum = hash((sum, pending.id.to_bits(), stream.consumer_name(pending.owner)));
         }
     }

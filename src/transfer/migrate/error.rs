@@ -29,6 +29,10 @@ pub enum MigrateError {
     OtherSource(String),
     #[error("the cluster does not follow the source any more")]
     NotFollowing,
+    #[error(
+        "the source has been cut over before, but this cluster is empty; to migrate again, send REPLICAOF NO ONE to the source first"
+    )]
+    Retired,
     #[error("the cluster cannot follow the source: {0}")]
     Link(String),
     #[error("the key {} in database {database} differs between the source and the cluster", shown_key(.key))]

@@ -54,7 +54,14 @@ impl Sides {
     pub fn catch_up(&mut self, bar: &ProgressBar) -> Result<(), MigrateError> {
         let (began, mut well_at, mut info) = (Instant::now(), Instant::now(), self.info()?);
         loop {
-            let FollowStatus { replication_id, offset, key_count, link, .. } = self.following()?;
+            let FollowStatus { replication_id, offset, key_count, link, .. } = match self.following() {
+                // A node that has just started may not know better until there is a leader.
+                Err(MigrateError::NotFollowing) if well_at.elapsed() < TROUBLE_MAX => {
+                    self.rest(POLL_MAX)?;
+                    continue;
+                }
+                following => following?,
+            };
             let mut trouble = link.trouble;
             if link.state == LinkState::Connected {
                 if info.field("master_replid") != Some(&replication_id) {
@@ -72,8 +79,14 @@ impl Sides {
             }
             bar.set_position(key_count);
             bar.set_message(format!("copied {}, {} to apply", keys(key_count), HumanBytes(link.lag_bytes)));
-            std::thread::sleep(POLL_MAX.min(began.elapsed() / 4));
+            self.rest(POLL_MAX.min(began.elapsed() / 4))?;
         }
+    }
+
+    /// Sleeps, and keeps the source's `timeout` from closing the connection.
+    fn rest(&mut self, duration: Duration) -> Result<(), MigrateError> {
+        std::thread::sleep(duration);
+        Ok(self.source.try_call(&[b"PING"]).map(drop)?)
     }
 }
 

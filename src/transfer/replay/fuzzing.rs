@@ -2,6 +2,7 @@
 
 use std::io::BufReader;
 
+use super::json::JsonDialect;
 use super::reader::CommandReader;
 use super::writes::Writes;
 use crate::clock::Timestamp;
@@ -17,6 +18,7 @@ pub fn check_any_stream(input: &[u8]) {
     assert_eq!(units(&input[offset..], 7), after);
     assert_eq!(units(&input[..offset.saturating_sub(1)], 7), before[..before.len().saturating_sub(1)]);
     let (mut reader, mut writes) = (CommandReader::new(input), Writes::new(LATEST_LEVEL));
+    writes.dialect = JsonDialect::Valkey;
     while let Ok(true) = reader.advance() {
         let result = writes.add_unit(reader.unit(), Timestamp(1));
         let mut ops = writes.take().ops.freeze();

@@ -1,11 +1,13 @@
 //! Replays the commands that Redis writes for its replicas and into its append-only file, which have the same form.
 //!
 //! `reader` cuts the bytes into commands and transactions, `writes` turns those into ops, and `libraries` follows FUNCTION.
+//! `json` translates the writes of Valkey's JSON module.
 //! § The ops are right only for a keyspace whose expiry is suspended, and a command is never skipped for being unknown.
 
 mod error;
 #[cfg(any(test, fuzzing))]
 mod fuzzing;
+mod json;
 mod libraries;
 mod reader;
 mod writes;
@@ -13,6 +15,7 @@ mod writes;
 pub use error::ReplayError;
 #[cfg(fuzzing)]
 pub use fuzzing::check_any_stream;
+pub(crate) use json::JsonDialect;
 pub use libraries::{LibraryStep, Sources};
 pub use reader::CommandReader;
 pub use writes::Writes;

@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 
 use super::error::ReplayError;
+use super::json::{JsonDialect, from_valkey};
 use super::libraries::LibraryStep;
 use crate::clock::Timestamp;
 use crate::command::op::{self, BODY_BYTES_MAX, OpWriter};
@@ -27,6 +28,7 @@ pub struct Writes {
     pub messages: Vec<(ChannelKind, OwnedArgs)>,
     /// As the last SELECT has left it.
     pub database: u64,
+    pub(crate) dialect: JsonDialect,
     /// The highest feature level that the ops may have.
     level: u16,
     command_count: usize,
@@ -44,7 +46,7 @@ impl Writes {
 
     /// Returns the batch, and begins the next one.
     pub fn take(&mut self) -> Self {
-        std::mem::replace(self, Self { database: self.database, ..Self::new(self.level) })
+        std::mem::replace(self, Self { database: self.database, dialect: self.dialect, ..Self::new(self.level) })
     }
 
     /// Adds all of the commands or none. Only Redis 6.2 sends expiry times that count from `now`.
@@ -56,7 +58,7 @@ impl Writes {
         let (bytes, steps, messages) = (self.ops.len(), self.library_steps.len(), self.messages.len());
         let database = self.database;
         self.has_transaction |= commands.len() > 1;
-        commands.try_for_each(|args| self.add(&args, now)).inspect_err(|_| {
+        commands.try_for_each(|args| self.add_translated(&args, now)).inspect_err(|_| {
             self.ops.truncate(bytes);
             self.library_steps.truncate(steps);
             self.messages.truncate(messages);
@@ -92,6 +94,16 @@ impl Writes {
     /// Adds a command that has no relative time.
     pub fn add_words(&mut self, words: &[&[u8]]) -> Result<(), ReplayError> {
         self.add(&OwnedArgs::from_words(words).args(), NOTHING_DUE)
+    }
+
+    fn add_translated(&mut self, args: &Args<'_>, now: Timestamp) -> Result<(), ReplayError> {
+        if self.dialect == JsonDialect::Valkey
+            && let Some(commands) = from_valkey(args)
+        {
+            self.has_transaction |= commands.len() > 1;
+            return commands.iter().try_for_each(|command| self.add(&command.args(), now));
+        }
+        self.add(args, now)
     }
 
     fn add(&mut self, args: &Args<'_>, now: Timestamp) -> Result<(), ReplayError> {
