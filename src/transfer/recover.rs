@@ -45,7 +45,7 @@ pub fn recover(
 ) -> Result<(FileSummary, String), TransferError> {
     platform::raise_open_files_limit(OPEN_FILES_MAX);
     let bar = progress::bar(None).with_message("replaying the directories");
-    let Salvage { topology, copies, warnings } =
+    let Salvage { topology, copies, warnings, .. } =
         salvage_directories(&flags.data_dir, flags.slots.unwrap_or(SlotSet::ALL), flags.until)?;
     bar.set_message("writing the file");
     let libraries: Vec<&[u8]> = topology.libraries().iter().map(|library| &library.source[..]).collect();

@@ -113,6 +113,18 @@ fn a_bad_byte_in_the_last_write_costs_that_write_alone() {
     assert!(keys_in(&file).into_keys().eq(["first"]) && report.contains("the log is damaged"), "{report}");
 }
 
+#[test]
+fn a_snapshot_without_its_log_comes_with_a_warning() {
+    let mut cluster = Cluster::start(1, SMALL_FILES);
+    let node = &mut cluster.nodes[0];
+    node.ask(&["SET", "key", &"x".repeat(2 << 20)]);
+    eventually(WAIT, || node.log(), || node.log().contains("wrote a snapshot"));
+    node.kill();
+    fs::remove_dir_all(node.directory.join("log")).unwrap();
+    let report = recover(&[&node.directory], &[]).map_or_else(|error| error, |(_, report)| report);
+    assert!(report.contains("the log is missing"), "{report}");
+}
+
 /// Write number `step` sets this key and value, and `count` with them. Some values are logged in parts.
 fn write_of(step: usize) -> (String, String) {
     (format!("key{}", step % 17), format!("{step:05}").repeat(if step % 50 == 25 { 130_000 } else { 3000 }))

@@ -1,5 +1,7 @@
 //! `--history`, `kvorum backup --until`, and the log lines that give a time for it.
 
+use std::fs::File;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use kvorum::clock::Timestamp;
@@ -8,6 +10,7 @@ use kvorum::slot::KeySlot;
 use super::directories::SMALL_FILES;
 use super::sample::ask;
 use super::tools::{STEADY, WAIT, digests_in, digests_of, directories_of, keys_in, recover, seeded, succeed};
+use crate::cluster::disks::Disk;
 use crate::cluster::harness::{Cluster, Node, eventually};
 
 const TAG_COUNT: usize = 6;
@@ -42,8 +45,12 @@ fn quiet_time() -> String {
 }
 
 fn retired_count(node: &Node, folder: &str) -> usize {
+    retired_files(node, folder).len()
+}
+
+fn retired_files(node: &Node, folder: &str) -> Vec<PathBuf> {
     let files = std::fs::read_dir(node.directory.join(folder).join("history")).into_iter().flatten().flatten();
-    files.filter(|file| file.path().extension().is_some()).count()
+    files.map(|file| file.path()).filter(|path| path.extension().is_some()).collect()
 }
 
 /// Logs enough to make snapshots and segments obsolete, until `is_done`.
@@ -154,4 +161,65 @@ fn the_history_survives_a_restart_and_gives_way_to_its_time_to_the_disk_and_to_b
         assert!(error.contains("do not reach back"), "{error}");
         restart(&mut cluster, flag, usual);
     }
+}
+
+#[test]
+fn the_time_before_a_flush_brings_back_the_writes_of_its_own_millisecond() {
+    let cluster = Cluster::start(1, &["--appendfsync", "no", "--cluster-enabled", "no"]);
+    let connection = &mut cluster.nodes[0].connect();
+    for _ in 0..30 {
+        (0..20).for_each(|_| drop(ask(connection, "INCR count")));
+        ["FLUSHALL", "SET later v"].iter().for_each(|line| drop(ask(connection, line)));
+        let (_, report) = recover(&directories_of(&cluster), &[]).unwrap();
+        let time = report.split_once("--until ").expect(&report).1.split(' ').next().unwrap();
+        let (file, report) = recover(&directories_of(&cluster), &["--until", time]).unwrap();
+        assert_eq!(keys_in(&file), [("count".into(), "20".into())].into(), "{report}");
+        ask(connection, "DEL later");
+    }
+}
+
+#[test]
+fn a_flush_that_reaches_only_some_groups_is_logged() {
+    let mut cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3", "--replicas", "1"]);
+    cluster.nodes[2].kill();
+    let node = &cluster.nodes[0];
+    eventually(WAIT, || node.log(), || node.log().contains("peer disconnected"));
+    assert!(node.ask(&["FLUSHALL"]).text().contains("only some of its keys"));
+    eventually(WAIT, || node.log(), || node.log().contains("a client ran FLUSHALL"));
+}
+
+#[test]
+fn older_files_are_read_only_to_make_up_for_damage() {
+    let mut cluster = Cluster::start(1, &[SMALL_FILES, &["--history", "1h"]].concat());
+    churn(&cluster, || retired_count(&cluster.nodes[0], "log") > 3);
+    let (expected, node) = (digests_of(&cluster), &mut cluster.nodes[0]);
+    node.kill();
+    File::create(retired_files(node, "log").iter().min().unwrap()).unwrap();
+    let recovered = || recover(&[&node.directory], &[]).unwrap();
+    eventually(WAIT, || recovered().1, || !recovered().1.contains("Warning"));
+    let all_old = Timestamp::wall_now().saturating_add(Duration::from_secs(1));
+    eventually(WAIT, String::new, || Timestamp::wall_now() > all_old);
+    std::fs::remove_dir_all(node.directory.join("groups/1-2")).unwrap();
+    assert_eq!(digests_in(&recovered().0), expected);
+}
+
+#[test]
+fn a_history_that_is_being_read_outlasts_a_small_shortage_of_space() {
+    let mut cluster = Cluster::prepare(1, &[SMALL_FILES, &["--history", "1h", "--disk-free-min", "0"]].concat());
+    let Some(disk) = Disk::mount(&cluster.nodes[0].directory, "128m") else { return };
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let node = &cluster.nodes[0];
+    churn(&cluster, || retired_count(node, "log") > 3);
+    // As a recovery holds them.
+    let paths = ["log", "groups"].map(|folder| retired_files(node, folder)).concat();
+    let held: Vec<_> = paths.iter().map(|path| File::open(path).unwrap()).collect();
+    held.iter().for_each(|file| file.lock_shared().unwrap());
+    let space = rustix::fs::statvfs(&node.directory).unwrap();
+    disk.fill_with(space.f_bavail * space.f_frsize - (24 << 20));
+    let checked = Timestamp::wall_now().saturating_add(Duration::from_secs(1));
+    eventually(WAIT, String::new, || Timestamp::wall_now() > checked);
+    assert!(paths.iter().all(|path| path.exists()));
+    drop(held);
+    eventually(WAIT, || "the history gives way".into(), || paths.iter().any(|path| !path.exists()));
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use crate::clock::Timestamp;
 use crate::raft::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY, create_directory, named, replace_file};
-use crate::raft::log::removal::{remove, remove_directory};
+use crate::raft::log::removal::{is_marked_open, remove, remove_directory};
 
 pub const HISTORY_DIRECTORY: &str = "history";
 const SINCE_FILE: &str = "since";
@@ -99,12 +99,18 @@ impl History {
 
     /// Deletes the files that are too old. § It also deletes younger ones until `free_bytes_min` and a margin are free, so
     /// that the history never makes a node refuse writes.
+    ///
+    /// Deleting the files that a recovery has open frees nothing, and would go on until the whole history is gone. They
+    /// are therefore kept while a quarter of the margin is left.
     pub fn trim(&mut self, now: Timestamp, free_bytes_min: u64) -> io::Result<()> {
         let (mut lacking_bytes, mut files, since) = (0, Vec::new(), self.since);
+        let mut can_wait = true;
         for folder in &self.folders {
             let disk = rustix::fs::statvfs(folder).map_err(|error| named(folder, &error.into()))?;
             let [size, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-            lacking_bytes = lacking_bytes.max((free_bytes_min + MARGIN_BYTES_MAX.min(size / 4)).saturating_sub(free));
+            let margin = MARGIN_BYTES_MAX.min(size / 4);
+            lacking_bytes = lacking_bytes.max((free_bytes_min + margin).saturating_sub(free));
+            can_wait &= free >= free_bytes_min + margin / 4;
         }
         if lacking_bytes == 0 && now < self.due {
             return Ok(());
@@ -116,7 +122,10 @@ impl History {
         files.sort();
         self.due = now.saturating_add(self.span);
         for (retired, path) in files {
-            if lacking_bytes > 0 {
+            if lacking_bytes > 0 && can_wait && is_marked_open(&path) {
+                self.due = now;
+                break;
+            } else if lacking_bytes > 0 {
                 lacking_bytes = lacking_bytes.saturating_sub(path.metadata()?.len());
                 // At once, so that the next check sees the space.
                 fs::remove_file(&path)?;

@@ -47,6 +47,11 @@ pub fn mark_open(file: File) -> io::Result<File> {
     }
 }
 
+/// Whether a reader has marked the file, so that removing it would free no space yet.
+pub fn is_marked_open(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+}
+
 pub fn remove(path: &Path) -> io::Result<()> {
     // Without a descriptor to spare its space goes with its name.
     let file = File::options().write(true).custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path);

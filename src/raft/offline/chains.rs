@@ -11,6 +11,8 @@ pub struct Chains {
     pub all: Vec<Chain>,
     /// Records may be missing behind the last chain.
     is_interrupted: bool,
+    /// The entries that are late stay so.
+    is_end_fixed: bool,
 }
 
 /// Never empty.
@@ -57,6 +59,17 @@ impl Chains {
             runs.last_mut().map(|run| run.last.index = run.last.index.min(from - 1)).is_some()
         });
         self.is_interrupted |= self.all.len() < count;
+    }
+
+    /// Makes all entries so far part of the recovery, unless its end has been fixed.
+    pub fn move_end_here(&mut self) {
+        if !std::mem::replace(&mut self.is_end_fixed, true) {
+            self.all.iter_mut().flat_map(|Chain(runs)| runs).for_each(|run| run.is_late = false);
+        }
+    }
+
+    pub fn fix_end(&mut self) {
+        self.is_end_fixed = true;
     }
 
     pub fn interrupt(&mut self) {

@@ -5,17 +5,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::{ControlFlow, Range};
 
-use openraft::EntryPayload;
-
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, ReplicaId};
-use crate::command::Outline;
 use crate::keyspace::{HashSecret, Keyspace};
-use crate::raft::batch;
 use crate::raft::disk::named;
 use crate::raft::log::{Salvaged, salvage};
 use crate::raft::offline::chains::Chain;
-use crate::raft::offline::directory::{Directory, Source};
+use crate::raft::offline::directory::{Directory, Source, flush_stamp_of};
 use crate::raft::state_machine::{GroupState, Head, apply_entry, newest_bucket, restore_offline};
 use crate::raft::types::{Entry, LogId};
 use crate::random;
@@ -145,12 +141,7 @@ impl<'a> Replay<'a> {
         apply_entry(&self.state, entry)?;
         self.state.keyspace.reclaim(usize::MAX);
         self.left.start += 1;
-        if let EntryPayload::Normal(batch) = &entry.payload
-            && let Ok((header, ops)) = batch::decode(batch)
-            && Outline::all(&ops).any(Outline::is_flush_or_swap)
-        {
-            self.flushed_at = Some(header.stamp);
-        }
+        self.flushed_at = flush_stamp_of(entry).or(self.flushed_at);
         Ok(())
     }
 }

@@ -9,6 +9,7 @@ use openraft::EntryPayload;
 
 use crate::clock::Timestamp;
 use crate::cluster::{GroupId, Topology};
+use crate::command::Outline;
 use crate::raft::batch;
 use crate::raft::disk::{LOG_DIRECTORY, Membership, NodeFile, named};
 use crate::raft::log::{LogKey, RealDisk, Record, Salvaged, StoredSegment, read_durable_lsn, salvage};
@@ -40,12 +41,13 @@ pub struct Source<'a> {
 }
 
 impl Directory {
-    pub fn read(path: &Path, until: Option<Timestamp>) -> io::Result<Self> {
+    /// Leaves out the files that were retired before `since`.
+    pub fn read(path: &Path, since: Timestamp, until: Option<Timestamp>) -> io::Result<Self> {
         path.read_dir().map_err(|error| named(path, &error))?;
         NodeFile::check_version(path)?;
         // Before the segments are opened, because a running node raises it.
         let durable_lsn = read_durable_lsn(&RealDisk, &path.join(LOG_DIRECTORY)).unwrap_or(0);
-        let (snapshots, segments) = (open_snapshots(path)?, open_segments(path)?);
+        let (snapshots, segments) = (open_snapshots(path, since)?, open_segments(path, since)?);
         if snapshots.is_empty() && segments.is_empty() {
             return Err(named(path, &io::Error::other("it has no log and no snapshot; name a node's data directory")));
         }
@@ -55,6 +57,9 @@ impl Directory {
         });
         let (path, (logs, meta_entries, damage)) = (path.to_owned(), Default::default());
         let mut directory = Self { path, topology, segments: Vec::new(), snapshots, logs, meta_entries, damage };
+        if segments.is_empty() {
+            directory.damage.push(format!("the log is missing from {}", directory.path.display()));
+        }
         let _ = salvage(&segments, durable_lsn, |found| {
             directory.note(found, until);
             ControlFlow::<()>::Continue(())
@@ -86,8 +91,16 @@ impl Directory {
     fn note(&mut self, found: Salvaged<'_>, until: Option<Timestamp>) {
         match found {
             Salvaged::Entry { key, entry, segment } => {
-                let is_late = until.is_some_and(|until| stamp_of(&entry) > Some(until));
-                self.logs.entry(key).or_default().append(entry.log_id, segment, is_late);
+                let chains = self.logs.entry(key).or_default();
+                let late_ms = until.and_then(|until| Some(stamp_of(&entry)?.as_ms() - until.as_ms())).unwrap_or(0);
+                // § The millisecond before a flush stands for all entries before the flush. Otherwise no time would bring
+                // back the writes that were acknowledged within the flush's own millisecond.
+                if late_ms == 1 && key.0 != GroupId::META && flush_stamp_of(&entry).is_some() {
+                    chains.move_end_here();
+                } else if late_ms > 1 {
+                    chains.fix_end();
+                }
+                chains.append(entry.log_id, segment, late_ms > 0);
                 if key.0 == GroupId::META {
                     self.meta_entries.insert(entry.log_id, entry);
                 }
@@ -131,6 +144,13 @@ impl Source<'_> {
         applied.map_or(0, |applied| applied.index + 1) == self.first_index()
             && !applied.zip(self.chain).is_some_and(|(applied, chain)| chain.contradicts(applied))
     }
+}
+
+/// The stamp of a data group's entry, if the entry has a flush or SWAPDB.
+pub fn flush_stamp_of(entry: &Entry) -> Option<Timestamp> {
+    let EntryPayload::Normal(batch) = &entry.payload else { return None };
+    let (header, ops) = batch::decode(batch).ok()?;
+    Outline::all(&ops).any(Outline::is_flush_or_swap).then_some(header.stamp)
 }
 
 fn stamp_of(entry: &Entry) -> Option<Timestamp> {

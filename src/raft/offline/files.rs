@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
 
+use crate::clock::Timestamp;
 use crate::raft::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY, named};
 use crate::raft::group::retention::replica_of;
 use crate::raft::log::{HISTORY_DIRECTORY, LogKey, StoredSegment, first_lsn, mark_open, parse_retired};
@@ -33,7 +34,15 @@ impl StoredSnapshot {
     }
 }
 
-pub fn open_snapshots(directory: &Path) -> io::Result<Vec<StoredSnapshot>> {
+/// Whether the directory's history has files that were retired before `since`.
+pub fn has_history_before(directory: &Path, since: Timestamp) -> bool {
+    let folders = [LOG_DIRECTORY, GROUPS_DIRECTORY].map(|parent| directory.join(parent).join(HISTORY_DIRECTORY));
+    let mut files = folders.iter().flat_map(|folder| list(folder).unwrap_or_default());
+    files.any(|path| parse_retired(&path).is_some_and(|(retired, _)| retired < since))
+}
+
+/// Leaves out those that were retired before `since`.
+pub fn open_snapshots(directory: &Path, since: Timestamp) -> io::Result<Vec<StoredSnapshot>> {
     let (groups, mut opened) = (directory.join(GROUPS_DIRECTORY), BTreeMap::new());
     let index_of = |name: &str| name.strip_prefix("snapshot-")?.strip_suffix(".kvs")?.parse::<u64>().ok();
     for folder in list(&groups)? {
@@ -42,19 +51,23 @@ pub fn open_snapshots(directory: &Path) -> io::Result<Vec<StoredSnapshot>> {
         }
     }
     open_all(&groups.join(HISTORY_DIRECTORY), &mut opened, |path| {
-        let (_, name) = parse_retired(path)?;
+        let name = retired_name(path, since)?;
         let (replica, name) = name.split_at(name.find("-snapshot")?);
         replica_of(Path::new(replica)).zip(index_of(&name[1..]))
     })?;
     Ok(opened.into_iter().map(|((key, index), (path, file))| StoredSnapshot { key, index, path, file }).collect())
 }
 
-/// Oldest first.
-pub fn open_segments(directory: &Path) -> io::Result<Vec<StoredSegment>> {
+/// Oldest first. Leaves out those that were retired before `since`.
+pub fn open_segments(directory: &Path, since: Timestamp) -> io::Result<Vec<StoredSegment>> {
     let (log, mut opened) = (directory.join(LOG_DIRECTORY), BTreeMap::new());
     open_all(&log, &mut opened, first_lsn)?;
-    open_all(&log.join(HISTORY_DIRECTORY), &mut opened, |path| first_lsn(Path::new(parse_retired(path)?.1)))?;
+    open_all(&log.join(HISTORY_DIRECTORY), &mut opened, |path| first_lsn(Path::new(retired_name(path, since)?)))?;
     opened.into_iter().map(|(lsn, (path, file))| StoredSegment::new(file, path, lsn)).collect()
+}
+
+fn retired_name(path: &Path, since: Timestamp) -> Option<&str> {
+    parse_retired(path).filter(|(retired, _)| *retired >= since).map(|(_, name)| name)
 }
 
 /// Opens the folder's files whose names `identify` knows.

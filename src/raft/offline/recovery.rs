@@ -12,6 +12,7 @@ use crate::config::Storage;
 use crate::keyspace::{HashSecret, Image};
 use crate::raft::offline::copies::{Choice, Obstacle, Replay, choose, finish_replays};
 use crate::raft::offline::directory::Directory;
+use crate::raft::offline::files::has_history_before;
 use crate::raft::offline::owners::{Claimant, supplier_of};
 use crate::raft::offline::topology::replay_topology;
 use crate::raft::state_machine::SlotTable;
@@ -21,12 +22,16 @@ use crate::slot::SlotSet;
 const THREAD_COUNT_MAX: usize = 4;
 /// Even an idle group logs an entry more often than this.
 const SILENCE_MAX: Duration = Duration::from_secs(12);
+/// Files are retired by the node's clock, and entries are stamped by their group's.
+const CLOCK_MARGIN_MS: i64 = 1000;
 
 pub(crate) struct Salvage {
     pub topology: Topology,
     pub copies: Vec<GroupCopy>,
     /// The damage that was found, and the data that is known to be missing.
     pub warnings: Vec<String>,
+    /// Something is damaged or missing that older files might replace.
+    has_gaps: bool,
 }
 
 pub(crate) struct GroupCopy {
@@ -59,12 +64,30 @@ pub enum SalvageError {
 }
 
 /// The `wanted` slots as of `until`, or else as of the ends of the logs.
+///
+/// § Files that were retired before that time are opened only if the others have gaps. A running node must be able to
+/// free their space meanwhile.
 pub(crate) fn salvage_directories(
     paths: &[PathBuf],
     wanted: SlotSet,
     until: Option<Timestamp>,
 ) -> Result<Salvage, SalvageError> {
-    let directories = paths.iter().map(|path| Directory::read(path, until)).collect::<io::Result<Vec<_>>>()?;
+    let since = Timestamp(until.unwrap_or_else(Timestamp::wall_now).as_ms() - CLOCK_MARGIN_MS);
+    let recent = salvage_since(paths, since, wanted, until);
+    if recent.as_ref().is_ok_and(|found| !found.has_gaps) || !paths.iter().any(|path| has_history_before(path, since)) {
+        return recent;
+    }
+    drop(recent);
+    salvage_since(paths, Timestamp(0), wanted, until)
+}
+
+fn salvage_since(
+    paths: &[PathBuf],
+    since: Timestamp,
+    wanted: SlotSet,
+    until: Option<Timestamp>,
+) -> Result<Salvage, SalvageError> {
+    let directories = paths.iter().map(|path| Directory::read(path, since, until)).collect::<io::Result<Vec<_>>>()?;
     let mut warnings: Vec<String> = directories.iter().flat_map(|directory| directory.damage.clone()).collect();
     let mut topology = newest_topology(&directories)?;
     match until.map(|until| replay_topology(&directories, Some(until))) {
@@ -87,6 +110,7 @@ pub(crate) fn salvage_directories(
     for slot in copies.iter().fold(wanted, |left, copy| left.without(&copy.image.slots())).iter() {
         missing.entry(topology.group_of(slot)).or_default().insert(slot);
     }
+    let has_gaps = !warnings.is_empty() || missing.keys().any(|group| obstacle_of(*group).is_some());
     for (group, slots) in &missing {
         let reason = obstacle_of(*group).map_or("these directories have no copy of them".into(), Obstacle::to_string);
         warnings.push(format!("no data for slots {slots} of group {group}: {reason}"));
@@ -101,7 +125,7 @@ pub(crate) fn salvage_directories(
     } else if copies.is_empty() {
         Err(SalvageError::Nothing(warnings))
     } else {
-        Ok(Salvage { topology, copies, warnings })
+        Ok(Salvage { topology, copies, warnings, has_gaps })
     }
 }
 

@@ -2,8 +2,9 @@
 //!
 //! `session` holds the connection's settings, `reply_locations` puts replies in request order, `output` buffers them
 //! until they are written, and `notifications` sends pushes about slots that move. `transaction` holds what
-//! MULTI has `queued` and WATCH has registered. `stream` is the socket.
+//! MULTI has `queued` and WATCH has registered. `stream` is the socket. `audit` logs flushes and swaps.
 
+mod audit;
 mod notifications;
 mod output;
 mod queued;

@@ -2,9 +2,7 @@
 //!
 //! `request_pipeline` walks the requests and forms batches (`server/batch/`). `transaction` serves transactions and
 //! scripts, `replica_reads` the reads at followers, and `splitting` the commands that are divided among several groups.
-//! `audit` logs the commands that empty or swap databases.
 
-mod audit;
 mod replica_reads;
 mod request_pipeline;
 mod splitting;

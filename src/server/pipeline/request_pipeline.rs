@@ -333,7 +333,7 @@ impl Pipeline<'_, '_> {
             // A run of equal commands is counted at its end.
             if !steps.get(index + 1).and_then(|next| next.task.row()).is_some_and(|next| std::ptr::eq(next, row)) {
                 if done_count > 0 {
-                    self.audit(row);
+                    self.session.audit(row);
                 }
                 stats.count_done(row, each, std::mem::take(&mut done_count));
                 last_command = stats.number(row);
@@ -402,7 +402,7 @@ impl Pipeline<'_, '_> {
         let (flow, mark) = self.run_watched(&args, command).await;
         self.show_to_monitors(request);
         if self.output.reply.buffer().get(mark) != Some(&b'-') {
-            self.audit(row);
+            self.session.audit(row);
         }
         // As in Redis, what WAIT and SYNC wait for is not work.
         let took = match command {

@@ -234,7 +234,7 @@ impl<'a> Pipeline<'a, '_> {
                 }
             };
             for (answered, answer) in waiting.drain(..answers.len()).zip(answers) {
-                answer.tally.done().for_each(|row| self.audit(row));
+                answer.tally.done().for_each(|row| self.session.audit(row));
                 if self.deliver(answered, answer).await == Flow::Close {
                     return Ok(Flow::Close);
                 }

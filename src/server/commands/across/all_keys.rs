@@ -132,6 +132,10 @@ pub async fn flush(database: Option<u8>, context: &mut CommandContext<'_>) -> Fl
     let words = |slots| Question::Slots(slots, Task::Flush { database }).words(&[]);
     match write_slots::<()>(context.shared, context.session, (row, &args.args()), SlotSet::ALL, words).await {
         Ok(_) => context.reply.ok(),
+        Err(WriteError::Refused(error @ WireError::PartlyDone { .. })) => {
+            context.session.audit(row);
+            error.reply(context.reply);
+        }
         Err(WriteError::Refused(error)) => error.reply(context.reply),
         Err(WriteError::Unknown) => return Flow::Close,
     }

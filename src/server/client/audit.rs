@@ -2,12 +2,12 @@
 //! because this node's clock may differ from the group's (`raft/state_machine/apply.rs`).
 
 use crate::command::Row;
-use crate::server::pipeline::request_pipeline::Pipeline;
+use crate::server::client::session::Session;
 
-impl Pipeline<'_, '_> {
+impl Session {
     /// To be called for each command that has or may have taken effect.
     #[inline]
-    pub(super) fn audit(&self, row: &Row) {
+    pub(crate) fn audit(&self, row: &Row) {
         if matches!(row.name, "flushall" | "flushdb" | "swapdb") {
             self.log_command(row);
         }
@@ -15,7 +15,7 @@ impl Pipeline<'_, '_> {
 
     #[cold]
     fn log_command(&self, row: &Row) {
-        let (client, name) = (&self.session.client, row.name.to_ascii_uppercase());
+        let (client, name) = (&self.client, row.name.to_ascii_uppercase());
         tracing::warn!(user = &*String::from_utf8_lossy(&client.user()), client = %client.addr, "a client ran {name}");
     }
 }
