@@ -52,10 +52,13 @@ fn a_cut_off_end_is_left_out_with_its_whole_transaction() {
 fn the_writes_of_modules_have_the_effect_that_they_had_at_the_source() {
     let cluster = Cluster::start(1, &[]);
     let writes = commands(
-        "JSON.SET a $ 1;PEXPIREAT a 9;JSON.SET a . 2;JSON.SET b $ {\"x\":1};JSON.DEL b $.x;JSON.SET c $ [1];JSON.DEL c $[0];\
-         JSON.SET d $ [1,2,3];JSON.ARRTRIM d $ -1 1;BF.RESERVE f 0.001 1 NONSCALING;BF.ADD f x;BF.ADD f y",
+        "JSON.SET a $ 1;PEXPIREAT a 9;JSON.SET a . 2;JSON.SET b $ {\"x\":1};JSON.DEL b $.x;JSON.SET c $ [1,2];JSON.DEL c $[0:];\
+         JSON.SET d $ [true,\"s\",3];JSON.CLEAR d $[*];JSON.ARRTRIM d $ -1 1;\
+         BF.RESERVE f 0.001 1 NONSCALING;BF.ADD f x;BF.ADD f y",
     );
-    for (field, expected) in [(&b""[..], "(nil);(nil);(nil);[];1"), (b"\xfa\x0avalkey-ver\x019", "2;{};[];[1,2];1")] {
+    for (field, expected) in
+        [(&b""[..], "(nil);(nil);(nil);[];1"), (b"\xfa\x0avalkey-ver\x019", "2;{};[];[false,\"\"];1")]
+    {
         fs::write(cluster.directory().join("a.aof"), [&rdb(field)[..], &writes].concat()).unwrap();
         succeed(&cluster, &["import", "a.aof", "--replace"]);
         assert_eq!(

@@ -25,32 +25,9 @@ pub(super) fn from_valkey(args: &Args<'_>) -> Option<Vec<OwnedArgs>> {
         // Negative indexes do not count from the end.
         (b"arrtrim", [key, path, _, [b'-', ..]]) => vec![command(&[words[0], key, path, b"1", b"0"])],
         (b"arrtrim", [key, path, [b'-', ..], stop]) => vec![command(&[words[0], key, path, b"0", stop])],
-        // The key stays when the root loses its last child.
-        (b"del" | b"forget", [key, b"$.*" | b"$[*]"]) => vec![command(&[b"JSON.CLEAR", key, b"$"])],
-        (b"del" | b"forget", [key, path]) => vec![match root_index(path) {
-            Some(index) => command(&[b"JSON.ARRPOP", key, b"$", index]),
-            None => command(&[b"JSON.MERGE", key, b"$", &[b"{\"", root_member(path)?, b"\":null}"].concat()]),
-        }],
+        (b"del" | b"forget", [key, path]) => vec![command(&[words[0], key, path, b"KEEPKEY"])],
+        (b"clear", [key]) => vec![command(&[words[0], key, b"$", b"SCALARS"])],
+        (b"clear", [key, path]) => vec![command(&[words[0], key, path, b"SCALARS"])],
         _ => return None,
     })
-}
-
-/// The index in a path to the root's first or last element.
-fn root_index(path: &[u8]) -> Option<&[u8]> {
-    below_root(path).strip_prefix(b"[")?.strip_suffix(b"]").filter(|index| matches!(*index, b"0" | b"-1"))
-}
-
-/// The name in a path to one member of the root, unless it has special characters.
-fn root_member(path: &[u8]) -> Option<&[u8]> {
-    let (name, special): (_, &[u8]) = match below_root(path) {
-        [b'[', b'"' | b'\'', name @ .., b'"' | b'\'', b']'] => (name, b"\"'\\"),
-        name => (name, b"\"'\\.[]()*$@?<>=!&|, "),
-    };
-    (!name.is_empty() && name.iter().all(|byte| !byte.is_ascii_control() && !special.contains(byte))).then_some(name)
-}
-
-/// The path without what names the root.
-fn below_root(path: &[u8]) -> &[u8] {
-    let path = path.strip_prefix(b"$").unwrap_or(path);
-    path.strip_prefix(b".").unwrap_or(path)
 }

@@ -1,4 +1,4 @@
-//! JSON.DEL and JSON.CLEAR.
+//! JSON.DEL and JSON.CLEAR. Their options KEEPKEY and SCALARS select what Valkey does, for replaying its writes.
 
 use super::path::{LEGACY_ROOT, Path};
 use super::plan::{change, stored};
@@ -8,7 +8,7 @@ use crate::command::errors::WireError;
 use crate::command::parse::Argv;
 use crate::command::spec::{DbMut, commands};
 use crate::keyspace::Event;
-use crate::keyspace::types::json::Text;
+use crate::keyspace::types::json::{Kind, Text};
 use crate::protocol::Reply;
 
 commands! { [Json]
@@ -19,6 +19,7 @@ commands! { [Json]
 
 fn json_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, path) = (args.word()?, Path::parse(args.next().unwrap_or(LEGACY_ROOT))?);
+    let keeps_key = args.next().is_some_and(|word| word.eq_ignore_ascii_case(b"keepkey"));
     if stored(db, key)?.is_none() {
         reply.integer(0);
         return Ok(());
@@ -27,7 +28,7 @@ fn json_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
         let found = outermost(select(&path.steps, root, plan.work)?);
         let top_count = found.iter().filter(|target| target.location.len() == 1).count();
         // As in Redis, the key goes with the root's last child.
-        let deletes_key = path.steps.is_empty() || (top_count > 0 && top_count == root.child_count());
+        let deletes_key = path.steps.is_empty() || (!keeps_key && top_count > 0 && top_count == root.child_count());
         if !deletes_key {
             found.iter().try_for_each(|target| plan.remove(target))?;
         }
@@ -43,7 +44,8 @@ fn json_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
 
 fn json_clear(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, path) = (args.word()?, Path::parse(args.next().unwrap_or(LEGACY_ROOT))?);
-    if !args.is_empty() {
+    let scalars = args.next();
+    if scalars.is_some_and(|word| !word.eq_ignore_ascii_case(b"scalars")) || !args.is_empty() {
         return Err(WireError::WrongArity("json.clear"));
     }
     let count = change(db, key, Event::JsonClear, |root, plan| {
@@ -51,7 +53,11 @@ fn json_clear(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
         for target in outermost(select(&path.steps, root, plan.work)?) {
             match (target.node.number(), target.node.child_count()) {
                 (Some(number), _) if number.as_f64() != 0.0 => plan.replace(&target, &Text::of_scalar("0"))?,
-                (_, 0) => continue,
+                (_, 0) => match scalars.map(|_| target.node.kind()) {
+                    Some(Kind::Boolean) => plan.replace(&target, &Text::of_scalar("false"))?,
+                    Some(Kind::String) => plan.replace(&target, &Text::of_scalar("\"\""))?,
+                    Some(Kind::Null | Kind::Number | Kind::Array | Kind::Object) | None => continue,
+                },
                 (_, child_count) => plan.remove_children(&target, 0..child_count)?,
             }
             count += 1;
