@@ -66,7 +66,8 @@ pub fn load_keys(
 ) -> Result<(), TransferError> {
     std::thread::scope(|scope| {
         let (sender, portions) = sync_channel(0);
-        let reading = scope.spawn(move || read_portions(dump, findings, existing, &sender));
+        let allows_set = !target.has_named_user;
+        let reading = scope.spawn(move || read_portions(dump, findings, (existing, allows_set), &sender));
         for portion in portions {
             match portion {
                 Portion::Small(mut batch) => tally.add(target.run(&mut batch)?)?,
@@ -84,7 +85,7 @@ pub fn load_keys(
 fn read_portions(
     dump: &Dump,
     findings: &Findings,
-    existing: Existing,
+    (existing, allows_set): (Existing, bool),
     sender: &SyncSender<Portion>,
 ) -> Result<(), TransferError> {
     // Nobody sees this error, because the receiver has left with its own.
@@ -102,20 +103,21 @@ fn read_portions(
         if key.expanded_bytes > RESTORE_BYTES_MAX {
             return send(Portion::Large(key));
         }
-        push_key(&key, existing, &mut batch);
+        let string = (allows_set && key.expanded_bytes <= SET_BYTES_MAX).then(|| key.string()).flatten();
+        push_key(&key, string.as_deref(), existing, &mut batch);
         if batch.is_full() { send(Portion::Small(std::mem::take(&mut batch))) } else { Ok(()) }
     })?;
     send(Portion::Small(batch))
 }
 
 /// A SET takes the cluster about a third less time than a RESTORE.
-fn push_key(key: &StoredKey, existing: Existing, batch: &mut Batch) {
+fn push_key(key: &StoredKey, string: Option<&[u8]>, existing: Existing, batch: &mut Batch) {
     let (at, replaces) = (IntegerText::new(key.expire_at.map_or(0, |at| at.as_ms())), existing == Existing::Replace);
     let mut push =
         |words: &[&[u8]], has_last: bool| batch.push(key.database, &words[..words.len() - usize::from(!has_last)]);
-    match ((key.expanded_bytes <= SET_BYTES_MAX).then(|| key.string()).flatten(), key.expire_at) {
-        (Some(string), None) => push(&[b"SET", &key.name, &string, b"NX"], !replaces),
-        (Some(string), Some(_)) => push(&[b"SET", &key.name, &string, b"PXAT", at.as_bytes(), b"NX"], !replaces),
+    match (string, key.expire_at) {
+        (Some(string), None) => push(&[b"SET", &key.name, string, b"NX"], !replaces),
+        (Some(string), Some(_)) => push(&[b"SET", &key.name, string, b"PXAT", at.as_bytes(), b"NX"], !replaces),
         (None, _) => push(&[b"RESTORE", &key.name, at.as_bytes(), &key.payload(), b"ABSTTL", b"REPLACE"], replaces),
     }
 }

@@ -31,6 +31,8 @@ pub type Dial = Box<dyn FnMut(&HostPort) -> Result<Connection, ClientError>>;
 pub struct Target {
     /// The cluster is known to have had no keys at the first contact.
     pub was_empty: bool,
+    /// Such a user may be allowed RESTORE and no other write.
+    pub has_named_user: bool,
     dial: Dial,
     nodes: Vec<Node>,
     /// For each slot, an index into `nodes`.
@@ -94,6 +96,7 @@ impl Target {
     pub fn new(address: &HostPort, dial: Dial) -> Self {
         Self {
             was_empty: false,
+            has_named_user: false,
             dial,
             nodes: vec![Node { address: address.clone(), connection: None }],
             routes: vec![0; SLOT_COUNT],
@@ -106,8 +109,9 @@ impl Target {
         connection.require_kvorum()?;
         // A user who may not ask for the members can still import.
         let status = connection.try_call(&[b"CLUSTER", b"KVORUM", b"STATUS"])?;
-        let access = access.clone();
+        let (has_named_user, access) = (access.user.is_some(), access.clone());
         let mut target = Self::new(address, Box::new(move |node| Connection::open(node, &access, REPLY_WAIT_MAX)));
+        target.has_named_user = has_named_user;
         target.nodes[0].connection = Some(connection);
         if let Some(Frame::Bulk(json)) = status
             && let Ok(status) = serde_json::from_slice::<serde_json::Value>(&json)

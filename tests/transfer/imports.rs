@@ -125,3 +125,12 @@ fn mutated_files_are_read_or_refused() {
     });
     assert!((100..3000).contains(&sound.count()));
 }
+
+#[test]
+fn a_user_who_may_restore_needs_no_other_write_for_short_strings() {
+    let cluster = Cluster::start(1, &[]);
+    cluster.nodes[0].ask(&["ACL", "SETUSER", "loader", "on", ">secret", "~*", "+@all", "-@write", "+restore"]);
+    std::fs::write(cluster.directory().join("dump.rdb"), rdb(&string_record("key", "value"))).unwrap();
+    succeed(&cluster, &["import", "dump.rdb", "--user", "loader", "--password", "secret"]);
+    assert_eq!(cluster.nodes[0].ask(&["GET", "key"]).text(), "value");
+}
