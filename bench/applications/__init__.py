@@ -1,0 +1,1 @@
+"""Measures real applications on Kvorum and Valkey. `run` is the entry point, and loads.py lists the loads."""

@@ -1,0 +1,28 @@
+"""The table of loads."""
+
+from typing import NamedTuple
+
+from applications import benchmark_loads, celery_load, django_load, lock_load
+from applications.measuring import Load
+from applications.node_loads import NodeLoad
+
+
+class Entry(NamedTuple):
+    title: str
+    measure: Load
+    # Roughly what a run takes beyond --seconds, for the estimate of the total time.
+    overhead_seconds: float
+
+
+LOADS = {
+    "web": Entry("Web application", NodeLoad("web"), 0.2),
+    "bullmq-add": Entry("BullMQ adds jobs", NodeLoad("bullmq-add"), 0.3),
+    "bullmq-run": Entry("BullMQ adds and runs jobs", NodeLoad("bullmq-run"), 0.5),
+    "celery": Entry("Celery", celery_load.measure, 0.7),
+    "django": Entry("Django", django_load.measure, 0.3),
+    "locks": Entry("Contended locks", lock_load.measure, 0.2),
+    "queue": Entry("LPUSH and BRPOP", NodeLoad("queue"), 0.2),
+    "script": Entry("Script of six calls", benchmark_loads.measure_script, 0.2),
+    "set": Entry("SET", benchmark_loads.measure_set, 0.2),
+    "get": Entry("GET", benchmark_loads.measure_get, 0.2),
+}

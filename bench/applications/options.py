@@ -1,0 +1,65 @@
+"""The command line."""
+
+import argparse
+import math
+import shlex
+from collections.abc import Callable, Collection
+
+from applications.loads import LOADS
+
+SYSTEMS = ("valkey", "valkey-fsync", "leader", "proxy")
+NETWORKS = ("loopback", "delayed")
+DESCRIPTION = """Runs real applications on Valkey and on three Kvorum nodes in interleaved rounds, and prints a Markdown
+table. With --port it loads a server that is already running instead. bench/README.md describes the loads."""
+
+
+def some_of(known: Collection[str]) -> Callable[[str], list[str]]:
+    def names(text: str) -> list[str]:
+        chosen = text.split(",")
+        if unknown := [name for name in chosen if name not in known]:
+            raise argparse.ArgumentTypeError(f"{unknown[0]!r} is not one of {', '.join(known)}")
+        return [name for name in known if name in chosen]
+
+    return names
+
+
+def positive(text: str) -> float:
+    if not 0 < float(text) < math.inf:
+        raise argparse.ArgumentTypeError("must be above 0")
+    return float(text)
+
+
+def build(text: str) -> tuple[str, list[str]]:
+    name, _, command = text.partition("=")
+    if not name or not command.strip():
+        raise argparse.ArgumentTypeError("expected NAME=BINARY")
+    return name, shlex.split(command)
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="bench/applications/run", description=DESCRIPTION)
+    add = parser.add_argument
+    add("--kvorum", metavar="BINARY", help="by default, a release build is made")
+    also = "a further Kvorum in the same rounds, with any flags for its nodes; repeatable"
+    add("--also", type=build, action="append", default=[], metavar="'NAME=BINARY FLAGS'", help=also)
+    add("--valkey-server", metavar="BINARY", help="by default, the one on PATH")
+    for flag, known in (("--loads", LOADS), ("--systems", SYSTEMS), ("--networks", NETWORKS)):
+        add(flag, type=some_of(known), default=list(known), metavar="A,B", help=f"of {', '.join(known)} (default: all)")
+    add("--delay-ms", type=positive, default=1, help="the round trip between nodes on the delayed network (default: 1)")
+    add("--rounds", type=int, help="(default: 3, or 1 with --port)")
+    add("--seconds", type=positive, default=2, help="the length of one run (default: 2)")
+    add("--json", metavar="FILE", help="saves every round's figures, after each load")
+    add("--port", type=int, help="starts no servers, and loads the one on this port; the keys written stay")
+    add("--host", default="127.0.0.1", help="the host of --port (default: %(default)s)")
+    options = parser.parse_args()
+    if options.rounds is None:
+        options.rounds = 3 if options.port is None else 1
+    if options.rounds < 1:
+        parser.error("--rounds must be above 0")
+    if options.port is not None and (options.kvorum or options.also):
+        parser.error("--port starts no servers, so it takes neither --kvorum nor --also")
+    if len({"Kvorum", *dict(options.also)}) != 1 + len(options.also):
+        parser.error("each --also needs a name of its own, other than Kvorum")
+    if not {"leader", "proxy"} & set(options.systems):
+        options.networks = []
+    return options
