@@ -72,13 +72,14 @@ SUITES = {
     "bullmq": Suite("kvorum-single,kvorum-single-memory,redis-single", "redis-single", "add:2000,run:2000", "bullmq"),
     "values": Suite("kvorum,kvorum-memory,valkey", "valkey", "set:1:10kb,set:1:100kb"),
     "groups": Suite("kvorum-1-group,kvorum,kvorum-16-groups", "kvorum-1-group", "set:16"),
-    "latency": Suite("kvorum,kvorum-memory,valkey", "valkey", "mixed:1", key_bytes=32, size=256, rate=28000),
+    "latency": Suite("kvorum,kvorum-memory,valkey", "valkey", "split:1", key_bytes=32, size=256, rate=28000),
 }
 
-# The loads that each tool can make. "mixed" is as many SETs as GETs.
+# The loads that each tool can make. "mixed" is as many SETs as GETs on shared connections, and "split" is the same
+# with the readers on connections of their own.
 COMMANDS = {
     "redis-benchmark": ("set", "get", "lpush", "hset", "xadd", "sadd", "zadd", "script"),
-    "kvorum-load": ("set", "get", "mixed"),
+    "kvorum-load": ("set", "get", "mixed", "split"),
     "bullmq": ("add", "run"),
 }
 
@@ -96,12 +97,13 @@ class Load:
     @property
     def needs_keys(self) -> bool:
         """True if the load uses keys that are set beforehand. Every run of another load starts without keys."""
-        return self.command in ("set", "get", "mixed")
+        return self.command in ("set", "get", "mixed", "split")
 
     @property
     def counted(self) -> tuple[str, ...]:
         """The commands that count as its requests."""
-        return {"mixed": ("set", "get"), "script": ("evalsha",)}.get(self.command, (self.command,))
+        both = ("set", "get")
+        return {"mixed": both, "split": both, "script": ("evalsha",)}.get(self.command, (self.command,))
 
 
 def parse_load(text: str, default_bytes: int, keys_max: int, default_clients: int) -> Load:
@@ -109,7 +111,7 @@ def parse_load(text: str, default_bytes: int, keys_max: int, default_clients: in
     if not match:
         raise ValueError(f"{text!r} is not a load; write COMMAND:PIPELINE, then optionally :SIZE and @CLIENTS")
     command, pipeline, size, unit, clients = match.groups()
-    names = {"mixed": "Mixed", "script": "Script", "add": "Add jobs", "run": "Add and run jobs"}
+    names = {"mixed": "Mixed", "split": "Split", "script": "Script", "add": "Add jobs", "run": "Add and run jobs"}
     title = f"{names.get(command, command.upper())} P={pipeline}"
     value_bytes = default_bytes
     if size:

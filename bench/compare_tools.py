@@ -11,7 +11,8 @@ import select
 import string
 import subprocess
 import time
-from dataclasses import dataclass
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
 
 from compare_programs import ROOT
 from compare_servers import KEY_SLOTS, Servers, ask, connect, encode
@@ -126,7 +127,19 @@ class KvorumLoad:
         self.call(servers, load, f"--fill yes --clients 12 --pipeline {pipeline}")
 
     def run(self, servers: Servers, load: Load) -> Figures:
-        flags = f"--clients {load.clients} --seconds {self.seconds} --rate {self.rate} --pipeline {load.pipeline}"
+        if load.command != "split":
+            return self.run_at(servers, load, self.rate)
+        # On a shared connection a GET can be sent behind a SET, and its latency is then that of the SET's commit. So
+        # writers and readers are two processes, each with all of `load.clients` connections and half of the rate.
+        halves = replace(load, command="set"), replace(load, command="get")
+        with ThreadPoolExecutor(len(halves)) as pool:
+            writers, readers = pool.map(lambda half: self.run_at(servers, half, self.rate / 2), halves)
+        # Both report how late they sent their requests, and the worse figure counts.
+        figures = {name: max(writers.get(name, 0), readers.get(name, 0)) for name in writers | readers}
+        return figures | {"rps": writers["rps"] + readers["rps"]}
+
+    def run_at(self, servers: Servers, load: Load, rate: float) -> Figures:
+        flags = f"--clients {load.clients} --seconds {self.seconds} --rate {rate} --pipeline {load.pipeline}"
         flags += f" --sets {int(load.command != 'get')} --gets {int(load.command != 'set')}"
         after = ["--after-pipeline", servers.system.after_pipeline] if servers.system.after_pipeline else []
         report = json.loads(self.call(servers, load, flags, *after))
