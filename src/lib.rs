@@ -7,7 +7,7 @@
 //! # What belongs where
 //!
 //! A module imports only from lower layers, which `tests/tidy/layers.rs` checks. Layers 0 to 3 are pure: apart from
-//! `clock`, `workers`, `tls` and two timers of `script`, they use no clock, task, socket or file.
+//! `clock`, `workers`, `platform`, `tls` and two timers of `script`, they use no clock, task, socket or file.
 //!
 //! | Layer | Module | Holds |
 //! |---|---|---|
@@ -35,8 +35,8 @@
 //! | 9 | [`admin`] | the command line |
 //! | 9 | `simulation`, `fuzzing` | test builds only: simulated clusters, entry points for `tests/fuzz` |
 //!
-//! `docs/internals/architecture.md` has the glossary, the life of a SET, the long-lived tasks and the file formats.
-//! `docs/internals/contributing.md` shows how to add a command.
+//! `docs/internals/architecture.md` has the glossary, the life of a SET and the file formats, and [`node`] says where
+//! the long-lived tasks are. `docs/internals/contributing.md` shows how to add a command.
 
 // The futures of a connection nest deeper than the default allows for computing their layout.
 #![recursion_limit = "256"]

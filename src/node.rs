@@ -2,6 +2,35 @@
 //!
 //! Start: log files, worker threads, HTTP, data directory, write-ahead log, formation, transport, replicas, clients. Stop: hand
 //! leadership over, send the clients after it, accept no more, finish what is in flight, flush, and exit within the time limit.
+//!
+//! # Tasks
+//!
+//! These are the node's own long-lived tasks. The others are listed in the `mod.rs` of `server`, `raft/group` and
+//! `raft/replication`.
+//!
+//! | task | wakes on | does | in |
+//! |---|---|---|---|
+//! | main | signals, SHUTDOWN, failures | starts and stops the rest | this file |
+//! | log level | CONFIG SET | applies the new level | this file |
+//! | certificates | 1 s, SIGHUP | reloads changed certificates | `node/certificates.rs` |
+//! | ACL users (two) | topologies, a timer | puts them into force; logs this start's file | `node/users.rs` |
+//! | resident size | a timer | returns free memory, defragments | `node/resident.rs` |
+//! | history | a timer | deletes old files of `--history` | `node/history.rs` |
+//! | HTTP | sockets | serves the pages and the API | `web/http.rs` |
+//! | health, metrics | timers | refreshes the HTTP pages | `web/node_pages.rs` |
+//! | link to Redis | leaderships, REPLICAOF | runs the link's two threads on a leader | `transfer/follow/` |
+//! | scheduler | a timer | plans, if this node leads the meta group | `rebalance/scheduler.rs` |
+//! | resets | a timer, a fenced group | replaces groups without a quorum, likewise | `rebalance/resets.rs` |
+//! | membership driver | a timer | changes the groups that this node leads | `rebalance/driver.rs` |
+//! | move driver, per busy group | topologies, a timer | moves slots | `rebalance/moves.rs` |
+//! | transport, per peer | frames | accepts, dials, carries messages | `raft/transport/tasks.rs` |
+//! | log writer (thread) | its queue | writes and syncs | `raft/log/writer.rs` |
+//! | log sync (thread) | files to sync | syncs for `everysec` | `raft/log/background_sync.rs` |
+//! | file removal (thread) | unlinked files | frees them in steps | `raft/log/removal.rs` |
+//! | disk space | a timer | notices a shortage | `raft/log/space.rs` |
+//!
+//! The log is written by a thread, not by asynchronous I/O from the workers. That would halve the context switches but
+//! is no faster, and a submission can wait for the file system's journal, which would hold up heartbeats.
 
 mod assembly;
 mod bind_file;

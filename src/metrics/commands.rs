@@ -2,6 +2,10 @@
 //!
 //! The counters exist once per stripe and a thread keeps to one stripe, so that threads serving the same command do not
 //! fight for one cache line; readers add the stripes up.
+//!
+//! A script can choose an error's first word. The word is therefore cut at 32 bytes, and every byte but letters,
+//! digits, `-` and `.` becomes `_`. After 128 different words, new ones count as `OTHER`; Kvorum's own are always
+//! named.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

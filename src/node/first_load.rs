@@ -4,6 +4,9 @@
 //! removed when all keys are durable. Clients can neither read nor change anything in between,
 //! so a start that finds the marker can discard everything and
 //! be a first start again. A member without the marker never loads, however empty it is.
+//!
+//! The load is an ordinary import. It goes into a second server with default settings, so that passwords, users and
+//! renamed commands do not affect it.
 
 use std::fs::{self, File};
 use std::io;

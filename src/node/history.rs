@@ -1,4 +1,9 @@
 //! The task that keeps `--history` within its time and the disk's space. `raft/log/history.rs` has the files.
+//!
+//! The oldest files go early when the free space falls to 1.25 times the sum of `disk-free-min` and the node's data,
+//! plus a margin of 1 GiB (at most a quarter of the disk). Files that a recovery is reading may use three quarters of
+//! that margin. If the node writes more meanwhile, the recovery still succeeds, but the node gives up its whole
+//! history.
 
 use std::io;
 use std::sync::Arc;

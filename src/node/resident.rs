@@ -3,6 +3,24 @@
 //! One task compares the two a few times a second. It has the log drop what idle replicas hold, has every worker return
 //! its free pages, defragments the keyspaces when `policy` expects a gain, and asks for huge pages where they waste
 //! nothing. None of this changes anything that is replicated.
+//!
+//! Outside Linux the resident size cannot be read, so a pass runs whenever the data has shrunk.
+//!
+//! # What a node holds beside its data
+//!
+//! * About 2 MB of empty tables per replica, and deleted or replaced values of up to 4 MB beyond the data's own peak.
+//! * Per group, a long write's result and working memory, which is up to four times the values that it reads.
+//! * Per group, the writes of a transaction or script, and copies of the parts of values that it changes.
+//! * The original of a string above 128 KB that was set whole, until each 128 KB of it has been edited.
+//! * The newest log entries: 16 MB for all replicas, and large entries until they are applied. An older entry takes 32
+//!   bytes until a snapshot lets it go.
+//! * Entries on their way to a replica: 8 MB, or one larger entry.
+//! * Requests above 128 KB: 12 MB at a time, or one larger request, held twice. Others wait in their sockets.
+//! * Other requests and replies: `maxmemory-clients`, and the largest client.
+//! * Outcomes of forwarded writes: 16 MB of replies per replica, about 250 bytes for each write in flight, and 5 MB for
+//!   the ids of their messages.
+//! * During a snapshot, the values that are replaced before it has written them.
+//! * At the start, one log segment, before the data is loaded.
 
 mod pass;
 mod policy;

@@ -20,6 +20,26 @@
 //! | `client` | one client's session, replies and pushes |
 //! | `state` | what all connections share |
 //! | `stats` | counters, rates, the slow log and latency events |
+//!
+//! # Tasks
+//!
+//! | task in | one per | wakes on | does |
+//! |---|---|---|---|
+//! | `net/listener` | listener | sockets | starts connections |
+//! | `net/connection` | client | its socket | runs pipelines |
+//! | `state/budget/eviction` | node | 100 ms, or 20 ms near the limit | closes the largest stalled clients |
+//! | `remote/accept` | node | peers' channels | starts and ends remote sessions |
+//! | `remote/session` | client of another node | its channel | answers calls |
+//! | `sentinel/listener` | Sentinel port | sockets | starts Sentinel connections |
+//! | `sentinel/monitor` | server with that port | leader gossip, 100 ms | chooses the node to name |
+//! | `sentinel/connection` | Sentinel client | its socket, the monitor | tells addresses, sends events |
+//! | `client/notifications` | node | topologies | pushes slot moves to clients |
+//! | `pubsub/relay` | node | peers' messages, subscriptions, 100 ms | delivers messages, keeps the feeds |
+//! | `pubsub/shards` | node | routes, a timer | unsubscribes from slots that have left |
+//! | `backup/save` | node | SAVE, BGSAVE | writes the RDB file |
+//! | `backup/leader` (thread) | image being fetched | room for a piece | encodes keys as RDB |
+//! | `commands/peer_answers` | node | peers | answers for this node's clients and scripts |
+//! | `commands/info/traffic` | node | a timer | samples the figures for the status page |
 
 mod backup;
 mod batch;

@@ -5,6 +5,10 @@
 //!
 //! Both default to TLS being off, and then pass TCP streams through unchanged. `trust.rs` decides which certificates
 //! are accepted, and `docs/operate/tls.md` is the operator's guide.
+//!
+//! The client and HTTP ports run up to 1024 handshakes at once, of 10 s each, and further callers wait. The peer port
+//! runs 64, of 2 s each with the greeting, and disconnects further callers. A certificate or key file may have 4 MB,
+//! and a directory 1024 authorities. Missing intermediate certificates are taken from the authorities.
 
 mod blocking;
 mod certificate;

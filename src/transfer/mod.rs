@@ -16,6 +16,11 @@
 //! | `follow/`, `migrate/` | a node's link to a Redis; the command that starts it and cuts over |
 //! | `replay/`, `append_only` | turning Redis's commands into ops; making a dump of an append-only file |
 //! | `error` | what can go wrong |
+//!
+//! An import holds one batch of 2 MiB. A larger value is built under a temporary key and then renamed; if the command
+//! is killed, that key expires after ten minutes. A dry run does not compare function libraries with the cluster's. A
+//! source need not allow INFO: its databases are then found with SELECT. Of several files with users and settings, the
+//! first counts.
 
 mod append_only;
 mod backup;

@@ -1,4 +1,10 @@
 //! What a node shows of itself on the HTTP port, from its start on.
+//!
+//! `/readyz/node` answers 503 while the node is starting, joining, catching up or stopping. It does so too when the
+//! node has reached no group's leader for five election timeouts, or has lacked one group's leader for that long and is
+//! cut off from most of the cluster. A restarted node that finds one of several groups without a leader is ready after
+//! five election timeouts, unless it reaches less than half of the cluster: there may then be leaders that it cannot
+//! see.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;

@@ -9,6 +9,20 @@
 //! group that holds the topology. `replica_reads` and `read_rounds` let a follower answer reads. `trimming` purges a
 //! log that is kept in memory. `liveness` decides whether the deadlines of requests run. `inquiry` tells what has
 //! become of a forwarded call.
+//!
+//! # Tasks
+//!
+//! Each replica runs these, beside openraft's own:
+//!
+//! | task | wakes on | does | in |
+//! |---|---|---|---|
+//! | proposer | chunks | forms and proposes entries | `proposer` |
+//! | leadership | openraft's state; 20 ms, or 100 ms without a lease | keeps the lease and the clock | `leadership` |
+//! | maintenance | a timer | expires keys, takes snapshots | `maintenance` |
+//! | memory account | applied entries | updates the node's memory use | `maintenance` |
+//! | trimming | a growing log, a timer | drops applied entries of a log in memory | `trimming` |
+//! | read rounds | READONLY reads | asks the leader for a read index | `read_rounds` |
+//! | supervisor | openraft's state | reports a failure; stops openraft's timer in a group of one | `replica` |
 
 mod amplification;
 mod election;

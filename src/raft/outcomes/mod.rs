@@ -5,6 +5,14 @@
 //! origin can ask a later leader for them. `fences` stop a call that its origin has asked about from being proposed late.
 //!
 //! `raft/group/inquiry.rs` answers the origin's question, and `server/leader/inquiry.rs` asks it.
+//!
+//! A marker holds the call's id, the reads ahead of its last write, and the replies that followers cannot build:
+//! refusals, and those of evaluated transactions and scripts. The id names a *cell*, whose next call replaces the
+//! outcome, so a replica holds about as many outcomes as there were calls in flight.
+//!
+//! Responses bring the origin new floors, and after a second without one it asks for a floor first. All attempts of a
+//! blocking command carry its ticket, and only an attempt that ends the command leaves an outcome. While the command
+//! waits, its leader raises its floor about once a second.
 
 mod fences;
 mod marker;

@@ -19,6 +19,27 @@
 //! | moving slots | `move_calls`, `page_parts` |
 //! | figures for operators and the scheduler | `status`, `gauges`, `memory`, `slot_loads`, `slot_requests` |
 //! | memory use and access hints, for eviction | `memory_reports` |
+//!
+//! # Tasks
+//!
+//! A node runs one of each, unless the row says otherwise:
+//!
+//! | task in | wakes on | does |
+//! |---|---|---|
+//! | `coordinator` | topologies, leader gossip | keeps the routes, starts replicas |
+//! | `peers` | peers | answers their questions |
+//! | `addresses` (two) | topologies, a timer | registers this node; finds peers that have moved |
+//! | `membership_discovery` | a timer | learns of changes made in this node's absence |
+//! | `cluster_config` (two) | topologies, a timer | puts cluster-wide settings into force; logs changed flags |
+//! | `group_count` | topologies | logs this node's `cluster-enabled` |
+//! | `zone_record` | a timer | logs this node's `availability-zone` |
+//! | `key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
+//! | `stalls` | a timer | notices replicas that make no progress |
+//! | `rollback` | a timer | tells nodes that they have lost entries |
+//! | `memory_reports` | a timer, memory pressure | sends memory use and access hints |
+//! | `recovery` | the start | on a restarted node in memory, has the lost replicas replaced |
+//! | `proxies/routing` | leader gossip, links, 100 ms | on a proxy, keeps routes, copies the topology, rejoins |
+//! | `proxies/roster` | a timer | on the meta group's leader, forgets absent proxies |
 
 mod addresses;
 mod cluster_config;

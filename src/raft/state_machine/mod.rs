@@ -5,6 +5,15 @@
 //! `snapshot` saves and loads all of this state; `live_snapshot` does so without files.
 //! `ahead` applies a lone replica's entries before openraft asks for it. `catch_up` keeps replicas that are behind within the memory limit.
 //! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis.
+//!
+//! Three choices here are not obvious:
+//!
+//! * An op such as BITOP logs little but takes long to replay, so a sixteenth of the bytes that it reads counts as log
+//!   towards the next snapshot.
+//! * A snapshot is sent with the entries that its sender has applied since, so no replica's state is ahead of its log.
+//!   After an accepted loss, new entries could otherwise arrive at indexes that the state would skip.
+//! * A slot's adoption checks the count and checksum of the pages, not of the keys, because a replay can meet buckets
+//!   that a snapshot has at a later position. The source's leader compares the keys before it commits.
 
 mod ahead;
 mod apply;

@@ -11,6 +11,17 @@
 //! | `messages`, `exchange` | the format of calls; sending one, and when to give up on it |
 //! | `line`, `inquiry` | receiving responses; finding the outcome of a write whose response was lost |
 //! | `outgoing`, `incoming` | a long response, in pieces |
+//!
+//! A call holds one request batch, consecutive transactions and scripts, a WATCH, a blocking command or a question to a
+//! whole group. A channel has at most one call under way, so a client has up to eight channels to a node if its
+//! pipeline writes to several of that node's groups. Replies beyond 512 KiB stay at the leader until the origin pulls
+//! them.
+//!
+//! The origin checks the user's permissions. A script's commands are known only at the leader, so the user's rules
+//! travel with the call. So does the version of the users, and a leader that knows a newer one answers "not done".
+//!
+//! A node that stops first tells its peers to send no more calls, and answers those that were sent. A planned restart
+//! therefore leaves no outcome unknown.
 
 mod admission;
 mod attempt;

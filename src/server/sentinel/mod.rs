@@ -12,6 +12,10 @@
 //! | `directory` | the Sentinel ports of the other nodes |
 //! | `isolation` | whether this node is cut off |
 //! | `view` | the addresses that clients are told, and the events that a change causes |
+//!
+//! If the leader has no Sentinel port, or has another master name, a node that has both is named instead. A proxy names
+//! only itself and keeps its connections while it is cut off; servers never name or list a proxy. No client of either
+//! port can publish to this port's subscribers.
 
 mod connection;
 mod directory;

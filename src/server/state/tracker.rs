@@ -3,6 +3,10 @@
 //! § A key leaves the table only with an invalidation to its readers. That holds when the table is full, too.
 //!
 //! One lock guards everything. Only tracking clients' reads take it, and apply while such clients exist.
+//!
+//! On the connection that reads, an invalidation never overtakes the last reply that it concerns. A client gets the
+//! invalidation for its own FLUSHALL, FLUSHDB or SWAPDB before the reply. For its other writes, also a flush inside a
+//! transaction or script, the invalidation directly follows the reply, as in Redis.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,6 +2,15 @@
 //!
 //! `account` counts what each client holds, and makes large requests and replies wait while the node is at the limit.
 //! `eviction` then closes the clients that hold the most without making progress.
+//!
+//! A client's unfinished request, queued transaction and watched keys count once they reach 128 KiB together. Replies
+//! that a leader holds for another node's client count on both nodes. A large stored value is copied only as the client
+//! reads, and counts once however many clients are reading it. At the limit, a client with more than 64 KiB of unread
+//! replies runs no further command until it reads.
+//!
+//! Pipelined writes with large replies, such as SORT, run a few at a time, judged by the average element. If one
+//! batch's replies still pass 256 MiB plus four times the group's data, its writes take effect and the connection is
+//! closed.
 
 mod account;
 mod eviction;

@@ -10,6 +10,23 @@
 //!
 //! `records` is the format, `listeners` the peer's side with the `counts` of each origin, and `relay` what the origin's
 //! connections share with the task that keeps its feeds (`server/pubsub/feeds.rs`).
+//!
+//! # What clients can notice
+//!
+//! * PUBLISH counts from this node's copy of its peers' counts. SUBSCRIBE, UNSUBSCRIBE, MONITOR and CLIENT TRACKING ON
+//!   wait one round trip, so that every reachable node knows of them once they are confirmed. After a disconnection, a
+//!   RESET or a new link, the counts follow a moment later. Subscribers of nodes in cluster mode are not counted.
+//! * The messages of a transaction or script leave from its leader, and any other PUBLISH from the client's node. To
+//!   keep them in order, a request that may publish from another node than the last message first waits until that
+//!   message has reached all nodes. Every script counts as such a request.
+//! * These round trips wait for a silent peer only during its first second. Its subscribers are counted until its link
+//!   is dropped, after about two seconds.
+//! * In MONITOR, the leader shows scripts and the commands inside transactions, and the client's node shows the rest,
+//!   each with its own time. Only a monitor on the client's node sees them in order. A request that is evaluated again
+//!   is shown again.
+//! * An invalidation is queued before the write is acknowledged only if the writer is on the same node. A gap in a
+//!   leader's reports is noticed within 100 ms, and its silence after `election-timeout-max-ms` plus 100 to 200 ms.
+//!   Until its reports resume, every reply from that leader is followed by a null push.
 
 mod counts;
 mod listeners;
