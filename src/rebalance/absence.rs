@@ -1,32 +1,38 @@
-//! How long nodes have been away. Pure: who is connected goes in, what the meta group should note comes out.
+//! Tracks how long nodes have been absent. Pure: it takes the set of connected nodes and returns ops for the meta
+//! group.
 //!
-//! § A node is given up only after it has been seen to be away for the whole of the time, never too early: only time that a meta leader has
-//! watched counts, a note in the topology carries it over to the next leader, and a leader that has seen the node back since that note begins
-//! at nothing. So a restart of the leader makes the wait longer by what was not noted yet, at most an eighth, and never shorter.
+//! § A node is given up only after it has been observed absent for the whole time limit, never earlier. Only time that
+//! a meta leader has observed counts. A *note* in the topology (`Absence`) passes the count on to the next leader, and
+//! a leader that has seen the node return since that note starts from zero. A restart of the leader therefore never
+//! shortens the wait. It lengthens the wait by the time not yet noted, which is at most an eighth of the limit.
 //!
-//! A node is back once it has stayed for a while. One that crashes whenever it has come up does not, and the times that it is away add up,
-//! less half of those that it is there.
+//! A node counts as back only after it has stayed connected for a while. A node in a crash loop never does, so its
+//! absences add up, less half of the time for which it is connected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::cluster::{Absence, MetaOp, NodeId, Topology};
 
-/// Notes while a node is away; each is an entry of the meta group.
+/// How many notes are logged before an absence reaches the time limit. Each note is an entry of the meta group.
 const NOTES: u32 = 8;
-/// The first note, which operators read of, does not wait for longer; as long as other nodes take to show a node as failed.
+/// The longest delay before the first note, which operators see as an event. Other nodes take equally long to show a
+/// node as failed.
 const FIRST_NOTE_MS_MAX: u64 = 3000;
-/// How long a node must stay to be back: an eighth of the time, and no longer than this.
+/// A node counts as back after staying connected for an eighth of the time limit, or for this long if that is shorter.
 const STAY_MS_MAX: u64 = 30_000;
-/// Of the time that a node is there before it is back, one part of so many is taken off what it was away.
+/// While a node is connected but does not yet count as back, the elapsed time divided by this is subtracted from its
+/// absence.
 const PARTS_TAKEN_OFF: u64 = 2;
 
 #[derive(Debug)]
 pub struct Watch {
     limit_ms: u64,
-    /// Of the nodes that are away, or came back lately, while this node leads: how long they were away, and what of it is noted.
+    /// The counts of nodes that are absent or have only just reconnected. Kept only while this node leads the meta
+    /// group.
     away: BTreeMap<NodeId, Count>,
-    /// Nodes that came back after this note about them, or before there was one, and for how long they have stayed.
+    /// Nodes that have reconnected, each with the note that it had at the time (if any) and the milliseconds for which
+    /// it has stayed connected.
     seen: BTreeMap<NodeId, (Option<Absence>, u64)>,
 }
 
@@ -34,7 +40,7 @@ pub struct Watch {
 struct Count {
     counted_ms: u64,
     noted_ms: u64,
-    /// It was away at the last look too, and so ever since.
+    /// The node was absent in the previous round too, so the time since then counts as absence.
     is_away: bool,
 }
 
@@ -44,7 +50,8 @@ impl Watch {
         Self { limit_ms, away: BTreeMap::new(), seen: BTreeMap::new() }
     }
 
-    /// `passed` since the last look, of which only what this process was awake for; the ops are for a meta leader to propose.
+    /// Updates the counts, and returns the ops that the meta leader should propose. `passed` is the time since the
+    /// previous call, without any time for which this process was stalled.
     pub fn look(
         &mut self,
         topology: &Topology,
@@ -133,7 +140,8 @@ mod tests {
             Self { topology: fixture_topology(3, 3, 3), watches }
         }
 
-        /// Milliseconds of node 3's absence under this leader until it is given up; the others watch as followers.
+        /// Runs up to `steps` rounds in which `leader` leads and the others follow. Returns the milliseconds until node
+        /// 3 is given up, if it is.
         fn pass(&mut self, leader: Option<usize>, away: bool, steps: u64) -> Option<u64> {
             let connected: BTreeSet<NodeId> =
                 if away { [node(1), node(2)].into() } else { (1..=3).map(node).collect() };
@@ -178,12 +186,13 @@ mod tests {
     fn a_leader_that_has_seen_the_node_since_the_note_begins_anew() {
         let mut leaders = Leaders::new(2);
         leaders.pass(Some(0), true, 30);
-        // Nobody leads, so nobody can note that it was back.
+        // There is no leader, so the node's return is not recorded.
         leaders.pass(None, false, 6);
         assert_eq!(leaders.pass(Some(1), true, 60), Some(20_500));
     }
 
-    /// Times that it was away for `away` looks, and there for `there`, until it is given up.
+    /// The number of cycles after which node 3 is given up, if in each cycle it is absent for `away` rounds and
+    /// connected for `there` rounds.
     fn times(away: u64, there: u64) -> Option<usize> {
         let mut leaders = Leaders::new(1);
         (1..=200).find(|_| {
@@ -195,9 +204,9 @@ mod tests {
 
     #[test]
     fn a_node_that_crashes_whenever_it_has_come_up_is_given_up() {
-        // Each time 4 s more, less half of the 2 s that it is there.
+        // Each cycle adds 4 s of absence and subtracts half of the 2 s for which the node is connected.
         assert_eq!(times(9, 4), Some(7));
-        // It need not be away for long enough to be noted.
+        // Absences add up even if each is too short for a note.
         assert_eq!(times(4, 2), Some(20));
         assert_eq!(times(3, 5), None, "it is there for most of the time");
         assert_eq!(times(4, 6), None, "it stays");

@@ -1,4 +1,6 @@
-//! What the scheduler remembers for evening out slots: how often each has been asked for lately, and since when the cluster has been as it is.
+//! The scheduler's state for balancing slots: each slot's recent request rate, how long the members and the balance
+//! have been unchanged, and which groups are short of disk space. `slots.rs` chooses which slots move; this file
+//! decides when.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,25 +14,28 @@ use crate::rebalance::rests::Rests;
 use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN};
 use crate::slot::{SLOT_COUNT, Slot};
 
-/// Between two looks at what slots cost.
+/// The interval between two samples of the slots' loads.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long load has to have been uneven before slots move for it, and the cluster is left alone after they have: requests come in waves. What a new
-/// group, or one to be dissolved, needs is not waited for.
+/// How long the load must have been uneven before slots move, which is also the pause after a rebalance: requests come
+/// in waves. Filling a new group and emptying a group that is to be dissolved do not wait for this.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// A node that has just joined may be there to replace one that is about to leave.
+/// How long the members must be unchanged to count as stable. A node that has just joined may be meant to replace a
+/// node that is about to leave.
 const QUIET_AFTER: Duration = Duration::from_secs(5);
-/// A rest and an election are shorter.
+/// The longest gap between two batches of the same rebalance. It exceeds a rest (`rests.rs`) plus an election.
 const BATCHES_APART_MAX: Duration = Duration::from_secs(10);
-/// For a plan that is shown, while some slot has no owner that tells of it.
+/// How many times the slots' loads are sampled for a displayed plan, while some slot is reported by no group.
 const SHOWN_LOOKS_MAX: usize = 10;
 const SHOWN_LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// A new leader counts requests for so long before its first step.
+/// A new meta leader measures the request rate for this long before its first step.
 const FIRST_COUNT: Duration = Duration::from_millis(100);
-/// How long a group may be short of disk space before moves that wait for it are given up: what is being sent may still arrive.
+/// How long a group may be short of disk space before the moves that wait for it are aborted. Until then, slots that
+/// are being sent may still arrive.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(30);
-/// How long a group that was short of disk space gets no slots, at most: twice as long each time that those it got have filled its disks again.
+/// The longest time for which a group gets no slots after a shortage of disk space. The time doubles whenever the slots
+/// that the group then receives fill its disks again.
 const SPACE_REST_MAX: Duration = Duration::from_secs(900);
-/// What was asked for so long ago counts a third of what is asked for now.
+/// Time constant of the request rates' exponential decay.
 const MEMORY_SECONDS: f64 = 25.0;
 
 #[derive(Debug)]
@@ -38,48 +43,49 @@ pub struct Balance {
     nodes: BTreeSet<NodeId>,
     nodes_since: Instant,
     looked: Option<Instant>,
-    /// Who counted how many requests, at the last look.
+    /// For each slot, the id of the counting process and its request count, as of the previous sample.
     counted: Vec<(u64, u64)>,
-    /// Requests per second.
+    /// Requests per second of each slot.
     rates: Vec<f64>,
-    /// What was asked for since the last look says nothing of single slots: see `take_in`.
+    /// The requests since the previous sample must not be used for the per-slot rates; see `take_in`.
     skewed: bool,
     tolerance: f64,
     bytes: Vec<u64>,
-    /// Slots have been where they should be until then.
+    /// When the slots were last considered balanced.
     even_at: Instant,
-    /// Slots have begun to move, and are not yet all where they should be.
+    /// A rebalance has started and has not yet reached balance.
     evening: bool,
-    /// As the topology counts it.
+    /// The last value seen of `Topology::evening_asked`.
     asked: Option<u64>,
-    /// As the topology has it.
+    /// The last value seen of `Topology::placed_by_hand`.
     placed_by_hand: Option<BTreeMap<GroupId, BTreeSet<Slot>>>,
-    /// The slots that are moved, where to, and since when.
+    /// The batch in progress: its target group, its slots and its start time.
     last: Option<(GroupId, BTreeSet<Slot>, Instant)>,
     pub rests: Rests,
-    /// When it was seen that some of them are not there, and how often in a row.
+    /// When a batch was last found not to have arrived completely. `failures` counts such batches in a row.
     failed_at: Option<Instant>,
     failures: u32,
     short: BTreeMap<GroupId, Shortage>,
 }
 
-/// A group is short of disk space, or has been.
+/// A group's current or recent shortage of disk space.
 #[derive(Debug)]
 struct Shortage {
-    /// `Tight`: it has enough again, but what it is to get may not fit.
+    /// `Tight` means that the group has enough space again, but further slots may not fit.
     space: DiskSpace,
     since: Instant,
-    /// It can log nothing, since then.
+    /// Since when the group's log has accepted no entries, if that is the case.
     ended: Option<Instant>,
-    /// When its leader last said that it is short.
+    /// When the group's leader last reported the shortage.
     told: Instant,
-    /// As the topology counted it then.
+    /// The value of `Topology::evening_asked` at that report.
     asked: u64,
-    /// How long it gets no slots afterwards.
+    /// How long after that report the group gets no slots.
     rest: Duration,
 }
 
-/// Whether the scheduler is at work on slots, as any node sees it: between two batches the topology does not say so.
+/// Tracks, on every node, whether the scheduler is in the middle of rebalancing slots. The topology alone does not show
+/// this between two batches.
 #[derive(Debug)]
 pub struct Batches {
     seen: Arc<Topology>,
@@ -91,7 +97,8 @@ impl Batches {
         Self { seen, last: None }
     }
 
-    /// To be called again and again. Time does not count while rebalancing is paused.
+    /// Updates the state from the newest topology. Call this every round. Time does not count while rebalancing is
+    /// paused.
     pub fn look(&mut self, topology: &Arc<Topology>) {
         let seen = std::mem::replace(&mut self.seen, topology.clone());
         if topology.moves().any(|(_, moved)| moved.is_open() && !moved.by_hand) {
@@ -133,8 +140,11 @@ impl Balance {
         }
     }
 
-    /// By a new leader of the meta group: slots that the one before it was evening out are not left half way for as long as others would wait.
-    /// `rates`: as that one had them. Without them, what it has moved for its requests would be moved back.
+    /// The state for a new meta leader. If the previous leader was in the middle of a rebalance, the new leader
+    /// continues at once and does not wait for `PATIENCE`.
+    ///
+    /// `rates` are the previous leader's request rates. Without them, slots that it moved because of their requests
+    /// would be moved back.
     pub fn taken_over(batches: &Batches, rates: Option<Vec<f64>>) -> Self {
         let (topology, evening, new) = (&batches.seen, batches.go_on(), Self::new());
         let tolerance = if evening { EVEN } else { UNEVEN };
@@ -142,7 +152,7 @@ impl Balance {
         Self { evening, tolerance, placed_by_hand, rates: rates.unwrap_or(new.rates), ..new }
     }
 
-    /// Whether the members have been the same for a while. To be asked again and again.
+    /// Whether the staying members have been the same for `QUIET_AFTER`. Call this every round.
     pub fn is_quiet(&mut self, topology: &Topology) -> bool {
         let nodes: BTreeSet<NodeId> = topology.staying().collect();
         if nodes != self.nodes {
@@ -152,15 +162,17 @@ impl Balance {
         self.nodes_since.elapsed() >= QUIET_AFTER
     }
 
-    /// Gives up those of the scheduler's moves that have long waited for disk space, or go to a group that is to be dissolved, since others wait for them. Not an operator's, who may be making room.
-    /// `short`: groups that have too little now. To be asked again and again.
+    /// Returns ops that abort the scheduler's moves that have long waited for disk space, or whose target is to be
+    /// dissolved, because they block other moves. An operator's moves are left alone, since the operator may be freeing
+    /// space. `short` holds the groups that are short of space now. Call this every round.
     ///
-    /// § Whichever step such a move is at: one that is committed stays so, see `cluster/moves.rs`.
+    /// § The abort is safe at any step of a move, because a committed move stays committed (`cluster/moves.rs`).
     pub fn give_up(&mut self, topology: &Topology, short: &BTreeMap<GroupId, DiskSpace>) -> Vec<MetaOp> {
         let now = Instant::now();
         self.note_short(short, topology.evening_asked(), now);
         let is_long = |since: Instant| now - since >= SPACE_WAIT_MAX;
-        // § A slot that is frozen as its group's log ends is to arrive: given back, it would be served by nobody until there is space.
+        // § A slot that is frozen just as its source's log fills up must get time to reach the target. If it were
+        // returned to the source, no group would serve it until there is space.
         let space_of = |group: GroupId| match self.short.get(&group) {
             Some(known) if known.ended.is_some_and(is_long) => DiskSpace::Ended,
             Some(known) if known.space != DiskSpace::Tight && is_long(known.since) => DiskSpace::Low,
@@ -181,7 +193,7 @@ impl Balance {
             }
             (known.told, known.asked) = (now, asked);
         }
-        // An operator who asks for evenness may have made room.
+        // An operator's request to rebalance clears past shortages, because the operator may have freed space.
         self.short.retain(|_, known| known.asked == asked && now - known.told < SPACE_REST_MAX * 2);
         for (group, known) in &mut self.short {
             known.space = short.get(group).copied().unwrap_or(DiskSpace::Tight);
@@ -189,14 +201,16 @@ impl Balance {
         }
     }
 
-    /// Groups to plan around, for want of disk space. Also those that have had it again for a while only (`Tight`): what was on its way to them may be what had
-    /// filled their disks. That others are even meanwhile (`note_even`) does not end this wait.
+    /// The groups that plans must avoid for lack of disk space. This includes groups that have only recently regained
+    /// space (`Tight`), because the slots sent to them may be what filled their disks. Balancing the other groups
+    /// (`note_even`) does not end that wait.
     pub fn short(&self) -> BTreeMap<GroupId, DiskSpace> {
         let left_alone = self.short.iter().filter(|(_, known)| known.told.elapsed() < known.rest);
         left_alone.map(|(group, known)| (*group, known.space)).collect()
     }
 
-    /// No slot is on its way: if a batch was, the rest after it begins. To be told before the next step of any kind is taken.
+    /// Records that no slot is moving. If a batch has just ended, this starts the rest that follows it. Call this
+    /// before taking the next step of any kind.
     pub fn note_moves_over(&mut self, topology: &Topology) {
         let Some((to, slots, began)) = self.last.take() else { return };
         self.rests.note_arrival(began.elapsed());
@@ -207,28 +221,32 @@ impl Balance {
         }
     }
 
-    /// Whether it is time to look at what slots cost; to be asked when no slot is on its way. What did not come to its end is not begun again at once.
+    /// Whether it is time to sample the slots' loads and plan. Call this only while no slot is moving. After a failed
+    /// batch, the next attempt is delayed.
     pub fn is_due(&mut self, topology: &Topology) -> bool {
         self.wait_for_operator(topology);
         let asked = self.asked.replace(topology.evening_asked());
         if asked.is_some_and(|asked| asked != topology.evening_asked()) {
             (self.evening, self.failed_at, self.failures) = (true, None, 0);
         }
-        // One leader that changes is no reason to wait for long, and a node that leaves waits for the rest.
+        // The back-off starts short, because a single leader change can fail a batch. It stays short while a group is
+        // being emptied, because a draining node waits for the remaining slots.
         let longest = if topology.leaving_groups().is_empty() { PATIENCE } else { QUIET_AFTER };
         let doubled = 2_u32.saturating_pow(self.failures.saturating_sub(1));
         let patience = QUIET_AFTER.saturating_mul(doubled).min(longest);
         if self.rests.is_resting() || self.failed_at.is_some_and(|failed| failed.elapsed() < patience) {
             return false;
         }
-        // While nothing may move, what slots cost is looked at all the same: a plan that is shown goes by it. Nor is there haste while a group is short of disk
-        // space: what is urgent may have to wait for that.
+        // Loads are still sampled at the normal interval while rebalancing is paused, because displayed plans use them.
+        // The normal interval also applies while a group is short of disk space, because urgent work may be blocked by
+        // the shortage.
         let short = self.short();
         let hurries = !topology.is_paused() && short.is_empty() && (self.evening || is_urgent(topology, &short));
         hurries || self.looked.is_none_or(|looked| looked.elapsed() >= LOOK_INTERVAL)
     }
 
-    /// An operator who moves slots may have more of them to move: what he does is not evened out while he is at it.
+    /// Restarts the wait for `PATIENCE` whenever an operator has moved slots. The operator may have more slots to move,
+    /// and the scheduler must not rebalance in the middle of that.
     fn wait_for_operator(&mut self, topology: &Topology) {
         if self.placed_by_hand.as_ref() != Some(topology.placed_by_hand()) {
             self.placed_by_hand = Some(topology.placed_by_hand().clone());
@@ -236,21 +254,23 @@ impl Balance {
         }
     }
 
-    /// For the rests, also where no slot is to move; to be called again and again. Without it, a leader that takes over from a node that leaves would move all
-    /// of that node's as if there were no clients, and what gives way to a heavy load would do so when that is long over.
+    /// Keeps the total request rate current for `rests`, even when no slot is due to move. Call this every round.
+    ///
+    /// Without it, a meta leader that takes over from a draining node would move all of that node's data as if there
+    /// were no clients, and steps would keep yielding to a heavy load that ended long ago.
     pub async fn count_requests(&mut self, replication: &Replication) {
         let is_first = self.looked.is_none();
-        // `is_due` has its look first.
+        // Twice the interval, so that a sample prompted by `is_due` normally comes first.
         let is_old = self.looked.is_none_or(|looked| looked.elapsed() >= LOOK_INTERVAL * 2);
         if is_old && self.look(replication).await.is_some() && is_first {
             tokio::time::sleep(FIRST_COUNT).await;
-            // Too few samples for each slot.
+            // So short a measurement has too few requests for per-slot rates.
             self.skewed = true;
             self.look(replication).await;
         }
     }
 
-    /// What slots cost now; `None` if not all of them answer.
+    /// Samples the slots' loads and returns their weights. `None` if some slot's load was not reported.
     pub async fn look(&mut self, replication: &Replication) -> Option<SlotWeights> {
         let loads = replication.slot_loads().await?;
         let passed = self.looked.map(|looked| looked.elapsed().as_secs_f64());
@@ -260,11 +280,12 @@ impl Balance {
         Some(SlotWeights::new(&self.bytes, &self.rates))
     }
 
-    /// `passed`: seconds since the last look, if there was one.
+    /// Merges a sample into the sizes and rates. `passed` is the seconds since the previous sample, if there was one.
     ///
-    /// What a slot is asked for while others move does not count. Clients with as many connections to each node ask a new group for its first few slots as often
-    /// as the others for all of theirs: it would seem to have its share long before it has. Nor when members change: they ask each of two
-    /// groups that one node leads for a while half as often.
+    /// Per-slot rates are not updated while slots move. Clients with equally many connections to each node send a new
+    /// group as many requests for its first few slots as they send other groups for all of theirs, so the new group
+    /// would seem to have its share far too early. A change of members skews the rates too: while one node temporarily
+    /// leads two groups, each of them gets half as many requests.
     fn take_in(&mut self, loads: &BTreeMap<Slot, SlotLoad>, passed: Option<f64>) {
         let passed = passed.filter(|passed| *passed > 0.0);
         let counts = passed.filter(|_| !self.skewed);
@@ -275,7 +296,7 @@ impl Balance {
             let load = loads.get(&slot).copied().unwrap_or_default();
             let at = slot.index();
             self.bytes[at] = load.bytes;
-            // Each leader counts for itself.
+            // Each leader's process has its own counter, so only two readings of the same counter give a rate.
             let (counter, counted) = std::mem::replace(&mut self.counted[at], (load.counter, load.requests));
             if let Some(passed) = passed.filter(|_| load.counter == counter) {
                 let rate = load.requests.saturating_sub(counted) as f64 / passed;
@@ -288,28 +309,29 @@ impl Balance {
         }
     }
 
-    /// Slots are where they should be.
+    /// Records that the slots are balanced.
     pub fn note_even(&mut self) {
         (self.even_at, self.evening, self.failures, self.tolerance) = (Instant::now(), false, 0, UNEVEN);
     }
 
-    /// Slots begin to move.
+    /// Records that a batch of slots has started to move.
     pub fn note_moves(&mut self, to: GroupId, slots: BTreeSet<Slot>) {
         (self.evening, self.last) = (true, Some((to, slots, Instant::now())));
         (self.skewed, self.tolerance) = (true, EVEN);
     }
 
-    /// A batch of slots is on its way, or was until a moment ago.
+    /// Whether a batch of slots is moving, or has ended and `note_moves_over` has not been called yet.
     pub fn has_batch(&self) -> bool {
         self.last.is_some()
     }
 
-    /// For `next_slots`.
+    /// The tolerance to pass to `next_slots`.
     pub fn tolerance(&self) -> f64 {
         self.tolerance
     }
 
-    /// Slots have been uneven for long enough.
+    /// Whether slots may move now: a rebalance is in progress, a move is urgent, or the load has been uneven for
+    /// `PATIENCE`.
     pub fn may_move(&self, topology: &Topology) -> bool {
         if topology.is_paused() {
             return false;
@@ -318,18 +340,22 @@ impl Balance {
     }
 }
 
-/// A group without slots, or one that is to be dissolved, does not wait. One that has to, for disk space, is no reason to hurry with the others.
+/// Whether a group has no slots yet, or must be emptied to be dissolved. Neither case waits for `PATIENCE`. A group
+/// that is blocked by disk space does not count, since it is no reason to hurry the other groups.
 fn is_urgent(topology: &Topology, short: &BTreeMap<GroupId, DiskSpace>) -> bool {
     let is_empty = |group: &GroupId| !topology.slots().contains(group) && !topology.is_emptied_by_hand(*group);
     let waits = |group: &GroupId| is_empty(group) && !short.contains_key(group);
     let gives = |group: &GroupId| topology.slots().contains(group) && short.get(group) != Some(&DiskSpace::Ended);
-    // With every slot held none could be given.
+    // If an operator has placed every slot, the scheduler has none to give to an empty group.
     let some_free = topology.held_count() < SLOT_COUNT;
     topology.leaving_groups().iter().any(gives) || (some_free && topology.groups().keys().any(waits))
 }
 
-/// For a plan that is only shown: how often a slot is asked for is seen over time, by the meta leader. False if not all were weighed: one that nobody tells
-/// of counts as empty, and all count the same while some leader does not answer.
+/// The slot weights for a plan that is only displayed. The request rates come from the meta leader, which measures them
+/// over time.
+///
+/// The flag is false if some slots could not be weighed. A slot that no group reports counts as empty, and all slots
+/// weigh the same if some leader does not answer.
 pub async fn slot_weights_now(replication: &Replication) -> (SlotWeights, bool) {
     let (loads, rates) = tokio::join!(loads_while_moving(replication), replication.slot_rates());
     let Some(loads) = loads else { return (SlotWeights::equal(), false) };
@@ -337,7 +363,8 @@ pub async fn slot_weights_now(replication: &Replication) -> (SlotWeights, bool) 
     (SlotWeights::new(&bytes, &rates.unwrap_or_else(|| vec![0.0; SLOT_COUNT])), loads.len() == SLOT_COUNT)
 }
 
-/// A slot that changes hands is told of by nobody, and a moment later by its new group.
+/// Samples the slots' loads until every slot has been reported, up to `SHOWN_LOOKS_MAX` times. While a slot changes
+/// owner no group reports it, and a moment later its new group does.
 async fn loads_while_moving(replication: &Replication) -> Option<BTreeMap<Slot, SlotLoad>> {
     let mut loads = BTreeMap::new();
     for _ in 0..SHOWN_LOOKS_MAX {
@@ -420,7 +447,8 @@ mod tests {
         });
         let (low, ended) = ([(GroupId(2), DiskSpace::Low)], [(GroupId(2), DiskSpace::Ended)]);
         let until_low = [(0, &low[..], 0), (29, &low, 0), (1, &low, 1)];
-        // The second goes on until its source has logged nothing for as long. In the end there was space for a moment only.
+        // The second move is aborted only after its source's log has been full for `SPACE_WAIT_MAX`. In the last two
+        // cases, space returns only briefly and does not restart the wait.
         let until_ended = [(1, &ended[..], 1), (29, &ended, 1), (1, &ended, 2), (1, &[], 0), (9, &low, 1)];
         for (seconds, short, given_up) in until_low.into_iter().chain(until_ended) {
             tokio::time::advance(Duration::from_secs(seconds)).await;

@@ -1,5 +1,6 @@
-//! Drives memberships and leaderships towards the topology. Runs on every node and acts for the groups that node leads, so there
-//! is one driver per group: openraft refuses a second change while one is under way, and every step is idempotent.
+//! Changes the groups' memberships and leaders to match the topology. It runs on every node and acts for the groups
+//! that the node leads, so each group has one driver. openraft refuses a second membership change while one is in
+//! progress, and every step is idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,37 +15,40 @@ use crate::rebalance::plan::{Desired, Step, Unheard, have_answered, next_step, w
 use crate::rebalance::votes::desired_of_meta;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// While a membership is being changed.
+/// Replaces `INTERVAL` while a membership is being changed.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-/// A group goes back to its preferred leader when it has been led elsewhere this long without trouble: longer than a node may take
-/// to stop, or a leadership that was just handed over would be handed back to it.
+/// How long another node leads a group before handing it back to the preferred leader. This is longer than a node may
+/// take to stop. Otherwise a stopping node would get back the leadership that it has just handed over.
 const PREFERENCE_DELAY: Duration = Duration::from_secs(12);
 
-/// Leaderships go back to preferred nodes one at a time: each node has its turn by the wall clock, hands over one group in it, and begins in
-/// its first part only. A wrong clock makes for two at a time, and for no harm.
+/// Leaderships return to their preferred nodes one at a time. Nodes take turns of this length by the wall clock. A node
+/// hands over one group per turn, and starts only in the first `TURN_BEGIN_MS` of the turn. A wrong clock can make two
+/// hand-overs coincide, which is harmless.
 const TURN_MS: i64 = 1000;
 const TURN_BEGIN_MS: i64 = 600;
-/// In a larger cluster some nodes share a turn, or the last would wait for long.
+/// In a cluster with more nodes than this, nodes share turns, so that no node waits long.
 const TURNS_MAX: usize = 16;
 
-/// One group that cannot commit must not hold up the others. What was proposed goes on, and half a change is finished later.
+/// How long the driver waits for one step, so that a group that cannot commit does not block the others. The proposal
+/// stays in effect after the timeout, and a half-done change is completed later.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Entries that a voter may lack when it is to lead: those under way, and those held back for some milliseconds (`raft/transport/pace.rs`).
+/// How many entries a voter may lag and still be handed the leadership. This allows for entries in flight and entries
+/// that are held back for a few milliseconds (`raft/transport/pace.rs`).
 const CLOSE_ENTRIES: u64 = 64;
 
-/// How long a leader that is to go waits for the preferred voter to be able to lead, before another will do.
+/// How long a departing leader waits for the preferred voter to be able to lead before it accepts another voter.
 const HEIR_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// An election that has not unseated the leader after this will not.
+/// An election that has not deposed the leader within this time is assumed to have failed.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A group that this node leads.
 struct Led {
     since: Instant,
-    /// Its next replica is added when this is there.
+    /// The snapshot that must exist before the group's next replica is added.
     awaited: Option<AwaitedSnapshot>,
-    /// It is to be handed over since then, as this node, or its replica, is to go.
+    /// Since when a hand-over has been due because this node is draining or its replica is being removed.
     due: Option<Instant>,
     wish: Wish,
 }
@@ -56,18 +60,22 @@ struct LedMeta {
     wish: Wish,
 }
 
-/// A change of voters that waits for their answers.
+/// A pending change of voters, which waits for those voters to answer.
 #[derive(Default)]
 struct Wish {
-    /// Each with whether it is connected. When one that was waited for is missed, what the others have answered meanwhile is old.
+    /// The proposed voters, each with whether it is connected. Any difference restarts the wait: when an awaited voter
+    /// disconnects, the answers that the others gave in the meantime are stale.
     voters: BTreeMap<ReplicaId, bool>,
     since: Option<Instant>,
 }
 
 impl Wish {
-    /// `step`, or `Wait` while it is a change to voters that have yet to answer. To be told each step.
+    /// Returns `step`, or `Wait` if `step` is a change to voters that have not answered yet. Every step must pass
+    /// through here.
     ///
-    /// § Not by waiting for them: what is changed has to be what is wished at that moment. A node may be forgotten meanwhile, and would get a vote that it never casts.
+    /// § This must not block until the voters answer, because the change that is made has to be the change that is
+    /// desired at that moment. A node could be forgotten during the wait, and would then get a vote that it never
+    /// casts.
     fn check(&mut self, step: Option<Step>, status: &MembershipStatus, reachable: &BTreeSet<NodeId>) -> Option<Step> {
         let before = std::mem::take(self);
         let Some(Step::ChangeVoters(voters)) = &step else { return step };
@@ -82,7 +90,7 @@ impl Wish {
     }
 }
 
-/// Runs until aborted.
+/// Runs the driver until the task is aborted.
 pub async fn drive(replication: Arc<Replication>) {
     let mut led: BTreeMap<GroupId, Led> = BTreeMap::new();
     let (mut busy, mut returned, mut meta) = (false, None, LedMeta::default());
@@ -118,10 +126,11 @@ pub async fn drive(replication: Arc<Replication>) {
     }
 }
 
-/// `contested`: groups that are led here though a later election is heard of, and since when.
+/// Hands over a group that this node still leads although the hints show a later election. `contested` holds such
+/// groups, each with the time at which that was first seen.
 ///
-/// § A candidate may tell of its election and be lost before any voter hears of it. The leader goes on, and all other nodes would send nobody to it until they
-/// hear of one of a later term: a hand-over makes one.
+/// § A candidate may announce its election and then fail before any voter hears of it. The old leader carries on, but
+/// other nodes send it no clients until they hear of a leader with a later term. A hand-over produces such a leader.
 async fn end_elections(replication: &Replication, contested: &mut BTreeMap<GroupId, Instant>) {
     let (hints, groups) = (replication.hints(), replication.led_groups());
     let led = groups.iter().map(|group| group.id()).chain(replication.leads_meta().then_some(GroupId::META));
@@ -135,7 +144,8 @@ async fn end_elections(replication: &Replication, contested: &mut BTreeMap<Group
     }
 }
 
-/// The number of the turn in which this node may begin to hand leadership over now; `None` if it is another's.
+/// The number of the current turn, if this node may start a hand-over now. `None` in another node's turn, and late in
+/// its own.
 fn turn_of(topology: &Topology, own: NodeId, now: Timestamp) -> Option<i64> {
     let position = topology.nodes().keys().position(|node| *node == own)?;
     let turns = topology.nodes().len().min(TURNS_MAX);
@@ -144,13 +154,14 @@ fn turn_of(topology: &Topology, own: NodeId, now: Timestamp) -> Option<i64> {
     (is_own && passed_ms < TURN_BEGIN_MS).then_some(turn)
 }
 
-/// True when the meta group has the membership it should have.
+/// Takes one step towards the meta group's desired membership. Returns true if the group has that membership already.
 async fn step_meta(replication: &Replication, led: &mut LedMeta) -> bool {
     let (topology, status) = (replication.topology(), replication.meta_membership());
     let reachable = led.unheard.answering(&status, &replication.reachable(), Instant::now());
     let desired = desired_of_meta(&topology, &status, &reachable);
     let Some(own) = topology.meta_replica_on(replication.node()) else { return true };
-    // § The scheduler goes by the newest topology when it forgets a node that has no vote: that one must not get one by an older.
+    // § The scheduler uses the newest topology when it forgets a node without a vote, so an older topology must not
+    // give that node a vote.
     if desired.voters != desired_of_meta(&replication.newest_topology(), &status, &reachable).voters {
         return false;
     }
@@ -165,13 +176,16 @@ async fn step_meta(replication: &Replication, led: &mut LedMeta) -> bool {
     }
 }
 
-/// What the leader `own` changes next; `None` if it hands over first. `cuts`: see `Replication::cuts`.
+/// The next membership step for the leader `own`, or `None` if it must hand over its leadership first. For `cuts`, see
+/// `Replication::cuts`.
 ///
-/// § openraft would have a leader that its own change removes step down only when others notice its silence. So it hands over first, to a voter that
-/// stays; if there is none yet, it takes part until there is. Nor does it hand over to a node that is not there: its successor would be one that is
-/// to go as well and do the same, for ever, and nobody would lead for long enough to replace the lost one.
+/// § A leader never removes itself, because with openraft it would be replaced only once the others notice its silence.
+/// It first hands over to a voter that stays, and remains a voter until there is one. That voter must be reachable.
+/// Otherwise the leadership would fall to another departing replica, which would do the same, for ever, and no replica
+/// would lead for long enough to replace the lost one.
 ///
-/// It also takes part until a `preferred` replica votes that is on its way: the group is then handed over once, not twice.
+/// The leader also remains a voter until an incoming `preferred` replica has become a voter, so that the group is
+/// handed over once and not twice.
 fn step_for(
     own: ReplicaId,
     preferred: Option<ReplicaId>,
@@ -190,14 +204,15 @@ fn step_for(
         next.learners.remove(&own);
         next.voters.extend(status.members.get(&own).map(|node| (own, *node)));
     }
-    // § By what is desired in the end: whoever leads next gives this replica up without a look at who reaches whom.
+    // § Check the final membership (`desired`), not the interim one (`next`): the next leader will remove this replica
+    // without checking which nodes reach each other.
     Some(match next_step(&next, status, reachable) {
         Step::ChangeVoters(_) if weakens(desired, status, reachable, cuts) => Step::Wait,
         step => step,
     })
 }
 
-/// True when the group has the membership it should have.
+/// Takes one step towards a data group's desired membership. Returns true if the group has that membership already.
 async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led) -> bool {
     let topology = replication.topology();
     let Some(info) = topology.group(group.id()) else { return false };
@@ -205,12 +220,14 @@ async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led
     let (status, reachable) = (replication.membership(group), replication.reachable());
     let step = step_for(group.replica(), Some(info.preferred), &desired, &status, &reachable, &replication.cuts());
     let step = led.wish.check(step, &status, &reachable);
-    // Not before the scheduler has said to whom, and that one votes, unless it is away: each hand-over sends all clients for the map.
+    // A draining node hands over only once the scheduler has preferred another replica, and that replica is a voter or
+    // is unreachable. Every hand-over makes all clients reload the slot map.
     let has_heir = status.voters.contains(&info.preferred) || !reachable.contains(&info.replicas[&info.preferred]);
     let leaves = topology.draining(replication.node()).is_some() && info.preferred != group.replica() && has_heir;
     if step.is_none() || leaves {
         let any_will_do = led.due.get_or_insert_with(Instant::now).elapsed() > HEIR_WAIT_MAX;
-        // While its own replica stays, not to another node that leaves: that one would only hand it on.
+        // While this leader's replica stays in the group, it does not hand over to another draining node, which would
+        // only hand over again.
         let stays = |heir: &Heir| step.is_none() || topology.draining(heir.node).is_none();
         let will_do = |heir: &Heir| any_will_do && stays(heir) && desired.voters.contains_key(&heir.replica);
         halts::before("heir", group.id().0).await;
@@ -227,7 +244,7 @@ async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led
     take(replication, group.id(), step).await
 }
 
-/// True when there is nothing to do.
+/// Carries out `step`. Returns true if there was nothing left to do.
 async fn take(replication: &Replication, group: GroupId, step: Step) -> bool {
     if matches!(step, Step::Done | Step::Wait) {
         return step == Step::Done;
@@ -241,7 +258,7 @@ async fn take(replication: &Replication, group: GroupId, step: Step) -> bool {
     halts::before(halt, group.0).await;
     match tokio::time::timeout(STEP_WAIT_MAX, change(replication, group, &step)).await {
         Ok(Ok(())) => tracing::info!(%group, ?step, "membership changed"),
-        // A lost leadership or a change under way: the next round looks again.
+        // The leadership was lost or another change is in progress. The next round plans again.
         Ok(Err(error)) => tracing::info!(%group, ?step, %error, "membership not changed"),
         Err(_) => tracing::warn!(%group, ?step, "membership not changed in time: is a quorum of the group connected?"),
     }
@@ -257,7 +274,8 @@ async fn change(replication: &Replication, group: GroupId, step: &Step) -> Resul
     }
 }
 
-/// To a voter that is `wanted`, has disk space and has caught up: one far behind would only hold writes up. Refused or late: the next round tries again.
+/// Hands the leadership to a voter that is `wanted`, has disk space and has caught up. A voter that is far behind would
+/// only stall writes. If the hand-over is refused or times out, the next round tries again.
 async fn hand_over(replication: &Replication, group: &Arc<Group>, wanted: impl Fn(&Heir) -> bool) {
     let suits = |heir: &Heir| heir.able && heir.answers && heir.lag <= CLOSE_ENTRIES && wanted(heir);
     replication.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
@@ -272,7 +290,7 @@ mod tests {
         ids.iter().map(|id| (ReplicaId(*id), NodeId([*id as u8; 20]))).collect()
     }
 
-    /// Replica 1 leads; all that are wished are members, and have its log.
+    /// Replica 1 leads. All `wished` replicas are members already and have caught up.
     #[derive(Default)]
     struct Case<'a> {
         wished: &'a [u64],

@@ -1,6 +1,8 @@
-//! Who leads each group, for the cluster's story: leaderships that have gone to other nodes, to none, or back, are told when all has been quiet for a while. Pure.
+//! Reports changes of leadership as cluster events: a group is led by another node, has no leader, or is back with its
+//! preferred node. Changes are reported once the leaders have been stable for a while. Pure.
 //!
-//! Nobody acts on it. A new meta leader begins with all groups where they should be, so what is not is told once more by it.
+//! The events are only informational. A new meta leader assumes that every group is led by its preferred node, so it
+//! reports the exceptions again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +11,8 @@ use tokio::time::Instant;
 
 use crate::cluster::{GroupId, Hints, MetaOp, NodeId, Topology};
 
-/// Several groups change hands one after the other when a node dies or is back; they are told together.
+/// How long the leaders must be stable before changes are reported. When a node dies or returns, several groups change
+/// leader in quick succession, and they are reported together.
 const QUIET: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
@@ -17,13 +20,16 @@ pub struct Leaders {
     seen: BTreeMap<GroupId, Option<NodeId>>,
     preferred: Vec<Option<NodeId>>,
     changed: Option<Instant>,
-    /// Those of the others are where they should be.
+    /// The leader last reported for each group. A group without an entry is assumed to be led by its preferred node.
     told: BTreeMap<GroupId, Option<NodeId>>,
 }
 
 impl Leaders {
-    /// What is to be told next: groups that have no leader, or have come to one node, all of them preferring it or none. `silent`: those for which no leader
-    /// with a quorum answers; a hint outlives both.
+    /// The next op to report, if any. One op covers either groups that have no leader, or groups that are now led by
+    /// the same node and of which all or none prefer that node.
+    ///
+    /// `silent` holds the groups for which no leader with a quorum answers. The hints cannot show this, because a hint
+    /// outlasts both the leader and its quorum.
     pub fn look(
         &mut self,
         topology: &Topology,
@@ -36,7 +42,8 @@ impl Leaders {
                 return topology.is_in_use(*group).then_some((*group, None));
             }
             let leader = hints.leader(*group).filter(|_| hints.is_current(*group))?;
-            // It leads until its replica has moved, as was told. News is that it has ended an outage.
+            // A departing replica leads until it has been moved, and that move has been reported already. Report such a
+            // leader only if it has ended an outage.
             let is_departing = topology.group(*group)?.departing.contains_key(&leader.replica);
             if is_departing && self.told.get(group) != Some(&None) {
                 return None;
@@ -44,7 +51,8 @@ impl Leaders {
             topology.node(leader.node).map(|_| (*group, Some(leader.node)))
         };
         let seen: BTreeMap<GroupId, Option<NodeId>> = topology.groups().keys().filter_map(leader).collect();
-        // A group that has just been given another leader is not led by the wrong one yet.
+        // A change of preferred leader also restarts the wait, so that the group is not reported as led by the wrong
+        // node before it has had time to hand over.
         let preferred: Vec<_> = topology.groups().keys().map(|group| topology.preferred_node(*group)).collect();
         if seen != self.seen || preferred != self.preferred {
             (self.seen, self.preferred, self.changed) = (seen, preferred, Some(now));
@@ -65,7 +73,7 @@ impl Leaders {
         })
     }
 
-    /// It is told.
+    /// Records that `op` has been logged.
     pub fn note(&mut self, op: &MetaOp) {
         if let MetaOp::Led { node, groups, .. } = op {
             self.told.extend(groups.iter().map(|group| (*group, Some(*node))));
@@ -104,7 +112,7 @@ mod tests {
             self.hints.learn(group, LeaderHint { term: self.term, replica: *replica, node });
         }
 
-        /// What is told in so many seconds.
+        /// Advances the time by `seconds`, and returns the events that were reported meanwhile.
         fn pass(&mut self, seconds: u64) -> Vec<String> {
             let before = self.state.as_ref().unwrap().events().len();
             for _ in 0..seconds {
@@ -172,7 +180,7 @@ mod tests {
         assert_eq!(story.pass(20), ["groups 3, 6 are led by 127.0.0.1:7001 for now"]);
         story.lead(3, 3);
         assert_eq!(story.pass(20), ["group 3 is led by 127.0.0.1:7003, as it should be"]);
-        // A new meta leader knows nothing of it.
+        // A new meta leader does not know what was reported before.
         story.leaders = Leaders::default();
         story.lead(6, 2);
         assert_eq!(story.pass(20), ["group 6 is led by 127.0.0.1:7002 for now"]);

@@ -1,9 +1,9 @@
 //! The node's side of `kvorum cluster reset-groups`: finds the groups on disk that have no quorum, and gives them up.
 //! `resets.rs` then replaces them.
 //!
-//! § A group is lost only if no leader answers for it, and none of its replicas can be elected without the dead nodes. A
-//! node is dead if no member is connected to it and the meta leader has logged its absence, so a quick restart or one
-//! broken link does not count. That it will stay away is the operator's promise.
+//! § A group is lost only if no leader answers for it, and none of its replicas can be elected without the dead nodes.
+//! A node is dead if no member is connected to it and the meta leader has logged its absence, so a quick restart or one
+//! broken link does not count. The operator promises that the dead nodes will not return.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,13 @@
-//! Bringing groups to the membership and the leaders that the topology wants, and the topology to where replicas and leaders should be: pure
-//! planning, and the tasks that drive it. Also moving slots between groups, and
-//! resetting groups that have lost their quorum.
+//! Keeps replicas, leaders and slots where they should be. Each job has a pure planner and a task that runs it:
+//!
+//! - `scheduler.rs` decides where replicas, leaders and slots belong, and records that in the topology.
+//! - `driver.rs` changes each group's membership and leader to match the topology.
+//! - `moves.rs` moves slots between groups.
+//! - `resets.rs` replaces groups that have lost their quorum.
+//!
+//! In this folder, a replica's *home* is its node, and a *draining* node is leaving the cluster. A node is *absent*
+//! while the meta leader has no connection to it, and *given up* or *lost* once it has been absent for so long that its
+//! replicas are rebuilt elsewhere.
 
 mod absence;
 mod balance;

@@ -1,8 +1,10 @@
-//! Carries out moves of slots; what a move is and why it is safe is told in `raft/state_machine/slots.rs`. Runs on every node and acts for the groups it leads, so a move
-//! has one driver at its source and one that cleans up at its target, whichever nodes lead.
+//! Carries out slot moves. `raft/state_machine/slots.rs` describes the protocol and why it is safe. This runs on every
+//! node and acts for the groups that the node leads, so wherever the leaders are, a move has one driver at its source
+//! and one that cleans up at its target.
 //!
-//! Nothing is remembered but in the logs: a driver looks at the moves in the topology and at what its group holds, and takes the next step. Steps that
-//! fail, or whose outcome is not known, are tried again; each is made to be logged twice.
+//! All of a move's state is in the logs. A driver compares the moves in the topology with the slots that its group
+//! holds, and takes the next step. A step that fails, or whose outcome is unknown, is retried; every step is safe to
+//! log twice.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,22 +24,25 @@ use crate::slot::Slot;
 
 /// How long a driver waits for a change before it looks again.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// Slots of this node that wait for their new group's and the meta group's commits at the same time. A client that has many requests under way meets each
-/// of them, and the commits of one delay those of another.
+/// How many slots this node may have frozen at once, waiting for commits of their target and the meta group. A client
+/// with many requests in flight runs into every frozen slot, and the commits for one slot delay those for another.
 const FROZEN_AT_ONCE: usize = 1;
-/// Before the meta group is told that an outcome is logged. Nobody waits for that, and the requests that were parked have the disks first.
+/// The delay before a group tells the meta group that it has logged a move's outcome. No client waits for that, so the
+/// requests that were parked get to use the disks first.
 const FINISH_DELAY: Duration = Duration::from_millis(20);
-/// After a step that failed.
+/// The delay before a failed step is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// For what was decided to be seen here.
+/// How long to wait for a decision of the meta group to appear in this node's topology.
 const SEEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Runs until aborted. `bytes_per_second`: of one group, at most. `park_time_max`: how long requests wait.
+/// Runs until aborted. `bytes_per_second` limits how fast each group sends. `park_time_max` is how long a request may
+/// stay parked.
 pub async fn drive_moves(replication: Arc<Replication>, bytes_per_second: u64, park_time_max: Duration) {
     let mut tasks = JoinSet::new();
     let mut turns = Turns::default();
     let bytes_per_second = bytes_per_second.max(1);
-    // § A request that comes as its slot is frozen must see the move's outcome, and be answered, within its patience.
+    // § A request that arrives just as its slot is frozen must see the move's outcome, and be answered, within
+    // `park_time_max`.
     let frozen_max = park_time_max / 3;
     let attempts = Arc::new(AtomicU64::new(1));
     let freezing = Arc::new(Semaphore::new(FROZEN_AT_ONCE));
@@ -51,7 +56,7 @@ pub async fn drive_moves(replication: Arc<Replication>, bytes_per_second: u64, p
                     turns.refused(by, Instant::now());
                 }
             },
-            // A closed channel is the node's end.
+            // The channel closes only when the node shuts down.
             _ = topologies.changed() => (),
             () = tokio::time::sleep(until_tick(LOOK_INTERVAL)) => (),
         }
@@ -94,7 +99,7 @@ enum StepError {
 }
 
 impl StepError {
-    /// For want of disk space.
+    /// The group that refused the step for lack of disk space, if that is the error.
     fn refused_by(&self) -> Option<GroupId> {
         if let Self::Sending(SendingError::Call(CallMoveError::NoSpace(group))) = self { Some(*group) } else { None }
     }
@@ -104,16 +109,17 @@ struct Driver {
     replication: Arc<Replication>,
     group: Arc<Group>,
     bytes_per_second: u64,
-    /// § How long a slot may be frozen for its last page, and how fast the meta group has to answer before one is frozen. A target that does not take it must
-    /// not keep the slot from its clients: the move is aborted, to be done again.
+    /// § The longest time for which a slot may be frozen while its last page is sent. The meta group must also have
+    /// answered within this time before the slot is frozen. A target that does not adopt the slot must not keep it from
+    /// its clients, so after this time the move is aborted and retried.
     frozen_max: Duration,
-    /// Of this node, numbered.
+    /// The counter that numbers this node's attempts to send a slot.
     attempts: Arc<AtomicU64>,
     freezing: Arc<Semaphore>,
 }
 
 impl Driver {
-    /// `Some`: a group that takes no slots for want of disk space.
+    /// Performs `work`. Returns the target group if it refused the slot for lack of disk space.
     async fn carry_out(&self, work: Work, slot_move: &Move) -> Option<GroupId> {
         let outcome = match work {
             Work::GiveUp(id) => self.give_up(id, slot_move.slot).await,
@@ -121,7 +127,8 @@ impl Driver {
             Work::Finish(id, end) => self.finish(id, end).await,
             Work::Send(id) => self.send(id, slot_move.slot, slot_move.to).await,
         };
-        // Of a move that is cancelled nothing is tried again, and its target has rightly dropped what was sent.
+        // A cancelled move is not retried and its target is right to have dropped the data, so its errors are not
+        // reported as trouble.
         let topology = self.replication.newest_topology();
         let is_over = topology.destination_of(slot_move.slot) == topology.group_of(slot_move.slot);
         if is_over && slot_move.from == self.group.id() {
@@ -130,7 +137,7 @@ impl Driver {
         let error = outcome.err()?;
         let refused_by = error.refused_by();
         match refused_by {
-            // The status tells that by itself, for as long as it is so.
+            // The cluster status reports a shortage of disk space separately, for as long as it lasts.
             Some(_) => self.group.note_move_trouble(None),
             None if is_over => (),
             None => self.group.note_move_trouble(Some(&error)),
@@ -155,7 +162,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The outcome is logged here.
+    /// Tells the meta group that this group has logged the move's outcome.
     async fn finish(&self, id: MoveId, end: MoveEnd) -> Result<(), StepError> {
         tokio::time::sleep(FINISH_DELAY).await;
         halts::before("finish", self.group.id().0).await;
@@ -168,7 +175,7 @@ impl Driver {
         self.replication.propose_anywhere(op).await.map_err(StepError::Meta)
     }
 
-    /// Waits a moment for the topology known here to follow.
+    /// Waits up to `SEEN_WAIT_MAX` for this node's topology to meet `condition`. Returns whether it does.
     async fn see(&self, condition: impl Fn(&Topology) -> bool) -> bool {
         let mut topologies = self.replication.newest_topologies();
         let seen = topologies.wait_for(|topology| topology.as_ref().is_some_and(|topology| condition(topology)));
@@ -181,7 +188,7 @@ impl Driver {
         let mut sending = Sending::new(&self.replication, &self.group, to, slot, id, attempt, self.bytes_per_second);
         let _permit = match self.send_most(&mut sending, id).await {
             Ok(permit) => permit,
-            // Over meanwhile: the next step cleans up.
+            // The move has ended in the meantime. The next step cleans up.
             Err(SendingError::Over(_)) => return Ok(()),
             Err(error) if error.is_final() => {
                 tracing::warn!(%slot, to = %to, %error, "a slot cannot be moved now");
@@ -207,21 +214,24 @@ impl Driver {
         }
     }
 
-    /// All but what changes until the slot is frozen.
+    /// Sends the slot's data, except for what changes between now and the freeze. Returns the permit to freeze the
+    /// slot.
     ///
-    /// § No slot is frozen unless the meta group has just answered: without it none that is frozen is ever served again, by either group.
+    /// § A slot is frozen only right after the meta group has answered. Without the meta group, neither the source nor
+    /// the target could ever serve a frozen slot again.
     async fn send_most(&self, sending: &mut Sending<'_>, id: MoveId) -> Result<SemaphorePermit<'_>, SendingError> {
         halts::before("begin", self.group.id().0).await;
         sending.begin().await?;
         loop {
             sending.until_little_is_left().await?;
-            // § What is frozen while the log takes no more stays so. Whoever waits for that keeps no other group from freezing its slots.
+            // § A slot that is frozen while the log accepts no entries would stay frozen. Wait for space without
+            // holding the permit, so that other groups can still freeze their slots.
             while self.group.space() == DiskSpace::Ended {
                 tokio::time::sleep(RETRY_DELAY).await;
                 sending.check()?;
             }
             sending.send_marks().await?;
-            // Given back where the meta group is too slow: other slots are not to wait for this one.
+            // The permit is released if the meta group is too slow, so that other slots do not wait for this slot.
             let permit = self.freezing.acquire().await.expect("it is never closed");
             sending.until_little_is_left().await?;
             let asked = Instant::now();
@@ -239,8 +249,10 @@ impl Driver {
         }
     }
 
-    /// The target has adopted the slot. § Nothing but the meta group's word is missing, so it is asked until that is known: a move given up now would
-    /// keep the slot frozen no shorter, and be sent once more.
+    /// Commits a move whose target has adopted the slot.
+    ///
+    /// § Only the meta group's decision is missing, so the proposal is repeated until the outcome is known. Aborting
+    /// now would not unfreeze the slot any sooner, and the slot would have to be sent again.
     async fn commit(&self, id: MoveId, slot: Slot, to: GroupId, frozen: Instant) -> Result<(), StepError> {
         halts::before("commit", self.group.id().0).await;
         while let Err(error) = self.propose(&MetaOp::CommitMove { id }).await {
@@ -255,7 +267,8 @@ impl Driver {
         let frozen = frozen.elapsed();
         self.group.note_frozen(slot, frozen);
         halts::before("tell", self.group.id().0).await;
-        // § The meta group has it: nothing can change the outcome any more. The target need not wait until its own node hears of it.
+        // § The meta group has committed the move, so the outcome is final. The target is told directly, and need not
+        // wait for its node's topology to catch up.
         let settle = MoveOp::Settle { id, outcome: Outcome::Committed };
         let told = self.replication.call_move(to, slot, &settle, &[], STEP_WAIT_MAX);
         let (told, logged) = tokio::join!(told, self.group.log_move(slot, &settle, &[]));
@@ -267,7 +280,8 @@ impl Driver {
         Ok(logged?)
     }
 
-    /// § The slot is the source's again only when the meta group says so; until then it stays frozen. The move is begun anew, a few times.
+    /// Asks the meta group to abort the move, which is then restarted a limited number of times. § The slot stays
+    /// frozen until the meta group has decided; only then may the source serve it again.
     async fn give_up(&self, id: MoveId, slot: Slot) -> Result<(), StepError> {
         if planted::is(Bug::UnfreezeUnasked) {
             let settle = MoveOp::Settle { id, outcome: Outcome::Aborted };

@@ -1,10 +1,20 @@
-//! Which replica or leader should be elsewhere, and why. Pure: what is known of the cluster in, the next op of the meta group out.
+//! Plans which replica or leader should move, and why. Pure: it takes what is known about the cluster and returns the
+//! next op for the meta group.
 //!
-//! One step at a time, the most urgent first: away from nodes that are lost, away from nodes that leave, up to the number of replicas asked
-//! for, spread over the zones (`cluster/zones.rs`), a group for each node,
-//! then evenness: replicas, and leaders, within one of each other; and slots (`slots.rs`). § A replica is never taken away before its successor holds the
-//! group's data: the op only says what is wished, and the one that is to go serves until the group's leader has seen to it (`plan.rs`).
-//! Steps for evenness wait until every node is there, so that a restart moves nothing.
+//! It plans one step at a time, the most urgent first:
+//!
+//! 1. Move replicas and leaders off lost nodes.
+//! 2. Move them off draining nodes.
+//! 3. Bring each group to the configured number of replicas.
+//! 4. Spread each group over the zones (`cluster/zones.rs`).
+//! 5. Create missing groups, by default one for each node.
+//! 6. Balance replicas, then leaders, until the nodes' counts differ by at most one.
+//! 7. Balance slots (`slots.rs`).
+//!
+//! § A replica is never removed before its replacement holds the group's data. An op only states the desired
+//! membership, and the departing replica keeps serving until the group's leader has made the change (`plan.rs`).
+//!
+//! Balancing waits until every node is connected or given up, so that a restart moves nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,46 +26,49 @@ use crate::cluster::{
 };
 use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN, Unable, next_slots};
 
-/// More steps than any plan that is read needs; a request must not take long.
+/// Limits the steps of a displayed plan, so that the request stays fast. No plan that a person reads is this long.
 const PLAN_STEPS_MAX: usize = 1000;
 
 /// What the next step is planned from.
 pub struct Situation<'a> {
     pub topology: &'a Topology,
-    /// Without a connection to the meta leader.
+    /// Nodes that have no connection to the meta leader.
     pub absent: BTreeSet<NodeId>,
-    /// Short of disk space.
+    /// Nodes that are short of disk space.
     pub full: BTreeSet<NodeId>,
-    /// Those of them that have refused a copy for want of space, or can write nothing.
+    /// The nodes in `full` that have refused a replica's data for lack of space, or cannot write at all.
     pub tight: BTreeSet<NodeId>,
     /// Groups whose leader refuses writes, as too many of their voters are short of disk space.
     pub short: BTreeMap<GroupId, DiskSpace>,
-    /// Groups whose leader says that it has exactly the members that are wished.
+    /// Groups whose leader reports exactly the desired members.
     pub settled: BTreeSet<GroupId>,
-    /// Groups whose leader says that it has others. (A group without a leader is in neither.)
+    /// Groups whose leader reports other members than the desired ones. A group without a leader is neither settled nor
+    /// moving.
     pub moving: BTreeSet<GroupId>,
-    /// Who votes in them, as their leaders say; nobody while that changes.
+    /// Each group's voters, as reported by its leader. The set is empty while the voters are changing.
     pub voters: BTreeMap<GroupId, BTreeSet<ReplicaId>>,
-    /// What a move of the group costs, in any unit.
+    /// The cost of moving a replica of each group, in any unit.
     pub weights: BTreeMap<GroupId, u64>,
-    /// Nobody has joined or begun to leave for a while: a node that comes to replace another needs no group of its own.
+    /// No node has joined or started draining for a while. New groups wait for this, because a node that joins to
+    /// replace another needs no group of its own.
     pub quiet: bool,
 }
 
 /// What `CLUSTER KVORUM PLAN` answers, as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Of the topology that it begins with.
+    /// The epoch of the topology that the plan starts from.
     #[serde(default)]
     pub epoch: u64,
     pub paused: bool,
-    /// Slots that stay where an operator has placed them until he has them evened out, as the steps do.
+    /// The number of slots that stay where an operator has placed them until the operator asks for a rebalance. `steps`
+    /// assumes that request.
     #[serde(default)]
     pub held_slots: usize,
-    /// Groups that get no slots until then, since he has moved theirs away.
+    /// Groups that an operator has emptied. They get no slots until the operator asks for a rebalance.
     #[serde(default)]
     pub held_empty: Vec<u32>,
-    /// Slots, and groups with replicas, that are on their way already.
+    /// The number of slots that are already moving. `moving_groups` counts the groups whose replicas are.
     #[serde(default)]
     pub moving_slots: usize,
     #[serde(default)]
@@ -63,7 +76,7 @@ pub struct Plan {
     /// Addresses of the nodes that are not connected: steps may wait for them.
     #[serde(default)]
     pub absent: Vec<String>,
-    /// Of some slots no leader has told what they hold: there may be other steps.
+    /// No leader has reported the load of some slots, so the actual steps may differ.
     #[serde(default)]
     pub unweighed: bool,
     pub steps: Vec<PlannedStep>,
@@ -75,14 +88,15 @@ impl Plan {
     }
 }
 
-/// A step of a plan that is shown.
+/// One step of a displayed plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedStep {
     pub what: String,
     pub why: String,
 }
 
-/// `None`: all is as it should be, or has to wait.
+/// The next op that places a replica, a leader or a group. `None` if nothing needs to change, or the change has to
+/// wait.
 pub fn next_placement(now: &Situation<'_>) -> Option<MetaOp> {
     if now.topology.is_paused() { None } else { next_step(now) }
 }
@@ -94,14 +108,15 @@ fn next_step(now: &Situation<'_>) -> Option<MetaOp> {
         return urgent;
     }
     let step = now.dissolve().or_else(|| now.evacuate()).or_else(|| now.grow()).or_else(|| now.shrink());
-    // One that is given up may never be seen again.
+    // The remaining steps wait for absent nodes, but not for lost nodes, which may never return.
     if step.is_some() || now.absent.iter().any(|node| !now.is_lost(*node)) {
         return step;
     }
     now.spread().or_else(|| now.make_group()).or_else(|| now.even_replicas()).or_else(|| now.even_leaders())
 }
 
-/// All steps from here on when slots are to be evened out, as if each came to its end at once, and were not paused.
+/// Simulates all the steps that would follow a request to rebalance slots. It assumes that each step completes at once
+/// and that rebalancing is not paused.
 pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> {
     let mut state = Some(now.topology.clone());
     let _ = apply_meta(&mut state, &MetaOp::EvenSlots, Timestamp(0));
@@ -136,7 +151,7 @@ pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> 
     steps
 }
 
-/// Every replica that is to go has gone, every slot has moved.
+/// Completes all work in progress in a simulated topology: every slot move commits, and every departing replica leaves.
 fn settle(state: &mut Option<Topology>) {
     let moves: Vec<_> = state.iter().flat_map(|topology| topology.moves().map(|(id, _)| id)).collect();
     for id in moves {
@@ -155,7 +170,7 @@ fn settle(state: &mut Option<Topology>) {
 }
 
 impl Situation<'_> {
-    /// Stays, is up, and has space.
+    /// Whether the node can take replicas and leaderships: it is not draining, is up, and has disk space.
     fn is_fit(&self, node: NodeId) -> bool {
         self.is_fit_when_there(node) && !self.absent.contains(&node)
     }
@@ -170,8 +185,9 @@ impl Situation<'_> {
         self.topology.is_given_up(node)
     }
 
-    /// A copy that has not arrived there will not for long. Not any node that is short: the copy itself may make it so, and given up it would be sent
-    /// again as soon as its space is back.
+    /// Whether a replica that has not yet been copied to this node cannot be for a long time. Being in `full` is not
+    /// enough: the copy itself may be what fills the disk, and if it were abandoned, it would be sent again as soon as
+    /// that freed the space.
     fn is_barred(&self, node: NodeId) -> bool {
         self.is_lost(node) || self.tight.contains(&node)
     }
@@ -180,7 +196,7 @@ impl Situation<'_> {
         self.topology.nodes().keys().copied().filter(|node| self.is_fit(*node))
     }
 
-    /// Replicas that each node is wished to have, and what they weigh.
+    /// The number and total weight of the replicas that the topology assigns to each node.
     fn load(&self) -> BTreeMap<NodeId, (usize, u64)> {
         let mut load: BTreeMap<NodeId, (usize, u64)> = BTreeMap::new();
         for (group, info) in self.topology.groups() {
@@ -197,7 +213,7 @@ impl Situation<'_> {
         self.weights.get(&group).copied().unwrap_or(0)
     }
 
-    /// Groups that each node is preferred to lead.
+    /// The number of groups that prefer each fit node as their leader.
     fn leads(&self) -> BTreeMap<NodeId, usize> {
         let mut leads: BTreeMap<NodeId, usize> = self.fit_nodes().map(|node| (node, 0)).collect();
         for info in self.topology.groups().values() {
@@ -208,19 +224,20 @@ impl Situation<'_> {
         leads
     }
 
-    /// Replicas that a group should have now.
+    /// The number of replicas that a group should have, given the number of staying nodes.
     fn wished(&self) -> usize {
         self.topology.staying().count().min(self.topology.settings().replicas as usize)
     }
 
-    /// The neighbours that the group's replica on `from`, or a further one, would have on `to`.
+    /// How many of the group's other replicas would share a zone with a replica on `to`. That replica is moved there
+    /// from `from`, or is an additional one if `from` is `None`.
     fn neighbour_count(&self, info: &GroupInfo, from: Option<NodeId>, to: NodeId) -> usize {
         let others = info.replicas.values().copied().filter(|home| Some(*home) != from);
         self.topology.zones().neighbour_count(to, others)
     }
 
-    /// A fit node without a replica of this group: in the best zone, and there the successor of `from` or else the node
-    /// with the fewest replicas.
+    /// Picks a fit node that has no replica of this group. It prefers the zone with the fewest of the group's replicas,
+    /// then the successor of `from`, then the node with the fewest replicas.
     fn new_home(&self, info: &GroupInfo, from: Option<NodeId>) -> Option<NodeId> {
         let homes: BTreeSet<NodeId> = info.homes().collect();
         let free = self.fit_nodes().filter(|node| !homes.contains(node));
@@ -244,17 +261,20 @@ impl Situation<'_> {
         self.topology.name_of(node)
     }
 
-    /// A node that leaves goes on leading a group that is dissolved as it does, or that its successor is to lead. Else another node would lead two meanwhile,
-    /// with twice the requests of any other, and clients would be sent elsewhere twice.
+    /// Whether the group's preferred node is draining but should keep leading the group. That is the case if the group
+    /// is dissolved when the node leaves, or if the node's successor is to lead it. Otherwise another node would lead
+    /// two groups in the meantime and get twice the requests of any other, and clients would be redirected twice.
     fn leads_to_the_end(&self, group: GroupId, info: &GroupInfo) -> bool {
         let home = info.replicas[&info.preferred];
         let Some(draining) = self.topology.draining(home).filter(|_| !self.is_lost(home)) else { return false };
-        // One that has just joined may be connected to the node that was asked, and not yet to this one.
+        // The successor may count as absent: a node that has just joined may be connected to the node that the operator
+        // asked, but not yet to this node.
         let inherits = |new: NodeId| self.is_fit_when_there(new) && info.homes().all(|home| home != new);
         self.topology.leaving_groups().contains(&group) || draining.successor.is_some_and(inherits)
     }
 
-    /// Other leaders go first, and at once: that costs nothing.
+    /// Moves the preferred leadership off a draining or lost node, except where `leads_to_the_end` applies. This comes
+    /// before any replica moves and does not wait, because it copies no data.
     fn lead_away(&self) -> Option<MetaOp> {
         let leads = self.leads();
         let mut groups = self.topology.groups().iter().filter(|(group, info)| !self.leads_to_the_end(**group, info));
@@ -271,8 +291,8 @@ impl Situation<'_> {
         })
     }
 
-    /// A replica moves to a node that will not have it: lost, without space, or to leave. If the one that was to go still votes, on a node that is there, it
-    /// stays: nothing has to be copied, and there may be no other node.
+    /// Reverts a replica move whose destination is lost, has no space or is draining. If the departing replica is still
+    /// a voter on a connected node, it stays: no data has to be copied, and there may be no other node to move to.
     fn take_back(&self) -> Option<MetaOp> {
         let moving = self.topology.groups().iter().filter(|(group, _)| self.moving.contains(group));
         moving.filter_map(|(group, info)| Some((*group, info, self.voters.get(group)?))).find_map(
@@ -283,7 +303,8 @@ impl Situation<'_> {
         )
     }
 
-    /// Which replica stays, instead of which, and why.
+    /// If a replica move should be reverted, returns the replica to keep, the replica to drop in its place, and the
+    /// reason.
     fn no_move_for(&self, info: &GroupInfo, voters: &BTreeSet<ReplicaId>) -> Option<(ReplicaId, ReplicaId, String)> {
         let leaves = |home: NodeId| self.topology.draining(home).is_some();
         let waited_for = info.replicas.iter().filter(|(replica, _)| !voters.contains(replica));
@@ -292,7 +313,8 @@ impl Situation<'_> {
         let voting = info.departing.iter().filter(|(replica, _)| voters.contains(replica));
         let there = voting.filter(|(_, home)| !self.absent.contains(home));
         let (replica, home) = there.map(|(replica, home)| (*replica, *home)).min_by_key(|(_, home)| leaves(*home))?;
-        // One that leaves stays only where the group would wait for one that is lost or full otherwise.
+        // A replica on a draining node is kept only if the destination is lost or full and there is no other node to
+        // move to.
         if leaves(home) && (!self.is_barred(to) || self.new_home(info, Some(to)).is_some()) {
             return None;
         }
@@ -304,7 +326,8 @@ impl Situation<'_> {
         Some((replica, instead, format!("{} {what}, and {} has the data", self.name(to), self.name(home))))
     }
 
-    /// § A replica that has left its group's membership is not taken in again under its id (`plan.rs`): another on its node is.
+    /// Drops from the topology a replica that is no longer in its group's membership. § Such a replica is never
+    /// readmitted under its old id (`plan.rs`), so its node has to get a new replica.
     fn replace_removed(&self) -> Option<MetaOp> {
         let moving = self.topology.groups().iter().filter(|(group, _)| self.moving.contains(group));
         moving.filter(|(_, info)| info.replicas.len() > 1).find_map(|(group, info)| {
@@ -316,8 +339,8 @@ impl Situation<'_> {
         })
     }
 
-    /// Groups of which members are being changed, but for those that only wait for nodes that are lost or full: they may do so for long, and hold
-    /// nobody up.
+    /// The number of groups whose membership is changing. Groups that only wait for lost or full nodes are not counted,
+    /// because they may wait for a long time and must not block other steps.
     pub fn busy_groups(&self) -> usize {
         let waits = |group: &GroupId| {
             let Some((info, voters)) = self.topology.group(*group).zip(self.voters.get(group)) else { return false };
@@ -333,8 +356,11 @@ impl Situation<'_> {
         self.busy_groups() > 0
     }
 
-    /// Whether a step is taken however much clients ask for. Who is to lead is said at once, or a node that leaves would hand over to one that has to do so
-    /// again; an empty group costs them nothing; and a copy that is lacking comes before their throughput.
+    /// Whether `op` is proposed even during a rest (`rests.rs`), however heavy the client load. This holds for:
+    ///
+    /// - Choosing a preferred leader. Otherwise a draining node would hand over to a node that has to hand over again.
+    /// - Dissolving an empty group, which costs clients nothing.
+    /// - Restoring a missing copy, which matters more than throughput.
     pub fn cannot_wait(&self, op: &MetaOp) -> bool {
         let MetaOp::Place { group, remove, add, .. } = op else {
             return matches!(op, MetaOp::Prefer { .. } | MetaOp::Dissolve { .. });
@@ -343,10 +369,12 @@ impl Situation<'_> {
         add.is_some() && home.is_none_or(|home| self.absent.contains(&home))
     }
 
-    /// Replicas on nodes that have been away for too long, also those that were only just to move there, or to a node without space for them.
+    /// Replaces a replica on a lost node, including a replica that was still being moved there. Also redirects a
+    /// replica whose destination has no space for it.
     fn rebuild(&self) -> Option<MetaOp> {
         let groups = self.topology.groups();
-        // One group at a time, but the one that is moving must not wait for a node that will not have it.
+        // Only one group changes at a time, but a group that is already changing must not keep waiting for a node that
+        // cannot take its replica.
         let of_moving = groups.iter().filter(|(group, _)| self.moving.contains(group));
         let of_settled = groups.iter().filter(|(group, _)| !self.is_busy() && self.settled.contains(group));
         of_moving.chain(of_settled).find_map(|(group, info)| {
@@ -373,7 +401,7 @@ impl Situation<'_> {
         self.topology.groups().iter().filter(|(group, _)| self.settled.contains(group))
     }
 
-    /// A group that there is one too many of and that has no slots any more.
+    /// Dissolves a surplus group once it has no slots left.
     fn dissolve(&self) -> Option<MetaOp> {
         let topology = self.topology;
         let group = topology.leaving_groups().into_iter().find(|group| !topology.is_in_use(*group))?;
@@ -384,7 +412,8 @@ impl Situation<'_> {
         Some(MetaOp::Dissolve { epoch: topology.epoch(), group, why })
     }
 
-    /// A group that was made and has no leader: a home that is lost may be the one that was to initialize it, and then it never gets one. Another is made.
+    /// Dissolves a new group that has no slots and no leader, if one of its nodes is lost or draining. That node may be
+    /// the initializer, and then the group would never get a leader. Another group is created in its place.
     fn abandon(&self) -> Option<MetaOp> {
         let topology = self.topology;
         let leads = |group: &GroupId| self.settled.contains(group) || self.moving.contains(group);
@@ -397,8 +426,8 @@ impl Situation<'_> {
         )
     }
 
-    /// A missing group, to be led by the node that leads the fewest. The automatic count makes one only for a node that
-    /// leads none.
+    /// Creates a missing group, to be led by the node that leads the fewest groups. With the automatic group count, a
+    /// group is created only for a node that leads none.
     fn make_group(&self) -> Option<MetaOp> {
         if !self.quiet || self.topology.missing_groups() == 0 {
             return None;
@@ -412,7 +441,7 @@ impl Situation<'_> {
         others.sort_by_key(|node| (load.get(node).copied().unwrap_or_default(), *node));
         let mut homes = vec![leader];
         self.topology.zones().fill(&mut homes, others.into_iter(), self.wished());
-        // § Not with fewer copies than are asked for.
+        // § A group is never created with fewer replicas than it should have.
         if homes.len() < self.wished() {
             return None;
         }
@@ -423,7 +452,7 @@ impl Situation<'_> {
         Some(MetaOp::MakeGroup { epoch: self.topology.epoch(), homes, why })
     }
 
-    /// Those that are settled, and not to be dissolved: such need no new home.
+    /// The settled groups that are not to be dissolved. The replicas of a group that is to be dissolved need not move.
     fn lasting_groups(&self) -> impl Iterator<Item = (&GroupId, &GroupInfo)> {
         let dissolving = self.topology.leaving_groups();
         self.settled_groups().filter(move |(group, _)| !dissolving.contains(group))
@@ -431,7 +460,8 @@ impl Situation<'_> {
 
     fn evacuate(&self) -> Option<MetaOp> {
         let mut groups: Vec<_> = self.lasting_groups().collect();
-        // A successor installs what it can before it has clients.
+        // Groups that the draining node still leads move last, so that its successor installs as much data as possible
+        // before it has clients.
         groups.sort_by_key(|(group, info)| self.leads_to_the_end(**group, info));
         groups.into_iter().find_map(|(group, info)| {
             let leaves = |(_, home): &(&ReplicaId, &NodeId)| self.topology.draining(**home).is_some();
@@ -452,7 +482,8 @@ impl Situation<'_> {
         })
     }
 
-    /// Only what has nowhere to go, since too few nodes are left.
+    /// Removes a draining node's replica without a replacement. This happens only when too few nodes are left for the
+    /// group to keep its size.
     fn shrink(&self) -> Option<MetaOp> {
         let wished = self.wished();
         let large = self.settled_groups().filter(|(_, info)| info.replicas.len() > wished);
@@ -464,8 +495,8 @@ impl Situation<'_> {
         })
     }
 
-    /// Moves a replica to a zone in which it has fewer neighbours. This waits until every node names its zone, or the
-    /// first nodes to do so would be sent a replica of every group.
+    /// Moves a replica to a zone that has fewer of its group's replicas. This waits until every node has named its
+    /// zone. Otherwise the first nodes to do so would be sent a replica of every group.
     fn spread(&self) -> Option<MetaOp> {
         let zones = self.topology.zones();
         if self.fit_nodes().any(|node| zones.of(node).is_none()) {
@@ -485,7 +516,8 @@ impl Situation<'_> {
         })
     }
 
-    /// Tries the fullest node of each zone with the emptiest of each zone.
+    /// Moves a replica from a node with many to a node with few. It tries the fullest node of each zone against the
+    /// emptiest node of each zone.
     fn even_replicas(&self) -> Option<MetaOp> {
         let load = self.load();
         let of = |node: &NodeId| load.get(node).copied().unwrap_or_default();
@@ -501,7 +533,8 @@ impl Situation<'_> {
         givers.iter().find_map(|giver| takers.iter().find_map(|taker| self.pass_replica(*giver, *taker)))
     }
 
-    /// Each node comes with its number of replicas. § Evenness never costs a group its spread over the zones.
+    /// Moves a replica from `fullest` to `emptiest` if their replica counts, `most` and `least`, differ by two or more.
+    /// § Balancing never worsens a group's spread over the zones.
     fn pass_replica(&self, (fullest, most): (NodeId, usize), (emptiest, least): (NodeId, usize)) -> Option<MetaOp> {
         if most < least + 2 {
             return None;
@@ -512,15 +545,16 @@ impl Situation<'_> {
             let [before, after] = [fullest, emptiest].map(|node| self.neighbour_count(info, Some(fullest), node));
             (is_free && after <= before).then_some((info.preferred == replica, self.weight(*group), *group, replica))
         });
-        // Rather one that leads nothing, rather a light one.
+        // Prefer a replica that is not the preferred leader, then the lightest group.
         let (_, _, group, replica) = movable.min()?;
         let (from, to) = (self.name(fullest), self.name(emptiest));
         let why = format!("{from} has {most} replicas and {to} has {least}");
         Some(self.place(group, Some(replica), Some(emptiest), why))
     }
 
-    /// One step of the shortest chain of groups by which the node that leads the most could give one up to a node that leads at least two
-    /// fewer: its last, so that nobody ever leads more than before.
+    /// Balances the preferred leaders. It finds the shortest chain of hand-overs from a node that leads the most groups
+    /// to a node that leads at least two fewer, and returns the last hand-over of that chain. Starting from that end
+    /// means that the highest count never rises.
     fn even_leaders(&self) -> Option<MetaOp> {
         let leads = self.leads();
         let most = leads.values().copied().max()?;
@@ -562,7 +596,9 @@ impl Situation<'_> {
     }
 }
 
-/// § The group went on with a move as that was taken back. What has left its membership does not come back under its id: the move stands.
+/// § Detects a replica move that the group completed while the scheduler was reverting it. A replica that has left the
+/// membership cannot return under its id, so the move must stand. Returns the replica to keep, the replica to drop, and
+/// the reason.
 fn overtaken(info: &GroupInfo, voters: &BTreeSet<ReplicaId>) -> Option<(ReplicaId, ReplicaId, String)> {
     let newest = info.departing.keys().rfind(|replica| voters.contains(replica))?;
     let instead = info.replicas.keys().find(|replica| !voters.contains(replica) && *replica < newest)?;

@@ -1,8 +1,8 @@
-//! Nodes that leave: which group is dissolved, who leads meanwhile, and what a successor gets.
+//! Tests of draining nodes: which group is dissolved, which node leads meanwhile, and what a successor gets.
 
 use super::*;
 
-/// As Redis's tools retire a node: its slots away, then the node.
+/// Redis's tools retire a node this way: they first move its slots away and then remove the node.
 #[test]
 fn a_node_that_was_emptied_by_hand_takes_its_group_along_and_what_it_gave_away_stays() {
     let mut topology = fixture_topology(4, 0, 3);
@@ -81,7 +81,7 @@ fn a_successor_gets_all_that_the_replaced_node_had() {
     assert_eq!(to_successor.count(), had.len());
 }
 
-/// Those of a plan that give a group another leader, and all.
+/// The number of planned steps that change a group's preferred leader, and the text of all steps.
 fn hand_overs(topology: &Topology) -> (usize, Vec<String>) {
     let plan = whole_plan(&at_rest(topology), &SlotWeights::equal());
     let told: Vec<String> = plan.into_iter().map(|step| step.what).collect();
@@ -95,7 +95,7 @@ fn a_node_that_leaves_leads_its_group_until_that_is_dissolved() {
         drain(&mut topology, number, None);
         let (count, told) = hand_overs(&topology);
         assert!(count == 0 && told.contains(&format!("group {number} is dissolved")), "{told:?}");
-        // Not one that is lost meanwhile.
+        // If the draining node is lost meanwhile, the leadership does move.
         give_up(&mut topology, number);
         assert!(matches!(next_placement(&at_rest(&topology)), Some(MetaOp::Prefer { .. })));
     }
@@ -141,7 +141,7 @@ fn a_successor_gets_the_leadership_with_the_last_replica() {
     assert_eq!(topology.preferred_node(GroupId(1)), Some(node(4)));
 }
 
-/// The scheduler does not wait for `replace-node` when a node has joined.
+/// After a node has joined, the scheduler starts moving replicas to it without waiting for `replace-node`.
 #[test]
 fn a_successor_that_has_got_a_replica_of_the_group_before_it_was_named_leads_it_at_once() {
     let mut topology = fixture_topology(3, 0, 3);

@@ -1,4 +1,5 @@
-//! Drawn clusters: every plan ends, never lowers the number of replicas, and leaves the cluster even.
+//! Tests of placement, also on random clusters: every plan terminates, never lowers the number of replicas, and leaves
+//! the cluster balanced.
 
 use proptest::prelude::*;
 
@@ -42,7 +43,7 @@ fn at_rest(topology: &Topology) -> Situation<'_> {
     }
 }
 
-/// Carries the plan out; what must hold of every step, and its number of steps.
+/// Applies the whole plan, checks the invariants after every step, and returns the number of steps.
 fn carry_out(topology: &mut Topology) -> usize {
     let mut tolerance = UNEVEN;
     for steps in 0..2000 {
@@ -67,7 +68,7 @@ fn carry_out(topology: &mut Topology) -> usize {
     panic!("no end: {:?}", next_placement(&at_rest(topology)));
 }
 
-/// All that has begun comes to its end.
+/// Completes all replica moves and slot moves that are in progress.
 fn finish(topology: &mut Topology) {
     let departing: Vec<_> = topology.groups().iter().map(|(group, info)| (*group, info.departing.clone())).collect();
     for (group, replicas) in departing {
@@ -172,7 +173,7 @@ fn a_replica_that_was_on_its_way_to_a_node_that_is_lost_goes_elsewhere() {
     assert_eq!(add, Some(node(5)));
 }
 
-/// A group whose replica was to move from node 3 to node 4, as its leader tells of it.
+/// The situation in which group 1 is in the middle of a replica move and its leader reports these `voters`.
 fn on_its_way(topology: &Topology, voters: impl IntoIterator<Item = ReplicaId>) -> Situation<'_> {
     let mut now = at_rest(topology);
     (now.settled, now.moving) = (BTreeSet::new(), [GroupId(1)].into());
@@ -213,7 +214,8 @@ fn a_replica_whose_new_home_is_lost_or_leaves_stays_if_there_is_no_other() {
         let info = topology.group(GroupId(1)).unwrap();
         assert!(info.replicas.keys().eq(&voters) && info.departing.keys().eq([&instead]), "{info:?}");
         assert_eq!(next_placement(&on_its_way(&topology, voters.clone())), None);
-        // The group had gone on: the one that was to go votes no more, and must not come back under its id.
+        // The group had already completed the move. The old replica is no longer a voter, and must not return under its
+        // id.
         let went_on = voters.iter().copied().filter(|replica| *replica != stays).chain([instead]);
         let went_on: BTreeSet<ReplicaId> = went_on.collect();
         let next = |topology: &Topology| next_placement(&on_its_way(topology, went_on.clone()));
@@ -221,7 +223,7 @@ fn a_replica_whose_new_home_is_lost_or_leaves_stays_if_there_is_no_other() {
             panic!("it waits for what was taken away")
         };
         assert_eq!((replica, older), (instead, stays));
-        // The same, and the new one has departed: the other comes back under a new id.
+        // If the new replica has departed as well, the old replica is removed so that it can return under a new id.
         apply(&mut topology, MetaOp::Departed { group: GroupId(1), replica: instead });
         let Some(MetaOp::Place { remove, add, .. }) = next(&topology) else {
             panic!("it waits for what was taken away")
@@ -262,7 +264,7 @@ fn a_group_that_waits_for_a_lost_node_holds_nobody_up() {
     assert_ne!(group, waiting);
 }
 
-/// A group of four whose replica was to move from node 4 to node 1, and the voters it has.
+/// In a cluster of four nodes, starts moving a replica from node 4 to node 1. Returns the group and its current voters.
 fn waiting_group(topology: &mut Topology) -> (GroupId, BTreeMap<GroupId, BTreeSet<ReplicaId>>) {
     let (waiting, info) = (topology.groups().iter())
         .find(|(_, info)| !info.homes().any(|home| home == node(1)))
@@ -311,7 +313,7 @@ fn a_replica_whose_new_home_is_full_stays_where_it_was_or_goes_elsewhere() {
     apply(&mut topology, op);
     let info = topology.group(waiting).unwrap();
     assert!(info.replicas.keys().eq(&voters[&waiting]), "{info:?}");
-    // The copy that is on its way makes the node short of space.
+    // The copy in progress is itself what makes the node short of space.
     let mut topology = fixture_topology(4, 4, 3);
     let (waiting, voters) = waiting_group(&mut topology);
     let short = Situation { tight: BTreeSet::new(), ..while_waiting(&topology, &voters, &[1]) };
@@ -319,7 +321,7 @@ fn a_replica_whose_new_home_is_full_stays_where_it_was_or_goes_elsewhere() {
     let is_of_waiting =
         matches!(&op, Some(MetaOp::Keep { group, .. } | MetaOp::Place { group, .. }) if *group == waiting);
     assert!(!is_of_waiting, "it would be sent again and again: {op:?}");
-    // The one that was to go leaves the cluster, and another node has space.
+    // The departing replica's node is draining, and another node has space.
     let mut topology = fixture_topology(4, 4, 3);
     let (waiting, voters) = waiting_group(&mut topology);
     join(&mut topology, 5);
@@ -410,7 +412,7 @@ proptest! {
             let _ = topology.apply(&MetaOp::Drain { node: node(number), successor: None, gone: false });
         }
         for number in lost.iter().copied().filter(|number| *number <= nodes + joins) {
-            // Somebody must be there to lead.
+            // At least one node must remain to lead.
             if topology.draining(node(number)).is_none() && topology.staying().count() > 1 {
                 give_up(&mut topology, number);
             }
@@ -419,7 +421,7 @@ proptest! {
         let (staying, there) = (topology.staying().count(), counts(&topology, |_| 0).len());
         let wished = if groups == 0 { topology.groups().len() } else { groups as usize };
         prop_assert_eq!(topology.groups().len(), wished);
-        // None is made with fewer copies than are asked for.
+        // No group is created with fewer replicas than it should have.
         let least = if there < staying.min(factor as usize) { 1 } else { there };
         prop_assert!(groups > 0 || (least..=staying).contains(&wished), "{wished} groups for {there} of {staying} nodes");
         let share = 1024 / wished;

@@ -1,4 +1,5 @@
-//! Clusters in zones: founding, naming zones later, growth, removal and repair leave no group that one zone's loss stops.
+//! Tests of clusters with zones. After founding, naming zones later, growth, removal and repair, every group must
+//! survive the loss of any one zone.
 
 use proptest::test_runner::RngSeed;
 
@@ -31,7 +32,7 @@ fn letters(topology: &Topology, nodes: impl Iterator<Item = NodeId>) -> String {
     zones.concat()
 }
 
-/// The letters of each group's voters, the meta group's first.
+/// The zone letters of each group's voters, starting with the meta group.
 fn voter_zones(topology: &Topology) -> Vec<String> {
     let meta = topology.meta_members().into_values().filter(|(_, role)| *role == MetaRole::Voter);
     let groups = topology.groups().values().map(|info| letters(topology, info.replicas.values().copied()));
@@ -53,7 +54,8 @@ fn carry_out_safely(topology: &mut Topology) {
     panic!("the plan does not end");
 }
 
-/// Three or four zones in any order, each large enough for its part of the replicas, and the number of replicas.
+/// Generates a layout and a replica count. The layout has three or four zones in any order, each large enough for its
+/// share of the replicas.
 fn clusters() -> impl Strategy<Value = (String, u32)> {
     (prop::collection::vec(0_usize..3, 3..5), 1_usize..3).prop_flat_map(|(extras, least)| {
         let nodes: Vec<char> = ('a'..).zip(extras).flat_map(|(zone, extra)| vec![zone; least + extra]).collect();

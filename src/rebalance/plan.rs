@@ -1,8 +1,7 @@
-//! What to change next in one group's membership. Pure.
+//! Plans the next change of one group's membership. Pure.
 //!
-//! One step at a time, each safe by itself and idempotent: whoever leads the group next continues where the last leader
-//! stopped. A replica is replaced by adding the new one as a learner first, so that the group never has fewer voters that
-//! hold the log than before.
+//! Each step is idempotent and safe on its own, so a new leader continues where the previous leader stopped. To replace
+//! a replica, the new replica is first added as a learner, so the number of voters that hold the log never drops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,14 +11,15 @@ use tokio::time::Instant;
 use crate::cluster::{NodeId, ReplicaId};
 use crate::raft::MembershipStatus;
 
-/// A learner this close to the leader's log is ready to vote.
+/// A learner at most this many entries behind the leader is ready to become a voter.
 const PROMOTION_LAG_ENTRIES_MAX: u64 = 64;
 
-/// A connection outlives a silent node by less than this.
+/// A member that has not answered for this long counts as unresponsive. The connection to a dead node times out sooner.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// For a voter that is connected and silent. § Longer: where another can have its vote, that is wished before.
+/// How long a change of voters waits for a voter that is connected but does not answer. § This must exceed
+/// `SILENCE_MAX`, so that the voter is first replaced in the desired membership if another node can take its vote.
 const ANSWER_WAIT_MAX: Duration = SILENCE_MAX.saturating_add(Duration::from_secs(1));
-/// Of the answers by which a change goes on after that.
+/// Once `ANSWER_WAIT_MAX` has passed, only answers at most this old count towards the change.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The membership the topology wants.
@@ -37,16 +37,18 @@ pub enum Step {
     Wait,
     AddLearner(ReplicaId, NodeId),
     ChangeVoters(BTreeSet<ReplicaId>),
-    /// Members that nobody wants any more.
+    /// Removes members that are no longer in the desired membership.
     RemoveLearners(BTreeSet<ReplicaId>),
 }
 
-/// `reachable`: nodes that the leader is connected to, and its own.
+/// The next step from the current membership towards `desired`. `reachable` holds the leader's node and the nodes that
+/// it is connected to.
 pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTreeSet<NodeId>) -> Step {
     let wanted = desired.voters.iter().chain(&desired.learners);
     if let Some((replica, node)) = wanted.clone().filter(|(replica, _)| !status.members.contains_key(replica)).min() {
-        // § Ids are given out in order and never again: one below a member's was taken away, and is being deleted, by a topology newer than ours.
-        // So they are added in that order, whether they are to vote or not.
+        // § Replica ids are issued in order and never reused. If a missing replica's id is below a member's, a topology
+        // newer than ours has removed that replica and it is being deleted, so it must not be added again. For this
+        // test to hold, replicas are added in id order, whether they are to be voters or learners.
         let is_newest = status.members.last_key_value().is_none_or(|(newest, _)| replica > newest);
         return if is_newest { Step::AddLearner(*replica, *node) } else { Step::Wait };
     }
@@ -58,8 +60,8 @@ pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTree
         };
         let here = |replica: &&ReplicaId| desired.voters.get(*replica).is_some_and(|node| reachable.contains(node));
         let new: Vec<&ReplicaId> = voters.difference(&status.voters).collect();
-        // § A change to voters of which too few are there could not be committed, nor taken back: the group would stand still that has a majority
-        // of its old voters.
+        // § A majority of the new voter set must be reachable. Otherwise the change could be neither committed nor
+        // undone, and the group would stall although a majority of its old voters is up.
         let is_safe = new.iter().all(|replica| caught_up(replica) && here(replica))
             && 2 * voters.iter().filter(here).count() > voters.len();
         return if is_safe { Step::ChangeVoters(voters) } else { Step::Wait };
@@ -69,9 +71,16 @@ pub fn next_step(desired: &Desired, status: &MembershipStatus, reachable: &BTree
     if gone.is_empty() { Step::Done } else { Step::RemoveLearners(gone) }
 }
 
-/// § Whether those of `voters` that are connected (true) have answered in the time for which the change to them has been `wished`. A connection outlives a machine
-/// that loses power by seconds: its replica would get or keep a vote instead of one that is there, and a change to voters of which most are silent could be
-/// neither committed nor taken back. One that stays connected and silent is not waited for for ever if it has a vote, and gets none.
+/// Whether enough of the proposed `voters` have answered for the change to go ahead. Each voter maps to whether its
+/// node is connected. `wished` is how long the change has been pending.
+///
+/// § A majority of the voters, and every connected voter, must have answered since the change became pending. Being
+/// connected is not enough, because a connection survives a machine's power loss by seconds. The dead replica would get
+/// or keep a vote in place of a live one, and a change to a mostly dead voter set could be neither committed nor
+/// undone.
+///
+/// A replica that stays connected but unresponsive is never promoted. If it is a voter already, the change stops
+/// waiting for it after `ANSWER_WAIT_MAX`.
 pub fn have_answered(voters: &BTreeMap<ReplicaId, bool>, status: &MembershipStatus, wished: Duration) -> bool {
     let is_late = wished > ANSWER_WAIT_MAX;
     let within = if is_late { ANSWER_AGE_MAX } else { wished };
@@ -81,13 +90,14 @@ pub fn have_answered(voters: &BTreeMap<ReplicaId, bool>, status: &MembershipStat
         && voters.keys().all(|voter| has_answered(voter) || is_passed(voter))
 }
 
-/// Members that have never answered this leader, and since when it has seen that.
+/// Members that have never answered this leader, each with the time at which the leader first noticed.
 #[derive(Debug, Default)]
 pub struct Unheard(BTreeMap<ReplicaId, Instant>);
 
 impl Unheard {
-    /// Those of `connected` but for nodes whose member has long been silent all the same, as with a disk that hangs: since its last answer, or, if it fell
-    /// silent under another leader, since this one looks. To be asked again and again.
+    /// Returns `connected` without the nodes whose member has not answered for `SILENCE_MAX` (a hung disk, say).
+    /// Silence counts from the member's last answer or, if it has never answered this leader, from when this leader
+    /// first noticed. Call this every round.
     pub fn answering(
         &mut self,
         status: &MembershipStatus,
@@ -102,8 +112,9 @@ impl Unheard {
     }
 }
 
-/// § Whether the change to the desired voters gives up one that is there for one that the leader reaches and another voter does not: the group would
-/// outlive no loss of its leader. One that is away anyway may go. `cuts`: see `Replication::cuts`.
+/// § Whether the change would replace a reachable voter with a replica that the leader can reach but another voter
+/// cannot. The group could then not survive the loss of its leader. Replacing a voter that is unreachable anyway is
+/// allowed. For `cuts`, see `Replication::cuts`.
 pub fn weakens(
     desired: &Desired,
     status: &MembershipStatus,
@@ -113,7 +124,7 @@ pub fn weakens(
     let going = status.voters.iter().filter(|replica| !desired.voters.contains_key(replica));
     let gives_up_one = going.filter_map(|replica| status.members.get(replica)).any(|node| reachable.contains(node));
     let is_cut = |new: &NodeId| desired.voters.values().any(|other| cuts.contains(&(*new.min(other), *new.max(other))));
-    // Half a change is finished in any case.
+    // A change that has reached joint consensus is always completed.
     !status.joint
         && gives_up_one
         && desired.voters.iter().any(|(replica, node)| !status.voters.contains(replica) && is_cut(node))
@@ -151,7 +162,8 @@ mod tests {
         {
             assert_eq!(next_step(&desired, &ready, &nodes(reachable)), *step, "{reachable:?}");
         }
-        // Fewer voters of whom most are away: those that are there are a majority of the old ones only.
+        // Shrinking from five voters to three: the reachable nodes are a majority of the old set but not of the new
+        // set.
         let fewer = Desired { voters: members(&[1, 2, 3]), learners: BTreeMap::new() };
         let five = status(&[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5], &[]);
         assert_eq!(next_step(&fewer, &five, &nodes(&[3, 4, 5])), Step::Wait);

@@ -1,4 +1,4 @@
-//! Whether a group has lost its quorum for good, and whether it is safe to replace it. Pure.
+//! Decides whether a group has lost its quorum for good, and whether it is safe to replace the group. Pure.
 //!
 //! The topology holds only the membership that a group should have. The memberships that it does have are in its
 //! replicas' logs, so the judgement rests on what the replicas report. A replica that is missing from the topology no
@@ -14,7 +14,7 @@ use crate::raft::{LogId, ReplicaReport};
 pub struct Survey {
     pub info: GroupInfo,
     running: BTreeMap<ReplicaId, Log>,
-    /// Without the silent replicas of nodes that an operator has written off.
+    /// Replicas that did not report, except those on nodes that an operator has written off.
     silent: BTreeSet<ReplicaId>,
 }
 
@@ -29,7 +29,7 @@ impl Survey {
         let mut survey = Self { info: info.clone(), running: BTreeMap::new(), silent: BTreeSet::new() };
         for (replica, home) in info.replicas.iter().chain(&info.departing) {
             let log = match reports.get(replica) {
-                // A founding replica may yet begin the group.
+                // A founding replica with an empty log may still initialize the group.
                 Some(ReplicaReport::Running { last: None, .. }) if info.founding.contains_key(replica) => {
                     Log { last: None, voters: vec![info.founding.keys().copied().collect()] }
                 }
@@ -51,8 +51,9 @@ impl Survey {
         self
     }
 
-    /// § True only if no replica can be elected, whatever the silent ones hold. The reports are not of one instant, so
-    /// this counts only if [`Self::has_no_data`], or if a second survey is equal to the first.
+    /// § True only if no replica can be elected, whatever the silent replicas hold. The reports are taken at different
+    /// times, so the result may be trusted only if [`Self::has_no_data`] is true, or if a second survey equals the
+    /// first.
     pub fn has_lost_quorum(&self) -> bool {
         let silent_may_win = !self.silent.is_empty() && self.possible_voter_count() >= self.quorum_min();
         !silent_may_win && !self.running.iter().any(|(replica, log)| self.may_win(*replica, log))
@@ -63,7 +64,7 @@ impl Survey {
         self.possible_voter_count() == 0
     }
 
-    /// § For a fenced group: whether too few replicas have yet to confirm the fence to form any quorum.
+    /// § For a fenced group: whether the replicas that have not yet confirmed the fence are too few to form any quorum.
     pub fn denies_every_quorum(&self) -> bool {
         self.silent.len() + self.running.len() < self.quorum_min()
     }
@@ -82,22 +83,23 @@ impl Survey {
             && own.voters.iter().all(|voters| 2 * voters.iter().filter(may_grant).count() > voters.len())
     }
 
-    /// A replica becomes a voter only by founding the group, or after it has been sent the log.
+    /// The number of replicas that could be voters. A replica becomes a voter only by founding the group, or after it
+    /// has been sent the log.
     fn possible_voter_count(&self) -> usize {
         let may_vote =
             |(replica, log): &(&ReplicaId, &Log)| log.last.is_some() || self.info.founding.contains_key(replica);
         self.silent.len() + self.running.iter().filter(may_vote).count()
     }
 
-    /// § The smallest quorum that the group can have. The scheduler adds a replica only to a group that has all the
-    /// others (`placement.rs`), so the voters are at most one fewer than the topology names.
+    /// § The smallest quorum that the group can have. The scheduler adds a replica only to a group whose other replicas
+    /// are all in place (`placement.rs`), so the group has at most one voter fewer than the topology lists.
     fn quorum_min(&self) -> usize {
         (self.info.replicas.len() - 1) / 2 + 1
     }
 }
 
-/// The nodes of the group that replaces `old`: the same ones, with the first choice for leader in front. A node that
-/// is written off gives way to the connected node with the fewest replicas in the best zone.
+/// The nodes for the group that replaces `old`. They are the nodes of `old`, with the best choice for leader first. A
+/// node that is written off is replaced by the connected node with the fewest replicas in the best zone.
 pub fn new_homes(topology: &Topology, old: &GroupInfo, connected: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let mut homes: Vec<NodeId> =
         old.replicas.values().copied().filter(|home| !topology.is_written_off(*home)).collect();
@@ -115,7 +117,8 @@ mod tests {
     use crate::cluster::{GroupId, MetaOp, fixture_memory_topology, fixture_node};
     use crate::raft::log_id_at;
 
-    /// Nodes 1 to 3 have a group with the replicas 4 to 6. Those that are `restarted` get the ids from 7 on.
+    /// A cluster whose only group has replicas 4 to 6 on nodes 1 to 3. The `restarted` nodes get new replica ids from 7
+    /// on.
     fn after_restarts(replicas: u32, restarted: &[u8]) -> Topology {
         let mut topology = fixture_memory_topology(3, 1, replicas);
         for node in restarted {

@@ -20,21 +20,22 @@ use crate::rebalance::quorum_loss::{Survey, new_homes};
 use crate::rebalance::scheduler::propose;
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// While a fenced group waits for its reset.
+/// Replaces `INTERVAL` while a fenced group waits for its reset.
 const BUSY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What this node has seen since it began to lead the meta group.
 #[derive(Default)]
 struct Watch {
-    /// The last survey of each group that it showed without a quorum.
+    /// The previous survey of each group that appeared to have lost its quorum.
     suspects: BTreeMap<GroupId, Survey>,
     /// Since when each fenced group is known to be unable to form a quorum.
     denied: BTreeMap<GroupId, Instant>,
 }
 
-/// Runs until aborted. `election_timeout` is this node's longest.
+/// Runs until aborted. `election_timeout` is this node's maximum election timeout.
 pub async fn reset_lost_groups(replication: Arc<Replication>, election_timeout: Duration) {
-    // A lease is half of its holder's timeout, which the handshake keeps within 1.5 times of this node's.
+    // A lease lasts half of its holder's election timeout, and the handshake ensures that this timeout is at most 1.5
+    // times this node's.
     let lease_wait = promise::wait_after_restart(election_timeout);
     let mut watch = Watch::default();
     let mut topologies = replication.newest_topologies();
@@ -58,7 +59,7 @@ impl Watch {
         let earlier_suspects = std::mem::take(&mut self.suspects);
         self.denied.retain(|group, _| surveyed.is_fenced(*group));
         for (&group, info) in surveyed.groups() {
-            // § The reports say nothing about replicas that the group has got meanwhile.
+            // § Skip a group that has changed during the survey, because the reports do not cover its new replicas.
             let topology = replication.newest_topology();
             if topology.group(group) != Some(info) {
                 continue;

@@ -1,26 +1,28 @@
-//! How much room the scheduler leaves to clients between its steps: the more they ask for, the more.
+//! The pauses (*rests*) that the scheduler makes between its steps to leave capacity for clients. The higher the
+//! request rate, the longer the rests.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// No rest is longer: what the move of much data takes is limited by the bytes that are sent.
+/// The longest rest. Large moves need no longer rest, because the rate at which their bytes are sent is limited.
 pub const REST_MAX: Duration = Duration::from_secs(2);
-/// Requests per second of all clients together. Where there are fewer, moves disturb nobody and do not rest.
+/// Below this many requests per second in the whole cluster, moves disturb no client and the scheduler does not rest.
 const LIGHT_RATE_MIN: f64 = 500.0;
-/// From here on a small machine has nothing to spare: a batch of slots, or a replica that is installed, takes a third of the clients' throughput while it lasts.
+/// From this request rate on, a small machine has no spare capacity: moving a batch of slots or installing a replica
+/// costs a third of the clients' throughput while it lasts.
 const HEAVY_RATE_MIN: f64 = 20_000.0;
-/// A rest is so many times as long as the step before it took.
+/// A rest lasts this many times as long as the step before it.
 const LIGHT_REST_FACTOR: u32 = 2;
 const HEAVY_REST_FACTOR: u32 = 9;
-/// What was asked for so long ago counts a third of what is asked for now.
+/// Time constant of the request rate's exponential decay.
 const MEMORY_SECONDS: f64 = 5.0;
 
 #[derive(Debug)]
 pub struct Rests {
-    /// Requests per second of all clients together; `None` until they were counted.
+    /// Requests per second in the whole cluster; `None` before the first measurement.
     rate: Option<f64>,
-    /// Replicas are on their way since then.
+    /// When the current move of replicas began.
     placing: Option<Instant>,
     until: Instant,
 }
@@ -30,18 +32,18 @@ impl Rests {
         Self { rate: None, placing: None, until: Instant::now() }
     }
 
-    /// Clients have made so many requests per second for so long.
+    /// Records that clients made `rate` requests per second over the last `seconds`.
     pub fn note_rate(&mut self, rate: f64, seconds: f64) {
         let known = self.rate.unwrap_or(rate);
         self.rate = Some(rate + (known - rate) * (-seconds / MEMORY_SECONDS).exp());
     }
 
-    /// Clients ask for so much that replicas and slots are not to move at the same time.
+    /// Whether the request rate is so high that replicas and slots should not move at the same time.
     pub fn is_load_heavy(&self) -> bool {
         self.rate >= Some(HEAVY_RATE_MIN)
     }
 
-    /// A batch of slots, or a replica, has arrived.
+    /// Starts the rest that follows a batch of slots or a replica move. `took` is how long that step lasted.
     pub fn note_arrival(&mut self, took: Duration) {
         if self.is_load_heavy() {
             self.rest((took * HEAVY_REST_FACTOR).min(REST_MAX));
@@ -50,14 +52,15 @@ impl Rests {
         }
     }
 
-    /// A node starts, or begins to leave and may hand its leaderships over, upon which all clients ask for the map.
+    /// Records a change of members, which starts a rest under heavy load. A node has started, or has begun to drain and
+    /// may hand over its leaderships, which makes all clients reload the slot map.
     pub fn note_other_members(&mut self) {
         if self.is_load_heavy() {
             self.rest(REST_MAX);
         }
     }
 
-    /// Whether replicas are on their way. To be told again and again.
+    /// Records whether replicas are moving, and starts a rest when they have arrived. Call this every round.
     pub fn note_placing(&mut self, placing: bool) {
         if placing {
             self.placing.get_or_insert_with(Instant::now);

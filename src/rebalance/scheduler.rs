@@ -1,7 +1,9 @@
-//! Decides where replicas and leaders should be, on the node that leads the meta group, and has it written down: one step at a time, each an
-//! entry of the meta group with its reason. The leaders of the groups carry them out (`driver.rs`).
+//! The scheduler decides where replicas, leaders and slots should be. It acts on the node that leads the meta group,
+//! and proposes one step at a time as a meta entry that includes the reason. The leaders of the data groups carry the
+//! steps out (`driver.rs`).
 //!
-//! § Each step names the epoch it was planned for: what a former leader of the meta group, or a late duplicate, still proposes does nothing.
+//! § Each step names the epoch that it was planned for, so a late duplicate or a proposal from a former meta leader has
+//! no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,10 +22,11 @@ use crate::rebalance::placement::{Situation, next_placement};
 use crate::rebalance::slots::{SlotWeights, Unable, next_slots, waits_for_moves};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// While a step is under way.
+/// Replaces `INTERVAL` while a step is in progress.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs until aborted. `node_down_after` is how long a node may be away before its replicas are rebuilt elsewhere.
+/// Runs the scheduler until the task is aborted. `node_down_after` is how long a node may be absent before its replicas
+/// are rebuilt elsewhere.
 pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) {
     let mut watch = Watch::new(node_down_after);
     let (mut looked, mut copied) = (Instant::now(), Instant::now());
@@ -31,10 +34,11 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
     let mut batches = Batches::new(replication.newest_topology());
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
-        // § A process that stood still has watched nothing meanwhile.
+        // § Time during which this process was stalled does not count as absence, because it observed nothing then.
         let passed = looked.elapsed().min(INTERVAL * 2);
         looked = Instant::now();
-        // § A node may be lost before it has created the group that the cluster still lacks to be formed.
+        // § Absences are tracked before the cluster is fully formed, because a node may be lost before it has created a
+        // group that formation still needs.
         let watches = replication.leads_meta() && replication.is_founded();
         let topology = replication.newest_topology();
         batches.look(&topology);
@@ -43,7 +47,7 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
         }
         let leads = replication.leads_meta() && replication.is_formed();
         if leads && !led {
-            // What an earlier leadership knew is old.
+            // This node has just become meta leader. State left over from an earlier leadership is stale.
             (balance, leaders) = (Balance::taken_over(&batches, replication.slot_rates().await), Leaders::default());
         }
         if copied.elapsed() >= LOOK_INTERVAL {
@@ -58,7 +62,7 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
     }
 }
 
-/// True while something is under way.
+/// Runs one round of scheduling. Returns true while work is in progress.
 async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Leaders) -> bool {
     let led = replication.led_everywhere().await;
     let topology = replication.newest_topology();
@@ -68,7 +72,7 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
     {
         leaders.note(&op);
     }
-    // One that is silent would only be waited for once more.
+    // Counting asks every group's leader, so it would wait again for a leader that has just failed to answer.
     if silent.is_empty() {
         balance.count_requests(replication).await;
     }
@@ -77,7 +81,7 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
     for op in finished.collect::<Vec<_>>() {
         propose(replication, &op).await;
     }
-    // What was just proposed has changed the epoch, and with it the plan.
+    // The proposals above have changed the epoch, so plan from the new topology.
     let topology = replication.newest_topology();
     let mut now = situation(replication, &topology, &led);
     now.quiet = balance.is_quiet(&topology);
@@ -95,14 +99,15 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
         propose(replication, op).await;
     }
     let placed = next.is_none() && !now.is_busy();
-    // Groups that are to be dissolved are emptied beside the replicas that move, if clients leave room for it: nodes that leave wait for both.
+    // Groups that are to be dissolved are emptied while replicas are still moving, unless client load is heavy. A
+    // draining node has to wait for both.
     if placed || !(topology.leaving_groups().is_empty() || crowded) {
         place_slots(replication, balance, &unable).await;
     }
     !placed || balance.has_batch()
 }
 
-/// Begins moves of slots if it is time for it.
+/// Starts the next batch of slot moves, if a batch is due.
 async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &Unable) {
     let topology = replication.newest_topology();
     if balance.has_batch() || waits_for_moves(&topology, unable) || !balance.is_due(&topology) {
@@ -110,13 +115,13 @@ async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &
     }
     let weights = match balance.look(replication).await {
         Some(weights) => weights,
-        // A node that leaves does not wait for a group that has nothing to do with it.
+        // Some slot loads are unknown. Use equal weights, so that a draining node need not wait for an unrelated group.
         None if !topology.leaving_groups().is_empty() => SlotWeights::equal(),
         None => return,
     };
     match next_slots(&topology, &weights, unable, balance.tolerance()) {
         Some(op) if balance.may_move(&topology) => {
-            // One that was not taken is planned anew: it has not failed.
+            // A batch whose proposal was not accepted is planned again, and does not count as a failed batch.
             if propose(replication, &op).await
                 && let MetaOp::StartMoves { to, slots, .. } = op
             {
@@ -129,7 +134,8 @@ async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &
     }
 }
 
-/// What is known on this node, which need not lead the meta group if only a plan is to be shown.
+/// Collects the planner's input from what this node knows. Any node may call this to show a plan, not only the meta
+/// leader.
 pub fn situation<'a>(
     replication: &Replication,
     topology: &'a Topology,
@@ -164,12 +170,12 @@ fn silent_groups(topology: &Topology, led: &BTreeMap<GroupId, LedGroup>) -> BTre
     topology.groups().keys().filter(|group| !led.contains_key(group)).copied().collect()
 }
 
-/// Groups that are short of disk space, as their leaders say.
+/// Groups whose leaders report a shortage of disk space.
 fn short_groups(led: &BTreeMap<GroupId, LedGroup>) -> BTreeMap<GroupId, DiskSpace> {
     led.iter().map(|(group, led)| (*group, led.space)).filter(|(_, space)| *space != DiskSpace::Enough).collect()
 }
 
-/// Replicas whose groups have committed a membership without them.
+/// A `Departed` op for each departing replica whose group has committed a membership without it.
 fn departures(topology: &Topology, led: &BTreeMap<GroupId, LedGroup>) -> Vec<MetaOp> {
     let is_done = |led: &LedGroup, info: &GroupInfo| {
         let has_left = led.members.iter().eq(info.replicas.keys()) && led.departing.iter().eq(info.departing.keys());
@@ -180,7 +186,7 @@ fn departures(topology: &Topology, led: &BTreeMap<GroupId, LedGroup>) -> Vec<Met
     replicas.map(|(group, replica)| MetaOp::Departed { group, replica }).collect()
 }
 
-/// Nodes that are to leave and have nothing left, not even a vote in the meta group.
+/// A `Forget` op for each draining node that has neither a data replica nor a vote in the meta group.
 fn removals(replication: &Replication, topology: &Topology) -> Vec<MetaOp> {
     let meta = replication.meta_membership();
     let votes = |node: &NodeId| {
@@ -196,7 +202,7 @@ fn removals(replication: &Replication, topology: &Topology) -> Vec<MetaOp> {
     gone.map(|node| MetaOp::Forget { node }).collect()
 }
 
-/// Whether it was taken.
+/// Proposes `op` to the meta group. Returns whether the op was accepted.
 pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
     match op {
         MetaOp::Place { group, .. } => halts::before("place", group.0).await,
@@ -213,9 +219,10 @@ pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
             tell(replication, before);
             true
         }
-        // Another leader, or another plan: the next round looks again.
+        // The leader has changed or the plan is outdated. The next round plans again.
         Err(error) => {
-            // Without a quorum none is taken; that there is none is told once, by the coordinator.
+            // Without a quorum every proposal fails. The coordinator reports that once, so it is only debug output
+            // here.
             if replication.is_led(GroupId::META) && !matches!(error, ProposeError::NotLeader) {
                 tracing::info!(%error, ?op, "a step of the scheduler was not taken");
             } else {
@@ -226,7 +233,7 @@ pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
     }
 }
 
-/// What the entry has come to, in its own words.
+/// Logs the events that the topology has recorded since epoch `before`.
 fn tell(replication: &Replication, before: crate::cluster::Epoch) {
     let topology = replication.newest_topology();
     for event in topology.events().iter().filter(|event| event.epoch > before) {

@@ -1,4 +1,5 @@
-//! Sends one slot to the leader of its new group: all of it, then what has changed since, again and again, and when the slot is frozen the rest.
+//! Sends one slot to the leader of its target group. The first pass sends all the data, later passes send what has
+//! changed, and the last pass runs after the slot is frozen.
 
 use std::time::Duration;
 
@@ -12,19 +13,23 @@ use crate::raft::{
 };
 use crate::slot::{KeySlot, Slot};
 
-/// A page is one message, unless a key is too long for that.
+/// A page fits in one message, unless a single key is too long for that.
 const PAGE_BYTES_MAX: usize = PART_BYTES;
-/// From the lowest limit of the rate, ten doublings lead to a gigabyte per second.
+/// Limits the passes of `until_little_is_left`. Each pass may double the rate, and ten doublings take the lowest rate
+/// limit to a gigabyte per second.
 const PASSES_MAX: usize = 12;
-/// No sleep is shorter.
+/// The timer's resolution. Shorter sleeps are skipped.
 const TIMER_STEP: Duration = Duration::from_millis(1);
-/// Between two tries of a step; while no client waits, longer each time.
+/// The pause before a step is retried. It doubles with each retry, unless the slot is frozen and clients are waiting.
 const CALL_PAUSE: Duration = Duration::from_millis(10);
-/// A target that changes its leader has all that was staged; so long is one waited for, or the slot would be sent from its beginning each time.
+/// How long a step is retried while the target has no leader. Staged pages survive the target's leader change, so
+/// waiting avoids sending the slot from the start each time.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
-/// Within the time that a slot may be frozen, so that an answer that is lost costs only a part of it.
+/// The time for which a slot may be frozen is divided among this many calls, so that a lost answer uses up only part of
+/// it.
 const FROZEN_CALLS: u32 = 4;
-/// Access marks count seconds: of a slot that was sent faster than this they are not sent again.
+/// If sending the slot took less than this, its access marks are not sent again. The marks only have a resolution of
+/// seconds.
 const MARKS_AGE_MS_MAX: i64 = 250;
 
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +49,7 @@ pub enum SendingError {
 }
 
 impl SendingError {
-    /// Asking again at once would end the same way: the try counts as failed.
+    /// Whether an immediate retry would fail in the same way. Such an error counts as a failed try of the move.
     pub fn is_final(&self) -> bool {
         matches!(self, Self::Call(CallMoveError::RefusedForGood { .. }))
     }
@@ -57,22 +62,23 @@ pub struct Sending<'a> {
     slot: Slot,
     id: MoveId,
     attempt: Attempt,
-    /// Pages sent, and their checksum.
+    /// The number of pages sent so far. `checksum` covers those pages.
     pages: u64,
     checksum: u32,
     page: Vec<u8>,
-    /// What the target has of each bucket.
+    /// For each bucket, the export that the target already has.
     sent: Vec<(KeySlot, Option<BucketExport>)>,
-    /// Of the frozen slot. They alone hold what was overwritten before, and clients are not to wait while that is freed.
+    /// The deltas of the pass over the frozen slot. They hold the last references to overwritten data, and are kept so
+    /// that clients do not wait while that data is freed.
     last_deltas: Vec<Delta>,
-    /// Keys that were told of as sent.
+    /// The number of keys already reported to `Group::note_moved`.
     told: u64,
-    /// The target has the access marks as they were then, or later.
+    /// The target's access marks are at least as recent as this time.
     marked: Timestamp,
     pace: Pace,
-    /// Of all that the group sends.
+    /// The rate limit, shared by all slots that the group is sending.
     bytes_per_second: u64,
-    /// So many times faster go the changes to what was sent.
+    /// The factor by which later passes may exceed the rate limit.
     haste: u32,
 }
 
@@ -112,8 +118,9 @@ impl<'a> Sending<'a> {
         self.check_staged(&answer)
     }
 
-    /// Passes over the slot until one has little to send. Each that has much is followed by one that may be twice as fast, so a slot that is written faster than
-    /// the limit allows takes at most twice as long as another. One that is written faster than it can be sent at all is frozen with more left.
+    /// Repeats passes over the slot until a pass has little to send. After each large pass the rate limit doubles, so a
+    /// slot that is written faster than the limit takes at most twice as long as other slots. A slot that is written
+    /// faster than it can be sent at all is frozen with more data left.
     pub async fn until_little_is_left(&mut self) -> Result<(), SendingError> {
         for pass in 1..=PASSES_MAX {
             let bytes = self.pass(None).await?;
@@ -125,7 +132,8 @@ impl<'a> Sending<'a> {
         Ok(())
     }
 
-    /// The access marks of keys that were read since they were sent. Not of a frozen slot: its clients would wait for a look at every key.
+    /// Sends the access marks of keys that were read after they were sent. This must precede the freeze, because it
+    /// visits every key and the clients of a frozen slot would have to wait for that.
     pub async fn send_marks(&mut self) -> Result<(), SendingError> {
         let now = self.group.time().clock;
         if now.as_ms().saturating_sub(self.marked.as_ms()) > MARKS_AGE_MS_MAX {
@@ -135,7 +143,8 @@ impl<'a> Sending<'a> {
         Ok(())
     }
 
-    /// What has changed until the slot was frozen, and the adoption with it, within `wait_max`.
+    /// Sends the last changes of the frozen slot together with the `Adopt` op. Fails if that takes longer than
+    /// `wait_max`.
     pub async fn finish(&mut self, wait_max: Duration) -> Result<(), SendingError> {
         self.pace = Pace::Frozen { call_max: wait_max / FROZEN_CALLS };
         tokio::time::timeout(wait_max, self.adopt()).await.unwrap_or(Err(SendingError::Late))
@@ -146,7 +155,8 @@ impl<'a> Sending<'a> {
         let Self { id, attempt, pages: number, .. } = *self;
         let page = std::mem::take(&mut self.page);
         let checksum = checksum_of(self.checksum, &page);
-        // § Of the last entry applied, and so of all that anybody was told of this slot.
+        // § This is the stamp of the last applied entry, so it covers every reply that a client has received for this
+        // slot.
         let stamp = self.group.time().stamp;
         let (here, _) = self.group.keyspace().slot_size(self.slot);
         let answer = self.call(&MoveOp::Adopt { id, attempt, number, checksum, stamp }, &page).await?;
@@ -160,8 +170,11 @@ impl<'a> Sending<'a> {
         Ok(())
     }
 
-    /// Err if what was found here does not count. § A replica that leads no more may install a snapshot, and is to be seen half-way through it: buckets with the
-    /// position of the whole and a part of the keys. While the leadership that began the attempt lasts there is none.
+    /// Fails if the move is over, or if the data read from this replica can no longer be trusted.
+    ///
+    /// § A replica that has lost its leadership may install a snapshot, and an export could see it half done: a bucket
+    /// with its final position but only some of its keys. No snapshot is installed while the leadership that began the
+    /// attempt lasts.
     pub fn check(&self) -> Result<(), SendingError> {
         if self.group.leadership() != Some((self.attempt.term, self.attempt.replica)) {
             return Err(SendingError::Deposed);
@@ -173,7 +186,8 @@ impl<'a> Sending<'a> {
         Ok(())
     }
 
-    /// Sends what has changed since the last pass; of a frozen slot, the last page is left in `page`. Bytes found.
+    /// Sends what has changed since the previous pass, and returns its size in bytes. If the slot is frozen, the last
+    /// page is left unsent in `page`.
     async fn pass(&mut self, used_since: Option<Timestamp>) -> Result<usize, SendingError> {
         let mut bytes = 0;
         for bucket in 0..self.sent.len() {
@@ -228,14 +242,16 @@ impl<'a> Sending<'a> {
         let takes = Duration::from_secs_f64(self.page.len() as f64 / self.bytes_per_second as f64);
         match self.haste {
             1 => tokio::time::sleep_until(self.group.sending_turn(takes)).await,
-            // Behind the pages of other slots it would not gain on its clients.
+            // A hastened slot bypasses the group's queue. Behind the pages of other slots it could not catch up with
+            // its clients' writes.
             haste if takes / haste >= TIMER_STEP => tokio::time::sleep(takes / haste).await,
             _ => (),
         }
         self.check()
     }
 
-    /// An answer that was lost is asked for again: a step that was logged already does nothing. Of a frozen slot, until the time is over.
+    /// Sends a step to the target, and retries on failure. Retrying after a lost answer is safe, because a step that
+    /// was already logged has no effect. For a frozen slot, the retries go on until `finish` times out.
     async fn call(&self, step: &MoveOp, page: &[u8]) -> Result<MoveAnswer, SendingError> {
         let (wait_max, tried_max) = match self.pace {
             Pace::Limited => (STEP_WAIT_MAX, LEADERLESS_MAX),
@@ -246,7 +262,8 @@ impl<'a> Sending<'a> {
             match self.replication.call_move(self.to, self.slot, step, page, wait_max).await {
                 Ok(answer) => return Ok(answer),
                 Err(error @ CallMoveError::RefusedForGood { .. }) => return Err(error.into()),
-                // Nothing is there yet that would have to be sent anew. Others are sent meanwhile: see `Turns`.
+                // Nothing has been staged yet, so failing now wastes no work, and other slots can be sent meanwhile
+                // (see `Turns`).
                 Err(error @ CallMoveError::NoSpace(_)) if matches!(step, MoveOp::Begin { .. }) => {
                     return Err(error.into());
                 }
@@ -258,7 +275,7 @@ impl<'a> Sending<'a> {
             tokio::time::sleep(pause).await;
             if self.pace == Pace::Limited {
                 self.check()?;
-                // A page that is refused for another reason is not to be sent over and over.
+                // Back off, so that a page that the target refuses for some other reason is not resent at a high rate.
                 pause *= 2;
             }
         }
@@ -273,7 +290,7 @@ impl<'a> Sending<'a> {
     }
 }
 
-/// Whether clients wait.
+/// Whether the slot is still served and sent at a limited rate, or is frozen and its clients are waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pace {
     Limited,

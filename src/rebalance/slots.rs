@@ -1,46 +1,53 @@
-//! Which slots should be in another group, and why. Pure.
+//! Plans which slots should move to another group, and why. Pure.
 //!
-//! A slot weighs what it costs: its place among 1024, its share of the cluster's bytes, its share of the cluster's requests, in equal parts. Every group
-//! should carry the same weight, within a tenth; slots move from the heaviest groups to the lightest, a batch at a time, as long as that makes the heavier
-//! of the two lighter. A group that is to be dissolved should carry nothing. Slots that an operator has placed stay where they are, and count; the others are
-//! evened out around them, and around groups that are short of disk space.
+//! A slot's weight is the average of three shares: 1/1024 for the slot itself, its share of the cluster's bytes, and
+//! its share of the cluster's requests. Every group should carry the same weight, within a tenth. Slots move in batches
+//! from the heaviest groups to the lightest, as long as a move lowers the higher of the two groups' weights. A group
+//! that is to be dissolved should carry nothing. Slots that an operator has placed count towards their group's weight
+//! but do not move. The other slots are balanced around them, and around groups that are short of disk space.
 //!
-//! Heavy slots go first, where that brings number, bytes and requests closer, each taken by itself. Hundreds of idle ones would make the sums even too, and
-//! leave the requests where they were.
+//! Heavy slots move first, if that brings the two groups closer in slot count, bytes and requests, each compared
+//! separately. Moving hundreds of idle slots would balance the total weights too, but would leave the requests where
+//! they were.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::{DiskSpace, GroupCount, GroupId, GroupInfo, MetaOp, Move, NodeId, Topology};
 use crate::slot::{SLOT_COUNT, Slot};
 
-/// Slots move when a group's weight is further from its share than this part of it, ...
+/// A rebalance starts when a group's weight differs from its share by more than this fraction.
 pub const UNEVEN: f64 = 0.1;
-/// ... and go on to until none is further than this: left at the edge, the least drift would have them move again.
+/// A rebalance continues until no group differs by more than this fraction. If it stopped right at `UNEVEN`, the
+/// slightest drift would start it again.
 pub const EVEN: f64 = 0.03;
-/// Of sums of weights: two groups that differ by one slot must not hand it to and fro.
+/// Allows for rounding errors in sums of weights, so that two groups that differ by one slot do not pass it back and
+/// forth.
 const ROUNDING: f64 = 1e-9;
-/// Slots of one op: between two of them everything is looked at again, and a pause takes effect.
+/// The most slots that one op moves. Between two batches the scheduler plans again, and a pause takes effect.
 const BATCH: usize = 16;
-/// Where clients leave little room. However small a slot is, its move takes some twenty syncs, and sends them for the map.
+/// The batch size under heavy client load. Moving even a tiny slot takes about twenty fsyncs and makes clients reload
+/// the slot map.
 const CROWDED_BATCH: usize = 8;
-/// A slot is heavy from this weight on, that of four ordinary ones. Among the others it matters more that ranges stay whole.
+/// A slot is heavy if it weighs at least as much as four average slots. For lighter slots, keeping ranges contiguous
+/// matters more than their exact weight.
 const HEAVY: f64 = 4.0 / SLOT_COUNT as f64;
-/// A cluster that holds less is evened out by the number of slots.
+/// Bytes are left out of the weights if the cluster holds less than this.
 const BYTES_MIN: u64 = 16 * 1024 * 1024;
-/// Requests per second; the same.
+/// Requests are left out of the weights if the cluster serves fewer than this per second.
 const RATE_MIN: f64 = 500.0;
 
-/// What each slot weighs; together 1.
+/// The weight of each slot. The weights add up to 1.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SlotWeights {
-    /// By number, and by bytes and requests where there are enough of them: what each slot has of it; together 1.
+    /// Each slot's share of the slot count and, if they are large enough to matter, of the bytes and of the requests.
+    /// Each part adds up to 1.
     parts: Vec<Vec<f64>>,
-    /// The heaviest first.
+    /// The heavy slots, heaviest first.
     heavy: Vec<Slot>,
 }
 
 impl SlotWeights {
-    /// `bytes` and requests per second of each of the 1024 slots.
+    /// `bytes` and `rates` hold the size and the requests per second of each of the 1024 slots.
     pub fn new(bytes: &[u64], rates: &[f64]) -> Self {
         let (all_bytes, all_rates) = (bytes.iter().sum::<u64>(), rates.iter().sum::<f64>());
         let mut parts: Vec<Vec<f64>> = vec![vec![1.0 / SLOT_COUNT as f64; SLOT_COUNT]];
@@ -56,7 +63,7 @@ impl SlotWeights {
         Self { heavy, ..weights }
     }
 
-    /// By their number alone.
+    /// Gives every slot the same weight.
     pub fn equal() -> Self {
         Self::new(&[], &[])
     }
@@ -69,7 +76,8 @@ impl SlotWeights {
         self.of(slot) >= HEAVY
     }
 
-    /// For a slot among `from`: whether its move to `to` lessens the sum of the squares of what the two differ by, part by part.
+    /// Returns a test of whether moving a slot from `from` to `to` brings the two sets closer. Their distance is the
+    /// sum, over all parts, of the squared difference between the sets.
     fn brings_closer(&self, from: &BTreeSet<Slot>, to: &BTreeSet<Slot>) -> impl Fn(Slot) -> bool {
         let sum = |part: &[f64], slots: &BTreeSet<Slot>| slots.iter().map(|slot| part[slot.index()]).sum::<f64>();
         let leads: Vec<f64> = self.parts.iter().map(|part| sum(part, from) - sum(part, to)).collect();
@@ -80,21 +88,23 @@ impl SlotWeights {
     }
 }
 
-/// What holds slots back: mostly groups that cannot do their part.
+/// The conditions that restrict slot moves, mostly groups that cannot give or take slots.
 #[derive(Debug, Default)]
 pub struct Unable {
-    /// No leader of theirs is known: a slot on its way from one or to one would hold up all others.
+    /// Groups without a known leader. A move from or to such a group would block all other moves.
     pub silent: BTreeSet<GroupId>,
-    /// Short of disk space, or lately so (`Tight`): they take no slots, and can give them only while their logs take more.
+    /// Groups that are short of disk space, or recently were (`Tight`). They take no slots, and can give slots only
+    /// while their logs still accept entries.
     pub short: BTreeMap<GroupId, DiskSpace>,
-    /// Nodes that are not connected. § The scheduler moves no slot to where it would have fewer copies that are there.
+    /// Nodes that are not connected. § The scheduler never moves a slot to a group in which it would have fewer
+    /// connected replicas.
     pub absent: BTreeSet<NodeId>,
-    /// Clients ask for much.
+    /// The client load is heavy.
     pub crowded: bool,
 }
 
 impl Unable {
-    /// Evenness can wait until each group has a leader, and none is weaker than another.
+    /// Whether balancing must wait, because a group has no leader or is weaker than another group (see `weaker_than`).
     pub fn delays_evenness(&self, topology: &Topology) -> bool {
         let strongest = topology.groups().iter().max_by_key(|(_, info)| self.copies(info));
         !self.silent.is_empty() || strongest.is_some_and(|(group, _)| !self.weaker_than(*group, topology).is_empty())
@@ -104,7 +114,7 @@ impl Unable {
         info.replicas.values().filter(|home| !self.absent.contains(home)).count()
     }
 
-    /// Groups that lack a replica, and have fewer than this one for it.
+    /// The groups that have an absent replica and, as a result, fewer connected replicas than `group`.
     fn weaker_than(&self, group: GroupId, topology: &Topology) -> BTreeSet<GroupId> {
         let own = topology.group(group).map_or(0, |info| self.copies(info));
         let weaker = topology.groups().iter().filter(|(_, info)| self.copies(info) < own.min(info.replicas.len()));
@@ -119,14 +129,17 @@ impl Unable {
         !self.silent.contains(&group) && self.space_of(group) != DiskSpace::Ended
     }
 
-    /// For want of disk space.
+    /// Whether the move is blocked by a lack of disk space.
     fn holds_up(&self, moved: &Move) -> bool {
         moved.held_up_by(|group| self.space_of(group)).is_some()
     }
 }
 
-/// Moves are under way that come first: any, but a node that leaves does not wait for an operator who never stops, and nobody for disk space. The scheduler's own
-/// moves that wait for it come first until they are given up (`balance.rs`).
+/// Whether moves in progress must end before the scheduler starts more. Every move must, with two exceptions:
+///
+/// - An operator's moves do not delay the emptying of a group, or a draining node could wait for ever.
+/// - Moves that are blocked by disk space delay nothing, unless they are the scheduler's own open moves. The scheduler
+///   waits for those until it aborts them (`balance.rs`).
 pub fn waits_for_moves(topology: &Topology, unable: &Unable) -> bool {
     let is_emptied = !topology.leaving_groups().is_empty();
     let is_passed = |moved: &Move| {
@@ -136,7 +149,8 @@ pub fn waits_for_moves(topology: &Topology, unable: &Unable) -> bool {
     topology.moves().any(|(_, moved)| !is_passed(moved))
 }
 
-/// What is to happen to slots next: `None` if all is as it should be, or has to wait. `tolerance`: [`UNEVEN`], or [`EVEN`] once slots have begun to move.
+/// The next batch of slot moves. `None` if the slots are balanced, or if moves have to wait. `tolerance` is [`UNEVEN`],
+/// or [`EVEN`] once slots have begun to move.
 pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable, tolerance: f64) -> Option<MetaOp> {
     if waits_for_moves(topology, unable) {
         return None;
@@ -157,7 +171,7 @@ pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable, t
         let (to, slots) = plan.empty(*group, batch)?;
         (why, to, slots)
     } else if !unable.delays_evenness(topology) && topology.moves().all(|(_, moved)| unable.holds_up(moved)) {
-        // What an operator is emptying is not filled while his moves wait.
+        // A group that an operator is emptying gets no slots while the operator's moves are blocked.
         let by_hand = topology.moves().filter(|(_, moved)| moved.is_open() && moved.by_hand);
         plan.leave_out(unable, by_hand.map(|(_, moved)| moved.from).collect());
         plan.leave_out_overloaded();
@@ -168,15 +182,15 @@ pub fn next_slots(topology: &Topology, weights: &SlotWeights, unable: &Unable, t
     Some(MetaOp::StartMoves { first: topology.next_move(), to, slots, why, by_hand: false })
 }
 
-/// Slots as they would be.
+/// A working copy of the slot assignment, on which a batch is planned.
 struct Plan<'a> {
     weights: &'a SlotWeights,
     slots: BTreeMap<GroupId, BTreeSet<Slot>>,
-    /// Of the groups that are to have slots.
+    /// The weight of each group that takes part in balancing.
     loads: BTreeMap<GroupId, f64>,
-    /// Those that get none, and give what is more than their share.
+    /// Groups that take no slots, but give away what exceeds their share.
     closed: BTreeSet<GroupId>,
-    /// What those of `loads` are to carry together, and each.
+    /// The total weight that the groups in `loads` should carry. `share` is the target for each of them.
     shared: f64,
     share: f64,
     topology: &'a Topology,
@@ -191,7 +205,8 @@ impl<'a> Plan<'a> {
         }
         let load = |slots: &BTreeSet<Slot>| slots.iter().map(|slot| weights.of(*slot)).sum();
         let stays = |group: &GroupId| !leaving.contains(group);
-        // One that an operator has emptied stays so, unless there is no other place for the slots of a group that goes.
+        // A group that an operator has emptied stays empty, unless no other group can take the slots of a group that is
+        // to be dissolved.
         let fills = |group: &GroupId| stays(group) && !topology.is_emptied_by_hand(*group);
         let no_other = !slots.keys().any(fills);
         let staying = slots.iter().filter(|(group, _)| fills(group) || no_other && stays(group));
@@ -200,8 +215,8 @@ impl<'a> Plan<'a> {
         Self { weights, slots, loads, closed: BTreeSet::new(), shared: 1.0, share, topology }
     }
 
-    /// Groups that can give nothing keep what they have; so do those that are `closed`, or short of disk space, if it is less than their share. The others
-    /// share the rest.
+    /// Excludes groups from balancing. A group that cannot give slots keeps what it has. So does a group that is
+    /// `closed` or short of disk space, if it has less than its share. The other groups share the remaining weight.
     fn leave_out(&mut self, unable: &Unable, mut closed: BTreeSet<GroupId>) {
         closed.extend(unable.short.keys());
         let (giving, keeping): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -210,8 +225,9 @@ impl<'a> Plan<'a> {
         self.share_out();
     }
 
-    /// A group that has more than its share and nothing to give, as with one large or busy key, keeps it. The others would never come to a share of which
-    /// that is a part, and none of them would have more than it to give to a new one.
+    /// Excludes each group that exceeds its share but has no slot worth moving, for example because of one large or
+    /// busy key. If its excess were counted, the other groups could never reach their share, and none of them would
+    /// have a surplus to give to a new group.
     fn leave_out_overloaded(&mut self) {
         while let Some(to) = self.lightest() {
             let is_stuck =
@@ -226,7 +242,7 @@ impl<'a> Plan<'a> {
         let (mut rest, mut count) = (self.shared, self.loads.len() as f64);
         let of_closed = self.loads.iter().filter(|(group, _)| self.closed.contains(*group));
         let mut kept: Vec<f64> = of_closed.map(|(_, load)| *load).collect();
-        // Each that keeps less than a share makes the others' larger.
+        // Each closed group that keeps less than a share raises the share of the others.
         kept.sort_by(f64::total_cmp);
         for load in kept {
             if load * count < rest {
@@ -241,7 +257,7 @@ impl<'a> Plan<'a> {
         open.min_by(|one, other| one.1.total_cmp(other.1)).map(|(group, _)| *group)
     }
 
-    /// Those that do not move.
+    /// The group's slots that are not part of a move.
     fn still_slots(&self, group: GroupId) -> impl Iterator<Item = Slot> + Clone + '_ {
         let slots = self.slots.get(&group).into_iter().flatten().copied();
         slots.filter(|slot| self.is_still(*slot))
@@ -251,14 +267,15 @@ impl<'a> Plan<'a> {
         !self.topology.moves().any(|(_, moved)| moved.slot == slot)
     }
 
-    /// The heavy ones among them, the heaviest first.
+    /// The group's heavy slots that are not part of a move, heaviest first.
     fn heavy_slots(&self, group: GroupId) -> impl Iterator<Item = Slot> + '_ {
         let heavy = self.weights.heavy.iter().copied();
         heavy.filter(move |slot| self.slots[&group].contains(slot) && self.is_still(*slot))
     }
 
-    /// That of `slots` with which ranges stay few: one beside a range of `to`. Else it begins a range, as far as can be
-    /// from those of other groups that are to get slots, so that each has room to grow.
+    /// Picks from `slots` so that the number of ranges stays low. It prefers a slot next to a range of `to`. Otherwise
+    /// it starts a new range as far as possible from the other groups that are to get slots, so that each has room to
+    /// grow.
     fn nearest(&self, slots: impl Iterator<Item = Slot> + Clone, to: GroupId) -> Option<Slot> {
         slots.clone().find(|slot| distance(*slot, &self.slots[&to]) == Some(1)).or_else(|| {
             let growing = self.loads.iter().filter(|(group, load)| **group != to && **load < self.share);
@@ -267,7 +284,8 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// What the lightest group takes of one that is to have nothing: as much as makes it as heavy as its share, one slot at least.
+    /// Plans a batch from the group `leaving` to the lightest group. That group takes slots until it reaches its share,
+    /// and always at least one slot.
     fn empty(&mut self, leaving: GroupId, batch: usize) -> Option<(GroupId, BTreeSet<Slot>)> {
         let to = self.lightest()?;
         let mut taken = BTreeSet::new();
@@ -303,7 +321,7 @@ impl<'a> Plan<'a> {
         (!taken.is_empty()).then_some((why, to, taken))
     }
 
-    /// A slot of the heaviest group that has one whose move helps.
+    /// Picks the next slot for `to`, from the heaviest group that has a slot worth moving.
     fn best_for(&self, to: GroupId) -> Option<(GroupId, Slot)> {
         let mut givers: Vec<(GroupId, f64)> = self.loads.iter().map(|(group, load)| (*group, *load)).collect();
         givers.sort_by(|one, other| other.1.total_cmp(&one.1));
@@ -311,7 +329,8 @@ impl<'a> Plan<'a> {
         givers.into_iter().find_map(|(group, _)| Some((group, self.offer(group, to)?)))
     }
 
-    /// Whether a slot may move, and that makes the heavier of the two lighter.
+    /// Returns a test of whether a slot is worth moving: no operator has placed it, and the move lowers the higher of
+    /// the two groups' weights.
     fn helps(&self, from: GroupId, to: GroupId) -> impl Fn(Slot) -> bool + Copy + '_ {
         let room = self.loads[&from] - self.loads[&to] - ROUNDING;
         move |slot| !self.topology.is_held(slot) && self.weights.of(slot) < room
@@ -337,7 +356,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// To the next of `others`, on either side.
+/// The distance from `slot` to the nearest of `others`, in either direction.
 fn distance(slot: Slot, others: &BTreeSet<Slot>) -> Option<usize> {
     let next = others.range(..slot).next_back().into_iter().chain(others.range(slot..).next());
     next.map(|other| other.index().abs_diff(slot.index())).min()

@@ -1,4 +1,4 @@
-//! Plans of slots: they end, even out what can be, and touch nothing else.
+//! Tests of slot plans: they terminate, balance what can be balanced, and move nothing else.
 
 use proptest::prelude::*;
 
@@ -29,12 +29,12 @@ fn finish_those(topology: &mut Topology, wanted: impl Fn(&Move) -> bool) {
     }
 }
 
-/// Ops until nothing is left to do.
+/// Applies ops until the planner has none left, and returns their number.
 fn carry_out(topology: &mut Topology, weights: &SlotWeights) -> usize {
     carry_out_around(&Unable::default(), topology, weights)
 }
 
-/// Moves by hand go on.
+/// Like `carry_out`, but with the restrictions in `unable`. An operator's moves are left unfinished.
 fn carry_out_around(unable: &Unable, topology: &mut Topology, weights: &SlotWeights) -> usize {
     for ops in 0..500 {
         let tolerance = if ops == 0 { UNEVEN } else { EVEN };
@@ -127,7 +127,7 @@ fn a_few_busy_or_large_slots_are_spread_and_the_idle_ones_stay() {
         let mut topology = fixture_topology(3, 3, 3);
         carry_out(&mut topology, &weights);
         assert_eq!((spread(&topology), topology.next_move().0), (vec![2, 2, 2], 5), "four moves");
-        // A new group is not filled with them alone.
+        // A new group is not filled with heavy slots alone.
         add_group(&mut topology);
         carry_out(&mut topology, &weights);
         assert_eq!(spread(&topology), [1, 1, 2, 2]);
@@ -235,7 +235,8 @@ proptest! {
             add_group(&mut topology);
         }
         let weights = SlotWeights::new(&draws, &[0.0; SLOT_COUNT]);
-        // An operator places some, and an end is come to with those where they are; then lets go of them.
+        // An operator places some slots, and the plan must terminate without moving them. Then the operator releases
+        // them.
         let some: BTreeSet<Slot> = Slot::all().step_by(3).take(held).collect();
         move_by_hand(&mut topology, &some, GroupId(1));
         let placed = topology.placed_by_hand().clone();
@@ -299,7 +300,7 @@ fn short(groups: &[(u32, DiskSpace)]) -> Unable {
 
 #[test]
 fn a_group_that_is_short_of_disk_space_gets_no_slots_and_the_others_are_evened_out_around_it() {
-    // It gives what is more than its share, unless it can log nothing. The fourth is new.
+    // The group gives away what exceeds its share, unless its log is full. Group 4 is new.
     for (group, space, keeps, (least, most)) in [
         (2, DiskSpace::Low, false, (231, 281)),
         (2, DiskSpace::Ended, true, (205, 250)),
@@ -335,7 +336,7 @@ fn an_operators_move_that_waits_for_disk_space_holds_up_no_other_and_what_he_emp
     let count = topology.slots_of(new).count();
     assert!((295..=361).contains(&count), "the new group has {count} slots");
 
-    // Cancelled, it is in nobody's way before a group that can log nothing has cleaned up.
+    // Once cancelled, the moves block nothing while they wait for a group with a full log to clean up.
     let ids: Vec<_> = topology.moves().map(|(id, _)| id).collect();
     for id in ids {
         apply(&mut topology, &MetaOp::AbortMove { id, again: false });
@@ -357,7 +358,7 @@ fn a_group_that_goes_is_emptied_into_groups_with_disk_space_also_when_it_is_low_
     let (low, ended) = (DiskSpace::Low, DiskSpace::Ended);
     assert_eq!(target(&[(4, low), (1, low), (2, ended)]), Some(GroupId(3)));
     assert_eq!([target(&[(4, ended)]), target(&[(1, low), (2, low), (3, low)])], [None, None]);
-    // What the scheduler itself has begun it gives up first.
+    // The scheduler's own blocked move must be aborted before it starts another.
     let (first, slots) = (topology.next_move(), topology.slots_of(GroupId(4)).take(1).collect());
     apply(&mut topology, &MetaOp::StartMoves { first, to: GroupId(1), slots, why: String::new(), by_hand: false });
     assert!(waits_for_moves(&topology, &short(&[(1, low)])));

@@ -1,4 +1,4 @@
-//! Which step of which move a group's leader takes next: pure. `moves.rs` takes it.
+//! Chooses which step of which move a group's leader takes next. Pure; `moves.rs` performs the steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,25 +9,28 @@ use crate::cluster::{DiskSpace, GroupId, Move, MoveEnd, MoveId, MoveState, Topol
 use crate::raft::Held;
 use crate::slot::Slot;
 
-/// Slots that a group sends beside each other: each of them waits mostly, for commits of its steps.
+/// How many slots a group sends concurrently. Sending a slot mostly means waiting for its steps to commit.
 const SENT_AT_ONCE: usize = 4;
-/// Outcomes that are logged beside each other, and of which the meta group is told.
+/// How many outcomes a group logs concurrently, and also how many it reports to the meta group concurrently.
 const SETTLED_AT_ONCE: usize = 16;
-/// While other slots are on their way, the meta group is told of outcomes in one go so often: each entry by itself is a sync on every node.
+/// While other slots are still moving, outcomes are reported to the meta group together at this interval, because each
+/// separate entry costs an fsync on every node.
 const FINISH_INTERVAL: Duration = Duration::from_millis(500);
-/// Before the longest delayed tries.
+/// The longest delay before a failed move is tried again.
 const TRY_DELAY_MAX: Duration = Duration::from_secs(16);
-/// Before a group that is short of disk space is asked again to take a slot: those that wait for it would leave the others no turn.
+/// The delay before a group that refused a slot for lack of disk space is asked again. Without it, the moves to that
+/// group would starve the other moves.
 const SPACE_DELAY: Duration = Duration::from_secs(5);
 
-/// What a group has to do for a move, and that one task at a time does.
+/// A step that a group has to take for a move. Only one task at a time works on a given step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Work {
-    /// Another leader has frozen the slot: sending all of it anew would take longer than its clients should wait.
+    /// Abort the move, because its slot is frozen and no task is sending it, typically after a leader change. Sending
+    /// the whole slot again would keep its clients waiting too long.
     GiveUp(MoveId),
-    /// Its outcome is to be logged.
+    /// Log the move's outcome in this group.
     Settle(MoveId),
-    /// The meta group is to hear that it is logged.
+    /// Tell the meta group that this group has logged the outcome.
     Finish(MoveId, MoveEnd),
     Send(MoveId),
 }
@@ -39,20 +42,20 @@ pub struct View<'a> {
     pub is_founded: bool,
     pub space: DiskSpace,
     pub held: &'a dyn Fn(Slot) -> Option<Held>,
-    /// The last move of a slot that ended here.
+    /// Returns the last move of a slot that has ended in this group.
     pub ended: &'a dyn Fn(Slot) -> MoveId,
 }
 
 #[derive(Default)]
 pub struct Turns {
     busy: BTreeSet<(GroupId, Work)>,
-    /// The last move of each group that was begun to be sent: the others have their turn first.
+    /// The move that each group most recently started sending. Moves are sent round-robin, starting after this one.
     last: BTreeMap<GroupId, MoveId>,
-    /// When moves that others of the same slot came before were first seen.
+    /// When each retry of a failed move was first seen. Its delay counts from then.
     seen: BTreeMap<MoveId, Instant>,
-    /// When groups last refused a slot for want of disk space.
+    /// When each group last refused a slot for lack of disk space.
     refused: BTreeMap<GroupId, Instant>,
-    /// Since when groups have had outcomes of which the meta group is to be told.
+    /// Since when each group has had outcomes that it has not reported to the meta group.
     untold: BTreeMap<GroupId, Instant>,
 }
 
@@ -61,22 +64,23 @@ impl Turns {
         self.busy.remove(&(group, work));
     }
 
-    /// By the group that was to take it, for want of disk space.
+    /// Records that the target group `by` has refused a slot for lack of disk space.
     pub fn refused(&mut self, by: GroupId, now: Instant) {
         self.refused.insert(by, now);
     }
 
-    /// What is known of moves, and of groups, that are forgotten is forgotten.
+    /// Drops the state of moves and groups that are no longer in the topology.
     pub fn forget(&mut self, topology: &Topology) {
         self.seen.retain(|id, _| topology.slot_move(*id).is_some());
         self.refused.retain(|group, _| topology.group(*group).is_some());
         self.untold.retain(|group, _| topology.group(*group).is_some());
     }
 
-    /// Some is busy from now on, until `ended`.
+    /// Picks the group's next piece of work, and marks it busy until `ended` is called for it.
     ///
-    /// § First comes what clients wait for, each kind with places of its own: neither what is sent nor a meta group that does not answer must keep
-    /// a slot frozen whose outcome could be asked for, or is known.
+    /// § Work that clients wait for comes first, and each kind of work has its own concurrency limit. A slot whose
+    /// outcome is known, or could be requested, must not stay frozen because other slots are being sent or because
+    /// reports to the meta group get no answer.
     pub fn next(&mut self, view: &View<'_>, now: Instant) -> Option<(Work, Move)> {
         let (work, slot_move) =
             self.next_frozen(view).or_else(|| self.next_over(view, now)).or_else(|| self.next_to_send(view, now))?;
@@ -92,7 +96,8 @@ impl Turns {
         self.busy.iter().filter(|(group, work)| *group == view.group && wanted(work)).count()
     }
 
-    /// § Nothing while the log takes no more: a slot that is frozen then would stay so. A group that is only low on space is emptied, which makes room.
+    /// Picks the next slot to send. § Nothing is sent while the log accepts no entries, because a slot that is frozen
+    /// then would stay frozen. A group that is only low on space still sends, which frees space.
     fn next_to_send<'a>(&mut self, view: &View<'a>, now: Instant) -> Option<(Work, &'a Move)> {
         let sent = self.count(view, |work| matches!(work, Work::Send(_)));
         if view.space == DiskSpace::Ended || sent >= SENT_AT_ONCE {
@@ -114,7 +119,8 @@ impl Turns {
         Some((Work::Send(id), slot_move))
     }
 
-    /// No task is at work on it: its leader, here or elsewhere, is another one now, or could not ask for the outcome.
+    /// Finds a frozen slot that no task is working on. Either the leadership has changed since the freeze, or the task
+    /// ended without obtaining an outcome from the meta group.
     fn next_frozen<'a>(&self, view: &View<'a>) -> Option<(Work, &'a Move)> {
         let mut frozen = started(view).filter(|(id, slot_move)| {
             (view.held)(slot_move.slot) == Some(Held::Frozen { id: *id })
@@ -138,14 +144,16 @@ impl Turns {
             }
         }
         let settling = self.count(view, |work| matches!(work, Work::Settle(_)));
-        // § A group that has not got its founding slots yet would be given this one without it: see `SlotTable::found`.
+        // § A group settles no move before it has its founding slots. Founding would skip the settled slot, and the
+        // group would never own it: see `SlotTable::found`.
         let to_settle = to_settle.filter(|_| view.is_founded && settling < SETTLED_AT_ONCE);
         let finishing = self.count(view, |work| matches!(work, Work::Finish(..)));
         let is_due = self.is_time_to_tell(view, to_finish.is_some(), now);
         to_settle.or(to_finish.filter(|_| is_due && finishing < SETTLED_AT_ONCE))
     }
 
-    /// `has_news`: an outcome is logged of which nobody tells the meta group yet.
+    /// Whether to report outcomes to the meta group now. `has_news` says that an outcome has been logged and no task is
+    /// reporting it yet.
     fn is_time_to_tell(&mut self, view: &View<'_>, has_news: bool, now: Instant) -> bool {
         if !has_news {
             self.untold.remove(&view.group);
@@ -157,13 +165,13 @@ impl Turns {
     }
 }
 
-/// Moves from the group that are under way.
+/// The started moves whose source is this group.
 fn started<'a>(view: &View<'a>) -> impl Iterator<Item = (MoveId, &'a Move)> {
     let own = view.group;
     view.topology.moves().filter(move |(_, moved)| moved.from == own && moved.state == MoveState::Started)
 }
 
-/// How long a move waits that so many have come to nothing before.
+/// How long a move waits before it is sent, after `tries` failed tries.
 fn delay_of(tries: u32) -> Duration {
     let seconds = 1_u64.checked_shl(tries).unwrap_or(u64::MAX) / 2;
     Duration::from_secs(seconds).min(TRY_DELAY_MAX)

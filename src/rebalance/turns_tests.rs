@@ -1,4 +1,4 @@
-//! What comes first, and what does not keep the rest from its turn.
+//! Tests of the order of a move's steps: which work comes first, and that no work starves the rest.
 
 use super::*;
 use crate::cluster::{MOVE_TRIES_MAX, MetaOp, fixture_topology};
@@ -6,7 +6,7 @@ use crate::cluster::{MOVE_TRIES_MAX, MetaOp, fixture_topology};
 const A: GroupId = GroupId(1);
 const B: GroupId = GroupId(2);
 
-/// Group A's view of moves, of the first `count` of its slots to B.
+/// Group A's view while the first `count` of its slots move to group B.
 struct Stage {
     topology: Topology,
     held: BTreeMap<Slot, Held>,
@@ -68,7 +68,7 @@ fn so_many_slots_are_sent_at_once_and_each_has_its_turn() {
     let mut stage = Stage::new(6);
     let ids = stage.ids();
     assert_eq!(stage.all(), ids[..SENT_AT_ONCE].iter().copied().map(Work::Send).collect::<Vec<_>>());
-    // The first fails, and comes again after those that were not tried yet.
+    // The first move fails, and is retried after the moves that have not been tried yet.
     stage.turns.ended(A, Work::Send(ids[0]));
     assert_eq!(stage.all(), [Work::Send(ids[4])]);
     stage.turns.ended(A, Work::Send(ids[1]));
@@ -82,11 +82,12 @@ fn a_frozen_slot_that_nobody_works_on_waits_for_none_that_are_sent() {
     let mut stage = Stage::new(300);
     let ids = stage.ids();
     assert_eq!(stage.all().len(), SENT_AT_ONCE);
-    // One of an earlier leader's, behind all others; and one that is being sent here.
+    // An earlier leader froze the last slot. The other frozen slot is still being sent by this leader.
     stage.freeze(ids[299]);
     stage.freeze(ids[1]);
     assert_eq!(stage.all(), [Work::GiveUp(ids[299])]);
-    // Its task ends without an outcome, the meta group being away: it comes again, and first.
+    // That sending task ends without an outcome because the meta group is unreachable. Its move is then aborted before
+    // other work.
     stage.turns.ended(A, Work::Send(ids[1]));
     assert_eq!(stage.all(), [Work::GiveUp(ids[1]), Work::Send(ids[4])]);
     stage.turns.ended(A, Work::GiveUp(ids[1]));
@@ -171,7 +172,7 @@ fn a_group_that_is_low_on_disk_space_is_emptied_and_one_that_can_log_nothing_fre
         let mut stage = Stage::new(2);
         let ids = stage.ids();
         stage.space = space;
-        // What clients wait for is seen to in any case.
+        // A frozen slot has waiting clients, so it is dealt with whatever the disk space.
         stage.freeze(ids[0]);
         assert_eq!(stage.all(), [Work::GiveUp(ids[0]), Work::Send(ids[1])][..1 + sent], "{space:?}");
     }

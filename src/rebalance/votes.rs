@@ -1,7 +1,7 @@
-//! Who votes in the meta group while nodes are away. Pure.
+//! Chooses the meta group's voters while nodes are absent. Pure.
 //!
-//! The topology wishes voters without a look at who is connected (`Topology::meta_members`), so that a restart moves no vote. Where votes are to move anyway,
-//! they go to nodes that are there.
+//! The topology names its voters regardless of which nodes are connected (`Topology::meta_members`), so that a restart
+//! moves no vote. When votes have to move anyway, this file gives them to nodes that are reachable.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,7 +10,8 @@ use crate::cluster::{META_VOTER_COUNT_SAFE, MetaRole, NodeId, ReplicaId, Topolog
 use crate::raft::MembershipStatus;
 use crate::rebalance::plan::Desired;
 
-/// `reachable`: nodes that the leader is connected to, and its own.
+/// The membership that the meta group should have now. `reachable` holds the leader's node and the connected nodes that
+/// answer it.
 pub fn desired_of_meta(topology: &Topology, status: &MembershipStatus, reachable: &BTreeSet<NodeId>) -> Desired {
     let members = topology.meta_members();
     let node_of = |replica: &ReplicaId| members[replica].0;
@@ -31,8 +32,9 @@ pub fn desired_of_meta(topology: &Topology, status: &MembershipStatus, reachable
     };
     let one_leaves = !members.keys().all(stays);
     for replica in away {
-        // § Of five voters with one away, three would be left with that one among them. And one that is away cannot get a vote, nor can any other in the same
-        // change: the dead would keep theirs beside living learners.
+        // § An absent node's vote goes to a reachable spare. Otherwise, shrinking five voters to three could leave the
+        // absent node among the three. Also, an absent node cannot be promoted and would block every other promotion in
+        // the same change, so dead nodes would keep their votes while live nodes stay learners.
         if !spare.is_empty() {
             voters.remove(&replica);
             spare.sort_by_key(|spare| (neighbour_count(spare, &voters), !votes(spare), *spare));
@@ -42,14 +44,15 @@ pub fn desired_of_meta(topology: &Topology, status: &MembershipStatus, reachable
             voters.remove(&replica);
         }
     }
-    // Four outlast no more than three, and less if one of them is away.
+    // Four voters tolerate no more failures than three, and fewer if one of the four is absent.
     if voters.len() == META_VOTER_COUNT_SAFE + 1 {
         let worth =
             |it: &ReplicaId| (is_there(it), stays(it), Reverse(neighbour_count(it, &voters)), votes(it), Reverse(*it));
         let least = voters.iter().copied().min_by_key(worth);
         voters.retain(|voter| Some(*voter) != least);
     }
-    // § No change makes the next failure stop the group while the node that would prevent it may be back in a moment. One that leaves waits for that.
+    // § Keep the present voters if the change would let one more failure stop the group, and the absent node that would
+    // prevent this may return shortly. A draining node has to wait for that return.
     let outlasts_one = |voters: &BTreeSet<ReplicaId>| count_there(voters) > voters.len() / 2 + 1;
     let one_is_awaited = voters.iter().any(|voter| !is_there(voter) && !is_lost(voter));
     if one_is_awaited && !status.joint && outlasts_one(&present) && !outlasts_one(&voters) {
@@ -66,18 +69,18 @@ mod tests {
     use crate::cluster::{MetaOp, fixture_node, fixture_topology};
     use crate::rebalance::plan::{Step, next_step};
 
-    /// Nodes by their numbers, from 1.
+    /// A scenario in which nodes are named by their numbers, from 1.
     #[derive(Debug, Clone, Copy, Default)]
     struct Case<'a> {
         nodes: u8,
         leaving: &'a [u8],
         away: &'a [u8],
-        /// Of those that are away.
+        /// The nodes in `away` that are given up.
         lost: &'a [u8],
     }
 
     impl Case<'_> {
-        /// `None` if it is refused.
+        /// The scenario's topology, or `None` if the topology refuses one of its ops.
         fn topology(&self) -> Option<Topology> {
             let mut topology = fixture_topology(self.nodes.into(), 1, 1);
             for node in self.leaving.iter().copied().map(fixture_node) {
@@ -89,7 +92,7 @@ mod tests {
             Some(topology)
         }
 
-        /// The voters when nothing is changed any more.
+        /// Applies steps, starting from the voters `voting`, and returns the voters once they no longer change.
         fn settle(&self, topology: &Topology, voting: &[u8]) -> Vec<u8> {
             let replica = |number: &u8| topology.meta_replica_on(fixture_node(*number)).expect("a member");
             let all = || 1..=self.nodes;
@@ -112,7 +115,7 @@ mod tests {
             panic!("votes move for ever from {voting:?}: {self:?}");
         }
 
-        /// Failures that these voters outlast; negative without a quorum.
+        /// How many more failures these voters tolerate; negative if they have no quorum.
         fn margin(&self, voters: &[u8]) -> isize {
             voters.iter().filter(|voter| !self.away.contains(voter)).count() as isize - (voters.len() as isize / 2 + 1)
         }
