@@ -1,8 +1,8 @@
-//! What the ops of the scheduler and of operators do to a topology: replicas that move, leaders that are preferred elsewhere, nodes that are
-//! away, nodes that leave.
+//! How the scheduler's and operators' ops change the topology: moving replicas, choosing preferred leaders, recording
+//! absent nodes and draining nodes.
 //!
-//! § A replica that is to go stays where it is, as `departing`, until the group's leader has committed a membership without it: its node
-//! would otherwise stop a voter, or the leader, that the group still counts on.
+//! § A replica that is being removed stays in the topology, as `departing`, until the group's leader has committed a
+//! membership without it. Otherwise its node would stop a voter, or even the leader, that the group still depends on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,32 +12,35 @@ use super::{Epoch, GroupId, GroupInfo, MetaError, MetaOutcome, NodeId, ReplicaId
 use crate::planted::{self, Bug};
 use crate::slot::{SLOT_COUNT, Slot};
 
-/// A group with less than this of an even number of slots, in per cent, is small: it is dissolved before any other.
+/// A group is small if it has less than this percentage of an equal share of the slots. Small groups are dissolved
+/// first.
 const SMALL_PERCENT: usize = 75;
 
-/// How long a node has been seen to be away.
+/// How long a node has been observed to be absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absence {
-    /// Milliseconds that meta leaders have watched it being away. Less than it really was: time that nobody watched does not count.
+    /// The milliseconds of absence that meta leaders have observed. The real absence is longer, because unobserved time
+    /// does not count.
     pub counted_ms: u64,
-    /// Its replicas are rebuilt elsewhere.
+    /// The node has been absent for so long that its replicas are rebuilt elsewhere.
     pub given_up: bool,
 }
 
-/// A node that is to leave.
+/// A node that is leaving the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Draining {
-    /// Who gets its replicas, where that is possible. `None`: whoever has the fewest.
+    /// The node that takes over its replicas where possible. With `None`, each replica goes to the node that has the
+    /// fewest.
     pub successor: Option<NodeId>,
 }
 
-/// The node that is to lead a group; the first one's is dissolved first.
+/// Classifies a group by its preferred leader's node. Groups of an earlier variant are dissolved first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum LeaderKind {
-    /// No leadership has to be handed over if its group goes with it.
+    /// The node is draining. Dissolving its group saves a hand-over.
     Leaves,
     Other,
-    /// It leaves, and its successor has no group yet.
+    /// The node is draining, and has a successor that leads no group yet.
     HasHeir,
 }
 
@@ -46,7 +49,7 @@ impl Topology {
         self.absent.get(&node).copied()
     }
 
-    /// Away for so long that its replicas are rebuilt elsewhere.
+    /// Whether the node has been absent for so long that its replicas are rebuilt elsewhere.
     pub fn is_given_up(&self, node: NodeId) -> bool {
         self.absence_of(node).is_some_and(|absence| absence.given_up)
     }
@@ -55,7 +58,7 @@ impl Topology {
         self.draining.get(&node).copied()
     }
 
-    /// Members that do not leave.
+    /// The members that are not draining.
     pub fn staying(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.keys().copied().filter(|node| !self.draining.contains_key(node))
     }
@@ -64,7 +67,8 @@ impl Topology {
         self.paused
     }
 
-    /// § The step was planned for one topology. A late duplicate, or a plan that another overtook, does nothing.
+    /// § A step is valid only for the topology that it was planned for. A late duplicate, or a plan that another change
+    /// has overtaken, has no effect.
     pub(super) fn check_epoch(&self, epoch: Epoch) -> Result<(), MetaError> {
         if self.epoch == epoch { Ok(()) } else { Err(MetaError::Outdated { planned: epoch, now: self.epoch }) }
     }
@@ -99,7 +103,8 @@ impl Topology {
         Ok(MetaOutcome::Changed)
     }
 
-    /// § A replica that is to go has its id, its votes and its log until `Departed` is logged; after that, never again.
+    /// Reverts a replica move. § A departing replica keeps its id, its votes and its log until `Departed` is logged, so
+    /// it can be kept until then, but never afterwards.
     pub(super) fn keep(
         &mut self,
         group: GroupId,
@@ -146,17 +151,19 @@ impl Topology {
         Ok(MetaOutcome::Changed)
     }
 
-    /// To be called whenever a node is away, is back or is replaced.
+    /// Must be called whenever a node becomes absent, returns or is replaced.
     ///
-    /// § A node that founds the cluster may be lost for good before it has created its groups. Until they are created they commit nothing, and
-    /// while they commit nothing no other node may take its place: so another replica creates them.
+    /// § A founding node may be lost for good before it has initialized its groups. Until they are initialized the
+    /// groups commit nothing, so no other node can replace the lost one. Another founding replica therefore has to
+    /// initialize them.
     pub(super) fn name_initializers(&mut self) {
         let absent = &self.absent;
         let is_away = |home| absent.contains_key(&home) && !planted::is(Bug::LostInitializerStays);
         self.groups.values_mut().for_each(|info| info.name_initializer(is_away));
     }
 
-    /// `gone`: the operator says that the node will not come back, so nobody waits for it.
+    /// Marks the node as draining. `gone` is the operator's promise that the node will not come back, so it is given up
+    /// at once.
     pub(super) fn drain(
         &mut self,
         node: NodeId,
@@ -174,9 +181,11 @@ impl Topology {
         if let Some(new) = successor.filter(|new| *new == node || self.draining.contains_key(new)) {
             return Err(MetaError::Leaves(new));
         }
-        // Who is up the meta group does not know. The node that was asked has counted those; see `Replication::drain`.
+        // The topology does not say which nodes are up. The node that the operator asked has checked that; see
+        // `Replication::drain`.
         match self.check_places_without(node, |other| !self.is_given_up(other)) {
-            // Groups in memory may be waiting for this word, however few nodes are left.
+            // In-memory groups may need the write-off before they can be reset, so it is accepted however few nodes are
+            // left.
             Err(MetaError::TooFewNodes { left: 1.., .. }) if self.is_written_off(node) => (),
             checked => checked?,
         }
@@ -193,7 +202,8 @@ impl Topology {
         Ok(MetaOutcome::Changed)
     }
 
-    /// What it has given up already comes back as replicas do: where they are wanting, or for evenness.
+    /// Cancels the node's removal. Replicas that have already moved off the node return only through normal placement,
+    /// when a group lacks a replica or for balance.
     pub(super) fn stay(&mut self, node: NodeId) -> Result<MetaOutcome, MetaError> {
         if self.forgotten.contains(&node) {
             return Err(MetaError::WasForgotten(node));
@@ -204,7 +214,7 @@ impl Topology {
         if self.draining.remove(&node).is_none() {
             return Ok(MetaOutcome::Unchanged);
         }
-        // Whoever said that it would not come back takes that back as well; what was counted stays.
+        // This also withdraws the promise that the node will not come back. The absence counted so far is kept.
         self.losses.written_off.remove(&node);
         if let Some(absence) = self.absence_of(node) {
             self.note_absence(node, Absence { given_up: false, ..absence })?;
@@ -212,7 +222,8 @@ impl Topology {
         Ok(MetaOutcome::Changed)
     }
 
-    /// § A removal is no reason to hold fewer copies than were asked for. Where the cluster is too small to hold them anyway there is nothing to keep.
+    /// Checks that enough nodes would be left without `node`. § A removal must not leave fewer replicas than are
+    /// configured. A cluster that is already too small for that number is exempt.
     pub fn check_places_without(&self, node: NodeId, is_able: impl Fn(NodeId) -> bool) -> Result<(), MetaError> {
         let others: Vec<NodeId> = self.staying().filter(|other| *other != node).collect();
         if others.is_empty() {
@@ -227,8 +238,11 @@ impl Topology {
         Ok(())
     }
 
-    /// Nodes whose replicas need another place if this one leaves: itself, and those that leave already. § Those were let go because there was this one, even
-    /// if it holds nothing yet; without it their replicas would be given up for want of a place.
+    /// The nodes whose replicas need a new place if `node` leaves: `node` itself and the nodes that are already
+    /// draining.
+    ///
+    /// § Those nodes were allowed to drain because `node` was available, even if it holds nothing yet. Without it,
+    /// their replicas would be dropped for lack of a place.
     pub fn counting_on(&self, node: NodeId) -> impl Iterator<Item = NodeId> + '_ {
         let leaving =
             self.nodes.keys().copied().filter(move |other| *other == node || self.draining.contains_key(other));
@@ -258,7 +272,8 @@ impl Topology {
         Ok(MetaOutcome::Changed)
     }
 
-    /// § Only a group that nothing belongs to any more: its replicas are deleted as their nodes hear of it.
+    /// § Only a group without slots and moves may be dissolved, because each node deletes its replica as soon as it
+    /// learns of this.
     pub(super) fn dissolve(&mut self, group: GroupId) -> Result<MetaOutcome, MetaError> {
         if !self.groups.contains_key(&group) {
             return Err(MetaError::UnknownGroup(group));
@@ -270,7 +285,7 @@ impl Topology {
         Ok(MetaOutcome::Changed)
     }
 
-    /// It has slots, or one is on its way to it or from it.
+    /// Whether the group has slots, or is the source or target of a move.
     pub fn is_in_use(&self, group: GroupId) -> bool {
         self.slots.contains(&group) || self.moves().any(|(_, moved)| moved.from == group || moved.to == group)
     }
@@ -279,21 +294,25 @@ impl Topology {
         self.groups.keys().copied().filter(|group| self.is_in_use(*group))
     }
 
-    /// There has never been a group with this id, or a later one. Ids rise: one below it that is not there was dissolved.
+    /// No group has had this id or a greater one yet. Ids only rise, so a missing group with a smaller id was
+    /// dissolved.
     pub fn next_group(&self) -> GroupId {
         self.next_group
     }
 
-    /// Groups that there are too many, whose slots go to the others: first those that are small (`SMALL_PERCENT`), the smallest of them;
-    /// then by their `LeaderKind`; then the newest.
+    /// The surplus groups, whose slots go to the other groups so that they can be dissolved. Small groups
+    /// (`SMALL_PERCENT`) are chosen first, the smallest first. Then `LeaderKind` decides, and then the newest group is
+    /// chosen.
     ///
-    /// § One that is being emptied stays the one that leaves, whatever becomes of its leader once it has given a quarter: it only shrinks, and the others only grow.
+    /// § The choice is stable. Once a group has given away a quarter of its share, it remains chosen whatever happens
+    /// to its leader, because it only shrinks and the other groups only grow.
     pub fn leaving_groups(&self) -> BTreeSet<GroupId> {
         let many = self.wished_groups().map_or(0, |wished| self.groups.len().saturating_sub(wished));
         if many == 0 {
             return BTreeSet::new();
         }
-        // What is still on its way to a group would have to leave it again; what is on its way from one, it has.
+        // A moving slot counts for both groups: the source still has it, and the target would have to give it away
+        // again.
         let to = self.moves().filter(|(_, moved)| moved.is_open()).map(|(_, moved)| moved.to);
         let mut counts: BTreeMap<GroupId, usize> = BTreeMap::new();
         self.slots.iter().copied().chain(to).for_each(|group| *counts.entry(group).or_default() += 1);
@@ -314,12 +333,13 @@ impl Topology {
         }
     }
 
-    /// Groups that an operator has moved slots to or from, with the slots that he has put there; until he has them evened out.
+    /// Groups that an operator has moved slots to or from, each with the slots that the operator placed in it. A
+    /// request to rebalance clears this.
     pub fn placed_by_hand(&self) -> &BTreeMap<GroupId, BTreeSet<Slot>> {
         &self.placed_by_hand
     }
 
-    /// How many slots the scheduler is not to even out.
+    /// The number of *held* slots: slots that an operator has placed, and that the scheduler does not move for balance.
     pub fn held_count(&self) -> usize {
         self.placed_by_hand.values().map(BTreeSet::len).sum()
     }
@@ -328,19 +348,21 @@ impl Topology {
         self.placed_by_hand.get(&self.group_of(slot)).is_some_and(|held| held.contains(&slot))
     }
 
-    /// An operator has moved the last of its slots away, as before the node that leads it is removed.
+    /// Whether an operator has moved the group's last slot away, as is common before removing the node that leads the
+    /// group.
     pub fn is_emptied_by_hand(&self, group: GroupId) -> bool {
         self.placed_by_hand.contains_key(&group) && !self.slots.contains(&group)
     }
 
-    /// Those of them that get no slots by themselves; one that is to be dissolved needs none.
+    /// The groups that an operator has emptied, and to which the scheduler therefore gives no slots. Groups that are to
+    /// be dissolved are omitted, since they need no slots.
     pub fn groups_held_empty(&self) -> impl Iterator<Item = GroupId> + '_ {
         let leaving = self.leaving_groups();
         let is_empty = move |group: &GroupId| self.is_emptied_by_hand(*group) && !leaving.contains(group);
         self.groups.keys().copied().filter(is_empty)
     }
 
-    /// The slot has changed hands.
+    /// Updates `placed_by_hand` after a slot has changed owner.
     pub(super) fn note_placed(&mut self, slot: Slot, from: GroupId, to: GroupId, by_hand: bool) {
         if let Some(held) = self.placed_by_hand.get_mut(&from) {
             held.remove(&slot);
@@ -361,8 +383,8 @@ impl Topology {
         }
     }
 
-    /// The feature level that entries are written with. § What an op means is selected by the level of its entry, so a node of another version
-    /// that applies it does the same, and a level is used only when every node knows it.
+    /// The feature level at which entries are written. § An op's meaning depends on the level of its entry, so nodes of
+    /// different versions apply it in the same way. A level is used only once every node supports it.
     pub fn level(&self) -> u16 {
         self.level
     }
@@ -379,7 +401,7 @@ impl Topology {
         MetaOutcome::Changed
     }
 
-    /// How often an operator has told the scheduler to even out slots.
+    /// How many times an operator has asked the scheduler to rebalance slots.
     pub fn evening_asked(&self) -> u64 {
         self.evening_asked
     }
@@ -390,7 +412,8 @@ impl Topology {
         MetaOutcome::Changed
     }
 
-    /// Nothing changes but that there is an event.
+    /// Checks that the groups exist, for ops that only record an event. It returns `Changed` so that the event is
+    /// recorded.
     pub(super) fn check_known(&self, groups: &BTreeSet<GroupId>) -> Result<MetaOutcome, MetaError> {
         match groups.iter().find(|group| !self.groups.contains_key(group)) {
             Some(group) => Err(MetaError::UnknownGroup(*group)),
@@ -410,17 +433,18 @@ impl Topology {
 }
 
 impl GroupInfo {
-    /// Nodes that have a replica, those that are to give it up included.
+    /// The nodes that have a replica of the group, including departing replicas.
     pub fn homes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.replicas.values().chain(self.departing.values()).copied()
     }
 
-    /// The node that has the replica, or is to get it.
+    /// The node that hosts the replica, or is to host it.
     pub fn home_of(&self, replica: ReplicaId) -> Option<NodeId> {
         self.replicas.get(&replica).or_else(|| self.departing.get(&replica)).copied()
     }
 
-    /// `heir` is preferred if the replica was; without one any other is.
+    /// Marks `stale` as departing. If it was the preferred leader, `heir` becomes preferred or, without an heir, any
+    /// other replica.
     fn depart(&mut self, stale: ReplicaId, heir: Option<ReplicaId>) {
         let home = self.replicas.remove(&stale).expect("the caller has looked");
         self.departing.insert(stale, home);

@@ -1,4 +1,4 @@
-//! Replicas that move, nodes that are away, nodes that leave; and the story that the events tell of it.
+//! Tests of replica moves, absent nodes and draining nodes, and of the events that they record.
 
 use super::fixture::{info, node, topology};
 use super::{
@@ -29,7 +29,7 @@ fn replica_on(topology: &Topology, number: u8) -> ReplicaId {
     topology.replicas_on(node(number)).find(|(group, _)| *group == FIRST).expect("it has one").1
 }
 
-/// One of the ops of `changes.rs`, for sequences that are drawn; also ones that make no sense.
+/// Builds one of the ops of `changes.rs` from random numbers, for random sequences. The op may be invalid.
 pub(super) fn op(topology: &Topology, kind: u8, number: u8, at: u8) -> MetaOp {
     let group = GroupId(u32::from(at) % 4);
     let replicas =
@@ -171,7 +171,7 @@ fn a_removal_is_refused_if_too_few_nodes_would_be_left() {
     let without = |able: &[u8]| three.check_places_without(node(1), |other| able.iter().any(|one| node(*one) == other));
     assert_eq!(without(&[1, 2, 3, 4]), Ok(()));
     assert_eq!(without(&[1, 2, 3]), Err(MetaError::TooFewNodes { left: 2, replicas: 3 }));
-    // It holds nothing yet, and nobody counts on it.
+    // Node 4 holds no replica yet, and no draining node depends on it.
     assert_eq!(three.clone().apply(&drain(4, None, false)), Ok(MetaOutcome::Changed));
     assert_eq!(three.apply(&drain(1, Some(1), false)), Err(MetaError::Leaves(node(1))));
     assert_eq!(three.apply(&drain(1, Some(4), true)), Ok(MetaOutcome::Changed));

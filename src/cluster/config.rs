@@ -1,9 +1,9 @@
 //! Cluster-wide parameters such as `maxmemory`, as the meta group stores them: a map from name to text. This file does
 //! not know what the names mean; `config/parameters.rs` lists them.
 //!
-//! § The parameters exist from feature level 2 on. They are encoded behind everything that release 0.1 reads, and only
-//! if there are any, so a topology of level 1 has the bytes that it has in 0.1. Release 0.1 ignores trailing bytes, so
-//! it can still read a later topology far enough to say that its level is too new.
+//! § The parameters exist from feature level 2 on. They are encoded after everything that release 0.1 reads, and only
+//! if there are any, so a topology of level 1 has the same bytes as in 0.1. Release 0.1 ignores trailing bytes, so it
+//! can still read a later topology far enough to say that its level is too new.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::cluster::proxies::Proxies;
 
 /// The feature level that introduced cluster-wide parameters.
 pub const CONFIG_LEVEL: u16 = 2;
-/// Total bytes of all names and values. The parameters are part of every copy of the topology.
+/// The limit on the total bytes of all names and values. The parameters are part of every copy of the topology.
 pub(super) const CONFIG_BYTES_MAX: usize = 64 << 10;
 /// How many of the latest requests are remembered to detect duplicates.
 const REQUESTS_KEPT: usize = 256;
@@ -37,7 +37,7 @@ pub struct ClusterConfig {
     requests: VecDeque<u64>,
 }
 
-/// A change of some parameters, applied to all of them or none.
+/// A change of some parameters, which is applied completely or not at all.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigChange {
     pub source: ConfigSource,
@@ -53,9 +53,11 @@ pub enum ConfigSource {
     Command { request: u64 },
     /// A member was restarted with other flags.
     Restart { request: u64 },
-    /// A founding node's flags. § They set only parameters without a value, because they may be logged after a CONFIG SET.
+    /// A founding node's flags. § They set only parameters that have no value yet, because they may be logged after a
+    /// CONFIG SET.
     Founding,
-    /// The meta leader's values after the rise to [`CONFIG_LEVEL`]. They also set only parameters without a value.
+    /// The meta leader's values after the rise to [`CONFIG_LEVEL`]. They also set only parameters that have no value
+    /// yet.
     Upgrade,
 }
 
@@ -103,8 +105,8 @@ impl Topology {
         (self.level >= CONFIG_LEVEL && !self.config.awaits_leader).then_some(&self.config)
     }
 
-    /// The part of the topology that its `Serialize` form lacks. § Whoever stores or sends a topology appends this at
-    /// the very end. Empty below [`CONFIG_LEVEL`].
+    /// Encodes the part of the topology that its `Serialize` form lacks. § Code that stores or sends a topology must
+    /// append this at the very end. Empty below [`CONFIG_LEVEL`].
     pub fn encode_trailer(&self) -> Vec<u8> {
         let Self { config, libraries, group_policy, key_rollout, users, losses, proxies, zones, .. } = self;
         let uses_level_3 = *proxies != Proxies::default() || self.last_backup.is_some() || *zones != Zones::default();

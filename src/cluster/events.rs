@@ -1,8 +1,8 @@
-//! What was decided about the cluster, when, and why: the newest in the topology, older ones beside it in the meta group's state (`raft/group/meta.rs`),
-//! so that every node can tell the story.
+//! The cluster's event history: what was decided, when, and why. The newest events are in the topology, and older
+//! events are in an archive in the meta group's state (`raft/group/meta.rs`), so every node can show the history.
 //!
-//! An event is written as an entry of the meta group is applied, from what the entry says and what it did. Its time is the entry's, so all
-//! nodes hold the same list.
+//! An event is created when a meta entry is applied, from the entry's op and its outcome. It carries the entry's time,
+//! so all nodes hold the same list.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,39 +12,42 @@ use super::{Epoch, GroupId, MetaOp, MetaOutcome, Move, MoveId, MoveState, NodeId
 use crate::clock::Timestamp;
 
 const ON_REQUEST: &str = "an operator asked for it";
-/// In the topology, which is copied and written down at each change.
+/// The most events kept in the topology, which is copied and written to disk at every change.
 const RECENT_COUNT_MAX: usize = 256;
-/// Beside it: some 10 MB, of a thousand nodes that come and go. A node that flaps for years must not fill the memory of all.
+/// The most events kept in the archive: about 10 MB, enough for a thousand nodes to join and leave. A node that flaps
+/// for years must not fill every node's memory.
 const ARCHIVED_COUNT_MAX: usize = 50_000;
-/// Bytes of a reason; what is longer is cut.
+/// A reason that is longer than this is truncated.
 pub const REASON_BYTES_MAX: usize = 400;
-/// Of an event about many.
+/// The most groups that one event lists by id.
 const GROUPS_LISTED: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// The wall clock of the meta leader that proposed it.
+    /// The wall-clock time of the meta leader that proposed the change.
     pub at: Timestamp,
-    /// Of the topology with this change, or with the last of those that it sums up.
+    /// The topology's epoch after this change. For a merged event, the epoch after the last of its changes.
     pub epoch: Epoch,
     pub what: String,
-    /// Empty if `what` says it all.
+    /// Empty if `what` needs no reason.
     pub why: String,
 }
 
-/// Begins the reason of moves that are a job of their own; the slots follow.
+/// The prefix of the reason when an operator names the slots to move; the slots follow it. Such moves always start a
+/// job of their own.
 pub const SLOTS_NAMED: &str = "an operator named slot(s) ";
 const MOVES_BEGIN: &str = " slot(s) are to move from group ";
 const MOVES_GIVEN_UP: &str = " slot(s) stay in ";
 const MOVES_END: &str = " slots, and no more are on the way to it";
 
-/// Batches that follow each other within this time are of one job.
+/// Batches of moves that follow each other within this time belong to the same job.
 const JOB_PAUSE_MS_MAX: i64 = 10_000;
 
-/// Appends.
+/// Appends `event`, or merges it into an earlier event of the same job.
 ///
-/// The scheduler moves slots a batch at a time, redis-cli and a cancelled job one after the other: what goes on to one group for one reason is told once, with the
-/// sum, and with the time and reason of its beginning; and its end once.
+/// The scheduler moves slots in batches, while redis-cli moves them, and a cancellation aborts them, one by one. Moves
+/// to the same group for the same reason form a *job*. A job is recorded as one event, with the total number of slots
+/// and the time and reason of its start. Its end is recorded once as well.
 pub(super) fn note(events: &mut VecDeque<Event>, event: Event) {
     match beginning_of(events, &event) {
         Some(at) => {
@@ -58,7 +61,7 @@ pub(super) fn note(events: &mut VecDeque<Event>, event: Event) {
     }
 }
 
-/// Where the job was told of that this event goes on with.
+/// The index of the earlier event whose job `event` continues, if there is one.
 fn beginning_of(events: &VecDeque<Event>, event: &Event) -> Option<usize> {
     let (_, rest) = counted(&event.what)?;
     let Some((from, to)) = ends(rest) else {
@@ -69,10 +72,10 @@ fn beginning_of(events: &VecDeque<Event>, event: &Event) -> Option<usize> {
     if event.at.as_ms().saturating_sub(last.at.as_ms()) > JOB_PAUSE_MS_MAX || event.why.starts_with(SLOTS_NAMED) {
         return None;
     }
-    // Replicas and leaderships move beside slots. Whatever else happens begins another part of the story.
+    // Replicas and leaderships move at the same time as slots, so their events do not end a job. Any other event does.
     let is_beside =
         |what: &str| what.starts_with("a replica ") || what.starts_with("group") && !what.ends_with("dissolved");
-    // Where a group both gets and gives, the order is the story.
+    // If a group both receives and gives slots, the order of the moves matters and they are not merged.
     let is_among = |group: &str, sources: &str| sources.split(", ").any(|source| source == group);
     let leave_others =
         |what: &str| ends(what).is_some_and(|(gives, gets)| !is_among(to, gives) && !is_among(gets, from));
@@ -80,7 +83,7 @@ fn beginning_of(events: &VecDeque<Event>, event: &Event) -> Option<usize> {
         |other: &Event| is_beside(&other.what) || leave_others(&other.what) && kind(&other.why) == kind(&event.why);
     let mut part = (0..events.len()).rev().take_while(|at| goes_on(&events[*at]));
     let at = part.find(|at| ends(&events[*at].what).is_some_and(|(_, theirs)| theirs == to))?;
-    // Not across a time in which nothing was under way.
+    // Events are not merged across an idle period.
     let rested = |next: usize| {
         let paused = events[next].at.as_ms().saturating_sub(events[next - 1].at.as_ms()) > JOB_PAUSE_MS_MAX;
         paused && filled(&events[next - 1].what).is_some()
@@ -88,7 +91,7 @@ fn beginning_of(events: &VecDeque<Event>, event: &Event) -> Option<usize> {
     (!(at + 1..events.len()).any(rested)).then_some(at)
 }
 
-/// Two events of one job as one.
+/// Merges the texts of two events of the same job.
 fn summed(first: &str, next: &str) -> String {
     let [(count, rest), (more, _)] = [first, next].map(|what| counted(what).unwrap_or_default());
     let count = count.saturating_add(more);
@@ -102,18 +105,19 @@ fn begun(count: usize, sources: &BTreeSet<GroupId>, to: impl std::fmt::Display) 
     format!("{count}{MOVES_BEGIN}{} to group {to}", sources.join(", "))
 }
 
-/// From which groups slots begin to move, and to which.
+/// Parses the source groups and the target group from the text of an event that starts moves.
 fn ends(what: &str) -> Option<(&str, &str)> {
     what.split_once(MOVES_BEGIN)?.1.split_once(" to group ")
 }
 
-/// How many slots begin to move or stay, and where.
+/// Splits the text of an event that starts or aborts moves into the number of slots and the rest.
 fn counted(what: &str) -> Option<(usize, &str)> {
     let at = [MOVES_BEGIN, MOVES_GIVEN_UP].into_iter().find_map(|text| what.find(text))?;
     Some((what[..at].parse().ok()?, &what[at..]))
 }
 
-/// A reason without the figures in it. Which group is dissolved is none.
+/// The part of a reason that identifies a job: the text before its first number. A reason that names a group to be
+/// dissolved is kept whole, because each such group is a separate job.
 fn kind(why: &str) -> &str {
     if why.ends_with("dissolved") {
         return why;
@@ -121,12 +125,12 @@ fn kind(why: &str) -> &str {
     why.split(|letter: char| letter.is_ascii_digit()).next().unwrap_or_default()
 }
 
-/// The group that has got all that was on the way to it.
+/// Parses the group from the text of an event which says that all slots have arrived there.
 fn filled(what: &str) -> Option<&str> {
     what.strip_suffix(MOVES_END)?.split(' ').nth(1)
 }
 
-/// "group 1 is", "groups 1, 2 are".
+/// Formats groups as the subject of a sentence: "group 1 is", "groups 1, 2 are".
 fn named(groups: &BTreeSet<GroupId>) -> String {
     let listed: Vec<String> = groups.iter().take(GROUPS_LISTED).map(GroupId::to_string).collect();
     let more = match groups.len().saturating_sub(GROUPS_LISTED) {
@@ -137,7 +141,7 @@ fn named(groups: &BTreeSet<GroupId>) -> String {
     format!("{noun} {}{more} {verb}", listed.join(", "))
 }
 
-/// No longer than a reason may be, and on one line.
+/// Truncates the text to `REASON_BYTES_MAX` and puts it on one line.
 fn bounded(why: &str) -> String {
     let mut end = why.len().min(REASON_BYTES_MAX);
     while !why.is_char_boundary(end) {
@@ -147,7 +151,8 @@ fn bounded(why: &str) -> String {
 }
 
 impl Topology {
-    /// The event of an op that changed something. `before` knows nodes that the op removed.
+    /// The event for an op that changed the topology. `before` is the previous topology, which still has the nodes that
+    /// the op removed.
     pub(super) fn event_of(&self, before: &Self, op: &MetaOp, outcome: &MetaOutcome, at: Timestamp) -> Option<Event> {
         let (what, why) = match op {
             MetaOp::Found(_) => ("the cluster was founded".to_owned(), ""),
@@ -180,7 +185,7 @@ impl Topology {
             }
             // Proxies come and go with their applications, and would crowd out all other events.
             MetaOp::ConfirmMove { .. } | MetaOp::AddProxy { .. } | MetaOp::ForgetProxies { .. } => return None,
-            // Hourly backups would do the same.
+            // Hourly backups would also crowd out other events.
             MetaOp::RecordBackup { .. } => return None,
             MetaOp::AbortMove { id, again } => self.given_up(*id, *again)?,
             MetaOp::FinishMove { id, .. } => (self.ended(before, *id)?, ""),
@@ -287,7 +292,7 @@ impl Topology {
         begun(fresh.len(), &sources, to)
     }
 
-    /// `None` for a move that begins anew, of which nobody needs to know.
+    /// The event for an aborted move. `None` if the move will be retried, which operators need not know.
     fn given_up(&self, id: MoveId, again: bool) -> Option<(String, &'static str)> {
         let moved = self.slot_move(id).filter(|moved| moved.state == MoveState::Aborted { again: false })?;
         let Move { from, to, .. } = moved;
@@ -303,14 +308,15 @@ impl Topology {
         Some((format!("1{MOVES_GIVEN_UP}group {from}: moving to group {to} is given up"), why))
     }
 
-    /// `None` until the last slot that was on the way to the group is there.
+    /// The event for the end of the moves to a group. `None` while another slot is still moving to that group.
     fn ended(&self, before: &Self, id: MoveId) -> Option<String> {
         let to = before.slot_move(id)?.to;
         let is_last = !self.moves().any(|(_, other)| other.to == to);
         is_last.then(|| format!("group {to} has {}{MOVES_END}", self.slots_of(to).count()))
     }
 
-    /// `None` for the notes between the first and the last, by which a new meta leader knows how long a node has been away.
+    /// The event for an absence note. `None` for intermediate notes, which only tell a new meta leader how long the
+    /// node has been absent.
     fn absence_text(&self, before: &Self, node: NodeId, counted_ms: u64, given_up: bool) -> Option<String> {
         let (name, known) = (self.name_of(node), before.absence_of(node));
         match (known, given_up) {
@@ -326,18 +332,19 @@ impl Topology {
         }
     }
 
-    /// Moves all but the newest events to the end of `archive`. After each entry, so that all nodes part them alike.
+    /// Moves all but the newest events to the end of `archive`. Call this after every entry, so that all nodes split
+    /// the history at the same point.
     pub fn archive_events(&mut self, archive: &mut VecDeque<Event>) {
         archive.extend(self.events.drain(..self.events.len().saturating_sub(RECENT_COUNT_MAX)));
         archive.drain(..archive.len().saturating_sub(ARCHIVED_COUNT_MAX));
     }
 
-    /// For a plan, of which every step is told.
+    /// Clears the events. A simulated plan does this before each step, so that its steps are not merged.
     pub fn forget_events(&mut self) {
         self.events.clear();
     }
 
-    /// How an operator knows the node: its address, or its id if it is gone or nowhere.
+    /// The node's name for operators: its address, or its id if it has left the cluster or its address is unknown.
     pub fn name_of(&self, node: NodeId) -> String {
         self.node(node)
             .filter(|info| info.is_known())

@@ -19,7 +19,7 @@ pub(super) fn seed(number: u8) -> PlanSeed {
     PlanSeed { cluster_id: ClusterId([number; 16]), hash_secret: [u64::from(number); 4] }
 }
 
-/// No groups: one for each node.
+/// `groups` of 0 means one group for each node.
 pub(super) fn intent(nodes: usize, groups: u32, replicas: u32) -> Intent {
     let settings =
         WantedSettings { groups: Some(groups).filter(|groups| *groups > 0), replicas: Some(replicas), hash_check: 7 };

@@ -12,16 +12,16 @@ pub struct FollowStatus {
     pub replication_id: String,
     /// How much of the source's stream is committed, as the source counts it.
     pub offset: u64,
-    /// Includes the keys that are due, as the source's own count does.
+    /// The number of keys, including expired keys that are not deleted yet, as in the source's own count.
     pub key_count: u64,
     pub link: LinkStatus,
 }
 
-/// What only the node that holds the link knows.
+/// The link's state, which only the node that holds the link knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkStatus {
     pub state: LinkState,
-    /// Received and not yet committed.
+    /// Bytes that were received and are not yet committed.
     pub lag_bytes: u64,
     pub silent_seconds: u64,
     /// Why the link is down, held up or stopped.
@@ -41,7 +41,7 @@ pub enum LinkState {
 }
 
 impl LinkState {
-    /// As ROLE shows it.
+    /// The state's name in the reply to ROLE.
     pub fn name(self) -> &'static str {
         match self {
             Self::Connecting => "connecting",

@@ -1,19 +1,25 @@
-//! How nodes with empty directories become one cluster, exactly one, in any start order and across crashes and wipes.
+//! How nodes with empty data directories form exactly one cluster, in any start order and despite crashes and wipes.
 //!
-//! A forming node asks every listed peer how it stands, again and again, gives the answers to `step`, and does the one thing
-//! that comes back. What it must make durable before it acts on it or answers a probe is its incarnation and its
-//! `Standing`. The steps of a normal formation:
+//! A forming node repeatedly probes every listed peer, passes the answers to `step`, and performs the action that
+//! `step` returns. Its incarnation and its plan must be durable before it acts on them or answers a probe. A normal
+//! formation has these steps:
 //!
-//! 1. All listed nodes answer `Empty` with the same intent. The one at the smallest address writes a plan: `Found`.
-//! 2. The others store the plan, pulled from the founder's probe answer or pushed by it: `AcceptPlan`, `SendPlan`.
-//! 3. The founder sees that every node holds this very plan, and it alone initializes the meta group: `Initialize`.
-//! 4. A node is `Member` from the moment that its meta log or vote is not empty; Raft carries that to the others.
+//! 1. All listed nodes answer `Empty` with the same intent. The node with the smallest address, the founder, writes a
+//!    plan: `Found`.
+//! 2. The other nodes store the plan. They take it from the founder's probe answer, or the founder pushes it:
+//!    `AcceptPlan`, `SendPlan`.
+//! 3. The founder sees that every node holds exactly this plan, and it alone initializes the meta group: `Initialize`.
+//! 4. A node is a `Member` as soon as its meta log or vote is not empty. Raft then makes the other nodes members.
 //!
-//! Why no node is ever in two clusters: a meta group is initialized only when every node of its plan
-//! holds that plan; a node gives its plan up only for a later one of the same founder incarnation, which writes that one
-//! only while it has initialized none, and afterwards initializes no other; and a wiped node is another incarnation,
-//! which no earlier plan names. If the founder's own directory is lost before it initialized, formation stops, since
-//! nobody can tell any more whether it did; `Wait` says which directories the operator has to empty.
+//! No node is ever in two clusters, for these reasons:
+//!
+//! - A meta group is initialized only when every node of its plan holds that plan.
+//! - A node replaces its plan only with a later plan from the same founder incarnation. The founder writes a later plan
+//!   only while it has initialized none, and afterwards never initializes an earlier plan.
+//! - A wiped node is a new incarnation, which no earlier plan names.
+//!
+//! If the founder's own directory is lost before it has initialized, formation stops, because no node can tell whether
+//! it did initialize. `Wait` then says which directories the operator has to empty.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,17 +35,19 @@ use super::{Address, ClusterId, Founder, FoundingPlan, Intent, NodeId, NodeInfo,
 pub struct FormingNode {
     pub node: NodeId,
     pub info: NodeInfo,
-    /// Without `--initial-cluster`: this node alone. With `--join`: whom to join through.
+    /// The listed nodes and the settings. Without `--initial-cluster`, it lists only this node. With `--join`, it lists
+    /// the nodes to join through.
     pub intent: Intent,
     pub purpose: Purpose,
-    /// The plan it holds. Its meta log and vote are empty, or it would be a member and not forming.
+    /// The plan that this node holds. The node's meta log and vote are empty, or it would be a member and no longer
+    /// forming.
     pub plan: Option<Box<FoundingPlan>>,
 }
 
 /// What a node with an empty directory was started for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// To found a cluster with the listed nodes, or to join theirs.
+    /// To found a cluster with the listed nodes, or to join their cluster if they have one.
     FoundOrJoin,
     /// To join a cluster that exists.
     Join,
@@ -54,51 +62,55 @@ pub enum Probe {
     Planned { founder: Founder, intent: Intent, plan: Box<FoundingPlan> },
     /// Has a cluster id: its meta log or vote is not empty.
     Member { cluster: ClusterId },
-    /// No answer in time. A listed address without an entry counts as this.
+    /// No answer in time. A listed address that is missing from the probes counts as unreachable too.
     Unreachable,
 }
 
 /// What a forming node does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Ask again a little later.
+    /// Probe again a little later.
     Wait(WaitReason),
-    /// Make this plan, written by this node, durable; then ask again.
+    /// Make this plan, which this node has written, durable. Then probe again.
     Found(Box<FoundingPlan>),
-    /// This node is the founder: offer its plan to these addresses, then ask again.
+    /// This node is the founder: offer its plan to these addresses, then probe again.
     SendPlan(Vec<Address>),
-    /// Make this plan durable in place of any older one; only then answer that it is held.
+    /// Make this plan durable in place of any older plan. Only then may the node answer that it holds the plan.
     AcceptPlan(Box<FoundingPlan>),
     /// Initialize the meta group with the plan's meta voters and propose `MetaOp::Found`.
     Initialize,
-    /// A cluster exists: never found one, ask its member at this address for membership.
+    /// A cluster exists, so never found another. Ask the member at this address for membership.
     JoinThrough(Address),
     /// The operator gave the nodes different lists or settings. Print both and stop.
     RefuseListMismatch { address: Address, theirs: Intent, ours: Intent },
-    /// The list names members of two clusters: joining either for good may be wrong. Print them and stop.
+    /// The list names members of two clusters, and joining either could be a lasting mistake. Print both addresses and
+    /// stop.
     RefuseTwoClusters(Address, Address),
-    /// This node is not on its own list, so it can only join, and no listed node is a member that answers. Print it and stop.
+    /// This node is not on its own list, so it can only join, but no listed node answers as a member. Print that and
+    /// stop.
     RefuseNotListed,
-    /// The intent cannot be carried out. Print it and stop.
+    /// The intent cannot be carried out. Print the error and stop.
     RefuseIntent(PlanError),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WaitReason {
-    /// § A listed node that does not answer may be a member.
+    /// § These nodes do not answer, and any of them may be a member of a cluster.
     Unreachable(Vec<Address>),
     /// The node at this address, the smallest, will write the plan.
     FounderToPlan(Address),
-    /// The plan is held here; its founder collects the others' answers or has just initialized.
+    /// A plan exists. Its founder is collecting the other nodes' answers, or has just initialized.
     FounderToInitialize,
-    /// The node at this address holds a plan of an incarnation that will not carry it out. Its directory must be emptied.
-    DeadPlan(Address),
-    /// The plan held here will not be carried out: its founder is gone, or a peer is in another cluster. This node's directory
+    /// The node at this address holds a plan whose founder incarnation will never carry it out. That node's directory
     /// must be emptied.
+    DeadPlan(Address),
+    /// This node's plan will never be carried out, because its founder is gone or a peer is in another cluster. This
+    /// node's directory must be emptied.
     OwnPlanDead,
     /// This node is to join a cluster, and none of these addresses answers as a member of one.
     NoMember(Vec<Address>),
-    /// The node at this address was given another list or other settings than most, and is the one to stop.
+    /// The node at this address was given a different list or different settings from the majority, so it is the node
+    /// that stops.
     OtherIntent(Address),
 }
 
@@ -116,9 +128,9 @@ pub enum PlanRefusal {
 }
 
 impl FormingNode {
-    /// Whether to store a plan that a peer offers. A member must not ask this: it answers `Probe::Member`.
+    /// Whether to store a plan that a peer offers. A member must not call this; it answers `Probe::Member` instead.
     pub fn judge_plan(&self, plan: &FoundingPlan) -> Result<(), PlanRefusal> {
-        // A plan for an earlier incarnation may still be under way: it counts on a disk that is gone.
+        // A plan that names an earlier incarnation may still be in flight. It relies on a disk that is gone.
         if plan.members().get(&self.info.address()) != Some(&self.node) {
             return Err(PlanRefusal::NotNamed);
         }
@@ -127,7 +139,8 @@ impl FormingNode {
         }
         match &self.plan {
             None => Ok(()),
-            // § The held plan may have been initialized by its founder, unless that same founder says that it went on.
+            // § The held plan's founder may have initialized it. Only a later plan from that same founder proves that
+            // it has not.
             Some(held) if held.founder() != plan.founder() => Err(PlanRefusal::OtherFounder),
             Some(held) if held.number() >= plan.number() => Err(PlanRefusal::NotNewer),
             Some(_) => Ok(()),
@@ -144,14 +157,14 @@ impl FormingNode {
         }
     }
 
-    /// Decides what to do after one round of probes of the listed addresses. `seed` is used only for `Found`. Its own
-    /// address's answer, if there is one, is ignored.
+    /// Decides what to do after one round of probes of the listed addresses. `seed` is used only for `Found`. An answer
+    /// from this node's own address is ignored.
     pub fn step(&self, probes: &BTreeMap<Address, Probe>, seed: PlanSeed) -> Action {
         let mut answers = self.answers(probes);
         if planted::is(Bug::WipedNodeFounds) {
             answers.retain(|(_, answer)| matches!(answer, Probe::Empty { .. } | Probe::Planned { .. }));
         }
-        // § A peer with a cluster id: never bootstrap.
+        // § If any peer has a cluster id, never found a cluster.
         let mut members = answers.iter().filter_map(|(address, answer)| match answer {
             Probe::Member { cluster } => Some((*address, *cluster)),
             Probe::Empty { .. } | Probe::Planned { .. } | Probe::Unreachable => None,
@@ -164,8 +177,8 @@ impl FormingNode {
                     Some((other, _)) => Action::RefuseTwoClusters(address.clone(), other.clone()),
                 },
                 Some(plan) if plan.cluster_id() == cluster => Action::Wait(WaitReason::FounderToInitialize),
-                // Only after a change of lists. Whoever holds a plan may be counted as its voter at this moment, so it cannot become a
-                // member elsewhere under the same incarnation.
+                // This happens only after the lists were changed. A node that holds a plan may already count as a voter
+                // of that plan's cluster, so it cannot join another cluster under the same incarnation.
                 Some(_) => Action::Wait(WaitReason::OwnPlanDead),
             };
         }
@@ -212,7 +225,7 @@ impl FormingNode {
             return Action::AcceptPlan(plan);
         }
         if let Some(address) = holders_of_plans(answers, |_| true).first() {
-            // Its founder may yet replace it by one that names this node; a wiped founder never will.
+            // The plan's founder may still replace it with a plan that names this node. A wiped founder never will.
             return match self.founder_is_alive(answers) {
                 true => Action::Wait(WaitReason::FounderToInitialize),
                 false => Action::Wait(WaitReason::DeadPlan(address.clone())),
@@ -240,8 +253,8 @@ impl FormingNode {
                 Probe::Member { .. } | Probe::Unreachable => false,
             });
         if outdated {
-            // A node was wiped since the plan was written. The meta log is empty, so this founder has initialized nothing and
-            // may write another plan, but only when it knows every node's incarnation.
+            // A node was wiped after the plan was written. This founder's meta log is empty, so it has initialized
+            // nothing and may write another plan, but only once it knows every node's incarnation.
             return match missing.is_empty() {
                 true => self.found(plan.number() + 1, answers, seed),
                 false => Action::Wait(WaitReason::Unreachable(missing)),
@@ -257,7 +270,7 @@ impl FormingNode {
             return Action::SendPlan(lacking);
         }
         match missing.is_empty() {
-            // § Every node of the plan has it on disk.
+            // § Every node of the plan has the plan on disk.
             true => Action::Initialize,
             false => Action::Wait(WaitReason::Unreachable(missing)),
         }
@@ -279,7 +292,7 @@ impl FormingNode {
         }
     }
 
-    /// A plan that its own founder shows and that this node should store.
+    /// A plan that this node should store, taken from the answer of the plan's own founder.
     fn offered_plan(&self, answers: &[(&Address, &Probe)]) -> Option<Box<FoundingPlan>> {
         answers.iter().find_map(|(_, answer)| match answer {
             Probe::Planned { founder, plan, .. } if founder.node == plan.founder() => {
@@ -289,7 +302,7 @@ impl FormingNode {
         })
     }
 
-    /// Whether a founder of the plans that peers hold answered itself, or may still do so.
+    /// Whether the founder of a plan that peers hold has answered, or could be among the unreachable nodes.
     fn founder_is_alive(&self, answers: &[(&Address, &Probe)]) -> bool {
         answers.iter().any(|(_, answer)| match answer {
             Probe::Planned { founder, plan, .. } => founder.node == plan.founder(),
@@ -298,7 +311,7 @@ impl FormingNode {
         })
     }
 
-    /// Writes a plan if this node is the one at the smallest address. All peers have answered, none is a member.
+    /// Writes a plan if this node has the smallest address. All peers must have answered, and none as a member.
     fn found(&self, number: u64, answers: &[(&Address, &Probe)], seed: PlanSeed) -> Action {
         let own = self.info.address();
         let smallest = self.intent.addresses.first().expect("this node's own address is listed");
@@ -327,7 +340,7 @@ fn unreachable(answers: &[(&Address, &Probe)]) -> Vec<Address> {
     silent.map(|(address, _)| (*address).clone()).collect()
 }
 
-/// Peers that hold a plan which `matches`.
+/// The peers that hold a plan for which `matches` is true.
 fn holders_of_plans(answers: &[(&Address, &Probe)], matches: impl Fn(&FoundingPlan) -> bool) -> Vec<Address> {
     let holders = answers.iter().filter(|(_, answer)| match answer {
         Probe::Planned { plan, .. } => matches(plan),

@@ -1,4 +1,5 @@
-//! Formation, explored: every interleaving of three forming nodes with delayed answers, lost messages, crashes and wipes.
+//! Tests of formation, including a model check of every interleaving of three forming nodes with delayed answers, lost
+//! messages, crashes and wipes.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -19,7 +20,7 @@ fn address(number: u8) -> Address {
     info(number).address()
 }
 
-/// What node `number` does when its peers answer so.
+/// Checks the action of node `number` when it holds the plan `held` and its peers give these answers.
 fn check(number: u8, held: Option<FoundingPlan>, answers: &[(u8, Probe)], expected: &Action) {
     let probes = answers.iter().map(|(peer, answer)| (address(*peer), answer.clone())).collect();
     assert_eq!(forming(number, NODES, held).step(&probes, seed(9)), *expected, "node {number} hears {answers:?}");
@@ -173,7 +174,7 @@ fn a_founder_replaces_its_plan_when_a_node_was_wiped_before_it_initialized() {
     assert_eq!(forming(2, NODES, Some(old)).judge_plan(&new), Ok(()));
 }
 
-// The model. A node's incarnation, standing and the answers it has gathered; the plans under way as messages.
+// The model. Its state is each node's incarnation, standing and gathered answers, and the plans in flight as messages.
 
 /// An index into `Model::plans`.
 type PlanIndex = u8;
@@ -185,7 +186,7 @@ enum Standing {
     Member(PlanIndex),
 }
 
-/// What a node answered when it was asked, which may be long ago.
+/// A peer's incarnation and standing at the time when it was probed, which may be long ago.
 type Gathered = Option<(u8, Standing)>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -194,9 +195,10 @@ struct State {
     standings: [Standing; NODES],
     /// `gathered[asker][peer]`. A peer that was not heard from counts as unreachable when the asker acts.
     gathered: [[Gathered; NODES]; NODES],
-    /// Bit 3 x plan + target: a plan that was pushed to a target, to be delivered at any time, any number of times.
+    /// The plans in flight. Bit `3 * plan + target` is set once the plan was pushed to that target. It may then be
+    /// delivered at any time, any number of times.
     pushed: u64,
-    /// Bit per plan.
+    /// One bit for each plan that has been initialized.
     initialized: u32,
     wipes_left: u8,
 }
@@ -239,7 +241,8 @@ impl Model {
         }
     }
 
-    /// Plans are told apart by founder incarnation, number and members; one written twice after a crash is the same.
+    /// Plans are identified by founder incarnation, number and members, so a plan that is written again after a crash
+    /// is the same plan.
     fn index_of(&mut self, plan: FoundingPlan) -> PlanIndex {
         let same = |known: &FoundingPlan| {
             (known.founder(), known.number(), known.members()) == (plan.founder(), plan.number(), plan.members())
@@ -328,11 +331,11 @@ impl Model {
                 wiped.wipes_left -= 1;
                 successors.push(wiped);
             }
-            // A crash, or peers that were down when asked.
+            // The node loses its gathered answers, as after a crash or when its peers were down during the probe.
             successors.push(forget);
             let peers = (0..NODES).filter(|peer| *peer != position);
             if let Standing::Member(plan) = state.standings[position] {
-                // Raft reaches a node that waits with the same plan.
+                // Raft replication reaches a peer that holds the same plan, and makes it a member.
                 for peer in peers.filter(|peer| state.standings[*peer] == Standing::Planned(plan)) {
                     let mut reached = state.clone();
                     reached.standings[peer] = Standing::Member(plan);
@@ -372,7 +375,8 @@ impl Model {
         assert!(members.all(|plan| Some(plan) == first), "living members of two clusters: {state:?}");
     }
 
-    /// A plan is held whose founder was wiped, or its initialized cluster was lost with it: no node may act on it again.
+    /// Whether some node holds a plan whose founder was wiped, possibly together with the cluster that it had
+    /// initialized. No node may act on such a plan again.
     fn founder_was_lost(&self, state: &State) -> bool {
         state.standings.iter().any(|standing| match standing {
             Standing::Planned(plan) => {
@@ -384,7 +388,7 @@ impl Model {
     }
 }
 
-/// Visits every reachable state; returns the states, the edges backwards, and the model.
+/// Visits every reachable state. Returns the states, each state's predecessors, and the model.
 fn explore(wipes: u8) -> (Vec<State>, Vec<Vec<u32>>, Model) {
     let mut model = Model::default();
     let start = State {

@@ -1,9 +1,10 @@
-//! How many data groups a cluster should have: what it was founded with, what an operator has set since, and which
-//! members hold the automatic count back. The scheduler makes and dissolves groups until the count is reached.
+//! How many data groups a cluster should have. That depends on the founding count, on any count that an operator has
+//! set since, and on members that keep the automatic count from rising. The scheduler creates and dissolves groups
+//! until the count is reached.
 //!
 //! § `Settings::groups` keeps its founding value for ever. Peers compare it in their handshake, so a node that was down
-//! during a change could otherwise never connect to learn of it. The rest exists from feature level 2 on, and is encoded
-//! in the topology's trailer (`config.rs`).
+//! during a change could otherwise never connect to learn of the change. The other state in this file exists from
+//! feature level 2 on, and is encoded in the topology's trailer (`config.rs`).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -27,7 +28,7 @@ pub enum GroupCount {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct GroupPolicy {
-    /// What `set-groups` has put in place of the founding value.
+    /// The count that `set-groups` has set, which overrides the founding value.
     count: Option<GroupCount>,
     /// The ids of the latest changes, oldest first.
     requests: VecDeque<u64>,
@@ -69,7 +70,7 @@ impl Topology {
         self.group_policy.count.unwrap_or(self.settings.groups.map_or(GroupCount::Auto, GroupCount::Fixed))
     }
 
-    /// True once an operator has set the count. From then on `--groups` means nothing.
+    /// True once an operator has set the count. From then on `--groups` is ignored.
     pub fn is_group_count_set(&self) -> bool {
         self.group_policy.count.is_some()
     }
@@ -97,10 +98,11 @@ impl Topology {
         }
     }
 
-    /// How many groups the scheduler has yet to make.
+    /// How many groups the scheduler has yet to create.
     ///
-    /// § The automatic count does not rise while a member has clients that know nothing of clusters, because a second
-    /// group would end their commands across slots. A node that is given up gets its group when it returns.
+    /// § The automatic count does not rise while a member runs with `--cluster-enabled no`. Its clients are not
+    /// cluster-aware, and a second group would break their commands across slots. A node that is given up gets its
+    /// group when it returns.
     pub fn missing_groups(&self) -> usize {
         let lost = match self.group_count() {
             GroupCount::Auto if !self.plain_nodes().is_empty() => return 0,
@@ -116,7 +118,7 @@ impl Topology {
     }
 
     /// § The random `request` id keeps a late duplicate from undoing a later change. Slots that an operator has placed
-    /// are released, or new groups might get none.
+    /// are released, because new groups might otherwise get no slots.
     pub(super) fn set_groups(&mut self, request: u64, count: GroupCount) -> Result<MetaOutcome, MetaError> {
         self.check_policy_level()?;
         if self.has_set_groups(request) {

@@ -1,8 +1,9 @@
-//! Who leads which group, as far as this node has heard.
+//! Leader hints: which replica leads each group, as far as this node has heard.
 //!
-//! A hint travels on peer traffic and never through a log, so that a data failover does not wait for the meta group. It
-//! may be stale: nothing is decided by it but where a client is sent. Merging takes the higher of two ballots, so nodes
-//! that exchange their hints in any order, any number of times, end with the same ones.
+//! Hints travel on peer traffic and never through a log, so that a data group's failover does not wait for the meta
+//! group. A hint may be stale, so it is used to direct clients and requests, and never to decide which node may serve.
+//! Merging keeps the higher of two ballots, so nodes end up with the same hints however often and in whatever order
+//! they exchange them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +13,18 @@ use crate::clock::Timestamp;
 
 use super::{Epoch, GroupId, NodeId, ReplicaId, Topology};
 
-/// Entries that a peer's hints may have: one per slot would be the most groups, and the meta group.
+/// The most entries that a peer's hints may have: at most one data group per slot, plus the meta group.
 const HINT_COUNT_MAX: usize = crate::slot::SLOT_COUNT + 1;
 
-/// Orders leaderships of one group. The replica counts too: with openraft's advanced leader ids, two replicas may lead
-/// in one term, one after the other, and the greater id is the later.
+/// Orders the leaderships of one group. The replica id is compared too: with openraft's advanced leader ids, two
+/// replicas may lead one after the other in the same term, and the greater id leads later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Ballot {
     pub term: u64,
     pub replica: ReplicaId,
 }
 
-/// The latest leader heard of.
+/// The most recent leader that this node has heard of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaderHint {
     pub term: u64,
@@ -33,9 +34,10 @@ pub struct LeaderHint {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Heard {
-    /// Kept during an election: clients must find some node for every key slot at all times.
+    /// The last known leader. It is kept during an election, because clients must find a node for every key slot at all
+    /// times.
     leader: Option<LeaderHint>,
-    /// The greatest ballot that some replica voted for, won or not.
+    /// The greatest ballot that any replica is known to have voted for, whether or not it won.
     election: Ballot,
 }
 
@@ -44,33 +46,34 @@ pub struct Hints {
     groups: BTreeMap<GroupId, Heard>,
 }
 
-/// What a node's disk has left.
+/// How much free space a node's disk has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub enum DiskSpace {
     #[default]
     Enough,
-    /// Less than it should have; what is written still finds a place.
+    /// Free space is below the minimum, but writes still succeed.
     Low,
-    /// The log gets no more.
+    /// The log accepts no more entries.
     Ended,
-    /// As much as it should have, but a replica that it is to get does not fit. It leads and writes as others do.
+    /// Free space is above the minimum, but a replica that the node is to receive does not fit. The node leads and
+    /// writes normally.
     Tight,
 }
 
-/// What a node tells its peers, at every change and now and then.
+/// The state that a node sends to its peers, on every change and periodically.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct News {
     pub hints: Hints,
     pub space: DiskSpace,
-    /// The highest feature level that it knows.
+    /// The highest feature level that the sender supports.
     pub level: u16,
-    /// Of its wall clock.
+    /// The time on the sender's wall clock.
     pub wall: Timestamp,
-    /// It is about to stop, and must not be given leaderships.
+    /// The sender is about to stop, and must not be given leaderships.
     pub leaving: bool,
-    /// Peers that it has a connection to.
+    /// The peers that the sender is connected to.
     pub connected: BTreeSet<NodeId>,
-    /// Groups whose replica there could not serve at once if it were to lead: it has yet to apply its log.
+    /// Groups whose replica on the sender has yet to apply its log, and so could not serve at once if it became leader.
     pub late: BTreeSet<GroupId>,
 }
 
@@ -89,7 +92,7 @@ impl LeaderHint {
 }
 
 impl Hints {
-    /// Takes in a leader that this node observed or was told of. True if that changed anything.
+    /// Records a leader that this node has observed or been told of. Returns whether the hints changed.
     pub fn learn(&mut self, group: GroupId, hint: LeaderHint) -> bool {
         let heard = self.groups.entry(group).or_default();
         let newer = heard.leader.is_none_or(|known| known.ballot() < hint.ballot());
@@ -99,8 +102,8 @@ impl Hints {
         newer
     }
 
-    /// Takes in that a replica voted for this ballot, without knowing that it won. Until a leader of this ballot or a later
-    /// one is heard of, the group's leader is not known. True if that changed anything.
+    /// Records that a replica has voted for this ballot, which may or may not have won. The group's leader then counts
+    /// as unknown until a leader with this or a later ballot is heard of. Returns whether the hints changed.
     pub fn learn_election(&mut self, group: GroupId, ballot: Ballot) -> bool {
         let heard = self.groups.entry(group).or_default();
         let newer = heard.election < ballot;
@@ -110,7 +113,7 @@ impl Hints {
         newer
     }
 
-    /// Takes in all that a peer has heard. True if that changed anything.
+    /// Merges a peer's hints into these. Returns whether the hints changed.
     pub fn merge(&mut self, peer: &Self) -> bool {
         let mut changed = false;
         for (group, heard) in &peer.groups {
@@ -120,7 +123,8 @@ impl Hints {
         changed
     }
 
-    /// § Of groups that were dissolved: peers would tell each other of them for ever, and more than there can be groups are refused.
+    /// Drops the hints of dissolved groups. § Otherwise peers would pass them on for ever, and news with more than
+    /// `HINT_COUNT_MAX` hints is refused.
     pub fn forget_dissolved(&mut self, topology: &Topology) {
         let is_known = |group: GroupId| group >= topology.next_group() || topology.group(group).is_some();
         self.groups.retain(|group, _| *group == GroupId::META || is_known(*group));
@@ -131,12 +135,12 @@ impl Hints {
         self.groups.get(&group)?.leader
     }
 
-    /// Whether there has been a leader, or an election after which there may have been one.
+    /// Whether the group has had a leader, or an election that may have produced a leader.
     pub fn has_begun(&self, group: GroupId) -> bool {
         self.groups.get(&group).is_some_and(|heard| heard.leader.is_some() || heard.election > Ballot::default())
     }
 
-    /// Whether `leader` is the current one: no later election was heard of.
+    /// Whether the group's known leader is current, meaning that no later election has been heard of.
     pub fn is_current(&self, group: GroupId) -> bool {
         self.groups
             .get(&group)

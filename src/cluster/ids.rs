@@ -5,8 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A node's incarnation: 160 random bits drawn when its data directory was created, printed as 40 hex digits (the form
-/// every Redis Cluster client expects of a node id). A wiped node draws a new one, so it can never pass for its old self.
+/// A node's incarnation: 160 random bits drawn when its data directory was created. It is printed as 40 hex digits, the
+/// form that Redis Cluster clients expect of a node id. A wiped node draws a new id, so it can never be mistaken for
+/// its previous incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct NodeId(pub [u8; 20]);
 
@@ -14,7 +15,7 @@ pub struct NodeId(pub [u8; 20]);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct GroupId(pub u32);
 
-/// One node's member of one group; openraft's node id. Handed out by the meta group, never reused.
+/// One node's member of one group; this is openraft's node id. The meta group issues these ids and never reuses them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct ReplicaId(pub u64);
 
@@ -26,7 +27,8 @@ pub struct Epoch(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct ClusterId(pub [u8; 16]);
 
-/// One move of a slot between groups. Handed out by the meta group, rising, never reused: what names an older one is late.
+/// Identifies one move of a slot between groups. The meta group issues these ids in ascending order and never reuses
+/// them, so a message that names an older move can be recognized as late.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct MoveId(pub u64);
 
@@ -34,8 +36,9 @@ impl GroupId {
     pub const META: Self = Self(0);
 }
 
-/// How the id of every proxy begins. § Of two nodes the smaller id dials, so with this prefix a proxy always dials, and
-/// can be behind NAT. A server's random id is this small with a probability of 2^-64.
+/// The prefix of every proxy's id. § Of two nodes, the one with the smaller id opens the connection. With this prefix
+/// that is always the proxy, so a proxy can be behind NAT. A server's random id is this small with a probability of
+/// 2^-64.
 const PROXY_PREFIX: [u8; 9] = *b"\0\0\0\0\0\0\0\0P";
 
 impl NodeId {
@@ -50,7 +53,7 @@ impl NodeId {
         self.0.starts_with(&PROXY_PREFIX)
     }
 
-    /// Draws a new one from the operating system.
+    /// Draws a new id from the operating system's random source.
     pub fn random() -> Self {
         Self(random::draw())
     }
@@ -67,7 +70,7 @@ impl NodeId {
 }
 
 impl ClusterId {
-    /// Draws a new one from the operating system.
+    /// Draws a new id from the operating system's random source.
     pub fn random() -> Self {
         Self(random::draw())
     }

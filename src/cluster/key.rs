@@ -1,7 +1,7 @@
-//! The cluster key, by which members prove to each other who they are, and how an upgraded cluster gets one.
+//! The cluster key, with which members authenticate each other, and how an upgraded cluster gets a key.
 //!
-//! A cluster that is founded at feature level 2 has its key from the start. That key lives in the node files only, never
-//! in the topology, because the meta group's log is replicated in clear unless TLS is on.
+//! A cluster that is founded at feature level 2 has its key from the start. That key is kept only in the node files,
+//! never in the topology, because the meta group's log is replicated unencrypted unless TLS is on.
 //!
 //! § An upgraded cluster logs a key after the level has risen ([`MetaOp::OfferKey`]), and demands it only once every
 //! member has stored it ([`MetaOp::RequireKey`]). A member without the key could never connect again.

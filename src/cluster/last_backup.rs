@@ -12,7 +12,8 @@ impl Topology {
         self.last_backup
     }
 
-    /// § The latest record wins, and not the latest time: a clock that was once ahead must not silence the alert.
+    /// § The most recently logged record wins, even if its time is earlier. Otherwise a clock that was once ahead would
+    /// silence the alert about missing backups.
     pub(super) fn record_backup(&mut self, at: Timestamp) -> MetaOutcome {
         if self.last_backup.replace(at) == Some(at) { MetaOutcome::Unchanged } else { MetaOutcome::Changed }
     }

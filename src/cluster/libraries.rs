@@ -1,8 +1,8 @@
 //! Function libraries, as the meta group stores them. Nothing here runs Lua: the node that receives a library loads it
 //! once and proposes its source together with the functions that it registered, so conflicts are decided by name alone.
 //!
-//! § Libraries exist from feature level 2 on, and are encoded behind the cluster-wide parameters (`config.rs`). Every
-//! change raises the parameters' version too, which is how nodes tell each other what they must have applied.
+//! § Libraries exist from feature level 2 on, and are encoded after the cluster-wide parameters (`config.rs`). Every
+//! change also raises the parameters' version, which nodes use to tell each other which changes they must have applied.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,16 +12,17 @@ use serde::{Deserialize, Serialize};
 
 use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, Topology};
 
-/// All libraries together, as [`StoredLibrary::bytes`] counts them. They are part of the meta group's snapshot, of the
-/// answer to a joining node, and of the node file, which is rewritten with most changes of the topology.
-/// § Replicas must agree on both limits.
+/// The limit on the size of all libraries together, as [`StoredLibrary::bytes`] counts it. The libraries are part of
+/// the meta group's snapshot, of the answer to a joining node, and of the node file, which is rewritten with most
+/// changes of the topology. § All replicas must agree on this limit and on `LIBRARY_COUNT_MAX`.
 pub const LIBRARIES_BYTES_MAX: usize = 2 << 20;
 pub const LIBRARY_COUNT_MAX: usize = 1024;
-/// What a library or a function counts for beside its texts. More than its lengths and flags take when encoded.
+/// The overhead counted for each library and function on top of its texts. It exceeds the encoded size of the lengths
+/// and flags.
 const ITEM_BYTES: usize = 16;
 /// How many of the latest changes are remembered with their results.
 const RECEIPTS_KEPT: usize = 256;
-/// The most characters of a name that a refusal repeats.
+/// The most characters of a name that a refusal quotes.
 const NAME_SHOWN_MAX: usize = 128;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +53,7 @@ pub struct StoredFunction {
 /// One client's command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LibraryChange {
-    /// Random. § A change that is logged twice counts only the first time, even if it was refused then.
+    /// A random id. § A change that is logged twice counts only the first time, even if it was refused then.
     pub request: u64,
     /// The node that received the command.
     pub node: NodeId,
@@ -63,9 +64,9 @@ pub struct LibraryChange {
 /// What happens to a change whose effect is in place already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Repeat {
-    /// It succeeds once through each node, for cluster clients, which send it to every primary.
+    /// The change succeeds once through each node, because cluster clients send it to every primary.
     OncePerNode,
-    /// It is refused, as by a single Redis server.
+    /// The change is refused, as a single Redis server would refuse it.
     Refused,
 }
 
@@ -91,7 +92,7 @@ pub enum LibraryRefusal {
     TooMany,
 }
 
-/// What became of a change.
+/// The recorded result of a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Receipt {
     request: u64,
@@ -109,7 +110,7 @@ enum Accepted {
 }
 
 impl StoredLibrary {
-    /// What the library counts for against [`LIBRARIES_BYTES_MAX`].
+    /// The library's size as counted against [`LIBRARIES_BYTES_MAX`].
     pub fn bytes(&self) -> usize {
         let function_bytes = |function: &StoredFunction| {
             ITEM_BYTES + function.name.len() + function.description.as_ref().map_or(0, Bytes::len)
@@ -177,7 +178,7 @@ impl Libraries {
             LibraryEdit::Reset(_) => next.clear(),
             LibraryEdit::Delete(name) => drop(next.remove(name).ok_or(LibraryRefusal::NotFound)?),
         }
-        // As in Redis, letter case tells libraries apart but not functions.
+        // As in Redis, library names are case-sensitive and function names are not.
         let folded = |function: &StoredFunction| function.name.to_ascii_lowercase();
         let mut taken: BTreeSet<String> = next.values().flat_map(|library| &library.functions).map(folded).collect();
         for library in edit.added() {
@@ -200,9 +201,11 @@ impl Libraries {
         Ok(next)
     }
 
+    /// Whether the change repeats an applied change through another node.
+    ///
     /// § Cluster clients send a change to every primary, because each primary of a Redis cluster has its own libraries.
     /// So a change whose effect is in place succeeds once more through each node that has not received it since it was
-    /// applied. A second time through the same node it is refused, as by Redis.
+    /// applied. A second attempt through the same node is refused, as in Redis.
     fn is_echo(&self, change: &LibraryChange, checksum: u32) -> bool {
         let is_in_place = |library: &StoredLibrary| self.by_name.get(&library.name) == Some(library);
         let mut same = self.receipts.iter().rev().filter(|receipt| receipt.checksum == checksum);

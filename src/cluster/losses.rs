@@ -45,8 +45,10 @@ impl Topology {
         self.losses.written_off.contains(&node)
     }
 
-    /// § The op is refused if the node has a replica from `below` on. So a late duplicate cannot hit the new replicas,
-    /// and success proves to the node that it has never run a replica with such an id.
+    /// Gives the node's replicas new ids after it has lost their data.
+    ///
+    /// § The op is refused if the node has a replica with an id of `below` or greater. So a late duplicate cannot
+    /// affect the new replicas, and success proves to the node that it has never run a replica with such an id.
     pub(super) fn lose_replicas(&mut self, node: NodeId, below: ReplicaId) -> Result<MetaOutcome, MetaError> {
         self.check_memory_storage()?;
         self.node(node).ok_or(MetaError::UnknownNode(node))?;
@@ -61,8 +63,8 @@ impl Topology {
         Ok(MetaOutcome::Changed)
     }
 
-    /// § Only `remove-node --force` proposes this. That a node is silent, or is being replaced, proves nothing: it may be
-    /// cut off and still serve.
+    /// § Only `remove-node --force` proposes this. A node that is silent or is being replaced is not known to be dead:
+    /// it may be partitioned and still serving.
     pub(super) fn write_off(&mut self, node: NodeId) -> Result<MetaOutcome, MetaError> {
         self.check_memory_storage()?;
         let mut changed = self.clone();
@@ -78,8 +80,9 @@ impl Topology {
         Ok(if self.losses.fenced.insert(group) { MetaOutcome::Changed } else { MetaOutcome::Unchanged })
     }
 
-    /// The dead nodes are given up at once, so that their other replicas are rebuilt. A late duplicate finds none of its
-    /// groups, whose ids are never reused, and changes nothing.
+    /// Fences the groups and writes off their dead nodes. Those nodes are given up at once, so that their other
+    /// replicas are rebuilt. A late duplicate changes nothing once the groups are gone, because group ids are never
+    /// reused.
     pub(super) fn give_up_groups(&mut self, groups: &BTreeSet<GroupId>, dead: &BTreeSet<NodeId>) -> MetaOutcome {
         let before = self.losses.clone();
         for (group, info) in self.groups.iter().filter(|(group, _)| groups.contains(group)) {
@@ -116,14 +119,16 @@ impl Topology {
         self.groups.remove(&group);
         self.placed_by_hand.remove(&group);
         self.losses.fenced.remove(&group);
-        // § The operator's word was about these groups. A node that returns counts again in the next reset.
+        // § The operator's promise applied only to the groups that were fenced. A node that returns counts again in the
+        // next reset.
         if self.storage() == Storage::Disk && self.losses.fenced.is_empty() {
             self.losses.written_off.clear();
         }
     }
 
-    /// § A move that is decided keeps its outcome, and any other is aborted. The move stays in the topology until the
-    /// group at its other end has cleaned up; the new group has nothing to clean up.
+    /// Ends the moves from and to a group that is reset. § A decided move keeps its outcome, and an undecided move is
+    /// aborted. The move stays in the topology until the group at its other end has cleaned up; the new group has
+    /// nothing to clean up.
     fn end_moves(&mut self, old: GroupId, new: GroupId) {
         let mut ended: Vec<(MoveId, MoveEnd)> = Vec::new();
         for (id, slot_move) in &mut self.moves {

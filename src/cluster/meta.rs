@@ -1,8 +1,8 @@
-//! What the meta group logs, and what each entry does to the topology. Deterministic: every node applies the same
-//! entries in the same order and must end with the same bytes.
+//! The ops that the meta group logs, and their effect on the topology. Applying them is deterministic: every node
+//! applies the same entries in the same order and must end with the same bytes.
 //!
-//! An entry may be proposed twice (a proposer that saw no outcome tries again), so each is a no-op success when it is
-//! applied to a topology that already has its effect.
+//! A proposer that saw no outcome tries again, so an op may be logged twice. An op that finds its effect already in the
+//! topology changes nothing: it succeeds as `Unchanged`, or is refused as outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,26 +26,27 @@ use crate::slot::{SLOT_COUNT, Slot};
 pub enum MetaOp {
     /// The first entry.
     Found(Box<FoundingPlan>),
-    /// A node that is in no cluster asks to become a member. Under the address of a registered node it takes that node's
-    /// place: it is the next incarnation of a node that has lost its data, or that one was given up. The meta leader proposes this only
-    /// after it failed to reach the registered incarnation there.
+    /// A node that is in no cluster asks to become a member. If it has the address of a registered node, it replaces
+    /// that node, which has either lost its data or been given up. The meta leader proposes this only after it has
+    /// failed to reach the registered incarnation at that address.
     Join {
         node: NodeId,
         info: NodeInfo,
         settings: WantedSettings,
     },
-    /// A member runs under another address than the one registered. If that is another's, the other is not there any more, and its own is not
-    /// known until it tells; the meta leader proposes this only after the member has answered there.
+    /// A member runs at an address other than its registered one. If another node is registered at the new address,
+    /// that node has left it, and its address is unknown until it reports a new one. The meta leader proposes this only
+    /// after the member has answered at the new address.
     UpdateAddress {
         node: NodeId,
         info: NodeInfo,
     },
-    /// Drops a node that is to leave and holds no data replica.
+    /// Removes a draining node that holds no data replica.
     Forget {
         node: NodeId,
     },
-    /// A replica of the group is to move: `remove` goes when all that is wished has caught up. Only one of them: the group gets a replica
-    /// more, or one less. Planned for the topology of `epoch`.
+    /// Moves a replica of the group: a new replica is created on `add`, and `remove` departs once all desired replicas
+    /// have caught up. With only one of the two, the group grows or shrinks by one replica. Valid only at `epoch`.
     Place {
         epoch: Epoch,
         group: GroupId,
@@ -53,25 +54,26 @@ pub enum MetaOp {
         add: Option<NodeId>,
         why: String,
     },
-    /// The group is to be led by this one of its replicas. Planned for the topology of `epoch`.
+    /// Makes `replica` the group's preferred leader. Valid only at `epoch`.
     Prefer {
         epoch: Epoch,
         group: GroupId,
         replica: ReplicaId,
         why: String,
     },
-    /// The group has committed a membership without this replica, which was to go.
+    /// The group has committed a membership without this departing replica.
     Departed {
         group: GroupId,
         replica: ReplicaId,
     },
-    /// The meta leader has had no connection to the node for so long, all in all; 0 and not given up: it has had one for a while.
+    /// The meta leader has had no connection to the node for `counted_ms` in total. A count of 0 without `given_up`
+    /// means that the node is back and has stayed connected for a while.
     Absent {
         node: NodeId,
         counted_ms: u64,
         given_up: bool,
     },
-    /// An operator wants the node to leave. `gone`: it will not come back.
+    /// An operator wants the node to leave the cluster. `gone` says that the node will not come back.
     Drain {
         node: NodeId,
         successor: Option<NodeId>,
@@ -79,60 +81,64 @@ pub enum MetaOp {
     },
     PauseRebalance,
     ResumeRebalance,
-    /// Starts one move for each of these slots that `to` does not own, with the ids from `first` on. Changes nothing unless `first` is the
-    /// next id, so a late duplicate cannot start them again.
+    /// Starts one move for each of these slots that `to` does not own, with move ids from `first` on. It changes
+    /// nothing unless `first` is the next id, so a late duplicate cannot start the moves again.
     StartMoves {
         first: MoveId,
         to: GroupId,
         slots: BTreeSet<Slot>,
         why: String,
-        /// An operator wants it: the scheduler is not to undo it.
+        /// An operator asked for the moves, so the scheduler must not undo them.
         by_hand: bool,
     },
-    /// § The one instant at which a slot's owner changes. Proposed only when the target's adopt is known to be committed.
+    /// § The one instant at which a slot's owner changes. It is proposed only when the target's `Adopt` is known to be
+    /// committed.
     CommitMove {
         id: MoveId,
     },
-    /// The other outcome of a move that is started. `again`: it is started anew when both groups have cleaned up.
+    /// Aborts a started move. With `again`, the move restarts once both groups have cleaned up.
     AbortMove {
         id: MoveId,
         again: bool,
     },
-    /// One of the two groups has logged its clean-up of a move that is over.
+    /// The source or the target has logged its clean-up of a decided move.
     FinishMove {
         id: MoveId,
         end: MoveEnd,
     },
-    /// A group without slots, with replicas on these nodes, the first of which is to lead it. Planned for the topology of `epoch`.
+    /// Creates a group without slots, with replicas on `homes`. The first of them is the preferred leader. Valid only
+    /// at `epoch`.
     MakeGroup {
         epoch: Epoch,
         homes: Vec<NodeId>,
         why: String,
     },
-    /// Ends a group that has no slots. Planned for the topology of `epoch`.
+    /// Removes a group that has no slots. Valid only at `epoch`.
     Dissolve {
         epoch: Epoch,
         group: GroupId,
         why: String,
     },
-    /// The scheduler is to even out slots now, also those that an operator has placed.
+    /// Tells the scheduler to rebalance slots now, including the slots that an operator has placed.
     EvenSlots,
-    /// Changes nothing: its answer says that the move is started still, and that the meta group can decide. A slot is frozen only after one.
+    /// Changes nothing. Its success shows that the move is still started and that the meta group is able to decide it.
+    /// A slot is frozen only after this op has succeeded.
     ConfirmMove {
         id: MoveId,
     },
-    /// Every node knows this feature level: entries are written with it from now on, here and in all groups.
+    /// Every node supports this feature level, so from now on the meta group and all data groups write entries at that
+    /// level.
     RaiseLevel {
         level: u16,
     },
-    /// For the events alone: these groups have come to be led by the node. Planned for the topology of `epoch`.
+    /// Only records an event: `node` now leads these groups. Valid only at `epoch`.
     Led {
         epoch: Epoch,
         node: NodeId,
         groups: BTreeSet<GroupId>,
     },
-    /// What `Place` began is taken back: `replica`, which was to go and still votes, stays, and `instead`, which was to follow it, goes. Planned
-    /// for the topology of `epoch`.
+    /// Reverts a `Place`. The departing `replica`, which is still a voter, stays, and its intended replacement
+    /// `instead` departs. Valid only at `epoch`.
     Keep {
         epoch: Epoch,
         group: GroupId,
@@ -140,11 +146,11 @@ pub enum MetaOp {
         instead: ReplicaId,
         why: String,
     },
-    /// An operator takes back that the node is to leave.
+    /// An operator cancels the node's removal.
     Stay {
         node: NodeId,
     },
-    /// For the events alone: these groups have had no leader with a quorum for a while. Planned for the topology of `epoch`.
+    /// Only records an event: these groups have had no leader with a quorum for a while. Valid only at `epoch`.
     Leaderless {
         epoch: Epoch,
         groups: BTreeSet<GroupId>,
@@ -158,7 +164,7 @@ pub enum MetaOp {
         request: u64,
         count: GroupCount,
     },
-    /// A member says whether it runs with `--cluster-enabled no`.
+    /// A member reports whether it runs with `--cluster-enabled no`.
     SetMode {
         node: NodeId,
         is_plain: bool,
@@ -176,21 +182,24 @@ pub enum MetaOp {
         node: NodeId,
         below: ReplicaId,
     },
-    /// A group in memory can never elect a leader again, and is to stop. Planned for the topology of `epoch`.
+    /// Stops an in-memory group that can never elect a leader again. Valid only at `epoch`.
     FenceGroup {
         epoch: Epoch,
         group: GroupId,
     },
-    /// A fenced group has stopped. An empty one on these nodes, the first of which is to lead it, gets its slots.
+    /// Gives the slots of a fenced group that has stopped to a new, empty group on `homes`. The first of them is the
+    /// preferred leader.
     ResetGroup {
         group: GroupId,
         homes: Vec<NodeId>,
     },
-    /// An operator promises that this node of a cluster in memory is dead. It leaves, and resets need not hear from it.
+    /// An operator promises that this node of an in-memory cluster is dead. The node is drained, and group resets need
+    /// not hear from it.
     WriteOff {
         node: NodeId,
     },
-    /// Lists a proxy. One that was forgotten while it ran asks for the `tag` that its client ids have.
+    /// Registers a proxy. A proxy that was forgotten while it was still running asks for the `tag` that its client ids
+    /// already contain.
     AddProxy {
         node: NodeId,
         address: String,
@@ -234,9 +243,9 @@ pub enum MetaOutcome {
     Forgotten,
     /// A move was started, committed, aborted or finished on one side.
     Moves,
-    /// What the op says holds now.
+    /// The op took effect.
     Changed,
-    /// The topology already was as asked; its epoch did not move.
+    /// The topology was already as requested, and its epoch is unchanged.
     Unchanged,
 }
 
@@ -371,8 +380,8 @@ impl MetaOp {
     }
 }
 
-/// Applies one entry to the state of the meta group, which has no topology before its first entry.
-/// `at` is the entry's time.
+/// Applies one entry to the meta group's state, which has no topology before the first entry, and records the entry's
+/// event. `at` is the entry's time.
 pub fn apply_meta(state: &mut Option<Topology>, op: &MetaOp, at: Timestamp) -> Result<MetaOutcome, MetaError> {
     let before = state.clone();
     let outcome = match (state.as_mut(), op) {
@@ -466,7 +475,7 @@ impl Topology {
 
     fn join(&mut self, node: NodeId, info: &NodeInfo, settings: WantedSettings) -> Result<MetaOutcome, MetaError> {
         if self.nodes.contains_key(&node) {
-            // A late duplicate: the address in it may be older than the registered one.
+            // A late duplicate. Its address may be older than the registered address, so it is ignored.
             return Ok(MetaOutcome::Unchanged);
         }
         if self.forgotten.contains(&node) {
@@ -477,8 +486,8 @@ impl Topology {
         if old.is_none() && self.nodes.len() == NODE_COUNT_MAX {
             return Err(MetaError::ClusterFull);
         }
-        // § A wiped node is a new member, never its old self: fresh ids everywhere, since the votes and entries that the
-        // old ids stand for are gone.
+        // § A wiped node joins as a new member, never as its previous incarnation. All its replicas get fresh ids,
+        // because the votes and entries that belong to the old ids are gone.
         let replicas = old.map(|old| self.replace_replicas(old, node)).unwrap_or_default();
         if let Some(old) = old {
             self.remove_node(old);
@@ -499,7 +508,7 @@ impl Topology {
         for (group, stale) in replaced {
             let fresh = self.draw_replica_id();
             let info = self.groups.get_mut(&group).expect("replicas_on lists groups that exist");
-            // It was to go anyway.
+            // A departing replica is dropped and not replaced.
             if info.departing.remove(&stale).is_none() {
                 info.replace_replica(stale, fresh, new);
                 fresh_ids.insert(group, fresh);
@@ -516,7 +525,7 @@ impl Topology {
         }
         let holder = self.node_at(&info.address()).filter(|holder| *holder != node);
         let moved_on = holder.map(|holder| (holder, NodeInfo::unknown(holder, info)));
-        // § Two nodes at one address would be an entry that nobody can apply.
+        // § Refuse to put two nodes at one address. The topology would be invalid, and no node could apply the entry.
         if let Some((holder, unknown)) = &moved_on
             && (unknown.address() == info.address() || self.node_at(&unknown.address()).is_some())
         {
@@ -538,7 +547,7 @@ impl Topology {
         if let Some((group, _)) = held {
             return Err(MetaError::HoldsReplica { node, group });
         }
-        // Its removal was taken back since this was planned.
+        // The node's removal was cancelled after this op was planned.
         if !self.draining.contains_key(&node) {
             return Err(MetaError::Stays(node));
         }
@@ -573,8 +582,11 @@ impl GroupInfo {
         }
     }
 
-    /// Somebody else of the founding members creates the group, if that has not been done, when the one that should is replaced or away. § If none
-    /// is left, the group's data is lost and it must not be created again as if it were new: the initializer stays as it was.
+    /// Passes the initializer's role to another founding replica if the current initializer is replaced or absent. This
+    /// matters only if the group has not been initialized yet.
+    ///
+    /// § If no founding replica is left, the initializer stays as it was: the group's data is lost, and the group must
+    /// not be initialized again as if it were new.
     pub(super) fn name_initializer(&mut self, is_away: impl Fn(NodeId) -> bool) {
         let left = self.founding.iter().filter(|(replica, _)| self.replicas.contains_key(replica));
         let best = left.min_by_key(|(replica, home)| (is_away(**home), **replica != self.initializer));

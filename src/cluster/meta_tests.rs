@@ -145,11 +145,11 @@ fn addresses_change_for_members_only_and_whoever_was_there_has_none_until_it_tel
     let moved_peer_port = NodeInfo { peer_port: 1, ..info(9) };
     let op = MetaOp::UpdateAddress { node: node(1), info: moved_peer_port };
     assert_eq!(topology.apply(&op), Ok(MetaOutcome::AddressUpdated));
-    // A late duplicate of its first Join must not bring the old address back.
+    // A late duplicate of the node's first Join must not bring the old address back.
     let late = join(&topology, 1, 1);
     assert_eq!(topology.apply(&late), Ok(MetaOutcome::Unchanged));
     assert_eq!(topology.node_at(&info(1).address()), None);
-    // Two that exchange theirs, in either order.
+    // Two nodes swap addresses, which works in either order.
     assert_eq!(topology.apply(&update(2, 3)), Ok(MetaOutcome::AddressUpdated));
     assert_eq!(topology.node_at(&info(3).address()), Some(node(2)));
     let unknown = topology.node(node(3)).unwrap().clone();
@@ -165,7 +165,7 @@ fn the_place_of_a_node_that_is_nowhere_is_nobody_elses() {
     let update = |number, info: NodeInfo| MetaOp::UpdateAddress { node: node(number), info };
     let squatted = NodeInfo { peer_port: 1, ..NodeInfo::unknown(node(3), &info(3)) };
     assert_eq!(topology.apply(&update(1, squatted)), Ok(MetaOutcome::AddressUpdated));
-    // Node 3 would have to go where node 1 is.
+    // Node 3 would get its placeholder address, but node 1 already has that address.
     let refused = topology.apply(&update(2, info(3)));
     assert_eq!(refused, Err(MetaError::AddressTaken { address: info(3).address(), holder: node(3) }));
     assert_eq!(topology.validate(), Ok(()));

@@ -1,14 +1,14 @@
-//! Moves of slots between groups, as the meta group keeps them. How the groups carry one out is in `raft/state_machine/slots.rs` and
-//! `rebalance/moves.rs`.
+//! The meta group's record of slot moves. `raft/state_machine/slots.rs` and `rebalance/moves.rs` describe how the
+//! groups carry out a move.
 //!
 //! ```text
 //! Started ── CommitMove ──> Committed ──┐ FinishMove by the source and by the target
-//!    └────── AbortMove ───> Aborted ────┴──────────────────────────────────────────> forgotten, or Started under a new id
+//!    └────── AbortMove ───> Aborted ────┴───────────────────────────────────────> forgotten, or Started under a new id
 //! ```
 //!
-//! § Commit and abort compare and set: whichever is logged first is the outcome, for ever. The owner in the topology changes with Committed and
-//! at no other time. The outcome is kept until both groups have logged their clean-up, so a group that still holds something of a move
-//! can always ask what became of it.
+//! § Commit and abort are compare-and-set operations: whichever is logged first is the final outcome. The slot's owner
+//! in the topology changes on commit and at no other time. The outcome is kept until both groups have logged their
+//! clean-up, so a group that still has state from a move can always look up its outcome.
 
 use std::collections::BTreeSet;
 
@@ -25,22 +25,23 @@ pub struct Move {
     pub state: MoveState,
     pub source_done: bool,
     pub target_done: bool,
-    /// Aborted ones of the slot to the same group before it, each begun again as the next.
+    /// The number of earlier tries of this move. Each was aborted and restarted under a new id.
     pub tries: u32,
-    /// The id of its first try.
+    /// The id of the move's first try.
     pub origin: MoveId,
-    /// An operator wants it: the scheduler is not to undo it.
+    /// An operator asked for the move, so the scheduler must not undo it.
     pub by_hand: bool,
 }
 
-/// Tries of a move. Each may send the whole slot and hold up its clients, and what has failed so often will fail again.
+/// The most tries of one move. Each try may send the whole slot and stall its clients, and a move that has failed this
+/// often is likely to fail again.
 pub const MOVE_TRIES_MAX: u32 = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveState {
     Started,
     Committed,
-    /// `again`: not given up for good.
+    /// With `again`, the move restarts once both groups have cleaned up.
     Aborted {
         again: bool,
     },
@@ -54,12 +55,12 @@ pub enum MoveEnd {
 }
 
 impl Move {
-    /// Aborted, it is not begun again.
+    /// Whether the move is given up for good if this try is aborted.
     fn is_last_try(&self) -> bool {
         self.tries + 1 >= MOVE_TRIES_MAX
     }
 
-    /// Given up while it had tries left.
+    /// Whether the move was aborted for good while it still had tries left.
     pub fn is_cancelled(&self) -> bool {
         self.state == MoveState::Aborted { again: false } && !self.is_last_try()
     }
@@ -71,7 +72,7 @@ impl Move {
         }
     }
 
-    /// It is under way, or begins anew when both groups have cleaned up.
+    /// Whether the move is in progress, or will restart once both groups have cleaned up.
     pub fn is_open(&self) -> bool {
         match self.state {
             MoveState::Started | MoveState::Aborted { again: true } => true,
@@ -86,11 +87,13 @@ impl Move {
         }
     }
 
-    /// The group for want of whose disk space the move does not go on, or is not cleaned up. `space_of`: what the groups' leaders say, see `raft/log/space.rs`.
+    /// The group whose lack of disk space blocks the move or its clean-up. `space_of` returns what each group's leader
+    /// reports; see `raft/log/space.rs`.
     pub fn held_up_by(&self, space_of: impl Fn(GroupId) -> DiskSpace) -> Option<GroupId> {
         let is_short = |end: &MoveEnd| match space_of(self.group(*end)) {
             DiskSpace::Enough | DiskSpace::Tight => false,
-            // It takes no slots. To give one takes two small entries, and makes room; to clean up takes one.
+            // A group that is low on space takes no slots. It can still give a slot away, which takes two small entries
+            // and frees space, and it can clean up, which takes one entry.
             DiskSpace::Low => self.is_open() && *end == MoveEnd::Target,
             DiskSpace::Ended => self.is_open() || !self.is_done(*end),
         };
@@ -113,7 +116,7 @@ impl Topology {
         self.next_move
     }
 
-    /// Newer than `older`, with the same nodes, groups and settings. The proxies may differ.
+    /// Whether this topology is newer than `older` and has the same nodes, groups and settings. The proxies may differ.
     pub fn differs_in_slots_alone(&self, older: &Self) -> bool {
         let Self { epoch, slots, events, moves, next_move, placed_by_hand, evening_asked, proxies, .. } = self.clone();
         let moved =
@@ -134,7 +137,8 @@ impl Topology {
         if let Some(slot) = slots.iter().find(|slot| slot.index() >= SLOT_COUNT) {
             return Err(MetaError::UnknownSlot(*slot));
         }
-        // § Without this a duplicate that comes when a slot has moved on, and back, would move it once more.
+        // § Without this check, a duplicate that arrives after a slot has moved away and back would move the slot
+        // again.
         if first != self.next_move {
             return Err(MetaError::NextMove(self.next_move));
         }
@@ -149,7 +153,7 @@ impl Topology {
         Ok(MetaOutcome::Moves)
     }
 
-    /// `before`: the try that has come to nothing.
+    /// `before` is the aborted try that this move repeats, if any.
     fn start_move(&mut self, slot: Slot, to: GroupId, by_hand: bool, before: Option<&Move>) {
         let id = self.next_move;
         self.next_move = MoveId(id.0 + 1);
@@ -167,7 +171,7 @@ impl Topology {
         }
     }
 
-    /// § Compare and set; see the module's text.
+    /// § A compare-and-set; see the module documentation.
     pub(super) fn commit_move(&mut self, id: MoveId) -> Result<MetaOutcome, MetaError> {
         let slot_move = self.moves.get_mut(&id).ok_or(MetaError::UnknownMove(id))?;
         match slot_move.state {
@@ -187,7 +191,7 @@ impl Topology {
         let slot_move = self.moves.get_mut(&id).ok_or(MetaError::UnknownMove(id))?;
         let state = match slot_move.state {
             MoveState::Started => MoveState::Aborted { again: again && !slot_move.is_last_try() },
-            // Given up for good stays so.
+            // A move that was aborted for good stays that way.
             MoveState::Aborted { again: before } => MoveState::Aborted { again: before && again },
             MoveState::Committed => return Err(MetaError::MoveCommitted(id)),
         };
@@ -220,7 +224,8 @@ impl Topology {
         Ok(MetaOutcome::Moves)
     }
 
-    /// A slot is in one move at a time, and where the topology says unless that move is committed.
+    /// Checks that a slot is in at most one move, and that its owner is the move's source or, once the move is
+    /// committed, its target.
     pub(super) fn validate_moves(&self) -> Result<(), TopologyError> {
         let mut moving = BTreeSet::new();
         for (id, Move { slot, from, to, state, source_done, target_done, tries, origin, by_hand: _ }) in self.moves() {

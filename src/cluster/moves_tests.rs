@@ -1,4 +1,5 @@
-//! Moves in the meta group: compare and set, duplicates, and what is kept until both groups have cleaned up.
+//! Tests of moves in the meta group: compare-and-set, duplicates, and the state that is kept until both groups have
+//! cleaned up.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +70,7 @@ fn a_move_waits_for_disk_space_where_a_slot_is_to_go_and_where_nothing_can_be_lo
     {
         assert_eq!(held_up_by(&topology, spaces), expected, "{spaces:?}");
     }
-    // Then for the one that has yet to clean up.
+    // After the commit, only the group that has yet to clean up can block the move.
     topology.apply(&MetaOp::CommitMove { id }).unwrap();
     topology.apply(&MetaOp::FinishMove { id, end: MoveEnd::Target }).unwrap();
     for (spaces, expected) in [([Low, Ended], None), ([Ended, Enough], Some(A))] {

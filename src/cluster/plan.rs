@@ -1,5 +1,6 @@
-//! The founding plan: everything about a new cluster, fixed by one node before anything is initialized, and how groups and
-//! replicas are laid out over the founding nodes. Who may write a plan and when it takes effect is in `founding.rs`.
+//! The founding plan, in which one node fixes everything about a new cluster before anything is initialized, including
+//! the layout of groups and replicas over the founding nodes. `founding.rs` says which node may write a plan and when
+//! the plan takes effect.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -15,10 +16,10 @@ use crate::cluster::losses::Losses;
 use crate::planted::{self, Bug};
 use crate::slot::SLOT_COUNT;
 
-/// Replicas of one group. Raft's commit waits for a majority of them.
+/// The most replicas of one group. A Raft commit waits for a majority of them.
 pub const REPLICA_COUNT_MAX: u32 = 7;
 
-/// What a node was told of the cluster it should found. All listed nodes must have been told the same.
+/// A node's configuration of the cluster that it should found. All listed nodes must have the same intent.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Intent {
     /// Client addresses of all founding nodes.
@@ -26,21 +27,21 @@ pub struct Intent {
     pub settings: WantedSettings,
 }
 
-/// Random bytes that a plan needs; drawn by the caller, since nothing here may draw them.
+/// The random values that a plan needs. The caller draws them, so that planning is deterministic.
 #[derive(Clone, Copy)]
 pub struct PlanSeed {
     pub cluster_id: ClusterId,
     pub hash_secret: [u64; 4],
 }
 
-/// A founding node, as it answered for its address.
+/// A founding node, as it identified itself in its probe answer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Founder {
     pub node: NodeId,
     pub info: NodeInfo,
 }
 
-/// See the module's text. A plan's cluster id is fresh, so it names the plan too.
+/// Everything that defines a new cluster. Each plan has a fresh cluster id, so that id also identifies the plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundingPlan {
     /// Rises with each plan of one founder.
@@ -48,7 +49,7 @@ pub struct FoundingPlan {
     /// The incarnation that wrote the plan, and the only one that may initialize the meta group.
     founder: NodeId,
     intent: Intent,
-    /// Who answered for each address of the intent.
+    /// The node that answered at each address of the intent.
     members: BTreeMap<Address, NodeId>,
     topology: Topology,
 }
@@ -62,7 +63,7 @@ pub enum PlanWarning {
     FewerGroupsThanNodes { groups: u32, nodes: u32 },
 }
 
-/// Why no plan can be made, or a plan from a peer or the disk is not one.
+/// Why no plan can be made, or why a plan from a peer or the disk is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     #[error("group count {0} is not between 1 and {SLOT_COUNT}")]
@@ -78,7 +79,8 @@ pub enum PlanError {
 }
 
 impl Intent {
-    /// What differs from `theirs`, the intent of the node at `address`: "groups 3 here, 4 at 10.0.0.2:6379".
+    /// Describes how this intent differs from `theirs`, the intent of the node at `address`. For example: "groups 3
+    /// here, 4 at 10.0.0.2:6379".
     pub fn difference(&self, theirs: &Self, address: &Address) -> String {
         let number = |value: Option<u32>, unset: &str| value.map_or(unset.to_owned(), |value| value.to_string());
         let (ours, other) = (&self.settings, &theirs.settings);
@@ -102,7 +104,8 @@ impl Intent {
         settings.chain(hint).chain(lists.into_iter().flatten()).collect::<Vec<_>>().join("; ")
     }
 
-    /// The settings that a cluster founded on this intent has: by default one group per founding node, three replicas.
+    /// The settings of a cluster that is founded on this intent. The defaults are one group per node and three
+    /// replicas.
     pub fn settings(&self) -> Result<Settings, PlanError> {
         const REPLICAS_DEFAULT: u32 = 3;
         let WantedSettings { groups, replicas, hash_check } = self.settings;
@@ -179,7 +182,8 @@ impl FoundingPlan {
     pub fn warnings(&self) -> Vec<PlanWarning> {
         let Settings { groups: _, replicas, hash_check: _ } = self.topology.settings;
         let (nodes, groups) = (self.topology.nodes.len() as u32, self.topology.groups.len() as u32);
-        // One node alone was meant to be alone; its groups have more replicas when others join.
+        // A single node gets no warning, because running alone is deliberate. Its groups gain replicas when other nodes
+        // join.
         let few_nodes =
             (1 < nodes && nodes < replicas).then_some(PlanWarning::FewerNodesThanReplicas { nodes, replicas });
         let few_groups = (groups < nodes).then_some(PlanWarning::FewerGroupsThanNodes { groups, nodes });
@@ -190,7 +194,7 @@ impl FoundingPlan {
         postcard::to_stdvec(self).expect("a founding plan holds nothing that postcard cannot encode")
     }
 
-    /// Refuses what is not a consistent plan; never panics on damaged bytes.
+    /// Fails unless the bytes hold a consistent plan. Never panics on damaged bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, PlanError> {
         let plan: Self = postcard::from_bytes(bytes).map_err(TopologyError::Codec)?;
         plan.validate()?;
@@ -209,9 +213,11 @@ impl FoundingPlan {
     }
 }
 
-/// Nodes count in the order of their addresses. Group i starts at slot i x 1024 / groups, prefers to be led by node i mod
-/// nodes, and has its other replicas on the nodes after that one: each node leads, and holds, as many as any other give
-/// or take one. With zones, the order takes a node of each zone in turn, and a group skips nodes to stay spread.
+/// Builds the first topology. Nodes are numbered in the order of their addresses. Group `i` starts at slot
+/// `i * 1024 / groups`, prefers node `i % nodes` as its leader, and has its other replicas on the nodes that follow.
+/// The numbers of groups that the nodes lead differ by at most one, and the replicas are spread about evenly.
+///
+/// With zones, the order takes one node from each zone in turn, and a group skips nodes to stay spread over the zones.
 fn lay_out(
     intent: &Intent,
     members: &BTreeMap<Address, Founder>,

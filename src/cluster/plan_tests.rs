@@ -105,7 +105,8 @@ fn a_plan_survives_encoding_and_damage_is_refused_without_a_panic() {
         for flip in [1, 0x80] {
             let mut damaged = bytes.clone();
             damaged[position] ^= flip;
-            // Any answer will do: a checksum is the file's and the frame's business.
+            // Any result is fine as long as nothing panics. Detecting damage is the job of the file's and the frame's
+            // checksums.
             let _ = FoundingPlan::decode(&damaged);
         }
     }

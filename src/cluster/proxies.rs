@@ -12,7 +12,7 @@ use super::{MetaError, MetaOutcome, NodeId, ReplicaId, Topology};
 
 /// The feature level that introduced proxies.
 pub(crate) const PROXY_LEVEL: u16 = 3;
-/// Proxies of one cluster. Each pair exchanges subscription counts, so the servers' work grows with the square.
+/// The most proxies in one cluster. Each pair exchanges subscription counts, so the servers' work grows quadratically.
 pub(crate) const PROXY_COUNT_MAX: usize = 64;
 
 /// The part of a client id that names the client's node. Never 0.
@@ -21,7 +21,7 @@ pub(crate) type ClientTag = u16;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proxies {
     listed: BTreeMap<NodeId, ProxyInfo>,
-    /// Proxies draw their tags downwards from the top, so a tag comes round again only after 65,535 starts.
+    /// The tag drawn last. Proxies draw their tags downwards from the top, so a tag recurs only after 65,535 starts.
     last_tag: ClientTag,
 }
 
@@ -65,8 +65,8 @@ impl Topology {
         Self { users: other.users.clone(), libraries: other.libraries.clone(), ..self }
     }
 
-    /// § A new server skips the ids whose tags are in use. Not below [`PROXY_LEVEL`], where release 0.2 applies the same
-    /// entry and must draw the same id.
+    /// Draws the meta replica id for a new server. § Ids whose tags are in use are skipped, but not below
+    /// [`PROXY_LEVEL`], where release 0.2 applies the same entry and must draw the same id.
     pub(super) fn draw_meta_replica_id(&mut self) -> ReplicaId {
         loop {
             let replica = self.draw_replica_id();

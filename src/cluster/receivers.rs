@@ -1,4 +1,5 @@
-//! Which group takes slots that a node is to serve: clients and their tools name nodes, slots belong to groups.
+//! Chooses the group that receives slots when a node is named as their destination. Clients and their tools name nodes,
+//! but slots belong to groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +7,13 @@ use super::{GroupId, Hints, NodeId, Topology};
 use crate::slot::Slot;
 
 impl Topology {
-    /// Where each of `slots` goes so that `node` serves it: always to a group that the node leads. `None` if it leads none.
+    /// Assigns each of `slots` to a group that `node` leads, so that the node serves the slot. `None` if the node leads
+    /// no group.
     ///
-    /// A slot that one of them has, or is to have, belongs there. The others all go to one group. A node that leads several leads some of them only
-    /// until the node that they prefer is back, so it is one that prefers this node, if there is one; and of those the one with the fewest slots.
+    /// A slot that is in one of those groups, or is moving to one, is assigned to that group. All other slots go to a
+    /// single group. A node may lead a group only until that group's preferred node is back, so groups that prefer
+    /// `node` are chosen first, and among them the group with the fewest slots. A group that is to be dissolved is
+    /// chosen last.
     pub fn receivers(
         &self,
         slots: impl IntoIterator<Item = Slot>,
@@ -29,12 +33,12 @@ impl Topology {
         Some(receivers)
     }
 
-    /// As far as was heard.
+    /// The groups that `node` leads according to the hints.
     pub fn groups_led_by<'a>(&'a self, node: NodeId, hints: &'a Hints) -> impl Iterator<Item = GroupId> + 'a {
         self.groups.keys().copied().filter(move |group| hints.leader(*group).is_some_and(|leader| leader.node == node))
     }
 
-    /// The group that has a slot or, while a move of it is not given up, the one that is to have it.
+    /// The target of the slot's open move or, if there is no such move, the slot's current group.
     pub fn destination_of(&self, slot: Slot) -> GroupId {
         let open = self.moves().find(|(_, moved)| moved.slot == slot && moved.is_open());
         open.map_or_else(|| self.group_of(slot), |(_, moved)| moved.to)
@@ -55,7 +59,7 @@ mod tests {
     use crate::cluster::fixture::{node, topology};
     use crate::cluster::{LeaderHint, MetaOp};
 
-    /// Group g is led by the given node of three, if by any.
+    /// Builds hints from pairs of a group and the number of the node that leads it.
     fn hints(topology: &Topology, leaders: &[(u32, u8)]) -> Hints {
         let mut hints = Hints::default();
         for (group, number) in leaders {
@@ -92,11 +96,11 @@ mod tests {
             info.replicas[&info.preferred]
         };
         assert_eq!([preferred(1), preferred(2), preferred(3)], [node(1), node(2), node(3)]);
-        // Node 3 leads group 2 for a while.
+        // Node 3 leads group 2 temporarily.
         let hints = hints(&topology, &[(1, 1), (2, 3), (3, 3)]);
         assert_eq!(receivers(&topology, 1, 3, &hints), Some(vec![GroupId(3)]));
         assert_eq!(receivers(&topology, 2, 3, &hints), Some(vec![GroupId(2)]), "the node serves them already");
-        // On the way to group 2, for which the node leads: there they stay.
+        // Slots that are already moving to group 2, which the node leads, keep that destination.
         let (first, slots) = (topology.next_move(), first_slots(&topology, 1, 2));
         topology
             .apply(&MetaOp::StartMoves { first, to: GroupId(2), slots, why: String::new(), by_hand: true })

@@ -1,5 +1,5 @@
-//! Hot path. Where a request for a key slot goes, as one table that is rebuilt when the topology, a hint or this node's own
-//! leaderships change, and swapped whole.
+//! Hot path. The routing table, which says where a request for a key slot goes. It is rebuilt and replaced as a whole
+//! whenever the topology, a hint or this node's own leaderships change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ pub enum Route<'a> {
     Local(GroupId),
     /// Another node leads the group: answer MOVED with this `host:port`. Never this node's own.
     Moved(&'a Arc<str>),
-    /// Nobody is known to lead the group now: an election is under way, no leader was heard of yet, or the one heard of is
-    /// this node, which does not lead any more or not yet. Keep the request until the table changes.
+    /// No leader is known: an election is in progress, no leader has been heard of yet, or the hint names this node,
+    /// which no longer leads or does not lead yet. Hold the request until the table changes.
     Park(GroupId),
     /// There is no topology: the node is not in a cluster yet. Answer CLUSTERDOWN.
     Down,
@@ -36,15 +36,15 @@ pub struct RouteTable {
 }
 
 impl RouteTable {
-    /// `led`: the groups that this node leads now, with their first own entry applied. Only this decides `Local`; a hint
-    /// that names this node does not.
+    /// `led` holds the groups that this node leads now and in which it has applied the first entry of its term. Only
+    /// `led` makes a route `Local`; a hint that names this node does not.
     pub fn new(topology: &Topology, hints: &Hints, own: NodeId, led: &BTreeSet<GroupId>) -> Self {
         let route = |group: GroupId| {
             if led.contains(&group) {
                 return GroupRoute::Local;
             }
             let leader = hints.leader(group).filter(|leader| leader.node != own && hints.is_current(group));
-            // One that is nowhere says where it is within a second.
+            // If the leader's address is unknown, requests are parked: such a node reports its address within a second.
             match leader.and_then(|leader| Some((leader.node, topology.node(leader.node)?))) {
                 Some((node, info)) if info.is_known() => GroupRoute::Moved(info.address().to_string().into(), node),
                 Some(_) | None => GroupRoute::Park,
@@ -54,7 +54,8 @@ impl RouteTable {
             topology.groups().keys().map(|group| (*group, route(*group))).collect();
         let index_of = |group| groups.binary_search_by_key(&group, |(group, _)| *group);
         let slots = topology.slots().iter().map(|group| {
-            // Both hold for every valid topology: at most one group per slot is in use, and groups are numbered in u16 here.
+            // Neither `expect` can fail for a valid topology: every slot's group exists, and there are no more groups
+            // than slots.
             let index = index_of(*group).expect("every slot's group exists");
             u16::try_from(index).expect("there are fewer groups than u16 can count")
         });
@@ -63,7 +64,7 @@ impl RouteTable {
         Self { slots, groups }
     }
 
-    /// Two array look-ups.
+    /// Routes a key slot with two array look-ups.
     pub fn route(&self, key_slot: KeySlot) -> Route<'_> {
         let Some(index) = self.slots.get(key_slot.slot().index()) else { return Route::Down };
         self.route_at(usize::from(*index))

@@ -1,5 +1,5 @@
-//! Settings that must be equal on all nodes of a cluster, fixed when it is founded, and how a node that wants others is
-//! refused. Node-local settings (ports, fsync mode) do not belong here.
+//! The settings that are fixed when a cluster is founded and must be equal on all its nodes, and the check that refuses
+//! a node with other settings. Node-local settings (ports, fsync mode) do not belong here.
 
 use std::fmt;
 
@@ -10,16 +10,19 @@ use crate::config::Storage;
 /// The cluster's own settings, part of the topology.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Settings {
-    /// Number of data groups. `None`: one for each node, made and dissolved as nodes come and go.
+    /// The number of data groups at founding; `Topology::group_count` has the current setting. `None` means one group
+    /// for each node, created and dissolved as nodes join and leave.
     pub groups: Option<u32>,
-    /// Replicas that each group should have. It has fewer while there are fewer nodes.
+    /// The number of replicas that each group should have. A group has fewer while the cluster has too few nodes.
     pub replicas: u32,
-    /// Release 0.1 stored its ahash of a test vector here, and refuses to start or to admit a node with another
-    /// value. Later releases found clusters with [`Settings::hash_check_for`] their storage, and accept any value.
+    /// Release 0.1 stored its ahash of a test vector here, and refuses to start or to admit a node with another value.
+    /// Later releases accept any value, and found a cluster with the value that [`Settings::hash_check_for`] gives for
+    /// its storage.
     pub hash_check: u64,
 }
 
-/// What one node was started with. `None` means its operator left the matter to the cluster.
+/// The settings that one node was started with. `None` means that the operator set no value, so the cluster's value
+/// applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WantedSettings {
     pub groups: Option<u32>,
@@ -37,8 +40,8 @@ pub struct SettingsMismatch {
 impl Settings {
     /// The `hash_check` of release 0.1 as built by default, so that such nodes can take part in founding a cluster.
     pub const HASH_CHECK: u64 = 0xd2fa_8a91_29a6_3894;
-    /// § Marks a cluster with `--storage memory`. Release 0.1 would run its replicas from disk, and with this value it
-    /// neither founds nor joins such a cluster.
+    /// § Marks a cluster with `--storage memory`. Release 0.1 would run such a cluster's replicas from disk, so this
+    /// value keeps it from founding or joining the cluster.
     const MEMORY_CHECK: u64 = u64::from_be_bytes(*b"KVMEMORY");
 
     pub fn hash_check_for(storage: Storage) -> u64 {
@@ -73,13 +76,13 @@ impl WantedSettings {
         if self.hash_check == Settings::MEMORY_CHECK { Storage::Memory } else { Storage::Disk }
     }
 
-    /// The same wishes with the cluster's `hash_check`.
+    /// The same settings with the cluster's `hash_check`.
     pub fn with_hash_check_of(self, cluster: Settings) -> Self {
         Self { hash_check: cluster.hash_check, ..self }
     }
 
-    /// `Err` names every wanted value that is not the cluster's. § This decides a join when it is applied, so it must
-    /// compare `hash_check` as replicas of release 0.1 do.
+    /// Fails if a wanted value differs from the cluster's, and names every such value. § This check decides a join when
+    /// the entry is applied, so it must compare `hash_check` as replicas of release 0.1 do.
     pub fn check(self, cluster: Settings) -> Result<(), SettingsMismatch> {
         let fits = self.groups.is_none_or(|groups| cluster.groups == Some(groups))
             && self.replicas.is_none_or(|replicas| replicas == cluster.replicas)

@@ -28,16 +28,16 @@ pub struct ClusterStatus {
     /// Rebalancing is paused by an operator.
     #[serde(default)]
     pub paused: bool,
-    /// Copies that each group is to have where there are nodes enough.
+    /// The number of replicas that each group should have, given enough nodes.
     #[serde(default)]
     pub replicas: u32,
-    /// Addresses of nodes that the asked one is connected to, and that are not connected to each other.
+    /// Pairs of addresses of nodes that are connected to the asked node but not to each other.
     #[serde(default)]
     pub cuts: Vec<[String; 2]>,
     /// The cluster's feature level. A node of release 0.1 does not send it.
     #[serde(default = "first_level")]
     pub feature_level: u16,
-    /// A node of release 0.1 does not send it.
+    /// `None` from a node of release 0.1, which does not send this field.
     #[serde(default)]
     pub group_count: Option<GroupCountStatus>,
     #[serde(default)]
@@ -75,7 +75,7 @@ fn first_level() -> u16 {
     super::FIRST_LEVEL
 }
 
-/// A slot's move between groups that is not over, or not cleaned up.
+/// A slot move that is undecided, or is not cleaned up yet.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MoveStatus {
     pub id: u64,
@@ -89,9 +89,9 @@ pub struct MoveStatus {
 #[serde(rename_all = "lowercase")]
 pub enum MoveProgress {
     Waiting,
-    /// The slot is the new group's; what is left is to clean up.
+    /// The target group owns the slot, and only the clean-up remains.
     Done,
-    /// To be done again.
+    /// The move was aborted and will be retried.
     Repeating,
     Cancelled,
 }
@@ -105,7 +105,7 @@ pub struct NodeStatus {
     /// host:port for other nodes.
     pub peer_address: String,
     pub state: NodeState,
-    /// It is to leave, also while it is away.
+    /// The node is being removed. Unlike `state`, this shows the removal even while the node is down.
     #[serde(default)]
     pub leaves: bool,
     /// `None` if the node does not answer, or runs release 0.1.
@@ -127,22 +127,23 @@ pub struct NodeMemory {
     pub max_bytes: u64,
 }
 
-/// As seen by the asked node.
+/// A node's state as the asked node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
     Up,
-    /// No connection to it stands.
+    /// There is no connection to the node.
     Down,
-    /// Connected, and its disk is full, or nearly so, or has no space for a replica that it is to get.
+    /// The node is connected, but its disk is full or nearly full, or has no space for a replica that the node is to
+    /// receive.
     Full,
     /// Known to the cluster but not yet a member of the meta group.
     Joining,
-    /// Up, and on its way out: what it has moves to the others.
+    /// The node is up and is being removed. Its replicas are moving to other nodes.
     Leaving,
     /// Down for so long that its replicas are rebuilt elsewhere.
     Lost,
-    /// Connected again after it was lost, but not for long enough to be given anything.
+    /// The node has reconnected after being lost, but not for long enough to be given replicas or leaderships.
     Returned,
 }
 
@@ -154,16 +155,18 @@ pub struct GroupStatus {
     pub term: u64,
     pub replicas: Vec<ReplicaStatus>,
     pub slot_count: u32,
-    /// First and last slot of each run, rising; slots, not key slots.
+    /// The first and last slot of each range, in ascending order. These are slots, not key slots.
     pub slot_ranges: Vec<(u16, u16)>,
-    /// `None` while nobody can tell: the leader does not answer, and the asked node has no replica of the group, or has yet to apply its log.
+    /// The number of keys. `None` if the leader does not answer and the asked node either has no replica of the group
+    /// or has yet to apply its log.
     pub keys: Option<u64>,
-    /// Sent to other groups by the leader's process since it started; `None` if the leader does not answer.
+    /// The keys that the leader's process has sent to other groups since it started; `None` if the leader does not
+    /// answer.
     #[serde(default)]
     pub moved_keys: Option<u64>,
     #[serde(default)]
     pub moved_bytes: Option<u64>,
-    /// Why the last step of a move to another group failed, if none has come to its end since.
+    /// Why the last step of a move to another group failed, unless a move has completed since.
     #[serde(default)]
     pub move_trouble: Option<String>,
 }
@@ -174,15 +177,15 @@ pub struct ReplicaStatus {
     /// Node id.
     pub node: String,
     pub voter: bool,
-    /// To be taken away when the group has no need of it any more.
+    /// The replica will be removed once the group no longer needs it.
     #[serde(default)]
     pub leaving: bool,
-    /// Log entries that the replica is behind the leader; `None` if the leader does not answer.
+    /// How many log entries the replica is behind the leader; `None` if the leader does not answer.
     pub lag_entries: Option<u64>,
     /// For how long the replica has been behind without storing an entry; `None` while it makes progress.
     #[serde(default)]
     pub stalled_seconds: Option<u32>,
-    /// It no longer has entries that it acknowledged, and has to be rebuilt.
+    /// The replica has lost entries that it acknowledged, and has to be rebuilt.
     #[serde(default)]
     pub lost_entries: bool,
 }

@@ -1,8 +1,8 @@
 //! The topology: slot -> group -> replicas -> nodes, as the meta group replicates it.
 //!
-//! It changes through `Topology::apply` (in `meta.rs`) alone, which is deterministic, so every node holds the same one.
-//! It says where replicas *should* be; who leads is a hint (`hints.rs`), and what a group owns is the group's own
-//! state: the topology only routes.
+//! The topology changes only through `Topology::apply` (in `meta.rs`), which is deterministic, so every node holds the
+//! same topology. It says where replicas *should* be, and is used only for routing and placement. Which replica leads
+//! is a hint (`hints.rs`), and which slots a group owns is that group's own state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -20,11 +20,11 @@ use crate::cluster::losses::Losses;
 use crate::cluster::proxies::Proxies;
 use crate::slot::{SLOT_COUNT, Slot};
 
-/// Voters of the meta group. More would slow its commits and protect nothing that five do not.
+/// The most voters that the meta group has. More would slow its commits without a useful gain in fault tolerance.
 pub const META_VOTER_COUNT_MAX: usize = 5;
-/// The fewest voters that outlast the loss of one.
+/// The fewest voters that tolerate the loss of one voter.
 pub const META_VOTER_COUNT_SAFE: usize = 3;
-/// Nodes of one cluster. Every node holds the whole topology and talks to every other one.
+/// The most nodes in one cluster. Every node holds the whole topology and connects to every other node.
 pub const NODE_COUNT_MAX: usize = 1024;
 
 /// A client address as given to `--initial-cluster` and printed in MOVED.
@@ -43,23 +43,25 @@ pub struct NodeInfo {
     pub port: u16,
     /// Where peers connect; printed as the cluster bus port.
     pub peer_port: u16,
-    /// Metrics and health. 0: off.
+    /// Serves metrics and health checks; 0 if HTTP is off.
     pub http_port: u16,
 }
 
 /// One data group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupInfo {
-    /// The replica that creates the group, with `founding` as its members. Moves to another founding replica if its node is
-    /// away or replaced, which is safe at any time: of two first entries with the same members one wins; see `begin` in `raft/group/replica.rs`.
+    /// The replica that initializes the group, with `founding` as its members. The role passes to another founding
+    /// replica if this replica's node is absent or replaced. That is safe at any time: if two replicas write a first
+    /// entry with the same members, one entry wins. See `begin` in `raft/group/replica.rs`.
     pub initializer: ReplicaId,
     /// The group's first members. Never changes.
     pub founding: BTreeMap<ReplicaId, NodeId>,
     /// The voters that the group should have.
     pub replicas: BTreeMap<ReplicaId, NodeId>,
-    /// Replicas that are to go, and run until the group's leader has committed a membership without them.
+    /// Replicas that are being removed. They run until the group's leader has committed a membership without them.
     pub departing: BTreeMap<ReplicaId, NodeId>,
-    /// Who should lead when all is well, so that leaders are spread evenly. One of `replicas`.
+    /// The replica that should lead when the cluster is healthy, chosen so that leaders are spread evenly. It is one of
+    /// `replicas`.
     pub preferred: ReplicaId,
 }
 
@@ -74,13 +76,14 @@ pub const FIRST_LEVEL: u16 = 1;
 /// The feature level of this release. `raft/level.rs` has the rules.
 pub(crate) const LATEST_LEVEL: u16 = 3;
 
-/// See the module's text. Only a founded topology exists; a node that has none yet holds `None`.
+/// The cluster's replicated map of slots, groups, replicas and nodes. A `Topology` always belongs to a founded cluster;
+/// a node that is not in a cluster yet holds `None`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topology {
     pub(super) cluster_id: ClusterId,
     pub(super) epoch: Epoch,
     pub(super) settings: Settings,
-    /// Seeds the hash of keys inside buckets, so that nobody outside can aim at one sub-table.
+    /// Seeds the hash of keys inside buckets, so that an outsider cannot choose keys that all land in one sub-table.
     pub(super) hash_secret: [u64; 4],
     pub(super) nodes: BTreeMap<NodeId, NodeInfo>,
     pub(super) groups: BTreeMap<GroupId, GroupInfo>,
@@ -93,47 +96,48 @@ pub struct Topology {
     pub(super) forgotten: BTreeSet<NodeId>,
     /// Nodes that the meta leader has no connection to.
     pub(super) absent: BTreeMap<NodeId, Absence>,
-    /// Nodes that are to leave.
+    /// Nodes that are leaving the cluster.
     pub(super) draining: BTreeMap<NodeId, Draining>,
-    /// The scheduler begins nothing new.
+    /// While this is set, the scheduler starts nothing new.
     pub(super) paused: bool,
     /// Oldest first.
     pub(super) events: VecDeque<Event>,
-    /// Moves of slots that are not over, or not cleaned up by both groups.
+    /// Slot moves that are undecided, or that one of the two groups has yet to clean up.
     pub(super) moves: BTreeMap<MoveId, Move>,
     pub(super) next_move: MoveId,
     pub(super) next_group: GroupId,
-    /// Groups that an operator has moved slots to or from, with the slots that he has put there: these stay until the scheduler is told to even them out.
+    /// Groups that an operator has moved slots to or from, each with the slots that the operator placed in it. Those
+    /// slots stay there until the operator asks for a rebalance.
     pub(super) placed_by_hand: BTreeMap<GroupId, BTreeSet<Slot>>,
-    /// How often an operator has told it to.
+    /// How many times an operator has asked for a rebalance.
     pub(super) evening_asked: u64,
-    /// See `RaiseLevel`.
+    /// The feature level; see `MetaOp::RaiseLevel`.
     pub(super) level: u16,
-    /// Encoded apart from the other fields; see `encode_trailer`.
+    /// Encoded separately from the fields above; see `encode_trailer`.
     #[serde(skip)]
     pub(super) config: ClusterConfig,
-    /// Encoded behind `config`.
+    /// Encoded after `config`.
     #[serde(skip)]
     pub(super) libraries: Arc<Libraries>,
-    /// Encoded behind `libraries`.
+    /// Encoded after `libraries`.
     #[serde(skip)]
     pub(super) group_policy: GroupPolicy,
-    /// Encoded behind `group_policy`.
+    /// Encoded after `group_policy`.
     #[serde(skip)]
     pub(super) key_rollout: Option<KeyRollout>,
-    /// Encoded behind `key_rollout`.
+    /// Encoded after `key_rollout`.
     #[serde(skip)]
     pub(super) users: Arc<StoredUsers>,
-    /// Encoded behind `users`.
+    /// Encoded after `users`.
     #[serde(skip)]
     pub(super) losses: Losses,
-    /// Encoded behind `losses`, once this field or a later one is in use.
+    /// Encoded after `losses`, once this field or a later one is in use.
     #[serde(skip)]
     pub(super) proxies: Proxies,
-    /// Encoded behind `proxies`.
+    /// Encoded after `proxies`.
     #[serde(skip)]
     pub(super) last_backup: Option<Timestamp>,
-    /// Encoded behind `last_backup`.
+    /// Encoded after `last_backup`.
     #[serde(skip)]
     pub(super) zones: Zones,
 }
@@ -192,7 +196,7 @@ impl Topology {
         self.nodes.get(&node)
     }
 
-    /// As it is for a client who reaches `node` at another host.
+    /// A copy of the topology for a client that reaches `node` at another host.
     pub fn with_host(&self, node: NodeId, host: String) -> Self {
         let mut topology = self.clone();
         topology.nodes.entry(node).and_modify(|info| info.host = host);
@@ -225,12 +229,12 @@ impl Topology {
         &self.slots
     }
 
-    /// Ascending.
+    /// The group's slots, in ascending order.
     pub fn slots_of(&self, group: GroupId) -> impl Iterator<Item = Slot> + '_ {
         Slot::all().filter(move |slot| self.group_of(*slot) == group)
     }
 
-    /// The data replicas that this node hosts, those that are to go included.
+    /// The data replicas that this node hosts, including departing replicas.
     pub fn replicas_on(&self, node: NodeId) -> impl Iterator<Item = (GroupId, ReplicaId)> + '_ {
         self.groups.iter().flat_map(move |(group, info)| {
             let all = info.replicas.iter().chain(&info.departing);
@@ -238,13 +242,17 @@ impl Topology {
         })
     }
 
-    /// The meta group's members: one replica per node. Voters are the smallest ids of nodes that stay and are not given up, then of
-    /// those that are; those that leave come last. Ids only grow, so founding nodes come first, and a node that replaces a voter takes part again when it has caught up.
-    /// Among nodes of one rank, the spread over zones counts before the id.
+    /// The meta group's members, one replica per node, each with the role that it should have.
+    ///
+    /// Voters are chosen first from healthy nodes, then from draining nodes that still hold replicas, then from nodes
+    /// that are given up, and last from the other draining nodes. Among nodes of equal rank, the spread over zones
+    /// decides, and then the smallest replica id. Ids only grow, so founding nodes come first, and a node that replaces
+    /// a voter takes part again once it has caught up.
     pub fn meta_members(&self) -> BTreeMap<ReplicaId, (NodeId, MetaRole)> {
         let rank = |node: NodeId| match (self.draining.contains_key(&node), self.is_given_up(node)) {
             (false, false) => 0,
-            // § While its replicas wait for a node that is lost, so does its vote: given to that one, the next failure would stop the meta group.
+            // § A draining node whose replicas are waiting for a lost node keeps its vote too. If the vote went to the
+            // lost node, the next failure would stop the meta group.
             (true, false) if self.holds_replicas(node) => 1,
             (false, true) => 2,
             (true, false) => 3,
@@ -252,15 +260,15 @@ impl Topology {
         };
         let mut order: Vec<_> = self.meta.iter().map(|(replica, node)| (rank(*node), *replica, *node)).collect();
         order.sort_unstable();
-        // § Lost nodes fill places only up to three. One that is wished to vote cannot be promoted, nor can any other in the same change: the dead would keep
-        // their votes beside living learners.
+        // § Lost nodes are made voters only to reach three voters. A lost node cannot be promoted and would block every
+        // other promotion in the same change, so dead nodes would keep their votes while live nodes stay learners.
         let living = self.staying().filter(|node| !self.is_given_up(*node)).count();
         let count = meta_voter_count(self.staying().count().min(living.max(META_VOTER_COUNT_SAFE)));
         let mut voters = Vec::new();
         for equals in order.chunk_by(|one, other| one.0 == other.0) {
             self.zones.fill(&mut voters, equals.iter().map(|(_, _, node)| *node), count);
         }
-        // § With zones of 1, 1 and 3 nodes, five voters depend on the large zone and three do not.
+        // § Use three voters if they survive the loss of a zone and five would not, as with zones of 1, 1 and 3 nodes.
         let fewer = count.min(META_VOTER_COUNT_SAFE);
         if self.zones.depend_on_one(&voters) && !self.zones.depend_on_one(&voters[..fewer]) {
             voters.truncate(fewer);
@@ -269,7 +277,7 @@ impl Topology {
         self.meta.iter().map(|(replica, node)| (*replica, (*node, role(node)))).collect()
     }
 
-    /// What was decided, the oldest first.
+    /// The recent cluster events, oldest first.
     pub fn events(&self) -> &VecDeque<Event> {
         &self.events
     }
@@ -278,8 +286,8 @@ impl Topology {
         self.meta.iter().find(|(_, home)| **home == node).map(|(replica, _)| *replica)
     }
 
-    /// The node to name as a group's leader before any leader was heard of: the one that creates it, or the one that should
-    /// lead if that one is gone. `None` only for a group that does not exist.
+    /// The node to name as a group's leader before any leader is known: the initializer's node or, if that replica is
+    /// gone, the preferred leader's node. `None` only for a group that does not exist.
     pub fn presumed_leader(&self, group: GroupId) -> Option<NodeId> {
         let info = self.groups.get(&group)?;
         info.replicas.get(&info.initializer).or_else(|| info.replicas.get(&info.preferred)).copied()
@@ -290,7 +298,7 @@ impl Topology {
         [bytes, self.encode_trailer()].concat()
     }
 
-    /// Refuses what is not a consistent topology; never panics on damaged bytes.
+    /// Fails unless the bytes hold a consistent topology. Never panics on damaged bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, TopologyError> {
         let (mut topology, trailer): (Self, _) = postcard::take_from_bytes(bytes)?;
         topology.decode_trailer(trailer)?;
@@ -346,7 +354,8 @@ impl Topology {
         }
     }
 
-    /// A replica id belongs to one replica of one group, for ever: openraft takes two replicas with one id for one voter.
+    /// A replica id belongs to one replica of one group for ever, because openraft would treat two replicas with the
+    /// same id as one voter.
     fn validate_replica_ids(&self) -> Result<(), TopologyError> {
         let mut seen = BTreeSet::new();
         let of_groups = self.groups.values().flat_map(|info| {
@@ -362,8 +371,8 @@ impl Topology {
         Ok(())
     }
 
-    /// A new group without slots, preferred to be led by the first of its homes. § Its id was never used before: what is late from a dissolved one must not
-    /// reach it.
+    /// Adds a group without slots, whose preferred leader is on the first of `homes`. § The group's id has never been
+    /// used before, so that late messages for a dissolved group cannot reach the new group.
     pub(super) fn make_group(&mut self, homes: impl Iterator<Item = NodeId>) -> GroupId {
         let group = self.next_group;
         self.next_group = GroupId(group.0 + 1);
@@ -386,7 +395,8 @@ impl Topology {
     }
 }
 
-/// An even number survives no more failures than the odd one below it; but what two nodes hold survives the loss of one disk.
+/// The number of meta voters for this many nodes. It is odd, because an even number tolerates no more failures than the
+/// odd number below it. Two nodes are the exception: both vote, so that the data survives the loss of one disk.
 fn meta_voter_count(nodes: usize) -> usize {
     match nodes.min(META_VOTER_COUNT_MAX) {
         few @ 0..=2 => few,
@@ -395,8 +405,8 @@ fn meta_voter_count(nodes: usize) -> usize {
 }
 
 impl NodeInfo {
-    /// Of a node that is not where it was registered, while nobody knows where it is. § No other node may have this address, and none can: no
-    /// host has such a name (RFC 2606).
+    /// A placeholder for a node that has left its registered address and whose new address is unknown. § No other node
+    /// may have this address, and none can, because `.invalid` is a reserved domain (RFC 2606).
     pub(super) fn unknown(node: NodeId, before: &Self) -> Self {
         Self { host: format!("{node}.invalid"), peer_port: 0, ..before.clone() }
     }
@@ -411,19 +421,21 @@ impl NodeInfo {
 }
 
 impl Address {
-    /// `host:port`; the last colon splits, so a bare IPv6 address works. `None` without a host or a port above 0.
+    /// Parses `host:port`. It splits at the last colon, so a bare IPv6 address works. `None` if the host is missing or
+    /// the port is not above 0.
     pub fn parse(text: &str) -> Option<Self> {
         let (host, port) = text.trim().rsplit_once(':')?;
         let port = port.parse().ok().filter(|port| *port != 0)?;
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        // A blank would split the lines of CLUSTER NODES and the three words of MOVED, a comma announces a host name.
+        // Whitespace would split the fields of CLUSTER NODES and the three words of MOVED. In CLUSTER NODES, a comma
+        // introduces a host name.
         let sound =
             !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || matches!(c, ',' | '@' | '[' | ']'));
         sound.then(|| Self { host: host.to_owned(), port })
     }
 }
 
-/// Without the 1024 slots, which would drown the rest.
+/// Omits the 1024 slots, which would swamp the output.
 impl fmt::Debug for Topology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Topology")

@@ -1,8 +1,9 @@
 //! The ACL users as the meta group stores them: each user's rules as text, with password hashes and never a password.
 //! This file does not know what the rules mean; `acl/` does.
 //!
-//! § A node works out the new rules itself, because the result depends on its command table. The change names the
-//! version that it started from and is ignored if another change came first, so concurrent changes are never lost.
+//! § The proposing node computes the new rules itself, because the result depends on its command table. A change names
+//! the version that it was based on and is ignored if another change came first, so concurrent changes never overwrite
+//! each other.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -12,15 +13,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, Topology};
 
-/// Total bytes of all names and rules. The users are part of every copy of the topology.
+/// The limit on the total bytes of all names and rules. The users are part of every copy of the topology.
 pub const USERS_BYTES_MAX: usize = 1 << 20;
 /// How many of the latest requests are remembered with their outcomes.
 const OUTCOMES_KEPT: usize = 256;
 
-/// The entry that holds the hashes of the passwords which CONFIG SET requirepass has replaced, newest first. It is not a
-/// user, and no user can have a name with a space.
+/// The name of the entry that holds the hashes of the passwords which CONFIG SET requirepass has replaced, newest
+/// first. The entry is not a user, and cannot clash with one because user names have no spaces.
 pub(crate) const REPLACED_PASSWORDS: &[u8] = b"replaced passwords";
-/// Release 0.2 would take that entry for a user.
+/// The feature level from which that entry is written. Release 0.2 would mistake it for a user.
 pub(crate) const REPLACED_PASSWORDS_LEVEL: u16 = 3;
 
 /// New rules by user name. `None` deletes the user.
@@ -46,7 +47,7 @@ pub struct StoredUsers {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredUser {
     pub rules: UserRules,
-    /// The version at its creation, which tells it from a deleted user of the same name.
+    /// The version at which the user was created. It distinguishes the user from a deleted user of the same name.
     pub created: u64,
 }
 
@@ -60,7 +61,7 @@ pub struct FileRecord {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserChange {
-    /// Random.
+    /// A random id, by which duplicates are detected and the outcome is looked up.
     pub request: u64,
     /// The [`StoredUsers::version`] that the edits were made for.
     pub version: u64,
@@ -112,7 +113,7 @@ impl StoredUsers {
         self.outcomes.iter().find(|(known, _)| *known == request).map(|(_, outcome)| *outcome)
     }
 
-    /// The users after these edits, whatever their size.
+    /// The users after these edits. The size limit is not checked.
     pub fn edited(&self, edits: &UserEdits) -> Self {
         let mut next = self.clone();
         for (name, rules) in edits {
@@ -132,7 +133,8 @@ impl StoredUsers {
             return UserOutcome::TooLarge;
         }
         *self = next;
-        // A new node's first record without edits is of a file that was not loaded.
+        // A node's first record without any edits describes a file that was not loaded, so it does not become the
+        // latest file.
         if let Some((node, record)) = &change.file
             && (self.files.contains_key(node) || !change.edits.is_empty())
         {

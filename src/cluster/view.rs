@@ -1,12 +1,15 @@
-//! What CLUSTER SLOTS, SHARDS, NODES and INFO show, computed from the topology and the hints alone, so that every node
-//! answers the same as soon as the hints agree (`myself` apart). Replies are written by the server.
+//! The content of CLUSTER SLOTS, SHARDS, NODES and INFO. It is computed from the topology and the hints, so every node
+//! gives the same answer (apart from `myself`) as soon as the hints agree. The server layer writes the replies.
 //!
-//! Every key slot has an owner at all times: the leader, the last known one during an election, or before any was heard
-//! of the one that creates the group. A leader whose connection was lost a moment ago is most likely dead, and a client that asks for
-//! the map because it was refused there must not be sent back: another replica is named, where its requests wait for the
-//! election and are redirected. A node may lead one group and follow in another, which clients cannot express (they
-//! keep one role per node), so every node is shown as a master, with the key slots it leads, and none as a replica.
-//! "Slot" in the names here is the wire's word and means a key slot.
+//! Every key slot has an owner at all times. The owner is the group's leader, the last known leader during an election,
+//! or the initializer before any leader is known. A leader whose connection was lost a moment ago is most likely dead,
+//! and a client that reloads the slot map because that leader refused it must not be sent back there. So another
+//! replica is named, which holds the client's requests until the election is over and then redirects them.
+//!
+//! A node may lead one group and follow in another. Clients keep one role per node and cannot express that, so every
+//! node is shown as a master with the key slots that it leads, and no node as a replica.
+//!
+//! In this file's names, "slot" is the wire protocol's word and means a key slot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -27,13 +30,13 @@ pub struct SlotRange {
 pub struct ClusterShard<'a> {
     pub node: NodeId,
     pub info: &'a NodeInfo,
-    /// This node has long had no connection to it.
+    /// This node has had no connection to `node` for a long time.
     pub failed: bool,
     /// Ascending; empty for a node that leads nothing.
     pub ranges: Vec<(KeySlot, KeySlot)>,
 }
 
-/// See the module's text.
+/// The cluster as cluster clients see it; see the module documentation.
 #[derive(Debug, Clone)]
 pub struct ClusterView<'a> {
     topology: &'a Topology,
@@ -41,7 +44,8 @@ pub struct ClusterView<'a> {
     ranges: Vec<SlotRange>,
     /// The greatest term in which a node leads a group; 0 for a node that leads none.
     config_epochs: BTreeMap<NodeId, u64>,
-    /// Without a leader since a moment ago, and for long.
+    /// The number of key slots whose group has only just lost its leader. `key_slots_down` counts those that have long
+    /// had no leader.
     key_slots_waiting: usize,
     key_slots_down: usize,
 }
@@ -49,24 +53,25 @@ pub struct ClusterView<'a> {
 /// How long a group has been without a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leaderless {
-    /// As during an election: requests wait.
+    /// Briefly, as during an election. Requests wait.
     Shortly,
-    /// So long that more must be missing than a vote.
+    /// For longer than an election takes, so something else is wrong.
     Long,
 }
 
-/// Who is not there: nodes that this one has no connection to, and leaders.
+/// The nodes that this node has no connection to, and the groups that have no leader.
 #[derive(Debug, Clone, Default)]
 pub struct Absent {
-    /// Lost a moment ago; see the module's text.
+    /// Nodes whose connection was lost a moment ago; see the module documentation.
     pub lost: BTreeSet<NodeId>,
-    /// Away for so long that they are shown as failed, with the key slots they led last until others lead those.
+    /// Nodes that have been absent for so long that they are shown as failed. They are shown with the key slots that
+    /// they last led, until other nodes lead those.
     pub failed: BTreeSet<NodeId>,
     /// Groups that have no leader as far as this node can tell.
     pub leaderless: BTreeMap<GroupId, Leaderless>,
 }
 
-/// Frames to and from peers since the start.
+/// The numbers of frames sent to and received from peers since this node started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerTraffic {
     pub sent: u64,
@@ -79,7 +84,8 @@ impl<'a> ClusterView<'a> {
             topology.groups().keys().map(|group| (*group, owner(topology, hints, &absent.lost, *group))).collect();
         let mut ranges: Vec<SlotRange> = Vec::new();
         let (mut slots_waiting, mut slots_down) = (0, 0);
-        // By slots, a sixteenth of the key slots: all clients ask at once when a leader has changed.
+        // Iterate over slots, which are 16 times fewer than key slots. This must be fast, because all clients ask at
+        // once after a leader change.
         for slot in Slot::by_key_slots() {
             let group = topology.group_of(slot);
             match absent.leaderless.get(&group) {
@@ -104,12 +110,12 @@ impl<'a> ClusterView<'a> {
         Self { topology, absent, ranges, config_epochs, key_slots_waiting, key_slots_down }
     }
 
-    /// Ascending, without holes.
+    /// The key slot ranges in ascending order, without gaps.
     pub fn slots(&self) -> &[SlotRange] {
         &self.ranges
     }
 
-    /// The node that serves a key slot or, during an election, did last.
+    /// The node that serves a key slot or, during an election, the node that served it last.
     pub fn owner(&self, key_slot: KeySlot) -> NodeId {
         let next = self.ranges.partition_point(|range| range.start <= key_slot);
         // The first range starts at key slot 0.
@@ -124,7 +130,7 @@ impl<'a> ClusterView<'a> {
         self.topology.node(node)
     }
 
-    /// In the order of node ids, nodes that lead nothing included.
+    /// One shard for each node, in the order of node ids, including nodes that lead nothing.
     pub fn shards(&self) -> Vec<ClusterShard<'a>> {
         let mut shards: BTreeMap<NodeId, ClusterShard<'a>> = (self.topology.nodes().iter())
             .map(|(node, info)| {
@@ -141,8 +147,9 @@ impl<'a> ClusterView<'a> {
         shards.into_values().collect()
     }
 
-    /// CLUSTER NODES: `id host:port@bus flags - 0 0 epoch connected ranges...` and a line feed per node; a failed one is
-    /// `master,fail` and `disconnected`. There are no pings to give the times of, and zeros keep the nodes' answers equal.
+    /// The text of CLUSTER NODES, one line per node: `id host:port@bus flags - 0 0 epoch connected ranges...`. A failed
+    /// node is shown as `master,fail` and `disconnected`. The ping times are zero, because there are no pings and
+    /// because all nodes should give the same answer.
     pub fn nodes_text(&self, myself: NodeId) -> String {
         let mut text = String::new();
         for ClusterShard { node, info, failed, ranges } in self.shards() {
@@ -169,8 +176,9 @@ impl<'a> ClusterView<'a> {
         self.config_epochs.get(&myself).copied().unwrap_or(0)
     }
 
-    /// CLUSTER INFO. `cluster_state` stays ok during an election: requests are parked then, not refused, and clients take `fail` for a
-    /// reason to give up. Key slots whose group has no leader now show as pfail; those of a group that has long had none as fail, and so does the state.
+    /// The text of CLUSTER INFO. `cluster_state` stays `ok` during an election, because requests are then parked and
+    /// not refused, and clients give up when they see `fail`. Key slots whose group has just lost its leader count as
+    /// `pfail`. If a group has long had no leader, its key slots count as `fail` and the state is `fail` too.
     pub fn info_text(&self, myself: NodeId, traffic: PeerTraffic) -> String {
         let leaders: BTreeSet<NodeId> = self.ranges.iter().map(|range| range.node).collect();
         let Epoch(topology_epoch) = self.topology.epoch();
@@ -194,7 +202,7 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// Who is shown as a group's owner: always a registered node.
+/// The node that is shown as a group's owner. It is always a registered node.
 fn owner(topology: &Topology, hints: &Hints, lost: &BTreeSet<NodeId>, group: GroupId) -> NodeId {
     let heard = hints.leader(group).map(|leader| leader.node).filter(|node| topology.node(*node).is_some());
     let last =
@@ -280,7 +288,8 @@ mod tests {
             let covered: usize = nodes.values().map(|(_, _, key_slots)| key_slots.len()).sum();
             assert_eq!(covered, KEY_SLOT_COUNT);
             assert!(nodes.values().all(|(_, flags, _)| flags.contains(&"master".to_owned())));
-            // Group 1 moved from node 1 to node 2, and node 4 leads nothing: both are listed all the same.
+            // The leadership of group 1 moved from node 1 to node 2, so nodes 1 and 4 lead nothing. Both are still
+            // listed.
             assert!(nodes[&node(1).to_string()].2.is_empty() && nodes[&node(4).to_string()].2.is_empty());
         }
     }

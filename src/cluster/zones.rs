@@ -3,8 +3,8 @@
 //! § A voter goes where it has the fewest *neighbours*: other voters of its group in the same zone. That spreads the
 //! group as evenly as the zones allow, so no zone's loss stops it if any placement can prevent that.
 //!
-//! A node that names no zone may be in any, and counts as every node's neighbour. So it attracts no voters in the moment
-//! between joining and naming its zone, and in a cluster without zones the rule prefers no node.
+//! A node that names no zone may be in any zone, and counts as every node's neighbour. So it attracts no voters between
+//! joining and naming its zone, and in a cluster without zones the rule prefers no node.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,8 @@ impl Zones {
         others.into_iter().filter(|other| zone.zip(self.of(*other)).is_none_or(|(own, theirs)| own == theirs)).count()
     }
 
-    /// Adds candidates to `homes` until it has `count` nodes. Of equally good candidates the first is taken.
+    /// Adds candidates to `homes` until it has `count` nodes. Each time it takes the first candidate with the fewest
+    /// neighbours.
     pub fn fill(&self, homes: &mut Vec<NodeId>, candidates: impl Iterator<Item = NodeId> + Clone, count: usize) {
         while homes.len() < count {
             let free = candidates.clone().filter(|node| !homes.contains(node));
@@ -46,7 +47,7 @@ impl Zones {
         }
     }
 
-    /// Whether these voters would have no majority without one named zone.
+    /// Whether the loss of some named zone would leave these voters without a majority.
     pub fn depend_on_one(&self, voters: &[NodeId]) -> bool {
         let zones = || voters.iter().filter_map(|voter| self.of(*voter));
         zones().any(|zone| 2 * zones().filter(|other| *other == zone).count() >= voters.len())
