@@ -1,5 +1,5 @@
-//! A thread that syncs a file while the writer goes on writing it, for `appendfsync everysec`: an inline fdatasync of a second's writes
-//! would hold up every group for as long as the disk takes.
+//! A thread that syncs a segment while the writer keeps appending to it, for `appendfsync everysec`. If the writer
+//! synced a second's writes itself, every group would stall until the disk had finished.
 
 use std::io;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ pub struct Synced {
 
 /// At most one sync is under way.
 pub struct BackgroundSync {
-    /// `None` once dropped, which ends the thread.
+    /// Set to `None` on drop, which ends the thread.
     requests: Option<SyncSender<(Arc<dyn DiskFile>, u64)>>,
     results: Receiver<io::Result<Synced>>,
     under_way: bool,
-    /// In a simulation, which has no threads, results go in here at once.
+    /// The simulation has no threads, so `request` syncs inline and sends the result here.
     #[cfg(test)]
     at_once: Option<SyncSender<io::Result<Synced>>>,
     thread: Option<JoinHandle<()>>,
@@ -65,11 +65,11 @@ impl BackgroundSync {
             return;
         }
         let requests = self.requests.as_ref().expect("present until dropped");
-        // A thread that is gone is noticed when its result is asked for.
+        // If the thread has died, the next `poll` reports it.
         self.under_way = requests.try_send((file.clone(), lsn)).is_ok();
     }
 
-    /// What has finished since the last call.
+    /// Returns the sync that has finished since the last call, if any.
     pub fn poll(&mut self) -> io::Result<Option<Synced>> {
         match self.results.try_recv() {
             Ok(result) => {
@@ -81,8 +81,8 @@ impl BackgroundSync {
         }
     }
 
-    /// Waits for the sync that is under way: the kernel reports a failed write to one caller of fsync per open file, and that caller may
-    /// be the other thread.
+    /// Waits for the running sync, if any. The kernel reports a failed write to only one caller of fsync per open file,
+    /// and that caller may be the background thread.
     pub fn finish(&mut self) -> io::Result<Option<Synced>> {
         if !self.under_way {
             return Ok(None);
@@ -101,7 +101,7 @@ fn sync(file: &dyn DiskFile, lsn: u64) -> io::Result<Synced> {
 impl Drop for BackgroundSync {
     fn drop(&mut self) {
         self.requests = None;
-        // Its result has room in the channel: the thread ends after the sync it is in.
+        // The result channel has room for a running sync's result, so the thread ends after that sync.
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

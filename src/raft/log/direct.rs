@@ -1,5 +1,5 @@
-//! A file written past the kernel's cache. A log that syncs each batch pays less for it, the more the larger its batches are: no page is marked, found
-//! and written back. Hot path.
+//! A file written with direct I/O, which bypasses the kernel's page cache. This makes a sync after each batch cheaper,
+//! especially for large batches, because the kernel has no dirty pages to track and write back. Hot path.
 
 use std::fs::File;
 use std::io;
@@ -14,32 +14,33 @@ use crate::raft::disk::private_file;
 use crate::raft::log::disk::DiskFile;
 use crate::raft::log::removal::mark_open;
 
-/// Offsets, lengths and addresses of direct writes are multiples of this, which is one of every disk's own blocks.
+/// Alignment of the offsets, lengths and addresses of direct writes. It is a multiple of the usual disk block sizes.
 pub const BLOCK_BYTES: u64 = 4096;
 const BLOCK: usize = BLOCK_BYTES as usize;
-/// Written at once.
+/// The most bytes written by one system call.
 const STEP_BYTES: usize = 1 << 20;
 
-/// Every write is a file's new end: what its last block holds behind it becomes zeros.
+/// A file for appending: each write fills the rest of its last block with zeros.
 pub struct DirectFile {
-    /// For who reads, for all that is no write, and for writes once there are no direct ones.
+    /// A buffered descriptor. It serves reads and all other operations, and writes too once direct I/O has ended.
     cached: File,
     end: Mutex<End>,
 }
 
 struct End {
-    /// The same file. § As long as it is written through, it is the one that is synced: what fails is told there. `None` once direct writes were
-    /// refused, or the file is full: what is read back only must not take a descriptor and a mebibyte.
+    /// A direct I/O descriptor for the same file. § While writes use this descriptor, syncs must use it too, because
+    /// the kernel reports write errors there. `None` once the disk has refused a direct write or the file is complete:
+    /// a file that is only read should not hold a second descriptor and a 1 MiB buffer.
     direct: Option<Arc<File>>,
-    /// What is written, aligned; room for a step and a block.
+    /// The write buffer: up to `STEP_BYTES`, and one more block so that the data can be aligned.
     room: Vec<u8>,
-    /// The block that the last write ended in, with the bytes up to there.
+    /// Offset of the block in which the last write ended. `bytes` holds that block's contents up to the write's end.
     block: u64,
     bytes: Vec<u8>,
 }
 
 impl DirectFile {
-    /// Fails if the file exists. Where there are no direct writes, or no second descriptor, it is written as any other.
+    /// Fails if the file exists. Falls back to a buffered file if there is no direct I/O or no second descriptor.
     pub fn create(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = private_file();
         options.read(true);
@@ -83,7 +84,7 @@ impl End {
             aligned[before + step..].fill(0);
             direct.write_all_at(aligned, first)?;
             let whole = (before + step) / BLOCK * BLOCK;
-            // Blocks that begin and end with the write leave what is known of another.
+            // A write that ends on a block boundary has no partial block, so the one remembered earlier is kept.
             if whole < before + step {
                 *block = first + whole as u64;
                 last.clear();
@@ -101,7 +102,7 @@ impl DiskFile for DirectFile {
         let mut end = self.end.lock();
         if let Some(direct) = end.direct.clone() {
             match end.write(&direct, &self.cached, bytes, offset) {
-                // Some file systems say so only now, some disks have larger blocks.
+                // Some file systems refuse direct I/O only at the first write, and some disks need a larger alignment.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                     tracing::info!("this disk takes no direct writes");
                     end.leave();
@@ -140,13 +141,13 @@ mod tests {
     use super::*;
     use crate::random::simulated::Chance;
 
-    /// In a directory of a disk, and in memory where there is such a file system.
+    /// A temporary directory on disk, and another on a memory file system if the machine has one.
     fn directories() -> Vec<tempfile::TempDir> {
         let in_memory = Path::new("/dev/shm").is_dir().then(|| tempfile::tempdir_in("/dev/shm").expect("a directory"));
         in_memory.into_iter().chain([tempfile::tempdir().expect("a directory")]).collect()
     }
 
-    /// `None` where there are no direct writes.
+    /// `None` if the directory does not support direct I/O.
     fn create(directory: &Path) -> Option<DirectFile> {
         let path = directory.join("file");
         let mut options = private_file();
@@ -209,7 +210,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("file");
         let cached = File::options().read(true).write(true).create_new(true).open(&path).expect("creates");
-        // It answers what such file systems answer: EINVAL to all that is no number.
+        // This file stands in for a file system without direct I/O: it returns EINVAL unless a number is written.
         let Ok(refusing) = File::options().write(true).open("/proc/self/oom_score_adj") else { return };
         let file = DirectFile::new(refusing, cached);
         file.write_at(&[7; 5000], 0).expect("writes");
@@ -218,7 +219,7 @@ mod tests {
         assert_eq!(std::fs::read(&path).expect("reads"), [7; 5000]);
     }
 
-    /// What the log does: zeros ahead, then batches over them, the last of which may be written again.
+    /// The log's write pattern: zeros ahead, then batches over the zeros, and possibly the last batch a second time.
     #[test]
     fn zeros_ahead_and_the_same_place_again_leave_what_is_before() {
         for directory in directories() {

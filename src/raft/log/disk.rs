@@ -1,6 +1,7 @@
-//! The file operations of the log and of snapshots, so that tests can fail each one and lose what was not synced (`memory_disk.rs`).
+//! The file operations of the log and of snapshots. They are traits so that tests can fail any operation and drop
+//! unsynced data (`memory_disk.rs`).
 //!
-//! Every operation blocks: the log's run on its own threads, those of snapshots under `raft/blocking.rs`.
+//! Every operation blocks. The log calls them on its own threads, and snapshots call them through `raft/blocking.rs`.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,48 +16,49 @@ use crate::raft::log::history;
 use crate::raft::log::removal::{self, mark_open};
 
 pub trait Disk: std::fmt::Debug + Send + Sync {
-    /// With those above it that are missing; returns when it is durable.
+    /// Creates the directory and any missing parents, and returns when they are durable.
     fn create_directory(&self, directory: &Path) -> io::Result<()>;
-    /// Files directly in the directory, in no order.
+    /// Lists the files directly in the directory, in no particular order.
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// Fails if the file exists.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
-    /// For small writes that are synced one by one, each at the file's end. Fails if the file exists.
+    /// Creates a file that is tuned for small appends, each followed by a sync. Fails if the file exists.
     fn create_for_syncs(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         self.create(path)
     }
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
-    /// Who has it open can read it; its space may come back later.
+    /// Removes the file. Open handles can still read it, and its space may be freed later.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Removes a segment or a snapshot that is no longer needed. `--history` may keep it under another name.
     fn retire(&self, path: &Path) -> io::Result<()> {
         self.remove(path)
     }
-    /// In place of what `to` was, if there was anything.
+    /// Replaces `to` if it exists.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// What this process may still take of the directory's file system.
+    /// Bytes still available to this process on the directory's file system.
     fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
     /// Makes creations, renames and removals in the directory durable.
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
 }
 
 pub trait DiskFile: Send + Sync {
-    /// All of `bytes`, or an error that leaves the range in an unknown state. Of a file for syncs, the block that they end in holds zeros behind them.
+    /// Writes all of `bytes`. After an error, the contents of the range are unknown. In a file from `create_for_syncs`,
+    /// the rest of the last block is filled with zeros.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Takes space for these bytes of the file, so that writing them does not fail for want of it; what the file holds, and its length, stay.
-    /// Without effect where the file system cannot do that.
+    /// Preallocates this range, so that writing it cannot fail for lack of space. The file's contents and length do not
+    /// change. Does nothing if the file system cannot preallocate.
     fn reserve(&self, offset: u64, bytes: u64) -> io::Result<()>;
-    /// Bytes read; fewer than `bytes` has room for only at the end of the file.
+    /// Returns the number of bytes read, which is less than `bytes.len()` only at the end of the file.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize>;
     fn length(&self) -> io::Result<u64>;
     /// Returns when everything written before the call is on the disk.
     fn sync(&self) -> io::Result<()>;
-    /// Cuts the file, gives back what was reserved behind, and makes its new length durable.
+    /// Truncates the file, frees the space reserved past its end, and makes the new length durable.
     fn cut(&self, length: u64) -> io::Result<()>;
 }
 
-/// The file system.
+/// The real file system.
 #[derive(Debug)]
 pub struct RealDisk;
 

@@ -1,8 +1,9 @@
 //! The durable LSN, kept in a file beside the segments: written in place, at most ten times a second.
 //!
-//! § Each batch says which ones before it were on the disk; of the last ones nobody is left to say it. Without this file, damage to what was acknowledged at the
-//! end of the log, or the loss of its newest segment, would be taken for a torn write, and the replica would vote as if it had never acknowledged it.
-//! It is written after the sync that it tells of and is not synced itself: what is found of it is true, if no longer the latest.
+//! § Each batch records which earlier batches were durable, but no later batch does that for the last few. Without this
+//! file, damage to acknowledged batches at the end of the log, or the loss of the newest segment, would look like a
+//! torn write, and the replica would vote as if it had never acknowledged those entries. The file is written after the
+//! sync that it records and is not synced itself, so its value may be stale but is never too high.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,11 +21,11 @@ pub struct DurableLsn {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     lsn: u64,
-    /// When it was first seen to be behind.
+    /// When `lsn` was first seen to lag the log's durable LSN.
     behind_since: Option<Boottime>,
 }
 
-/// 0 if the file is missing or torn.
+/// Reads the recorded LSN. Returns 0 if the file is missing or torn.
 pub fn read(disk: &dyn Disk, directory: &Path) -> Result<u64, LogError> {
     let path = directory.join(FILE);
     match disk.read(&path) {
@@ -34,7 +35,7 @@ pub fn read(disk: &dyn Disk, directory: &Path) -> Result<u64, LogError> {
     }
 }
 
-/// LSN u64 | CRC-32 of it; little-endian.
+/// The file's format, little-endian: LSN u64 | CRC-32 of the LSN.
 fn decode(bytes: &[u8]) -> Option<u64> {
     let (lsn, crc) = bytes.split_first_chunk::<8>()?;
     (crc == crc32fast::hash(lsn).to_le_bytes()).then_some(u64::from_le_bytes(*lsn))
@@ -51,7 +52,7 @@ impl DurableLsn {
         Ok(Self { path, file, lsn: 0, behind_since: None })
     }
 
-    /// Writes it, if it has been behind for long enough.
+    /// Writes `durable` to the file once the file has been out of date for `INTERVAL`.
     pub fn follow(&mut self, durable: u64) -> Result<(), LogError> {
         if durable == self.lsn {
             return Ok(());
@@ -68,14 +69,14 @@ impl DurableLsn {
         let bytes = [&lsn[..], &crc32fast::hash(&lsn).to_le_bytes()].concat();
         match self.file.write_at(&bytes, 0).map_err(|error| LogError::io("write", &self.path, error)) {
             Ok(()) => (self.lsn, self.behind_since) = (durable, None),
-            // What there is stays true, and it is tried again.
+            // The old value is still valid. Try again after another interval.
             Err(LogError::Full { .. }) => self.behind_since = Some(Boottime::now()),
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// How long until it is to be written, if it is behind.
+    /// Time until the next write is due. `None` if the file is up to date.
     pub fn patience(&self) -> Option<Duration> {
         self.behind_since.map(|since| since.saturating_add(INTERVAL).saturating_since(Boottime::now()))
     }

@@ -1,4 +1,4 @@
-//! What can go wrong with the log.
+//! The log's errors.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// A full disk is told apart by the error's kind: the operator can do something about it.
+    /// Wraps an I/O error. A full disk gets its own variant, by the error's kind, because the operator can fix it.
     pub fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match source.kind() {
@@ -71,7 +71,7 @@ impl LogError {
         Self::Unsynced { path: path.to_owned(), source }
     }
 
-    /// The error as openraft's storage traits want it.
+    /// Converts to the error type of openraft's storage traits.
     pub fn to_io(&self) -> io::Error {
         let kind = match self {
             Self::Full { .. } => io::ErrorKind::StorageFull,

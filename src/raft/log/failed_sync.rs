@@ -1,7 +1,10 @@
-//! The mark of a failed sync: a file beside the segments, left where what was acknowledged was not synced (`appendfsync` everysec or no).
+//! A marker file beside the segments, created when a sync fails in a mode that acknowledges writes before syncing them
+//! (`appendfsync` everysec or no).
 //!
-//! § What the kernel could not write it drops, and the next start finds the log as it was before, with no sign that there was more. So a start that
-//! finds the mark suspects a loss, as after a power failure (`raft/bootstrap/power_loss.rs`), until the loss is accepted or the log is set aside, and the mark with it.
+//! § The kernel drops data that it failed to write, so the next start finds a shorter log and no sign that anything is
+//! missing. A start that finds the marker therefore suspects a loss, as after a power failure
+//! (`raft/bootstrap/power_loss.rs`). The suspicion lasts until the loss is accepted, or until the log is set aside
+//! together with the marker.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,15 +18,15 @@ fn path(directory: &Path) -> PathBuf {
     directory.join(FILE)
 }
 
-/// Durably, if the disk still takes it: there is nothing else that could be done.
+/// Creates the marker durably. If the disk refuses that too, nothing more can be done and the error is only logged.
 pub fn mark(disk: &dyn Disk, directory: &Path) {
     let marked = match disk.create(&path(directory)) {
         Ok(file) => file.write_at(TEXT, 0).and_then(|()| file.sync()),
-        // Of an earlier time, and may not have been durable.
+        // An earlier failure created the marker, but it may not be durable yet.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(error),
     };
-    // § The name is what counts.
+    // § Only the file's existence matters, so the directory is synced even if writing the text failed.
     if let (Err(error), _) | (Ok(()), Err(error)) = (disk.sync_directory(directory), marked) {
         tracing::error!(%error, "it cannot be noted that a sync of the log has failed: the next start may not know that acknowledged writes are missing");
     }

@@ -1,19 +1,20 @@
 //! The format of log segments.
 //!
 //! ```text
-//! segment: "KVORUMWL" | version u32 | salt u64 | crc u32 | batch ... | zeros     file name: wal-<first LSN, 20 digits>.log
+//! segment: "KVORUMWL" | version u32 | salt u64 | crc u32 | batch ... | zeros
 //! batch:   magic u32 | body length u32 | LSN u64 | previous batch's crc u32 | durable LSN u64 | crc u32 | body
 //! body:    record ...
 //! record:  length u32 | kind u8 | group u32 | replica u64 | content              length: of what follows it
 //! log id:  term u64 | replica u64 | index u64
 //! ```
 //!
-//! Integers are little-endian. The LSN counts batches. A batch's crc is CRC-32 of the segment's salt, the 28 header bytes before the crc and
-//! the body; the segment's is of the 20 bytes before it. The salt is random, so that nobody can store a value that looks like a batch to
-//! the search that recovery makes behind damage.
+//! A segment's file name is `wal-<first LSN, 20 digits>.log`. Integers are little-endian. The LSN counts batches. A
+//! batch's crc is the CRC-32 of the segment's salt, the 28 header bytes before the crc, and the body. A segment's crc
+//! covers the 20 bytes before it. The salt is random, so that a client cannot store a value that recovery mistakes for
+//! a batch when it searches past damage.
 //!
-//! § The durable LSN is that of the last batch known to be on disk when this one was written: damage at or past the last one recorded is
-//! a torn tail, which nobody was told of; damage before it is corruption.
+//! § A batch's durable LSN is the last LSN known to be on disk when the batch was written. Damage past the last
+//! recorded durable LSN is a torn tail, which was never acknowledged. Damage at or before that LSN is corruption.
 //!
 //! Contents by kind:
 //!
@@ -23,15 +24,16 @@
 //!                0 blank       -
 //!                1 batch       the bytes
 //!                2 membership  postcard(Membership)
-//!                3 rest        offset u64 | the batch's bytes from there on; those before went ahead as parts
-//!  3 part      log id | offset u64 | bytes of a batch that does not fit; other groups' records pass between
+//!                3 rest        offset u64 | the batch's bytes from that offset; earlier bytes are in part records
+//!  3 part      log id | offset u64 | bytes  a piece of a large batch; other groups' records may lie between parts
 //!  4 truncate  first index to drop u64 | log id of the last entry kept, if any
 //!  5 purge     log id
 //!  6 snapshot  log id
-//!  7 last      log id                     the group's last entry when a segment was begun
-//!  8 remove    -                          the replica is gone
-//!  9 start     flags u8 | boot id         at the beginning of each segment; flags: 1 synced before acknowledging, 2 loss suspected
-//! 10 stop      -                          a clean stop: everything before it is on disk
+//!  7 last      log id                       the group's last entry when the segment was started
+//!  8 remove    -                            the replica was removed
+//!  9 start     flags u8 | boot id           the first record of each segment
+//!                                           flags: 1 synced before acknowledging, 2 loss suspected
+//! 10 stop      -                            a clean stop: everything before it is on disk
 //! ```
 //!
 //! Start and stop belong to no group; their group and replica are zero.
@@ -52,14 +54,14 @@ pub const BATCH_HEADER_BYTES: usize = 32;
 const SYNCED: u8 = 1;
 const SUSPECTED: u8 = 2;
 
-/// One replica's log within the node's.
+/// Identifies one replica's log within the node's log.
 pub type LogKey = (GroupId, ReplicaId);
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Record {
     Vote(Vote),
     Entry(Entry),
-    /// An entry of which the first `offset` bytes of the batch went ahead.
+    /// The end of an entry whose first `offset` payload bytes were written earlier, as `Part` records.
     Rest {
         entry: Entry,
         offset: u64,
@@ -69,7 +71,7 @@ pub enum Record {
         offset: u64,
         bytes: Bytes,
     },
-    /// Drop entries from this index on; `last` is then the last one.
+    /// Drops the entries from index `from` on. `last` is the last entry that remains.
     Truncate {
         from: u64,
         last: Option<LogId>,
@@ -82,15 +84,15 @@ pub enum Record {
     Stop,
 }
 
-/// What a segment says of the node that wrote it.
+/// The record at the start of each segment, which describes the process that wrote the segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StartMark {
     /// Entries are synced before they are acknowledged.
     pub synced: bool,
-    /// § Entries acknowledged before this start may be missing. Once set it stays: the node must not come back as what it was only
-    /// because it was started twice.
+    /// § Entries acknowledged before this start may be missing. The flag is carried over to later starts, so that a
+    /// second restart does not let the node return under its old identity.
     pub loss_suspected: bool,
-    /// Changes with every start of the kernel; empty if the kernel does not say.
+    /// Identifies the kernel's current boot. Empty if the platform has no boot id.
     pub boot_id: Vec<u8>,
 }
 
@@ -111,12 +113,12 @@ pub struct SealedBatch<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Salt(pub u64);
 
-/// What the first bytes of a file are.
+/// The result of parsing a file's first bytes as a segment header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SegmentHeader {
     Sound(Salt),
     Version(u32),
-    /// Cut short, zeros, or a header that does not match its checksum.
+    /// The header is truncated, is all zeros, or does not match its checksum.
     Damaged,
     Foreign,
 }
@@ -166,7 +168,8 @@ pub fn unchecked_salt(header: &[u8; SEGMENT_HEADER_BYTES]) -> Salt {
     Salt((&header[SEGMENT_MAGIC.len() + size_of_val(&VERSION)..]).get_u64_le())
 }
 
-/// Writes the header of a batch over the first bytes of `batch`, which hold `BATCH_HEADER_BYTES` of room and the body. Returns the crc.
+/// Fills in a batch's header and returns its crc. `batch` holds `BATCH_HEADER_BYTES` of space for the header, followed
+/// by the body.
 pub fn seal(batch: &mut [u8], salt: Salt, header: BatchHeader) -> u32 {
     let body_bytes = u32::try_from(batch.len() - BATCH_HEADER_BYTES).expect("a batch is far below 4 GiB");
     let mut room = &mut batch[..];
@@ -185,7 +188,7 @@ pub fn unseal(bytes: &[u8], salt: Salt) -> Option<SealedBatch<'_>> {
     read_batch(bytes).filter(|batch| checksum(salt, &bytes[..BATCH_HEADER_BYTES - 4], batch.body) == batch.crc)
 }
 
-/// The batch that the start of `bytes` looks like; `None` if it is cut short. Its checksum is not looked at.
+/// Parses the batch at the start of `bytes` without verifying its checksum. `None` if it is cut short or has no magic.
 pub fn read_batch(bytes: &[u8]) -> Option<SealedBatch<'_>> {
     let (whole, rest) = bytes.split_at_checked(BATCH_HEADER_BYTES)?;
     let mut fields = whole.strip_prefix(&BATCH_MAGIC)?;
@@ -200,7 +203,7 @@ pub fn batch_offsets(bytes: &[u8]) -> impl Iterator<Item = usize> {
     bytes.windows(BATCH_MAGIC.len()).enumerate().filter(|(_, four)| *four == BATCH_MAGIC).map(|(offset, _)| offset)
 }
 
-/// A batch's; `header` goes up to where this is stored.
+/// Computes a batch's crc. `header` is the batch's header up to the crc field.
 pub fn checksum(salt: Salt, header: &[u8], body: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&salt.0.to_le_bytes());
@@ -265,7 +268,7 @@ pub fn put_rest(bytes: &mut BytesMut, key: LogKey, log_id: LogId, offset: u64, r
     });
 }
 
-/// A batch's bytes; empty for other payloads.
+/// The bytes of the entry's batch of ops. Empty for blank and membership entries.
 pub fn payload(entry: &Entry) -> &[u8] {
     match &entry.payload {
         EntryPayload::Normal(batch) => &batch.0,
@@ -294,7 +297,7 @@ fn put_postcard(bytes: &mut BytesMut, value: &impl serde::Serialize) {
     bytes.put_slice(&postcard::to_stdvec(value).expect("votes and memberships encode"));
 }
 
-/// What `GroupLog::encode` has written, up to the first that is none.
+/// Decodes the entries that `GroupLog::encode` wrote. Ends with an error at the first record that is not an entry.
 pub fn entries_of(mut bytes: &[u8]) -> impl Iterator<Item = Result<Entry, Malformed>> {
     std::iter::from_fn(move || {
         if bytes.is_empty() {
@@ -308,7 +311,8 @@ pub fn entries_of(mut bytes: &[u8]) -> impl Iterator<Item = Result<Entry, Malfor
     })
 }
 
-/// The next record of a batch's body. Bytes are copied out: a segment is not kept in memory for one of them.
+/// Decodes the next record of a batch's body. Payloads are copied, so that a record does not keep its whole segment in
+/// memory.
 pub fn take_record(body: &mut &[u8]) -> Result<(LogKey, Record), Malformed> {
     let length = take_u32(body)? as usize;
     let (mut content, rest) = body.split_at_checked(length).ok_or(Malformed)?;

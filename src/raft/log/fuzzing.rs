@@ -10,8 +10,10 @@ use super::recover::{Replayed, replay};
 use super::segments::segment_path;
 use crate::raft::fuzzing::blocks;
 
-/// Records are read or refused, and what was read is written as it was. A segment whose checksums hold, around the input, and one that
-/// is the input, are read or refused; what recovery accepts, it accepts again and finds the same.
+/// Checks two properties:
+/// * Every record that decodes survives a round trip through the encoder.
+/// * Recovery accepts or refuses a segment without panicking, and a second recovery of an accepted segment gives the
+///   same result. The input is tried as a raw segment, and wrapped in batches with valid checksums.
 pub fn log(input: &[u8], directory: &Path) {
     let mut rest = input;
     while !rest.is_empty() {
@@ -25,7 +27,7 @@ pub fn log(input: &[u8], directory: &Path) {
     recover_twice(&path, &segment(input));
 }
 
-/// The input's blocks as bodies of batches, and what is left of it behind them.
+/// Builds a segment with the input's blocks as batch bodies, followed by the rest of the input.
 fn segment(input: &[u8]) -> Vec<u8> {
     let salt = Salt(1);
     let (mut segment, mut previous_crc) = (segment_header(salt).to_vec(), 0);
@@ -48,7 +50,7 @@ fn recover_twice(path: &PathBuf, bytes: &[u8]) {
             replay(&RealDisk, directory, 0).unwrap_or_else(|error| panic!("what was recovered reads: {error}"));
         assert_eq!(found(&first), found(&second));
     }
-    // A segment that was not finished being begun is removed.
+    // The file may be gone: recovery removes a segment that has no complete first batch.
     let _ = std::fs::remove_file(path);
 }
 

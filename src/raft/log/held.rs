@@ -1,7 +1,7 @@
 //! How a tail holds one entry: with its payload, or as a place in the log's files. Hot path.
 //!
-//! A log of small entries has hundreds of thousands of them, so the usual place takes only 24 bytes: it is relative to
-//! a base that neighbouring entries share.
+//! A log of small entries holds hundreds of thousands of them, so the usual place takes only 24 bytes. It is stored
+//! relative to a base that neighbouring entries share.
 
 use std::sync::Arc;
 
@@ -12,25 +12,25 @@ use crate::raft::types::{Entry, LogId};
 #[derive(Clone)]
 pub enum Held {
     Here(Box<(Entry, Progress)>),
-    /// Moved out of memory, and in one piece.
+    /// The payload is only on disk, in one piece.
     Near {
         base: Arc<Base>,
-        /// The entry's index and offset, less those of the base.
+        /// `number` and `offset` are the entry's index and file offset, relative to those of the base.
         number: u16,
         offset: u32,
         length: u32,
         crc32: u32,
     },
-    /// Moved out of memory, and in parts.
+    /// The payload is only on disk, in several parts.
     Far(Box<(LogId, usize, Place)>),
 }
 
 #[derive(Clone)]
 pub enum Progress {
-    /// Not yet written, as far as is known here.
+    /// The writer has not yet reported the entry as written.
     Queued,
     Written(Place),
-    /// Written, and not worth reading back.
+    /// Written, but kept in memory because the payload is too small to be worth reading back.
     Stays,
 }
 
@@ -46,7 +46,7 @@ impl Held {
         Self::Here(Box::new((entry, Progress::Queued)))
     }
 
-    /// Shares the base of the entry `before` if it can.
+    /// An entry whose payload is only on disk. It shares the base of the entry `before` if possible.
     fn away(log_id: LogId, length: usize, place: Place, before: Option<&Self>) -> Self {
         let Place::Whole(piece) = place else { return Self::Far(Box::new((log_id, length, place))) };
         let near = |base: &Arc<Base>| {
@@ -71,7 +71,8 @@ impl Held {
         }
     }
 
-    /// Bytes of a payload that is in memory and can leave it. One that cannot leave must not drive out others.
+    /// Payload bytes that can be dropped from memory. A payload that must stay counts as 0, so that it does not push
+    /// others out.
     pub fn memory_bytes(&self) -> u64 {
         match self {
             Self::Here(here) if !matches!(here.1, Progress::Stays) => payload(&here.0).len() as u64,
@@ -83,7 +84,7 @@ impl Held {
         matches!(self, Self::Here(here) if matches!(here.1, Progress::Queued))
     }
 
-    /// Whether it is in memory, and so large that it was written in parts.
+    /// Whether the entry is in memory and is so large that it was written in parts.
     pub fn is_in_parts(&self) -> bool {
         matches!(self, Self::Here(here) if matches!(here.1, Progress::Written(Place::Parts(_))))
     }
@@ -100,8 +101,8 @@ impl Held {
         }
     }
 
-    /// Notes where the entry was written; without a place it stays in memory. § The place of an entry that is written
-    /// again replaces the old one, whose file may be deleted.
+    /// Records where the entry was written. With no place, the entry stays in memory. § If an entry is written again,
+    /// the new place replaces the old one, because the old segment may be deleted.
     pub fn written(&mut self, place: Option<Place>) {
         match (&mut *self, place) {
             (Self::Here(here), place) => match (&here.1, place) {
@@ -118,7 +119,7 @@ impl Held {
         }
     }
 
-    /// The entry without its payload; `None` if it has none, or cannot be read back.
+    /// Returns the on-disk form of the entry. `None` if the payload has already left memory or cannot be read back.
     pub fn moved(&self, before: Option<&Self>) -> Option<Self> {
         let Self::Here(here) = self else { return None };
         let (entry, Progress::Written(place)) = &**here else { return None };

@@ -8,8 +8,8 @@
 //! Times are Unix milliseconds. While these folders exist, a file is *retired* into one of them instead of being
 //! deleted, and its name says when. There are two because the log may have a file system of its own.
 //!
-//! § Files are deleted in the order of their retirement. Everything that the directory has held since some time is
-//! therefore still there, and a node could have restarted from it at any later time.
+//! § Files are deleted in the order of their retirement. So every file that the directory has held since the time in
+//! `since` still exists, and the node's state can be rebuilt for any later time.
 
 use std::fs;
 use std::io;
@@ -22,15 +22,15 @@ use crate::raft::log::removal::{is_marked_open, remove, remove_directory};
 
 pub const HISTORY_DIRECTORY: &str = "history";
 const SINCE_FILE: &str = "since";
-/// Left free for the writes between two checks. On a small disk, a quarter of it is.
+/// Space left free for the writes between two checks. On a small disk, the margin is a quarter of the disk.
 const MARGIN_BYTES_MAX: u64 = 1 << 30;
 
 pub(crate) struct History {
-    /// For segments and for snapshots.
+    /// The history folder of the segments, and that of the snapshots.
     folders: [PathBuf; 2],
     span: Duration,
     since: Timestamp,
-    /// No file is too old before this time.
+    /// The earliest time at which a file can become old enough to delete.
     due: Timestamp,
 }
 
@@ -45,7 +45,7 @@ pub fn retire(path: &Path) -> io::Result<()> {
 /// Retires the snapshots of a replica that has left this node, and removes its directory.
 pub fn retire_replica(directory: &Path) -> io::Result<()> {
     for file in fs::read_dir(directory).into_iter().flatten().flatten() {
-        // The removal below meets the same error.
+        // An error is ignored here because the removal below reports it.
         let _ = retire(&file.path());
     }
     remove_directory(directory)
@@ -97,11 +97,11 @@ impl History {
         self.since
     }
 
-    /// Deletes the files that are too old. § It also deletes younger ones until `free_bytes_min` and a margin are free, so
-    /// that the history never makes a node refuse writes.
+    /// Deletes the files that are too old. § It also deletes younger ones until `free_bytes_min` and a margin are free,
+    /// so that the history never makes a node refuse writes.
     ///
-    /// Deleting the files that a recovery has open frees nothing, and would go on until the whole history is gone. They
-    /// are therefore kept while a quarter of the margin is left.
+    /// Deleting a file that an offline recovery has open frees no space, so trimming would continue until the whole
+    /// history was gone. Such files are therefore kept as long as a quarter of the margin is free.
     pub fn trim(&mut self, now: Timestamp, free_bytes_min: u64) -> io::Result<()> {
         let (mut lacking_bytes, mut files, since) = (0, Vec::new(), self.since);
         let mut can_wait = true;
@@ -127,7 +127,7 @@ impl History {
                 break;
             } else if lacking_bytes > 0 {
                 lacking_bytes = lacking_bytes.saturating_sub(path.metadata()?.len());
-                // At once, so that the next check sees the space.
+                // Free the space at once, not gradually, so that the next check sees it.
                 fs::remove_file(&path)?;
             } else if retired.saturating_add(self.span) <= now {
                 remove(&path)?;

@@ -1,4 +1,4 @@
-//! A disk in memory for the tests: it fails the Nth operation, gets full, and loses what was not synced when the power goes.
+//! An in-memory disk for tests. It can fail the Nth operation, fill up, and lose unsynced data in a power failure.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,18 +10,18 @@ use parking_lot::Mutex;
 use crate::raft::log::disk::{Disk, DiskFile};
 use crate::random::simulated::Chance;
 
-/// Written or lost as a whole when the power goes.
+/// In a power failure, each sector is kept or lost as a whole.
 const SECTOR_BYTES: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// This operation alone fails; a write after its first half.
+    /// Only this operation fails. A write fails after half of its bytes are written.
     Error(io::ErrorKind),
-    /// This operation and all later ones.
+    /// This operation and all later ones fail.
     Dead,
-    /// So many operations from this one on find no space, but for syncs, which take none.
+    /// The given number of operations, starting with this one, find the disk full. Syncs need no space and succeed.
     Full(u64),
-    /// From this operation on no file can be created, for want of a descriptor.
+    /// From this operation on, file descriptors have run out, so no file can be created.
     Crowded,
 }
 
@@ -29,11 +29,12 @@ pub enum Fault {
 struct Contents {
     synced: Vec<u8>,
     written: Vec<u8>,
-    /// Since the last sync: (offset, length).
+    /// The ranges written since the last sync, as (offset, length).
     unsynced: Vec<(usize, usize)>,
-    /// The same of syncs that failed: the kernel takes it for written and no later sync writes it, whoever asks. Readers find it all the same.
+    /// The ranges whose sync failed. The kernel marks them clean, so no later sync writes them, on any descriptor.
+    /// Reads still return the new data.
     abandoned: Vec<(usize, usize)>,
-    /// Bytes taken from the disk, written or not.
+    /// Bytes allocated to the file, whether written or only reserved.
     taken: usize,
 }
 
@@ -62,9 +63,9 @@ struct State {
     synced_names: BTreeMap<PathBuf, FileId>,
     operations: u64,
     fault: Option<(u64, Fault)>,
-    /// Without one there is no end.
+    /// `None` means unlimited.
     capacity: Option<usize>,
-    /// `reserve` is without effect.
+    /// Makes `reserve` do nothing, as on a file system that cannot preallocate.
     keeps_no_space: bool,
 }
 
@@ -89,7 +90,7 @@ impl MemoryDisk {
         self.0.lock().fault = Some((operation, fault));
     }
 
-    /// From now on no more than this is to be had, beside what is taken already.
+    /// Sets the disk's free space to `bytes`. `None` removes the limit.
     pub fn limit_free(&self, bytes: Option<usize>) {
         let mut state = self.0.lock();
         state.capacity = bytes.map(|bytes| state.taken() + bytes);
@@ -99,7 +100,7 @@ impl MemoryDisk {
         self.0.lock().keeps_no_space = true;
     }
 
-    /// Writes, reservations, syncs, creations, removals and cuts so far.
+    /// The number of writes, reservations, syncs, creations, removals and truncations so far.
     pub fn operations(&self) -> u64 {
         self.0.lock().operations
     }
@@ -132,12 +133,12 @@ impl MemoryDisk {
         })))
     }
 
-    /// The disk after a power loss: of what was not synced, any part may be there.
+    /// The disk after a power loss that keeps a random part of the unsynced data.
     pub fn after_power_loss(&self, chance: &mut Chance) -> Self {
         self.after_loss(|| chance.below(2) == 0)
     }
 
-    /// The same, and nothing of it is.
+    /// The disk after a power loss that keeps none of the unsynced data.
     pub fn after_loss_of_all(&self) -> Self {
         self.after_loss(|| false)
     }
@@ -183,7 +184,7 @@ impl MemoryDisk {
 }
 
 impl State {
-    /// Counts an operation. The error is the fault it meets.
+    /// Counts an operation, and returns the injected fault if one applies to it.
     fn count(&mut self) -> Result<(), io::Error> {
         self.operations += 1;
         match self.fault {
@@ -219,7 +220,7 @@ impl State {
         self.capacity.map_or(usize::MAX, |capacity| capacity.saturating_sub(self.taken()))
     }
 
-    /// Makes the file take its first `end` bytes from the disk, or as many as there are.
+    /// Allocates the file's first `end` bytes. If the disk has too little space, allocates what is free and fails.
     fn take(&mut self, id: FileId, end: usize) -> io::Result<()> {
         let free = self.free();
         let file = self.files.get_mut(&id).expect("open files exist");
@@ -234,7 +235,7 @@ impl State {
 }
 
 impl Disk for MemoryDisk {
-    /// They need not be made here.
+    /// Does nothing: this disk has only paths, and no directories.
     fn create_directory(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }

@@ -1,25 +1,28 @@
 //! The write-ahead log: one per node, shared by all its replicas, written by one thread.
 //!
-//! | file | what |
+//! | File | Subject |
 //! |---|---|
 //! | `format` | segments, batches and records, byte by byte |
-//! | `tail` | one replica's log: the newest entries in memory, the places of the others |
+//! | `tail` | one replica's log: the newest entries in memory, and the disk locations of the others |
 //! | `held` | one entry of a tail, with or without its payload |
-//! | `place` | entries that memory no longer holds, and reading them back |
+//! | `place` | where an entry's payload is on disk, and reading it back |
 //! | `store` | openraft's storage traits on a replica's log |
-//! | `queue` | what waits for the writer, fairly between replicas |
-//! | `writer` | the thread: drain, write, fdatasync, call back |
-//! | `segments` | the files: batches go in, old ones go away |
+//! | `queue` | the writer's input queue, which is fair between replicas |
+//! | `writer` | the writer thread: drain the queue, write, fdatasync, call back |
+//! | `segments` | the segment files: appending batches and deleting old segments |
+//! | `direct` | direct I/O for `appendfsync always` |
 //! | `background_sync` | the thread that syncs for `appendfsync everysec` |
-//! | `durable_lsn` | how far the log was synced, for the next start |
-//! | `recover` | reading the segments at start: torn tail or corruption |
-//! | `search` | behind damage, for a batch that tells corruption from a torn tail |
-//! | `salvage` | reading what is sound in the segments, for a backup from a directory |
+//! | `durable_lsn` | the file that tells the next start how far the log was synced |
+//! | `recover` | reading the segments at start, and telling a torn tail from corruption |
+//! | `search` | searching past damage for a batch that proves corruption |
+//! | `salvage` | reading the intact parts of the segments, for a backup from a directory |
 //! | `history` | old segments and snapshots that `--history` keeps |
-//! | `disk` | the file operations, also of snapshots, which tests replace (`memory_disk`) |
-//! | `node_log` | opening, the handles, closing |
-//! | `failed_sync` | the mark that a sync failed, where it was not waited for |
-//! | `error` | what can go wrong |
+//! | `removal` | deleting large files without stalling the disk |
+//! | `room`, `space` | free disk space on this node, and on the nodes of a group |
+//! | `disk` | the file operations of the log and of snapshots, which tests replace (`memory_disk`) |
+//! | `node_log` | opening and closing the log, and the replicas' handles |
+//! | `failed_sync` | the marker file for a sync that failed after its writes were acknowledged |
+//! | `error` | the log's errors |
 
 mod background_sync;
 mod direct;

@@ -29,7 +29,7 @@ use crate::raft::log::{durable_lsn, failed_sync};
 use crate::raft::types::LogId;
 
 const LOCK_FILE: &str = "lock";
-/// Entries that an idle replica drops from memory at a time, under the lock that its next append needs.
+/// The most entries that an idle replica drops from memory at a time, since its next append waits for the same lock.
 const RELEASED_AT_ONCE: usize = 4096;
 
 /// When batches reach the disk.
@@ -39,11 +39,11 @@ pub enum Fsync {
     Always,
     /// Within about a second.
     EverySec,
-    /// When the kernel sees fit. Votes, truncations and memberships are synced even so.
+    /// Whenever the kernel chooses. Votes, truncations and memberships are still synced.
     No,
 }
 
-/// Segments the log may have beside full ones: the one being written, and one that is needed for its end only.
+/// Segments allowed beyond the log's size limit: the current one, and the oldest, of which only the end is needed.
 const SEGMENTS_SPARE: u64 = 2;
 
 /// Entries that keep old segments from being deleted.
@@ -51,7 +51,7 @@ const SEGMENTS_SPARE: u64 = 2;
 pub struct Pin {
     pub group: GroupId,
     pub replica: ReplicaId,
-    /// The last of them.
+    /// The highest index among those entries.
     pub index: u64,
     pub purged: Option<u64>,
     /// The last entry that a snapshot covers.
@@ -63,21 +63,22 @@ pub struct LogOptions {
     pub fsync: Fsync,
     /// A segment is full at this size; its last batch may exceed it.
     pub segment_bytes: u64,
-    /// § What a power loss may have taken is given up: the suspicion ends with this start.
+    /// § Accepts whatever a power loss may have lost, which clears `power_loss_suspected` from this start on.
     pub accept_loss: bool,
     /// About how many bytes of entries stay in memory, for all replicas together. Older entries are read back when a
     /// follower or a restart needs them.
     pub memory_bytes: u64,
 }
 
-/// What opening found.
+/// What recovery found when the log was opened.
 #[derive(Debug, Clone, Default)]
 pub struct Recovered {
-    /// The replicas that have a log here, with the last entry that it or their snapshot has.
+    /// The replicas that have a log here, each with the last entry in its log or snapshot.
     pub replicas: BTreeMap<(GroupId, ReplicaId), Option<LogId>>,
     pub dropped_tail: Option<DroppedTail>,
-    /// § The log was not synced before each acknowledgement, and either it was not stopped cleanly and the kernel has been started since, or a
-    /// sync failed: entries these replicas acknowledged may be gone. It stays so at every later start until the loss is accepted.
+    /// § True if entries that these replicas acknowledged may be missing. That is the case when the log acknowledged
+    /// entries before syncing them, and either a sync failed or the machine rebooted without a clean stop. The flag
+    /// stays set at every later start until the loss is accepted.
     pub power_loss_suspected: bool,
 }
 
@@ -94,7 +95,7 @@ pub type Tails = BTreeMap<LogKey, Arc<Mutex<Tail>>>;
 #[derive(Clone)]
 pub struct NodeLog {
     tails: Arc<Mutex<Tails>>,
-    /// The logs of which the writer knows nothing.
+    /// The logs that exist only in memory. The writer never sees them.
     tails_in_memory: Arc<Mutex<Tails>>,
     old_contents: OldContents,
     room: Arc<Room>,
@@ -105,7 +106,7 @@ pub struct NodeLog {
 }
 
 impl NodeLog {
-    /// Whether a log was ever begun in the directory.
+    /// Whether the directory contains any log segment.
     pub fn is_in(directory: &Path) -> io::Result<bool> {
         match RealDisk.list(directory) {
             Ok(files) => Ok(files.iter().any(|path| first_lsn(path).is_some())),
@@ -135,7 +136,7 @@ impl NodeLog {
         Self::open_on(Arc::new(RealDisk), directory, options, boot_id(), Some(lock))
     }
 
-    /// On a given disk and under a given boot id, which are the tests' to choose.
+    /// Like `open`, with the disk and the boot id as parameters so that tests can choose them.
     pub(super) fn open_on(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -150,7 +151,7 @@ impl NodeLog {
         Ok((log, recovered))
     }
 
-    /// Everything but the thread that runs the writer.
+    /// Recovers the log and builds its writer, without starting the writer's thread.
     pub(super) fn recover(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -184,7 +185,7 @@ impl NodeLog {
         let queue = Arc::new(Queue::new());
         let (failed, failure) = watch::channel(None);
         let writer = Writer::new(segments, options.fsync, queue.clone(), tails.clone(), failed, marks)?;
-        // § Now that the log itself says that no loss is suspected.
+        // § The marker is removed only now, after the new segment has recorded that no loss is suspected.
         if sync_failed && !power_loss_suspected {
             let failed = |error| LogError::io("remove the mark of a failed sync from", directory, error);
             failed_sync::clear(&*disk, directory).map_err(failed)?;
@@ -241,7 +242,7 @@ impl NodeLog {
         tails.iter().for_each(|tail| tail.lock().release_if_idle(RELEASED_AT_ONCE));
     }
 
-    /// What keeps the log longer than `bytes_max`: the entries in its oldest segments that are not purged.
+    /// Returns the unpurged entries that keep the oldest segments alive and so keep the log above `bytes_max`.
     pub fn pins(&self, bytes_max: u64) -> Vec<Pin> {
         let segments_max = bytes_max.div_ceil(self.segment_bytes) + SEGMENTS_SPARE;
         let old = self.old_contents.lock().clone();
@@ -280,12 +281,12 @@ impl NodeLog {
         };
         match reason {
             Some(reason) => reason,
-            // Closed without a failure: never.
+            // The log was closed without a failure, so this future never resolves.
             None => std::future::pending().await,
         }
     }
 
-    /// Writes and syncs what waits, and the mark of a clean stop. Blocks.
+    /// Writes and syncs everything queued, followed by the clean-stop record. Blocks.
     pub fn close(&self) {
         self.closer.close();
     }
@@ -295,7 +296,7 @@ impl Closer {
     fn close(&self) {
         self.queue.close();
         if let Some(thread) = self.thread.lock().take() {
-            // A panic of the writer has been reported as a failure.
+            // If the writer panicked, that has already been reported as a failure of the log.
             let _ = thread.join();
         }
     }
@@ -311,9 +312,9 @@ fn mark(tail: &Tail) -> Mark {
     Mark { vote: tail.vote, purged: tail.purged, snapshot: tail.snapshot, last: tail.last() }
 }
 
-/// Changes with every start of the kernel; empty where the kernel does not say.
+/// Identifies the kernel's current boot. Empty if the platform has no boot id.
 pub(super) fn boot_id() -> Vec<u8> {
-    // Tests restart the machine by this.
+    // Tests set this variable to simulate a reboot.
     match std::env::var("KVORUM_TEST_BOOT_ID") {
         Ok(boot_id) => boot_id.into_bytes(),
         Err(_) => crate::platform::boot_id(),

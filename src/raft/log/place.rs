@@ -1,4 +1,4 @@
-//! Entries that memory no longer holds: where they lie in the log's files, and reading them back.
+//! Where an entry's payload lies in the log's files, and how to read it back once it has left memory.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,13 +10,14 @@ use openraft::EntryPayload;
 use crate::raft::log::disk::DiskFile;
 use crate::raft::types::{Batch, Entry, LogId};
 
-/// An open segment. A deleted one can be read for as long as somebody holds it; nobody does for long, since what it held is purged by then.
+/// An open segment. A deleted segment stays readable while a handle to it exists. Such handles are short-lived, because
+/// the segment's entries have been purged by then.
 pub struct SegmentFile {
     pub file: Arc<dyn DiskFile>,
     pub path: PathBuf,
 }
 
-/// Where the bytes of one batch of ops lie: in one piece or, of a large one, in those that it was written in.
+/// Where the bytes of one batch of ops lie: in one piece, or in several if the batch was written in parts.
 #[derive(Clone)]
 pub enum Place {
     Whole(Piece),
@@ -28,7 +29,7 @@ pub struct Piece {
     pub segment: Arc<SegmentFile>,
     pub offset: u64,
     pub length: u32,
-    /// Of these bytes alone: the log's own checksums are of whole batches.
+    /// Checksum of this piece alone. The checksums in the segment cover whole batches.
     pub crc32: u32,
 }
 
@@ -42,7 +43,7 @@ impl Place {
 }
 
 impl Piece {
-    /// Of these bytes, which end at `end` in the segment.
+    /// Describes `bytes`, which end at offset `end` in the segment.
     pub fn new(segment: &Arc<SegmentFile>, bytes: &[u8], end: u64) -> Self {
         let length = u32::try_from(bytes.len()).expect("a batch is below 4 GiB");
         Self { segment: segment.clone(), offset: end - u64::from(length), length, crc32: crc32fast::hash(bytes) }
@@ -59,7 +60,7 @@ impl Piece {
     }
 }
 
-/// An entry of a log: in memory, or to be read.
+/// A log entry that is either in memory or still to be read from disk.
 #[derive(Clone)]
 pub enum Found {
     Here(Entry),
@@ -78,8 +79,9 @@ impl Found {
         matches!(self, Self::Here(_))
     }
 
-    /// Blocks where the entry is on disk. § What does not read back as it was written is an error that stops the node: a follower, or apply,
-    /// would otherwise be given another entry than the one that was agreed.
+    /// Returns the entry, blocking if it is on disk. § A payload that does not match its checksum is an error that
+    /// stops the node. Otherwise a follower or the state machine would get a different entry from the one that was
+    /// agreed.
     pub fn read(self) -> io::Result<Entry> {
         let buffer = self.buffer();
         self.read_into(buffer)

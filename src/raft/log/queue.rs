@@ -1,8 +1,8 @@
-//! What waits for the writer: a lane per replica, served in turn, so that one group's 512 MB entry holds up no other group's vote.
-//! Hot path.
+//! The writer's input queue. Each replica has its own lane and the lanes are served in turn, so that one group's 512 MB
+//! entry does not delay another group's vote. Hot path.
 //!
-//! The queue holds at most about `QUEUE_BYTES_MAX`; `append` waits for room beyond that. Votes, truncations and purges never wait: they
-//! are few and small.
+//! The queue holds at most about `QUEUE_BYTES_MAX`; `append` waits for room beyond that. Votes, truncations and purges
+//! never wait: they are few and small.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -20,10 +20,11 @@ use crate::raft::log::format::{LogKey, Record};
 use crate::raft::log::tail::entry_bytes;
 use crate::raft::types::{Entry, LogId, TypeConfig};
 
-/// Bytes of entries that are appended but not yet written. They are in the groups' memory anyway; this bounds how far a slow disk may lag.
+/// Limit on the bytes of entries that are appended but not yet written. The groups hold these entries in memory anyway;
+/// the limit bounds how far a slow disk may lag.
 pub const QUEUE_BYTES_MAX: u64 = 256 << 20;
 
-/// Told once everything before it in its lane is written, or synced.
+/// A callback that is completed once all earlier items in its lane are written, or synced.
 pub enum Waiter {
     Flushed(IOFlushed<TypeConfig>),
     Done(oneshot::Sender<io::Result<()>>),
@@ -33,7 +34,7 @@ impl Waiter {
     pub fn complete(self, result: io::Result<()>) {
         match self {
             Self::Flushed(callback) => callback.io_completed(result),
-            // Who asked may be gone.
+            // The receiver may have been dropped.
             Self::Done(done) => drop(done.send(result)),
         }
     }
@@ -42,24 +43,25 @@ impl Waiter {
 /// One thing for the writer to do.
 pub enum Item {
     Entry(Entry),
-    /// What is left of an entry of which parts are written. The writer's own.
+    /// The remainder of an entry whose first `offset` bytes were written as parts. Only the writer creates this item.
     Rest {
         entry: Entry,
         offset: usize,
     },
-    /// All entries behind `purged`, written before, in one batch with the record that drops them: after a crash these are there, or those.
+    /// Rewrites all entries after `purged`. They go in the same batch as the record that drops their old copies, so a
+    /// crash leaves either the old copies or the new ones.
     Again {
         purged: Option<LogId>,
         entries: Vec<Entry>,
     },
     Record(Record),
     Waiter(Waiter),
-    /// Nothing to write: everything before it on disk, whatever the mode.
+    /// Writes nothing, and completes the waiter once all earlier items are synced, in every fsync mode.
     Sync(Waiter),
 }
 
 impl Item {
-    /// Of entries that wait to be written.
+    /// Bytes that this item counts towards `QUEUE_BYTES_MAX`.
     pub fn entry_bytes(&self) -> u64 {
         match self {
             Self::Entry(entry) | Self::Rest { entry, .. } => entry_bytes(entry),
@@ -69,7 +71,7 @@ impl Item {
     }
 }
 
-/// Items in order per replica. Lanes keep their room when they are emptied: steady traffic allocates nothing here.
+/// Each replica's items, in order. An emptied lane keeps its capacity, so steady traffic allocates nothing here.
 #[derive(Default)]
 pub struct Lanes {
     lanes: BTreeMap<LogKey, VecDeque<Item>>,
@@ -91,7 +93,7 @@ impl Lanes {
         self.items += 1;
     }
 
-    /// Lanes that hold something.
+    /// The keys of the lanes that are not empty.
     pub fn busy(&self) -> impl Iterator<Item = LogKey> {
         self.lanes.iter().filter(|(_, lane)| !lane.is_empty()).map(|(key, _)| *key)
     }
@@ -102,7 +104,7 @@ impl Lanes {
         Some(item)
     }
 
-    /// Moves all of `later` behind what is here.
+    /// Moves all items of `later` to the back of their lanes here.
     fn append(&mut self, later: &mut Self) {
         for (key, lane) in &mut later.lanes {
             if !lane.is_empty() {
@@ -112,7 +114,7 @@ impl Lanes {
         self.items += std::mem::take(&mut later.items);
     }
 
-    /// Everything, to be told that it will not be written.
+    /// Removes all items, so that their waiters can be failed.
     fn drain(&mut self) -> impl Iterator<Item = Item> {
         self.items = 0;
         std::mem::take(&mut self.lanes).into_values().flatten()
@@ -121,7 +123,7 @@ impl Lanes {
 
 enum Status {
     Open,
-    /// The writer is to finish what waits and end.
+    /// The writer finishes the queued items and then exits.
     Closing,
     Ended(Arc<LogError>),
 }
@@ -134,7 +136,7 @@ struct State {
 pub struct Queue {
     state: Mutex<State>,
     arrived: Condvar,
-    /// Of entries not yet written, those the writer holds included.
+    /// Bytes of the entries not yet written, including those that the writer has already taken.
     bytes: AtomicU64,
     room: Notify,
     full: metrics::Counter,
@@ -159,7 +161,7 @@ impl Queue {
         }
     }
 
-    /// Calls `fill` to queue items, under the lock. The error is why the log takes no more.
+    /// Calls `fill` under the lock to queue items. If the log is closed or has failed, returns the reason instead.
     fn enter<R>(&self, fill: impl FnOnce(&mut Lanes) -> R) -> Result<R, Arc<LogError>> {
         let mut state = self.state.lock();
         match &state.status {
@@ -199,7 +201,7 @@ impl Queue {
         }
     }
 
-    /// The writer has written this much.
+    /// Records that the writer has written `bytes` of entries, and wakes waiting appends if there is room again.
     pub fn written(&self, bytes: u64) {
         let before = self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         if before >= QUEUE_BYTES_MAX && before - bytes < QUEUE_BYTES_MAX {
@@ -207,7 +209,8 @@ impl Queue {
         }
     }
 
-    /// Moves everything that waits into `held`. With nothing there either, waits for something, at most until the timeout.
+    /// Moves all queued items into `held`. If both the queue and `held` are empty, first waits for an item, for at most
+    /// `timeout`.
     pub fn take(&self, held: &mut Lanes, timeout: Option<Duration>) -> Next {
         let mut state = self.state.lock();
         while held.is_empty() && state.waiting.is_empty() && matches!(state.status, Status::Open) {
@@ -225,7 +228,7 @@ impl Queue {
         if close { Next::Close } else { Next::Write }
     }
 
-    /// Lets the writer finish what waits and end.
+    /// Tells the writer to finish the queued items and exit.
     pub fn close(&self) {
         let mut state = self.state.lock();
         if matches!(state.status, Status::Open) {
@@ -239,7 +242,7 @@ impl Queue {
         !matches!(self.state.lock().status, Status::Open)
     }
 
-    /// Nothing is taken any more; whoever waits is told why.
+    /// Refuses all further items, and fails every waiter with `error`.
     pub fn end(&self, mut held: Lanes, error: &Arc<LogError>) {
         let mut state = self.state.lock();
         state.status = Status::Ended(error.clone());
@@ -251,7 +254,7 @@ impl Queue {
                 Item::Entry(_) | Item::Rest { .. } | Item::Again { .. } | Item::Record(_) => (),
             }
         }
-        // Appends that wait for room shall find the log ended.
+        // Wake the appends that wait for room, so that they see that the log has ended.
         self.bytes.store(0, Ordering::Relaxed);
         self.room.notify_waiters();
     }

@@ -1,10 +1,11 @@
-//! Reads the segments at start. A segment may end in zeros, written ahead as room for batches that never came.
+//! Reads the segments at start. A segment may end in zeros, which were written ahead as space for later batches.
 //!
-//! § Damage at or past the last recorded durable LSN is a torn tail: it is cut off, physically and durably, and reported. Damage before
-//! it is corruption: the node refuses to start. The proof that a damaged batch had been on the disk is
-//! * a later segment: the one before is synced before a segment is begun, whose name is its first LSN;
-//! * a sound batch behind the damage that was written when the damaged one was known to be on the disk;
-//! * the durable LSN that was noted beside the segments (`durable_lsn.rs`).
+//! § Damage past the last recorded durable LSN is a torn tail: it is truncated, physically and durably, and reported.
+//! Damage at or before that LSN is corruption, and the node refuses to start. Any of these proves that a damaged batch
+//! had been durable:
+//! * a later segment, because a segment is synced before the next is started, and the next is named by its first LSN;
+//! * an intact batch after the damage, written when the damaged batch was known to be durable;
+//! * the durable LSN recorded beside the segments (`durable_lsn.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -29,33 +30,33 @@ use crate::raft::log::tail::{Allowance, Tail};
 use crate::raft::log::writer::MOVED_BYTES_MIN;
 use crate::raft::types::{Batch, Entry, LogId};
 
-/// The memory of a segment of this size goes back to the system as soon as the segment has been read.
+/// After a segment of at least this size has been read, its buffer is returned to the operating system at once.
 const RELEASED_BYTES_MIN: usize = 8 << 20;
 
-/// What does not read well behind the last sound batch, with nothing behind it that says that it was on the disk: most likely a write that a
-/// crash cut short, though damage of the disk to a batch behind the noted durable LSN looks the same. Such a batch that reads as zeros cannot be
-/// told from room that was never written: it is not there, and nothing is said.
+/// Unreadable bytes after the last intact batch, with no proof that they had been durable. They are most likely a write
+/// that a crash cut short, although disk damage to a batch past the recorded durable LSN looks the same. If such a
+/// batch reads as all zeros, it cannot be told from unused space and is dropped without a report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DroppedTail {
     pub path: PathBuf,
     pub offset: u64,
-    /// Without the zeros at its end, which are room that was never written.
+    /// The length, not counting trailing zeros, which are unused space.
     pub bytes: u64,
 }
 
-/// What the segments say. All of it is on the disk.
+/// The state recovered from the segments. All of it is durable.
 #[derive(Default)]
 pub struct Replayed {
     pub tails: BTreeMap<LogKey, Tail>,
     pub end: LogEnd,
     pub dropped: Option<DroppedTail>,
-    /// Of the newest segment.
+    /// The start mark of the newest segment.
     pub start: Option<StartMark>,
     /// The log ends with the mark of a clean stop.
     pub clean: bool,
 }
 
-/// About `memory_bytes` of the entries stay in memory, an equal share for each replica.
+/// Replays all segments. About `memory_bytes` of entries stay in memory, divided equally between the replicas.
 pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Replayed, LogError> {
     let listed = disk.list(directory).map_err(|error| LogError::io("list", directory, error))?;
     let mut paths: Vec<(u64, PathBuf)> =
@@ -72,24 +73,26 @@ pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Re
         let sound =
             replay.segment(Arc::new(SegmentFile { file: file.clone(), path: path.clone() }), *first_lsn, &bytes)?;
         if number + 1 == paths.len() {
-            // § Before the sync below, after a clean stop too, whose mark may have been the last that was not synced: if one has failed before, the kernel takes these bytes for written, and no sync writes them any more.
+            // § Rewrite the bytes that are not known to be durable, before the sync below. If an earlier sync of them
+            // failed, the kernel has marked them clean and no later sync would write them. This applies after a clean
+            // stop too, because the failed sync may have been that of the stop record.
             let doubtful = file.write_at(&bytes[sound.durable..sound.bytes], sound.durable as u64);
             doubtful.map_err(|error| LogError::io("write again the end of", path, error))?;
         }
-        // A segment without a batch was not finished being begun.
+        // A segment without a batch was interrupted while it was being created.
         let begun = sound.bytes > SEGMENT_HEADER_BYTES;
         match paths.get(number + 1) {
             None if replay.replayed.end.lsn < noted_lsn => return Err(replay.corrupt(path, &sound)),
-            // What is behind the batches of an older segment was room; the next one's name says how many there were.
+            // An older segment is complete if its batches reach the next segment's first LSN. The rest is unused space.
             Some((next_lsn, _)) if begun && replay.replayed.end.lsn + 1 == *next_lsn => replay.keep(path, sound),
             Some(_) => return Err(replay.corrupt(path, &sound)),
             None if begun && bytes[sound.bytes..].iter().all(|byte| *byte == 0) => replay.keep(path, sound),
-            // Older segments go when this one is durable: begun without any of them, it was.
+            // Older segments are deleted only after a newer one is durable. They are gone, so this one was durable.
             None if !begun && number == 0 && *first_lsn > 1 => return Err(replay.corrupt(path, &sound)),
             None if replay.was_durable(&bytes, &sound) => return Err(replay.corrupt(path, &sound)),
             None => replay.cut(disk, directory, path, sound, &bytes)?,
         }
-        // § The allocator would keep these pages while the next segment, and then the data, take others.
+        // § Otherwise the allocator keeps these pages, while the next segment and then the keyspace allocate new ones.
         if bytes.len() >= RELEASED_BYTES_MIN {
             drop(bytes);
             platform::release_free_memory();
@@ -98,12 +101,12 @@ pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Re
     replay.finish(disk, directory)
 }
 
-/// The part of a segment that reads well.
+/// The intact prefix of a segment.
 struct Sound {
     /// `None` if the segment's own header is damaged.
     salt: Option<Salt>,
     bytes: usize,
-    /// Up to here it was on the disk when the last of its batches was written.
+    /// The segment was durable up to this offset when its last intact batch was written.
     durable: usize,
     highest: Highest,
 }
@@ -123,15 +126,15 @@ struct Replay {
     owed: BTreeMap<LogKey, Owed>,
 }
 
-/// Entries that were, at least in part, in segments that are gone: what purges or drops them is to come.
+/// Entries that lay at least partly in deleted segments. A later record must purge or truncate them.
 struct Owed {
-    /// The last of them; they count as purged until then.
+    /// The index of the last such entry. The entries count as purged until that record is read.
     index: u64,
-    /// What is known to be purged.
+    /// The last entry that a purge record has really purged.
     purged: Option<LogId>,
 }
 
-/// A sound record contradicts what came before it.
+/// An intact record contradicts the records before it.
 struct Contradiction;
 
 impl Replay {
@@ -149,7 +152,7 @@ impl Replay {
         sound.bytes = SEGMENT_HEADER_BYTES;
         let oldest = self.replayed.end.lsn == 0;
         if oldest {
-            // What came before is deleted, or was never written.
+            // Earlier batches were deleted or never existed, so start counting from this segment.
             self.replayed.end.lsn = first_lsn.saturating_sub(1);
         }
         while let Some(batch) = unseal(&bytes[sound.bytes..], salt) {
@@ -188,7 +191,8 @@ impl Replay {
         Ok(sound)
     }
 
-    /// Entries up to `log_id` are gone because a later record purges them; until it comes, the log goes on behind them.
+    /// Notes that the entries up to `log_id` are missing and that a later record must purge them. Until that record is
+    /// read, replay treats them as purged.
     fn owe(&mut self, key: LogKey, log_id: LogId) {
         let tail = self.replayed.tails.entry(key).or_default();
         if tail.purged.is_none_or(|purged| purged.index < log_id.index) {
@@ -198,12 +202,12 @@ impl Replay {
         }
     }
 
-    /// The leader of a later term had others in the stead of the entries from this one on.
+    /// Replays a truncation: a leader of a later term replaced the entries from index `from` on.
     fn truncate(&mut self, key: LogKey, from: u64, last: Option<LogId>) {
         let tail = self.replayed.tails.entry(key).or_default();
         tail.truncate_from(from);
         self.replayed.end.segments.iter_mut().for_each(|segment| segment.drop_from(key, from));
-        // § Those that are gone are not owed any more, and what comes in their stead must not count as purged.
+        // § Truncated entries no longer need a purge record, and their replacements must not count as purged.
         if let Some(owed) = self.owed.get_mut(&key).filter(|owed| owed.index >= from) {
             if let Some(last) = last.filter(|last| owed.purged.is_none_or(|purged| purged.index < last.index)) {
                 owed.index = last.index;
@@ -234,7 +238,7 @@ impl Replay {
         Ok(())
     }
 
-    /// `piece`: where bytes that end with the record lie.
+    /// Replays one record. `piece` returns the disk location of bytes that end where the record ends.
     fn record(
         &mut self,
         key: LogKey,
@@ -299,7 +303,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Offset 0 begins anew: a crash may have left a beginning behind. A part whose beginning was in a segment that is gone is passed over.
+    /// Adds a part to the replica's partial entry. Offset 0 starts over, because a crash may have left an unfinished
+    /// entry. A part is skipped if its entry began in a deleted segment.
     fn part(
         &mut self,
         key: LogKey,
@@ -333,13 +338,13 @@ impl Replay {
         LogError::Corrupt { path: path.to_owned(), offset: sound.bytes as u64, lsn: self.replayed.end.lsn + 1 }
     }
 
-    /// Whether the first batch that does not read well had been on the disk.
+    /// Whether the first damaged batch is known to have been durable.
     fn was_durable(&self, bytes: &[u8], sound: &Sound) -> bool {
         let damaged_lsn = self.replayed.end.lsn + 1;
         let rest = &bytes[sound.bytes..];
         match sound.salt {
             Some(salt) => tells_durable(rest, salt, damaged_lsn),
-            // A segment is durable before it gets a second batch.
+            // Without the salt no batch can be verified, but a segment is synced before its second batch is written.
             None => batch_offsets(rest).any(|offset| offset > SEGMENT_HEADER_BYTES),
         }
     }
@@ -359,7 +364,7 @@ impl Replay {
         let bytes = written.map_or(0, |last| last as u64 + 1);
         self.replayed.dropped = Some(DroppedTail { path: path.to_owned(), offset, bytes });
         if sound.bytes <= SEGMENT_HEADER_BYTES {
-            // It was not finished being begun; the log ends as the segment before it does.
+            // The segment has no intact batch. Remove it, so that the log ends with the previous segment.
             disk.remove(path).map_err(failed)?;
             return disk.sync_directory(directory).map_err(failed);
         }
@@ -370,16 +375,18 @@ impl Replay {
         Ok(())
     }
 
-    /// § After a sync that failed: what was found may have been in the kernel's memory only, and is not there the next time. Whether it may have been
-    /// acknowledged is for the run to say that wrote it, whatever this one's mode is.
+    /// § Called when a sync fails during recovery. The data just read may have been only in the page cache, and may be
+    /// missing at the next start. Whether that data may have been acknowledged depends on the fsync mode of the run
+    /// that wrote it, not on the current mode.
     fn doubt(&self, disk: &dyn Disk, directory: &Path) {
         if self.replayed.start.as_ref().is_some_and(|last| !last.synced) {
             failed_sync::mark(disk, directory);
         }
     }
 
-    /// § Syncs what was read: after a crash of the process alone it may be in the kernel's memory only, and the next segment will say that
-    /// it is on the disk. Space taken behind it is given back: on a full disk it is all that there is for the next segment and its votes.
+    /// § Syncs the segments that were read. After a process crash their data may be only in the page cache, and the
+    /// next segment will declare it durable. Also frees the space reserved past each segment's end: on a full disk,
+    /// that is the only space available for the next segment and its votes.
     fn finish(mut self, disk: &dyn Disk, directory: &Path) -> Result<Replayed, LogError> {
         if let Some((key, Owed { index, .. })) = self.owed.pop_first() {
             let oldest = self.replayed.end.segments.front().map_or(directory, |segment| &segment.path);

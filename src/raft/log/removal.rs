@@ -1,8 +1,9 @@
-//! Removing a large file without holding up the disk.
+//! Removing a large file without stalling the disk.
 //!
-//! A file system that tells the disk which blocks are free (the mount option `discard`) takes tens of milliseconds for 64 MiB, and every sync of
-//! the log, and with it every write, waits meanwhile. So the name goes at once, and the space in small steps, with rests between. A process that
-//! ends first leaves the rest to the kernel.
+//! A file system mounted with `discard` tells the disk which blocks are free. That takes tens of milliseconds per 64
+//! MiB, during which every sync of the log, and so every write, waits. The file is therefore unlinked at once, and a
+//! thread frees its space in small steps with pauses between them. If the process exits first, the kernel frees the
+//! rest.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -16,33 +17,34 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::OFlags;
 
-/// What goes at once.
+/// Bytes freed per step.
 const STEP_BYTES: u64 = 1 << 20;
-/// A rest takes so many times what the step before took.
+/// The pause after a step lasts this many times as long as the step.
 const REST_FACTOR: u32 = 3;
-/// With more files than this behind the one whose space is given back there are no rests: the log must not outgrow the disk.
+/// The pauses are skipped while more files than this are queued, so that the log cannot outgrow the disk.
 const QUEUED_MAX: usize = 4;
-/// How often files that somebody still reads are looked at.
+/// How often the thread checks whether the readers of a removed file have closed it.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Files that the thread has not looked at yet.
+/// The number of files that the thread has not yet received.
 static QUEUED: AtomicUsize = AtomicUsize::new(0);
-/// `None` without a thread.
+/// Sends unlinked files to the thread. `None` if the thread could not be started.
 static REMOVED: LazyLock<Option<Sender<File>>> = LazyLock::new(|| {
     let (sender, receiver) = channel();
     let thread = Builder::new().name("kvorum-removal".to_owned()).spawn(move || give_back_all(&receiver));
     thread.is_ok().then_some(sender)
 });
 
-/// Marks the file as read until it is closed. `NotFound` if it is being removed.
+/// Marks the file as in use, with a shared lock, until it is closed. Returns `NotFound` if it is being removed.
 ///
-/// § Whoever has a removed file open may read all of it: a snapshot that is being sent, an entry that was purged meanwhile.
+/// § A reader that has a removed file open can still read all of it. Examples are a snapshot that is being sent and an
+/// entry that was purged during the read.
 pub fn mark_open(file: File) -> io::Result<File> {
     match file.try_lock_shared() {
         Err(TryLockError::WouldBlock) => Err(io::ErrorKind::NotFound.into()),
-        // It was removed, and perhaps emptied, between its opening and the lock.
+        // The file was removed, and perhaps emptied, between the open and the lock.
         Ok(()) if file.metadata()?.nlink() == 0 => Err(io::ErrorKind::NotFound.into()),
-        // On a file system without locks nobody gets the other lock either.
+        // If the file system has no locks, the removal thread cannot lock the file either, and leaves it intact.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
     }
 }
@@ -53,22 +55,22 @@ pub fn is_marked_open(path: &Path) -> bool {
 }
 
 pub fn remove(path: &Path) -> io::Result<()> {
-    // Without a descriptor to spare its space goes with its name.
+    // If no descriptor is available, the unlink frees all the space at once.
     let file = File::options().write(true).custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path);
     fs::remove_file(path)?;
-    // A file with another name, a backup's perhaps, is not ours to empty.
+    // A file with another hard link, perhaps from a backup, must not be emptied.
     let is_ours = |file: &File| file.metadata().is_ok_and(|found| found.nlink() == 0 && found.len() > STEP_BYTES);
     if let (Ok(file), Some(removed)) = (file, &*REMOVED)
         && is_ours(&file)
     {
         QUEUED.fetch_add(1, Ordering::Relaxed);
-        // A thread that is gone: the file is closed here.
+        // If the thread has exited, the file is closed here.
         let _ = removed.send(file);
     }
     Ok(())
 }
 
-/// With the files in it. What is gone already is no error.
+/// Removes the directory and its files. A file or directory that is already gone is not an error.
 pub fn remove_directory(directory: &Path) -> io::Result<()> {
     let gone = |error: io::Error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) };
     let Ok(files) = fs::read_dir(directory) else { return fs::remove_dir_all(directory).or_else(gone) };
@@ -102,13 +104,13 @@ fn give_back_all(removed: &Receiver<File>) {
                 false
             }
             Err(TryLockError::WouldBlock) => true,
-            // Then nobody knows who reads it, and it goes when the last one closes it.
+            // Without locks, readers cannot be detected. The kernel frees the file when its last reader closes it.
             Err(TryLockError::Error(_)) => false,
         });
     }
 }
 
-/// An error is passed over: the file has no name, and closing it gives back the rest.
+/// Shrinks an unlinked file step by step. Errors are ignored, because closing the file frees the rest.
 fn give_back(file: &File) {
     let mut left = file.metadata().map_or(0, |metadata| metadata.len());
     while left > 0 {
@@ -151,7 +153,7 @@ mod tests {
     fn a_file_that_is_removed_is_gone_and_its_space_comes_back() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = file_of(directory.path(), 5 << 20);
-        // Not marked, and so not waited for.
+        // This handle is not marked, so the removal does not wait for it.
         let watch = File::open(&path).expect("opens");
         remove(&path).expect("removes");
         assert!(!path.exists());
@@ -166,7 +168,7 @@ mod tests {
         let (mut reader, other) = (open(&path), open(&path));
         let watch = File::open(&path).expect("opens");
         remove(&path).expect("removes");
-        // Another goes meanwhile.
+        // The open file does not delay the removal of a second one.
         let second = file_of(directory.path(), 3 << 20);
         let watch_second = File::open(&second).expect("opens");
         remove(&second).expect("removes");

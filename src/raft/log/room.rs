@@ -1,18 +1,19 @@
-//! What the rest of the node knows of the space that the log has.
+//! The log's disk space, as the writer publishes it to the rest of the node.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-/// Whether the log has space for more, as its thread last found, and what the disk has beside it.
+/// Whether the log could reserve more space at its last attempt, and how much free space the disk has.
 #[derive(Debug)]
 pub struct Room {
     ended: AtomicBool,
     spent: AtomicBool,
     low: AtomicBool,
-    /// What the disk had when it was last looked at, less what the log has taken since: it can take all there is before the next look.
+    /// Free bytes at the last measurement, less what the log has reserved since. The log could fill the disk between
+    /// two measurements.
     free: AtomicU64,
-    /// What it should have.
+    /// The disk is low when it has fewer free bytes than this.
     least: AtomicU64,
     lowered: Notify,
 }
@@ -36,7 +37,8 @@ impl Room {
         Self { ended: true.into(), spent: true.into(), ..Self::default() }
     }
 
-    /// The disk has `free` bytes, of which `least` should be left. It counts as enough again at a quarter more, so that it is not said again and again.
+    /// Records a measurement: the disk has `free` bytes and should keep `least`. A low disk recovers only at 1.25 times
+    /// `least`, so that the state does not flap.
     pub fn look(&self, free: u64, least: u64) {
         let enough = if self.is_low() { least.saturating_add(least / 4) } else { least };
         self.least.store(least, Ordering::Release);
@@ -44,12 +46,12 @@ impl Room {
         self.set_low(free < enough);
     }
 
-    /// In bytes.
+    /// The disk's estimated free space, in bytes.
     pub fn free(&self) -> u64 {
         self.free.load(Ordering::Acquire)
     }
 
-    /// The log takes so much of the disk.
+    /// Records that the log has reserved `bytes` of the disk.
     pub(super) fn take(&self, bytes: u64) {
         self.change(|free| free.saturating_sub(bytes));
         if self.free() < self.least.load(Ordering::Acquire) {
@@ -57,7 +59,7 @@ impl Room {
         }
     }
 
-    /// The log gives so much back.
+    /// Records that the log has freed `bytes` of the disk.
     pub(super) fn give_back(&self, bytes: u64) {
         self.change(|free| free.saturating_add(bytes));
     }
@@ -66,7 +68,7 @@ impl Room {
         let _ = self.free.fetch_update(Ordering::AcqRel, Ordering::Acquire, |free| Some(changed(free)));
     }
 
-    /// What is written meanwhile takes up the reserve.
+    /// True while the log cannot reserve more space. Writes then use up the reserve.
     pub fn has_ended(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
@@ -86,12 +88,13 @@ impl Room {
         }
     }
 
-    /// Returns when it has just become low. For one waiter.
+    /// Resolves when the disk becomes low. Supports only one waiter.
     pub async fn lowered(&self) {
         self.lowered.notified().await;
     }
 
-    /// Half of the reserve is used up: the rest is for what keeps the group alive, votes above all.
+    /// True once half of the reserve is used. The other half is kept for records that keep groups alive, above all
+    /// votes.
     pub fn is_spent(&self) -> bool {
         self.spent.load(Ordering::Acquire)
     }

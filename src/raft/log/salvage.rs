@@ -1,7 +1,7 @@
-//! Reads whatever is sound in a log's segments, without changing them. The node may be running.
+//! Reads the intact parts of a log's segments, without changing them. The node may be running.
 //!
-//! Unlike a start (`recover.rs`), this goes on behind damage and reports the gap. `raft/offline/chains.rs` decides which
-//! of the later entries can still be used.
+//! Unlike recovery at start (`recover.rs`), this continues past damage and reports the gap. `raft/offline/chains.rs`
+//! decides which of the later entries can still be used.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,14 +22,14 @@ use crate::raft::types::{Batch, Entry, LogId};
 
 const READ_BYTES_MIN: usize = 4 << 20;
 const SECTOR_BYTES: usize = 4096;
-/// Stored values can look like batches. The search behind damage gives up after this many with a wrong checksum.
+/// Stored values can look like batches. The search past damage gives up after this many with a wrong checksum.
 const LOOKALIKES_MAX: usize = 256;
 
 pub struct StoredSegment {
     file: File,
     path: PathBuf,
     first_lsn: u64,
-    /// As of the opening, so that reading a running node's log comes to an end.
+    /// The file's length when it was opened, so that reading a running node's log comes to an end.
     bytes: u64,
     salt: Salt,
 }
@@ -37,7 +37,7 @@ pub struct StoredSegment {
 pub enum Salvaged<'a> {
     /// A whole entry, which begins in the segment with this position in the list.
     Entry { key: LogKey, entry: Entry, segment: usize },
-    /// A record that is no entry or part of one.
+    /// Any record other than an entry or a part of an entry.
     Record(LogKey, Record),
     /// Batches are damaged or missing from here on.
     Gap { path: &'a Path, offset: u64 },
@@ -89,7 +89,7 @@ impl StoredSegment {
         Ok(Self { salt: unchecked_salt(&header), ..segment })
     }
 
-    /// Visits each sound batch, with the offset of its end.
+    /// Visits each intact batch, with the offset of its end.
     fn read_batches<B>(&self, mut visit: impl FnMut(SealedBatch<'_>, u64) -> ControlFlow<B>) -> ControlFlow<B> {
         let (mut window, mut start, mut at) = (Vec::new(), SEGMENT_HEADER_BYTES as u64, 0);
         loop {

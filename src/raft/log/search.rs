@@ -1,7 +1,8 @@
-//! The search behind damage, in which recovery asks whether the damaged batch had been on the disk.
+//! The search past a damaged batch, by which recovery finds out whether that batch had been durable.
 //!
-//! § A value may look like a batch at each of millions of places, as long as all that follows it. With a checksum computed over that for each of them, a start
-//! would take hours: here one is made of the checksums of two beginnings of the whole.
+//! § A stored value may look like a batch header at millions of offsets, each with a body as long as the rest of the
+//! file. Checksumming every such body would make a start take hours. Instead, each candidate's checksum is derived from
+//! the checksums of two prefixes of the searched bytes.
 
 use std::ops::Range;
 
@@ -9,10 +10,10 @@ use crc32fast::Hasher;
 
 use crate::raft::log::format::{BATCH_HEADER_BYTES, Salt, batch_offsets, checksum, read_batch};
 
-/// Of the beginnings that are this much apart the checksums are kept.
+/// The checksum of a prefix is stored at every multiple of this length.
 const STEP_BYTES: usize = 1024;
 
-/// Whether `bytes` hold, wherever it begins, a sound batch that was written when the one with this LSN was known to be on the disk.
+/// Whether `bytes` contain, at any offset, an intact batch that was written when batch `lsn` was known to be durable.
 pub fn tells_durable(bytes: &[u8], salt: Salt, lsn: u64) -> bool {
     let beginnings = Beginnings::new(bytes);
     batch_offsets(bytes).any(|offset| {
@@ -27,7 +28,7 @@ pub fn tells_durable(bytes: &[u8], salt: Salt, lsn: u64) -> bool {
 
 struct Beginnings<'a> {
     bytes: &'a [u8],
-    /// Of the first 0, `STEP_BYTES`, 2 * `STEP_BYTES` ... bytes.
+    /// Checksums of the first 0, `STEP_BYTES`, 2 * `STEP_BYTES` ... bytes.
     checksums: Vec<u32>,
 }
 
@@ -48,10 +49,11 @@ impl<'a> Beginnings<'a> {
         hasher.finalize()
     }
 
-    /// The checksum of what has the checksum `before` and goes on with this range of the bytes.
+    /// Continues the checksum `before` over `range` of the bytes.
     ///
-    /// That of a and b together is `shift(a's, length of b) ^ b's`, and `shift` is linear. The beginning that ends with the range has the same b: what is
-    /// to be found differs from its checksum by the shifted difference of what is before.
+    /// `crc(a + b) = shift(crc(a), len(b)) ^ crc(b)`, and `shift` is linear. The prefix that ends at `range.end` has
+    /// the same `b`. So the result is that prefix's checksum, XORed with the shifted XOR of `before` and the checksum
+    /// of the prefix that ends at `range.start`.
     fn go_on(&self, before: u32, range: Range<usize>) -> u32 {
         let mut shifted = Hasher::new_with_initial(before ^ self.checksum(range.start));
         shifted.combine(&Hasher::new_with_initial_len(0, range.len() as u64));

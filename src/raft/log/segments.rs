@@ -1,8 +1,9 @@
 //! The log's files: writing batches, syncing, beginning a new segment, deleting old ones.
 //!
-//! § A disk may be full for hours, and votes, memberships and what is under way must find a place all the same: space is taken from the file
-//! system before it is needed, with a reserve behind. Once no more is to be had, [`Room`] says so, upon which this node takes no more of
-//! clients and leaders; what is written then goes into the reserve, and a full segment is written on beyond its size.
+//! § A disk may be full for hours, and votes, memberships and in-flight entries must still be written. So space is
+//! preallocated before it is needed, with a reserve on top. When preallocation fails, [`Room`] reports it, and this
+//! node stops accepting writes from clients and entries from leaders. Whatever must still be written goes into the
+//! reserve, and the current segment grows beyond its normal size.
 
 use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 use std::io;
@@ -32,29 +33,31 @@ use crate::raft::log::place::SegmentFile;
 use crate::raft::log::room::Room;
 use crate::raft::types::{LogId, Vote};
 
-/// How long the last of a second's writes may wait for its sync in `Fsync::EverySec`.
+/// How long a write may stay unsynced in `Fsync::EverySec` before a sync is started.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Segments deleted when one is begun; the others wait for the next. Each takes the writer a sync of the directory.
+/// The most segments deleted when a new one is started, since each deletion costs the writer a directory sync.
 const DELETED_AT_ONCE_MAX: usize = 8;
 
-/// How much of a segment is prepared at a time.
+/// The zeros that are written ahead of the batches at one time.
 static ZEROS: &[u8] = &[0; 1 << 20];
-/// Larger batches bring their own room: zeros ahead would double what is written.
+/// Zeros are written ahead only after batches up to this size. With larger ones they would double the bytes written.
 const SMALL_BATCH_BYTES: usize = 64 << 10;
-/// Space taken from the file system at a time, ...
+/// Bytes preallocated at a time, in addition to the reserve.
 const AHEAD_BYTES: u64 = 4 << 20;
-/// ... and beyond it. More than what is under way when the space ends, but for huge values.
+/// Bytes kept preallocated past the end of the log. This covers the writes in flight when the disk fills up, unless
+/// they contain huge values.
 pub const RESERVE_BYTES: u64 = 4 << 20;
-/// How often a full disk is asked whether it has space again.
+/// How often preallocation is retried on a full disk.
 pub const ROOM_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a file descriptor is waited for.
+/// How long to wait for a free file descriptor.
 const CROWDED_MAX: Duration = Duration::from_secs(30);
 
-/// What the segments say of one replica, in the order in which they say it. Segments begin with it.
+/// One replica's state according to the records written so far. Each new segment starts with every replica's mark.
 ///
-/// § It follows the records as they are written. The replica's memory runs ahead of the queue: a header made from that could take back a
-/// vote, or claim a purge that the records behind it do not know yet.
+/// § A mark is updated as records are written, and is not copied from the replica's memory, which runs ahead of the
+/// queue. A segment header built from memory could be followed by an older vote, or could claim a purge that the
+/// records after it do not reflect yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Mark {
     pub vote: Option<Vote>,
@@ -98,11 +101,12 @@ impl OldSegment {
     }
 }
 
-/// Highest index per log of the entries of which a segment holds at least a part.
+/// For each replica, the highest index of the entries that lie at least partly in a segment.
 pub type Highest = BTreeMap<LogKey, u64>;
 
-/// § What was truncated is held by no segment. A leader that was cut off may have logged much that nobody else has: its replica would hold on to those
-/// segments, and to all after them, until the group has logged as much again.
+/// Lowers a replica's highest index after a truncation. § Truncated entries must not keep a segment alive. A leader
+/// that was cut off may have logged many entries that no other replica has. They would pin their segments, and all
+/// later ones, until the group's log reached the same index again.
 pub fn drop_from(highest: &mut Highest, key: LogKey, from: u64) {
     if let Entry::Occupied(mut highest) = highest.entry(key) {
         match from.checked_sub(1) {
@@ -112,7 +116,7 @@ pub fn drop_from(highest: &mut Highest, key: LogKey, from: u64) {
     }
 }
 
-/// What the segments that are not written any more hold, oldest first; for who wants them gone.
+/// The highest indexes in each old segment, oldest first. `NodeLog::pins` uses them to find what blocks deletion.
 pub type OldContents = Arc<Mutex<Vec<Arc<Highest>>>>;
 
 /// The end of what was recovered; the log goes on from here in a new segment.
@@ -126,11 +130,11 @@ pub struct LogEnd {
 struct Current {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
-    /// The same, for who reads entries back.
+    /// The same file, shared with readers of entries that have left memory.
     readable: Arc<SegmentFile>,
     salt: Salt,
     written: u64,
-    /// Bytes of the file for which space is taken.
+    /// Bytes of the file that are preallocated.
     reserved: u64,
     /// Bytes of the file that are written, with batches or with zeros ahead of them.
     prepared: u64,
@@ -148,22 +152,22 @@ pub struct Segments {
     lsn: u64,
     crc: u32,
     durable_lsn: u64,
-    /// The same, for the next start.
+    /// The file that records `durable_lsn` for the next start.
     noted: DurableLsn,
     /// When the first batch that is not synced was written.
     dirty_since: Option<Boottime>,
     /// In `Fsync::EverySec` only.
     background: Option<BackgroundSync>,
     room: Arc<Room>,
-    /// When space was last asked for in vain.
+    /// When the last attempt to get space or a new segment failed. `None` once space is granted again.
     refused: Option<Boottime>,
-    /// A segment that found no space and is still there.
+    /// A new segment that could not be started for lack of space, and whose file is not yet removed.
     unbegun: Option<PathBuf>,
     metrics: LogMetrics,
 }
 
 impl Segments {
-    /// § Everything recovered must be on the disk: the first segment begun says so.
+    /// § All recovered data must already be durable, because the first new segment declares it so.
     pub fn new(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -207,7 +211,7 @@ impl Segments {
         self.room.clone()
     }
 
-    /// The next batch should go into another one, if there is space for that.
+    /// True if the current segment is full and a new one should be tried before the next batch.
     pub fn is_full(&self) -> bool {
         let full = self.current.as_ref().is_some_and(|current| current.written >= self.options.segment_bytes);
         full && self.may_ask_for_space()
@@ -217,7 +221,8 @@ impl Segments {
         self.refused.is_none_or(|refused| Boottime::now().saturating_since(refused) >= ROOM_INTERVAL)
     }
 
-    /// Takes space for a batch of this size, with the reserve behind it. Without, the batch may still fit into the reserve.
+    /// Preallocates space for a batch of this size, plus the reserve. A full disk is not an error here, because the
+    /// batch may still fit into the reserve.
     pub fn take_space(&mut self, bytes: u64) -> Result<(), LogError> {
         let current = self.current.as_ref().expect("a segment is open");
         let end = current.written + bytes;
@@ -235,15 +240,15 @@ impl Segments {
         Ok(())
     }
 
-    /// Whether half of the reserve is left behind a batch of this size.
+    /// Whether half of the reserve would be left after a batch of this size.
     pub fn can_spare(&self, bytes: u64) -> bool {
         let current = self.current.as_ref().expect("a segment is open");
         current.written + bytes + RESERVE_BYTES / 2 <= current.reserved
     }
 
-    /// On a full disk, for which there may be no other space: segments that are needed no more go at once, not when the next one is begun, which may never
-    /// be while writes are refused.
-    /// § What says that they are not needed is durable first.
+    /// When the disk is low or full, deletes unneeded segments at once. Normally they are deleted when the next segment
+    /// is started, which may never happen while writes are refused. § The records that make the segments unneeded are
+    /// synced first.
     pub fn free_space(&mut self, marks: &Marks) -> Result<(), LogError> {
         if (self.room.has_ended() || self.room.is_low())
             && self.old.front().is_some_and(|oldest| !oldest.is_needed(marks))
@@ -259,7 +264,7 @@ impl Segments {
         self.room.set_spent(self.room.has_ended() && left < RESERVE_BYTES / 2);
     }
 
-    /// False when the disk is full, which is no error, but noted.
+    /// Records the result of a preallocation. Returns false, and no error, if the disk is full.
     fn is_granted(&mut self, taken: Result<(), LogError>) -> Result<bool, LogError> {
         let granted = match taken {
             Ok(()) => true,
@@ -272,8 +277,8 @@ impl Segments {
         Ok(granted)
     }
 
-    /// § A batch that waits for space must be known to wait, whatever the file system promised: NFS keeps no space for a file, and btrfs needs
-    /// more for what it has kept.
+    /// § If a write fails for lack of space, `Room` must report it, even if the space was preallocated. NFS does not
+    /// really reserve space, and btrfs needs extra space to write into a reserved range.
     fn note_unwritten(&mut self, error: LogError) -> LogError {
         if matches!(error, LogError::Full { .. }) {
             let current = self.current.as_mut().expect("a segment is open");
@@ -285,13 +290,13 @@ impl Segments {
         error
     }
 
-    /// The next batch holds at least a part of this entry.
+    /// Records that the next batch holds at least a part of this entry.
     pub fn holds(&mut self, key: LogKey, index: u64) {
         let highest = self.current.as_mut().expect("a segment is open").highest.entry(key).or_default();
         *highest = (*highest).max(index);
     }
 
-    /// The next batch says that the replica's entries from this one on are dropped.
+    /// Records that the next batch truncates the replica's log from index `from` on.
     pub fn drop_from(&mut self, key: LogKey, from: u64) {
         drop_from(&mut self.current.as_mut().expect("a segment is open").highest, key, from);
         self.old.iter_mut().for_each(|segment| segment.drop_from(key, from));
@@ -304,8 +309,8 @@ impl Segments {
 
     /// Writes a batch: `batch` has room for its header at the start, then its records.
     ///
-    /// § After `LogError::Full` it may be written again: what is in the file behind the last batch counts for nothing, and nothing of it was
-    /// synced. That is unlike a sync that failed, after which nobody knows what is on the disk.
+    /// § After `LogError::Full` the batch may be written again, because bytes past the last complete batch are ignored
+    /// and none of them were synced. A failed sync is different: it leaves the contents of the disk unknown.
     pub fn write(&mut self, batch: &mut [u8], records: u64) -> Result<(), LogError> {
         self.withdraw().map_err(|error| self.note_unwritten(error))?;
         self.take_space(batch.len() as u64)?;
@@ -322,16 +327,16 @@ impl Segments {
             Fsync::Always => end > current.prepared && batch.len() <= SMALL_BATCH_BYTES,
             Fsync::EverySec | Fsync::No => false,
         };
-        // Whole blocks: what the batch's last one holds behind it is zeros already.
+        // Start at a block boundary: the rest of the batch's last block is already zeros.
         let begin = end.next_multiple_of(BLOCK_BYTES);
         let room = self.options.segment_bytes.min(current.reserved).saturating_sub(begin).min(ZEROS.len() as u64);
         let room = room / BLOCK_BYTES * BLOCK_BYTES;
         if prepare && room > 0 {
-            // Room for later batches is written now, as zeros: fdatasync of a batch that changes neither the file's length nor its
-            // extents needs no journal commit, which took most of a small batch's time.
+            // Fill the space for later batches with zeros now. A batch that changes neither the file's length nor its
+            // extents can be synced without a journal commit, which is most of a small batch's cost.
             match current.file.write_at(&ZEROS[..room as usize], begin).map_err(failed) {
                 Ok(()) => current.prepared = begin + room,
-                // A file system that cannot reserve. The batch is written, and zeros or none behind it are the same.
+                // This file system cannot preallocate. The batch is written, and the zeros are optional.
                 Err(LogError::Full { .. }) => (),
                 Err(error) => return Err(error),
             }
@@ -347,12 +352,12 @@ impl Segments {
         Ok(())
     }
 
-    /// Of a replica's entries, about as much as may stay in memory.
+    /// About how many bytes of entries may stay in memory, for all replicas together.
     pub fn memory_bytes(&self) -> u64 {
         self.options.memory_bytes
     }
 
-    /// The segment that holds the last batch, and where in it that ends.
+    /// The segment that holds the last batch, and the offset at which that batch ends.
     pub fn place_of_batch(&self) -> (Arc<SegmentFile>, u64) {
         let current = self.current.as_ref().expect("a segment is open");
         (current.readable.clone(), current.written)
@@ -376,8 +381,8 @@ impl Segments {
         Ok(())
     }
 
-    /// The log ends with this error. § Where what was acknowledged was not synced, a sync that failed is noted for the next start; also one in the background that
-    /// nobody has asked for yet.
+    /// Called when the log stops with `error`. § In modes that acknowledge before syncing, a failed sync leaves a
+    /// marker for the next start. That includes a background sync whose result has not been collected yet.
     pub fn note_end(&mut self, error: &LogError) {
         if self.options.fsync == Fsync::Always {
             return;
@@ -388,12 +393,12 @@ impl Segments {
         }
     }
 
-    /// For the next start to know.
+    /// Updates the durable LSN file for the next start, if an update is due.
     pub fn note_durable(&mut self) -> Result<(), LogError> {
         self.noted.follow(self.durable_lsn)
     }
 
-    /// For the last time.
+    /// Updates the durable LSN file a last time, when the log stops.
     pub fn note_stop(&mut self) -> Result<(), LogError> {
         self.noted.write(self.durable_lsn)
     }
@@ -404,7 +409,7 @@ impl Segments {
         let left = |since: Boottime, interval| since.saturating_add(interval).saturating_since(Boottime::now());
         let sync = waits.map(|since| left(since, SYNC_INTERVAL));
         let room = self.refused.map(|refused| left(refused, ROOM_INTERVAL));
-        // For `free_space`.
+        // While the disk is low, wake up regularly to call `free_space`.
         let low = self.room.is_low().then_some(SYNC_INTERVAL);
         sync.into_iter().chain(room).chain(low).chain(self.noted.patience()).min()
     }
@@ -424,15 +429,16 @@ impl Segments {
             self.dirty_since = None;
         } else if self.dirty_since.is_some_and(|since| Boottime::now().saturating_since(since) >= SYNC_INTERVAL) {
             background.request(&current.file, self.lsn);
-            // Its outcome is asked for after every batch, and if none comes in an interval from now.
+            // The result is polled after every batch, or one interval from now if no batch arrives.
             self.dirty_since = Some(Boottime::now());
         }
         Ok(())
     }
 
-    /// § The old segment is synced first: that a later segment exists proves that the earlier ones were whole. The new one starts with
-    /// every replica's vote, purge point, snapshot id and last log id, and is durable, directory entry included, before an older one goes.
-    /// Without space or a file descriptor for a new one, the log goes on in the old one.
+    /// Starts a new segment. § The old segment is synced first, so the existence of a segment proves that the earlier
+    /// ones were complete. The new segment starts with every replica's vote, purge point, snapshot id and last log id.
+    /// It is made durable, directory entry included, before any older segment is deleted. If there is no space or no
+    /// file descriptor for a new segment, the log continues in the old one.
     pub fn begin(&mut self, marks: &Marks) -> Result<(), LogError> {
         if self.current.is_some() {
             self.sync()?;
@@ -443,7 +449,7 @@ impl Segments {
         let path = segment_path(&self.directory, self.lsn + 1);
         let created = match self.options.fsync {
             Fsync::Always => self.disk.create_for_syncs(&path),
-            // The kernel may gather what is written.
+            // Buffered writes, which the kernel can combine.
             Fsync::EverySec | Fsync::No => self.disk.create(&path),
         };
         let created = created.map_err(|error| LogError::io("create", &path, error));
@@ -457,7 +463,7 @@ impl Segments {
                     Ok(()) => Ok(()),
                 };
             }
-            // Nothing was created. The old one is written on, and the next asked for again.
+            // No file was created. Keep writing to the old segment and try again later.
             Err(error @ LogError::Crowded { .. }) if self.current.is_some() => {
                 tracing::warn!(%error, "the log goes on in its present segment");
                 self.refused = Some(Boottime::now());
@@ -467,8 +473,8 @@ impl Segments {
         };
         (self.lsn, self.crc) = (self.lsn + 1, crc);
         if let Some(full) = self.current.replace(segment) {
-            // Only now: until the new one was there, the old one's reserve was all there was. Some file systems need space to give some back:
-            // what is behind the last batch counts for nothing, and stays then.
+            // Free the old segment's reserve only now: until the new segment existed, there was no other. Some file
+            // systems need space to truncate a file. The unused bytes then stay, and recovery ignores them.
             match full.file.cut(full.written).map_err(|error| LogError::io("cut", &full.path, error)) {
                 Ok(()) => self.room.give_back(full.reserved.saturating_sub(full.written)),
                 Err(LogError::Full { .. }) => (),
@@ -483,7 +489,7 @@ impl Segments {
         self.delete_old(marks)
     }
 
-    /// A segment with its first batch, not yet synced, and that batch's checksum.
+    /// Writes a new segment's header and first batch, without syncing. Returns the segment and the batch's checksum.
     fn start_segment(
         &mut self,
         file: Arc<dyn DiskFile>,
@@ -503,7 +509,8 @@ impl Segments {
             taken?;
             self.is_granted(Ok(()))?;
         } else if !self.is_granted(taken)? {
-            // § Short of the reserve, so that the next batch asks for more: that is how the end of a full disk is noticed.
+            // § Count less than a full reserve, so that the next batch tries to preallocate again. That is how the log
+            // notices that the disk has space again.
             reserved = reserve_less(&*file, &path, reserved)?.min(written + RESERVE_BYTES - 1);
         }
         self.room.take(reserved);
@@ -512,12 +519,13 @@ impl Segments {
         Ok((Current { file, path, readable, salt, written, reserved, prepared: 0, highest: BTreeMap::new() }, crc))
     }
 
-    /// § The name of a segment says where the one before it ends: what was not begun must be gone, durably, before the log goes on in the one
-    /// before. Some file systems need space to remove it, and then everything waits.
+    /// Removes a segment that could not be started. § A segment's name says where the previous segment ends, so the
+    /// file must be durably removed before the previous segment grows. Some file systems need space to remove a file,
+    /// and all writes then wait.
     fn withdraw(&mut self) -> Result<(), LogError> {
         let Some(path) = &self.unbegun else { return Ok(()) };
         match self.disk.remove(path) {
-            // Its creation failed already.
+            // The file was never created.
             Err(error) if error.kind() == io::ErrorKind::NotFound => (),
             removed => {
                 removed.map_err(|error| LogError::io("remove", path, error))?;
@@ -532,15 +540,15 @@ impl Segments {
         let began = Instant::now();
         loop {
             match self.disk.sync_directory(&self.directory) {
-                // No descriptor to sync it by: it was not asked for.
+                // The directory could not be opened, so no sync was attempted and a retry is safe.
                 Err(error) if is_crowded(&error) && began.elapsed() < CROWDED_MAX => rest(ROOM_INTERVAL),
                 synced => return synced.map_err(|error| LogError::unsynced(&self.directory, error)),
             }
         }
     }
 
-    /// § Oldest first, each removal durable before the next, so that what a power loss leaves is always a whole end of the log. `marks` is
-    /// what the log, durable by now, says.
+    /// Deletes unneeded segments. § The oldest goes first, and each removal is durable before the next, so a power loss
+    /// always leaves a contiguous suffix of the log. `marks` must reflect only records that are already durable.
     fn delete_old(&mut self, marks: &Marks) -> Result<(), LogError> {
         for _ in 0..DELETED_AT_ONCE_MAX {
             let Some(oldest) = self.old.front() else { break };
@@ -549,7 +557,7 @@ impl Segments {
             }
             match self.disk.retire(&oldest.path).map_err(|error| LogError::io("remove", &oldest.path, error)) {
                 Ok(()) => (),
-                // Some file systems need space for that, too. It goes later.
+                // Some file systems need space to remove a file. Try again later.
                 Err(LogError::Full { .. }) => break,
                 Err(error) => return Err(error),
             }
@@ -565,12 +573,13 @@ impl Segments {
     }
 }
 
-/// Bytes taken, if not as many as were wanted. § A node that is started with a full disk is to serve reads, and for that its groups need leaders, and those the
-/// entries of before: there is what its last process gave back.
+/// Preallocates less than `wanted`, and returns how much. § A node that starts with a full disk must still serve reads.
+/// For that its groups need leaders, and a new leader must log a vote and commit the earlier entries. The space for
+/// this comes from the reserve that the previous process freed.
 fn reserve_less(file: &dyn DiskFile, path: &Path, wanted: u64) -> Result<u64, LogError> {
     let mut bytes = wanted;
     while bytes >= BLOCK_BYTES {
-        // Most of what there is, so that it lasts for many restarts.
+        // Shrink in small steps to get most of the free space, so that it lasts for many restarts.
         bytes -= bytes / 8;
         match file.reserve(0, bytes).map_err(|error| LogError::io("take space for", path, error)) {
             Err(LogError::Full { .. }) => (),
@@ -580,7 +589,7 @@ fn reserve_less(file: &dyn DiskFile, path: &Path, wanted: u64) -> Result<u64, Lo
     Ok(0)
 }
 
-/// What a segment starts with, with room for the batch's header.
+/// Builds a segment's first batch, with space left for the batch's header.
 fn start_batch(start: &StartMark, marks: &Marks) -> BytesMut {
     let mut batch = BytesMut::zeroed(BATCH_HEADER_BYTES);
     put_record(&mut batch, LogKey::default(), &Record::Start(start.clone()));

@@ -11,18 +11,18 @@ use super::node_log::{LogOptions, NodeLog, Recovered};
 use super::writer::Writer;
 use crate::random::simulated::Chance;
 
-/// The disk of one machine, over the lives of its processes.
+/// One simulated machine's disk, which outlives the machine's processes.
 #[derive(Default)]
 pub struct SimulatedLog {
     disk: MemoryDisk,
-    /// Times the machine was started.
+    /// How many times the machine has rebooted.
     boots: u64,
 }
 
 pub struct SimulatedWriter(Writer);
 
 impl SimulatedLog {
-    /// As this life of the machine's processes sees it.
+    /// The disk as the current process sees it.
     pub fn disk(&self) -> Arc<dyn Disk> {
         Arc::new(self.disk.clone())
     }
@@ -39,7 +39,8 @@ impl SimulatedLog {
         self.disk.fail_at(operation, Fault::Error(io::ErrorKind::Other));
     }
 
-    /// Little more is to be had, and one of the next operations finds nothing at all, as do some after it, whatever was reserved.
+    /// Leaves little free space, and makes a few consecutive operations fail soon with a full disk, even in
+    /// preallocated space.
     pub fn fill(&self, chance: &mut Chance) {
         self.disk.limit_free(Some(chance.below(64 << 10) as usize));
         let operation = self.disk.operations() + 1 + chance.below(40);
@@ -50,12 +51,12 @@ impl SimulatedLog {
         self.disk.limit_free(None);
     }
 
-    /// The process is gone, what it wrote is there.
+    /// Simulates a process crash. Everything that the process wrote survives.
     pub fn kill(&mut self) {
         self.disk = self.disk.after_kill();
     }
 
-    /// Any part of what was not synced may be there.
+    /// Simulates a power loss. A random part of the unsynced data survives.
     pub fn lose_power(&mut self, chance: &mut Chance) {
         self.disk = self.disk.after_power_loss(chance);
         self.boots += 1;
@@ -63,7 +64,7 @@ impl SimulatedLog {
 }
 
 impl SimulatedWriter {
-    /// One batch. False once the log has ended.
+    /// Writes one batch. Returns false once the log has ended.
     pub fn step(&mut self) -> bool {
         self.0.step()
     }

@@ -1,11 +1,16 @@
-//! Space on the disks: which nodes are short of it, and what that means for a group.
+//! Disk space across the cluster: which nodes are short of it, and what that means for a group.
 //!
-//! A node is short when its disk has less free space than `disk-free-min`, or when its log got no more (`log/segments.rs`). It says so with
-//! its hints, and so does one that has no space for a snapshot that it is sent: such a one is *tight*, gets no further replicas, and leads and
-//! writes as before. A short one hands its leaderships over to nodes that are not (`rebalance/driver.rs`) and follows as long as its log can take entries.
-//! A leader refuses its clients' writes when a majority of the voters is short: what they have left is for what must be written.
-//! § It does so too, before anything is proposed, when those that can still write are no majority: what it took could not be committed, and
-//! nobody could be told what became of it. Reads, votes and heartbeats go on, and all of it ends with the shortage.
+//! Each node announces its state with its hints:
+//! * A node is *short* when its disk has less free space than `disk-free-min`, or when its log could not preallocate
+//!   more (`log/segments.rs`). It transfers its leaderships to nodes that have space (`rebalance/driver.rs`), and keeps
+//!   following as long as its log can take entries.
+//! * A node is *tight* when it has no space for a snapshot that it was sent. It gets no new replicas, but leads and
+//!   writes as before.
+//!
+//! A leader refuses client writes when a majority of the voters is short, because their remaining space is kept for
+//! essential records. § It also refuses writes, before proposing them, when the voters that can still write are not a
+//! majority. Such a write could not commit, and its client could not be told the outcome. Reads, votes and heartbeats
+//! continue, and writes resume when there is space again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,12 +28,13 @@ use crate::raft::blocking::blocking;
 use crate::raft::log::{Disk, RealDisk, Room};
 use crate::raft::types::StoredMembership;
 
-/// A smaller request is small beside the log's reserve.
+/// Requests below this size are not checked against the free space, because the log's reserve covers them.
 const LARGE_BYTES_MIN: u64 = 1 << 20;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// A snapshot that did not fit is sent again twice a second.
+/// How often a refused snapshot is logged. The leader retries it twice a second.
 const REFUSAL_SAID_INTERVAL: Duration = Duration::from_secs(60);
-/// One that is not sent any more is looked for elsewhere; after this long a smaller one may be tried.
+/// How long a refusal lasts after the last attempt. The replica is placed elsewhere meanwhile, and after this time a
+/// smaller snapshot may be tried here.
 const REFUSAL_HOLDS: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
@@ -36,7 +42,7 @@ pub struct Space {
     room: Arc<Room>,
     /// Snapshots that did not fit.
     refused: Mutex<BTreeMap<GroupId, Refused>>,
-    /// Peers that are connected.
+    /// The state that each connected peer last announced.
     peers: Mutex<BTreeMap<NodeId, DiskSpace>>,
     /// How far back `--history` reaches on this disk; `None` if it is off.
     pub(crate) history_seconds: Mutex<Option<u64>>,
@@ -64,7 +70,7 @@ impl Space {
         self.room.clone()
     }
 
-    /// On this node's disk.
+    /// The state of this node's disk.
     pub fn own(&self) -> DiskSpace {
         let now = Instant::now();
         match (self.room.has_ended(), self.room.is_low()) {
@@ -75,39 +81,40 @@ impl Space {
         }
     }
 
-    /// What is written here may find no space.
+    /// True if this node's disk is low or full, so that writes may fail.
     pub fn is_short(&self) -> bool {
         is_short(self.own())
     }
 
-    /// Whether snapshots of so much data find a place, so that the log can let go of more.
+    /// Whether the disk has space for snapshots of `bytes` of data, which would let the log purge more.
     pub fn holds_snapshots_of(&self, bytes: u64) -> bool {
         bytes.saturating_add(bytes / 8) <= self.room.free()
     }
 
-    /// Whether a request of this size may be logged. § A value that fills the disk would hold up all that is to be written behind it, votes too, with nothing left
-    /// to wait for.
+    /// Whether a request of this size may be logged. § A value that fills the disk would block every record queued
+    /// after it, including votes, and nothing would ever free the space.
     pub fn fits(&self, bytes: u64) -> bool {
         bytes < LARGE_BYTES_MIN || bytes < self.room.free() / 2
     }
 
-    /// The same of a chunk that has waited behind others, which have been written since. Less is asked than of its requests: when it is sent back, one of them is
-    /// refused then, and told.
+    /// Like `fits`, for a chunk that has waited while earlier chunks were written. This check is looser than `fits`, so
+    /// a chunk that fails it and is sent back has a request that then fails `fits` and gets an error reply.
     pub fn still_fits(&self, bytes: u64) -> bool {
         bytes.saturating_sub(CHUNK_BYTES_MAX as u64 + LARGE_BYTES_MIN) <= self.room.free() / 4 * 3
     }
 
-    /// Short, or tight: it is to get no replicas.
+    /// True if this node is short or tight, and so should get no new replicas.
     pub fn is_crammed(&self) -> bool {
         self.own() != DiskSpace::Enough
     }
 
-    /// No replica that is sent here arrives.
+    /// True if this node could not store a replica that is sent to it.
     pub fn takes_nothing(&self) -> bool {
         takes_nothing(self.own())
     }
 
-    /// A snapshot of the group, `bytes` long, does not fit into what the disk has. True if that is to be said now.
+    /// Records that a snapshot of the group, `bytes` long, does not fit on the disk. Returns true if this should be
+    /// logged.
     pub fn refuse_snapshot(&self, group: GroupId, bytes: u64, now: Instant) -> bool {
         let mut refused = self.refused.lock();
         let said = refused.get(&group).map(|refused| refused.said);
@@ -117,12 +124,12 @@ impl Space {
         says
     }
 
-    /// A snapshot that the replica here waits for does not fit.
+    /// True if this node recently refused a snapshot of the group for lack of space.
     pub fn refuses(&self, group: GroupId) -> bool {
         self.refused.lock().get(&group).is_some_and(|refused| refused.holds(Instant::now()))
     }
 
-    /// One of the group's has been received.
+    /// Records that a snapshot of the group has been received, which clears the refusal.
     pub fn take_snapshot(&self, group: GroupId) {
         self.refused.lock().remove(&group);
     }
@@ -131,7 +138,7 @@ impl Space {
         self.peers.lock().insert(peer, space);
     }
 
-    /// Not connected any more: nobody knows.
+    /// Forgets the state of a peer that has disconnected.
     pub fn forget(&self, peer: NodeId) {
         self.peers.lock().remove(&peer);
     }
@@ -150,8 +157,9 @@ impl Space {
         self.peers.lock().get(&peer).is_some_and(|space| takes_nothing(*space))
     }
 
-    /// What the group of this replica, which leads it, can do. In a joint membership each of the two sets needs a majority. Voters nobody hears
-    /// of are not short; without a quorum of voters that answer nothing commits anyway, and clients wait for one.
+    /// The disk state of the group that replica `own` leads. In a joint membership, each of the two voter sets needs a
+    /// majority. A voter whose state is unknown does not count as short: without a reachable quorum nothing commits
+    /// anyway, and clients wait for one.
     pub fn of_group(&self, own: ReplicaId, membership: &StoredMembership) -> DiskSpace {
         let (peers, own_space) = (self.peers.lock(), self.own());
         if own_space == DiskSpace::Ended {
@@ -203,7 +211,7 @@ fn takes_nothing(space: DiskSpace) -> bool {
     }
 }
 
-/// Looks at the free space of the data directory's disk until aborted.
+/// Polls the free space of the data directory's disk until aborted.
 pub async fn watch_space(space: Arc<Space>, directory: PathBuf, least: u64) {
     let gauge = NodeMetrics::disk_full();
     let mut was_short = false;
@@ -277,7 +285,7 @@ mod tests {
         assert!(!space.is_short());
     }
 
-    /// § Else it would come back until its clients are told CLUSTERDOWN.
+    /// § Otherwise the chunk would be retried until its clients got CLUSTERDOWN.
     #[test]
     fn a_chunk_that_is_sent_back_has_a_request_that_is_refused() {
         let space = Space::new(Arc::default());

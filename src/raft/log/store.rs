@@ -1,7 +1,7 @@
 //! openraft's storage traits on one replica's log. Hot path.
 //!
-//! `append`, `purge` and `truncate_after` run inside openraft's core task: they touch memory and queue the rest for the writer. What is read is
-//! nearly always in memory; older entries come from the log's files.
+//! `append`, `purge` and `truncate_after` run inside openraft's core task, so they only update memory and queue the
+//! disk work for the writer. Reads are nearly always served from memory; older entries come from the log's files.
 
 use std::fmt::Debug;
 use std::io;
@@ -28,11 +28,11 @@ use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes of one read for replication, so that a lagging follower does not make us clone the whole log.
 pub const READ_BYTES_MAX: u64 = 1 << 20;
-/// What was under way when a group lost its quorum is hardly ever more.
+/// The most bytes that `write_again` rewrites. The entries in flight when a group loses its quorum are rarely more.
 pub const WRITTEN_AGAIN_MAX: u64 = RESERVE_BYTES / 2;
 /// A log in memory is trimmed when it has grown by this much.
 const GROWN_BYTES: u64 = 1 << 20;
-/// Entries cloned at a time for apply: after a start that may be the whole log.
+/// Entries cloned at a time for apply, which after a start may ask for the whole log.
 const STREAM_ENTRIES: u64 = 64;
 
 /// Handle on one replica's log; clones are the same log.
@@ -41,15 +41,15 @@ pub struct GroupLog {
     pub(super) key: LogKey,
     pub(super) tail: Arc<Mutex<Tail>>,
     pub(super) backing: Backing,
-    /// The replica's; a vote for another ends it.
+    /// The replica's read lease. Saving a vote for another leader ends it.
     pub lease: Arc<LeaseCell>,
 }
 
-/// Where a log's records go beside its tail.
+/// Where a log's records are stored, in addition to the tail in memory.
 #[derive(Clone)]
 pub(super) enum Backing {
     Disk(Arc<Queue>),
-    /// Nowhere: a record counts as stored at once. `grown` is notified while the log is due to be trimmed.
+    /// Records are not stored, and count as durable at once. `grown` is notified while the log is due to be trimmed.
     Memory {
         grown: Arc<Notify>,
         on_append: Option<OnAppend>,
@@ -98,7 +98,7 @@ impl GroupLog {
         self.tail.lock().purged.map(|purged| purged.index)
     }
 
-    /// Resolves when a log in memory has grown much since its last snapshot. For one waiter.
+    /// Resolves when an in-memory log has grown by `GROWN_BYTES` since its last snapshot. Supports only one waiter.
     pub async fn grown(&self) {
         match &self.backing {
             Backing::Disk(_) => std::future::pending().await,
@@ -106,13 +106,14 @@ impl GroupLog {
         }
     }
 
-    /// Index through which entries may go when the newest `bytes` of those a snapshot covers stay; at most `entries` at a time.
+    /// The index through which the log may be purged, keeping the newest `bytes` of the entries that the snapshot
+    /// covers and dropping at most `entries` entries.
     pub fn purgeable(&self, bytes: u64, entries: usize) -> Option<u64> {
         self.tail.lock().purgeable(bytes, entries)
     }
 
-    /// § A replica whose log begins behind its snapshot has lost state: coming back without it, it could lead with keys missing.
-    /// `directory` is where the snapshot should be.
+    /// § Fails if the log is purged past the snapshot. Such a replica has lost state, and if it started it could become
+    /// leader with keys missing. `directory` is where the snapshot should be.
     pub fn check_covered(&self, snapshot: Option<LogId>, directory: &Path) -> io::Result<()> {
         let Some(purged) = self.tail.lock().purged else { return Ok(()) };
         if snapshot.is_some_and(|snapshot| snapshot.index >= purged.index) {
@@ -141,7 +142,8 @@ impl GroupLog {
         told(finished).await
     }
 
-    /// Writes all entries that are not purged once more, unless they are many, so that the segments that hold them may go.
+    /// Rewrites all unpurged entries at the end of the log, so that their old segments can be deleted. Does nothing if
+    /// they exceed `WRITTEN_AGAIN_MAX`.
     pub async fn write_again(&self) -> io::Result<()> {
         let Backing::Disk(queue) = &self.backing else { return Ok(()) };
         let (purged, last, found) = {
@@ -155,7 +157,8 @@ impl GroupLog {
         let (done, finished) = oneshot::channel();
         {
             let mut tail = self.tail.lock();
-            // § By these two the entries are the same as before the read (Raft's log matching), and the lock keeps them so until they are queued.
+            // § If the purge point and the last log id are unchanged, so are the entries (Raft's log matching
+            // property). The lock keeps them unchanged until they are queued.
             if entries.is_empty() || tail.is_written_again || (tail.purged, tail.last()) != (purged, last) {
                 return Ok(());
             }
@@ -171,13 +174,13 @@ impl GroupLog {
         written
     }
 
-    /// A snapshot through `log_id` is in place; segments say so from now on. If the log has failed, the next write says so.
+    /// Records that a snapshot through `log_id` is in place. If the log has failed, the next write reports the error.
     pub fn snapshot_saved(&self, log_id: LogId) {
         self.tail.lock().snapshot = Some(log_id);
         let _ = self.record(Record::Snapshot(log_id));
     }
 
-    /// For `entries_of`.
+    /// Encodes entries in the form that `entries_of` decodes.
     pub fn encode(&self, entries: &[Entry], out: &mut BytesMut) {
         entries.iter().for_each(|entry| put_entry(out, self.key, entry));
     }
@@ -214,14 +217,14 @@ impl GroupLog {
         Ok(())
     }
 
-    /// As many entries from `start` on as are read at a time, before `end`.
+    /// Reads entries from `start` up to, but not including, `end`. Returns at most one read's worth.
     ///
-    /// § One that is gone is an error: passing it over would leave out a write.
+    /// § A purged entry is an error, because skipping it would lose a write.
     pub async fn entries(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         read(self.places(start, end)?).await
     }
 
-    /// The same, on a thread that may wait for the disk.
+    /// The blocking form of `entries`.
     pub fn read_entries(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.places(start, end)?.into_iter().map(Found::read).collect()
     }
@@ -244,7 +247,7 @@ async fn told(finished: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
     finished.await.unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))
 }
 
-/// As many of them as a read may bring: at least one, whatever its size.
+/// Takes entries up to `READ_BYTES_MAX`, but at least one, whatever its size.
 fn within(entries: impl Iterator<Item = Found>) -> Vec<Found> {
     let mut bytes = 0;
     let fits = |found: &Found| {
@@ -289,7 +292,8 @@ impl RaftLogReader<TypeConfig> for GroupLog {
         read(found).await
     }
 
-    /// Nothing when `start` is purged: a replication task that is being ended may still ask, and an error would stop the node.
+    /// Returns no entries if `start` is purged. A replication task that is shutting down may still ask for them, and an
+    /// error would stop the node.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let found = {
             let tail = self.tail.lock();
@@ -313,7 +317,7 @@ impl RaftLogReader<TypeConfig> for GroupLog {
                 match log.entries(next, end).await {
                     Ok(entries) => {
                         let next = entries.last()?.log_id.index + 1;
-                        // openraft reads by this stream only to apply.
+                        // openraft uses this stream only to apply entries.
                         log.tail.lock().applied_end = next;
                         Some((entries.into_iter().map(Ok).collect(), next))
                     }
@@ -345,7 +349,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.lease.end_of_others(vote.leader_id);
         self.tail.lock().vote = Some(*vote);
-        // A replica in memory ends with its process; see `replication/recovery.rs`.
+        // An in-memory replica does not outlive its process, so its vote is not stored. See `replication/recovery.rs`.
         let Backing::Disk(queue) = &self.backing else { return Ok(()) };
         let (done, finished) = oneshot::channel();
         let pushed = queue.push_all(self.key, |push| {

@@ -1,4 +1,4 @@
-//! One group's log since its purge point: the newest entries in memory, where to find the others on disk. Hot path.
+//! One replica's log after its purge point: the newest entries in memory, and the disk locations of the rest. Hot path.
 
 use std::collections::VecDeque;
 
@@ -7,10 +7,10 @@ use crate::raft::log::held::Held;
 use crate::raft::log::place::{Found, Place};
 use crate::raft::types::{Entry, LogId, Vote};
 
-/// What an entry costs beside its payload, on its way.
+/// Bytes charged per entry, in addition to its payload, while it is queued or read.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
-/// The same of one that is kept: it stays in memory, or its place does. A log of tiny entries, as a single client's, must be purged before it takes up
-/// several times what it may.
+/// Bytes charged per entry, in addition to its payload, while the tail keeps the entry or its place. Without this
+/// charge a log of tiny entries, such as a single client writes, would use several times its limit before a purge.
 const KEPT_OVERHEAD_BYTES: u64 = 200;
 const _: () = assert!(size_of::<Kept>() == 32);
 /// This many of the newest entries stay in memory until they are applied, even if they are large. A leader has fewer
@@ -24,7 +24,7 @@ const LARGE_KEPT_BYTES: u64 = 64 << 20;
 pub struct Allowance {
     /// Above this, applied entries leave memory.
     pub applied_bytes: u64,
-    /// Above this, all written entries do, and apply reads them back.
+    /// Above this, all written entries leave memory, and apply reads them back.
     pub bytes: u64,
 }
 
@@ -34,28 +34,28 @@ pub struct Tail {
     pub purged: Option<LogId>,
     pub snapshot: Option<LogId>,
     entries: VecDeque<Kept>,
-    /// Bytes of all entries ever purged: where the first one here begins.
+    /// Total bytes of all entries purged so far, which is the base for `Kept::end`.
     purged_bytes: u64,
-    /// Of `entries`, from the oldest on, how many have been moved to disk or cannot be.
+    /// How many of the oldest `entries` have left memory or never can.
     moved: usize,
-    /// Of payloads in memory that can leave it, once they are written.
+    /// Bytes of the payloads in memory that can leave it once they are written.
     memory_bytes: u64,
     /// Entries before this index have been handed to apply.
     pub applied_end: u64,
     /// An entry was appended since the last call of `release_if_idle`.
     is_active: bool,
-    /// All entries wait to be written once more.
+    /// A rewrite of all entries (`GroupLog::write_again`) is queued.
     pub is_written_again: bool,
 }
 
-/// An entry, and the bytes of all entries up to and with it: what a range holds is one subtraction.
+/// An entry, with the running total of bytes through it, so that the size of any range is one subtraction.
 #[derive(Clone)]
 struct Kept {
     held: Held,
     end: u64,
 }
 
-/// Entries that do not continue the log.
+/// An appended entry's index does not follow the log's last index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("entry {found} does not follow entry {last}")]
 pub struct Gap {
@@ -101,7 +101,7 @@ impl Tail {
         self.memory_bytes
     }
 
-    /// Bytes held.
+    /// Bytes of all unpurged entries, in memory or on disk.
     pub fn bytes(&self) -> u64 {
         self.end() - self.purged_bytes
     }
@@ -116,8 +116,8 @@ impl Tail {
         self.end() - self.end_of(index)
     }
 
-    /// Index of the last entry that the snapshot covers and that is not among the newest `bytes` of those; at most `entries` of them go
-    /// at a time. `None` when there is nothing to purge.
+    /// The index through which the log may be purged, keeping the newest `bytes` of the entries that the snapshot
+    /// covers and dropping at most `entries` entries. `None` if there is nothing to purge.
     pub fn purgeable(&self, bytes: u64, entries: usize) -> Option<u64> {
         let first = self.first_index()?;
         let covered = self.snapshot?.index + 1;
@@ -130,7 +130,7 @@ impl Tail {
         self.entries.back().map_or(self.purged_bytes, |kept| kept.end)
     }
 
-    /// Where the entries before `index` end.
+    /// The running total of bytes before entry `index`.
     fn end_of(&self, index: u64) -> u64 {
         let Some(before) = index.checked_sub(1 + self.first_index().unwrap_or(0)) else { return self.purged_bytes };
         usize::try_from(before).ok().and_then(|before| self.entries.get(before)).map_or(self.end(), |kept| kept.end)
@@ -163,7 +163,8 @@ impl Tail {
         Ok(())
     }
 
-    /// The entry is written; without a place, it stays in memory. Another may be in its stead by now.
+    /// Records where an entry was written. With no place, the entry stays in memory. Does nothing if the entry has been
+    /// purged or replaced meanwhile.
     pub fn written(&mut self, log_id: LogId, place: Option<Place>) {
         let Some(number) = self.first_index().and_then(|first| log_id.index.checked_sub(first)) else { return };
         let kept = usize::try_from(number).ok().and_then(|number| self.entries.get_mut(number));
@@ -209,7 +210,7 @@ impl Tail {
         }
     }
 
-    /// At recovery: a later record of an index replaces what was there.
+    /// Appends an entry during recovery. It replaces any earlier entry with the same or a higher index.
     pub fn replay(&mut self, entry: Entry) -> Result<(), Gap> {
         if self.purged.is_some_and(|purged| entry.log_id.index <= purged.index) {
             return Ok(());
@@ -235,13 +236,13 @@ impl Tail {
             self.memory_bytes -= dropped.held.memory_bytes();
             self.moved = self.moved.saturating_sub(1);
         }
-        // The same index with another term replaces what recovery assumed of segments that are gone.
+        // At an equal index, the new log id replaces the one that recovery assumed for deleted segments.
         if self.purged.is_none_or(|purged| purged.index <= log_id.index) {
             self.purged = Some(log_id);
         }
     }
 
-    /// Entries in [start, end), as far as they are here.
+    /// The entries in [start, end) that the tail holds.
     pub fn range(&self, start: u64, end: u64) -> impl Iterator<Item = Found> {
         let first = self.first_index().unwrap_or(0);
         let from = (start.max(first) - first) as usize;
@@ -338,7 +339,7 @@ mod tests {
         }
         tail.purge(log_id(6));
         assert_eq!((tail.purgeable(3 * EACH, 100), tail.purgeable(EACH, 100)), (None, Some(8)));
-        // Installed from the leader: past all that is here.
+        // A snapshot installed from the leader lies past every entry in the tail.
         tail.snapshot = Some(log_id(50));
         assert_eq!(tail.purgeable(3 * EACH, 100), Some(16));
     }

@@ -218,7 +218,7 @@ async fn segments_go_only_when_every_group_is_purged_past_them() {
     assert_eq!(indexes, [40, 41, 42, 43, 44, 45]);
 }
 
-/// § A leader that was cut off for long has logged more than the others, and all of that is dropped.
+/// § A leader that was cut off for long has logged more than the others, and all those entries are truncated.
 #[tokio::test]
 async fn truncated_entries_hold_no_segments() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -245,7 +245,7 @@ async fn truncated_entries_hold_no_segments() {
     }
 }
 
-/// § A replica whose group has lost its quorum can neither commit nor drop what was under way, for as long as that lasts.
+/// § While a group has no quorum, its replica can neither commit nor purge the entries that were in flight.
 #[tokio::test]
 async fn entries_that_were_written_again_hold_no_old_segments() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -318,7 +318,7 @@ async fn a_crash_at_any_byte_of_a_new_segment_is_survived() {
     }
 }
 
-/// Ten acknowledged entries, and the bytes of their one segment.
+/// Writes ten acknowledged entries, and returns the bytes of the segment that holds them.
 async fn ten_entries(directory: &Path) -> Vec<u8> {
     let node_log = open(directory);
     let mut log = node_log.group(KEY.0, KEY.1);
@@ -340,7 +340,7 @@ fn used(path: &Path) -> Vec<u8> {
 async fn a_tail_torn_at_any_byte_of_the_last_batches_is_dropped_and_reported() {
     let source = tempfile::tempdir().expect("a directory");
     let whole = ten_entries(source.path()).await;
-    // Four of one entry each: nobody was told about them when they were torn.
+    // Cut within the last four batches, of one entry each. A torn batch has not been acknowledged.
     let batch = 32 + 17 + 24 + 1 + "entry 0".len();
     let from = whole.len() - 4 * batch;
     for cut in from..whole.len() {
@@ -357,7 +357,7 @@ async fn a_tail_torn_at_any_byte_of_the_last_batches_is_dropped_and_reported() {
         let kept = fs::metadata(directory.path().join("wal-00000000000000000001.log")).expect("exists").len();
         let written = whole[kept as usize..cut].iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1);
         assert_eq!(removed, written, "zeros are not counted");
-        // What was cut off stays off: appending goes on behind it and a second start agrees.
+        // The cut is permanent: appends continue from it, and a second start finds the same log.
         let next = found.len() as u64;
         append(&mut log, vec![entry(next, b"after")]).await;
         drop((log, node_log));
@@ -410,7 +410,7 @@ async fn only_a_reboot_without_a_clean_stop_makes_an_unsynced_log_suspect() {
             let mut log = node_log.group(KEY.0, KEY.1);
             append(&mut log, vec![entry(0, b"a")]).await;
             if !clean {
-                // As after a crash: the file as it is before the stop mark.
+                // Simulate a crash by restoring the file as it was before the stop record.
                 let bytes = fs::read(&segments(directory.path())[0]).expect("reads");
                 node_log.close();
                 fs::write(&segments(directory.path())[0], bytes).expect("writes");

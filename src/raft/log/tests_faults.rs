@@ -1,5 +1,5 @@
-//! The log on a disk that fails, dies and forgets. After every fault the log is opened again and must be in a state that each replica's log
-//! passed through, no older than what was acknowledged.
+//! Tests of the log on a disk that fails, dies and loses data. After every fault the log is reopened. Each replica's
+//! log must then be in a state that it passed through, no older than its last acknowledged state.
 
 mod damage;
 mod failed_sync;
@@ -84,7 +84,7 @@ fn summary(entry: &Entry) -> (LogId, usize, u32) {
     (entry.log_id, payload(entry).len(), crc32fast::hash(payload(entry)))
 }
 
-/// An append, and the states it reaches once it is acknowledged.
+/// A pending append, with the values that `Replica::written` and `Replica::durable` reach once it is acknowledged.
 struct Waiting {
     written: usize,
     durable: usize,
@@ -127,7 +127,7 @@ impl Replica {
         self.durable = self.durable.max(durable);
     }
 
-    /// The log has said that everything so far is on the disk.
+    /// Records that the log has reported everything so far as durable.
     fn is_durable(&mut self) {
         self.reached(self.states.len() - 1, self.states.len() - 1);
     }
@@ -147,7 +147,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes note of what has been acknowledged by now.
+    /// Collects the acknowledgements that have arrived, without waiting.
     fn listen(&mut self) {
         for mut waiting in std::mem::take(&mut self.waiting) {
             match (&mut waiting.told).now_or_never() {
@@ -158,7 +158,7 @@ impl Replica {
         }
     }
 
-    /// § Nobody waits for ever, whatever failed.
+    /// Waits for all pending appends. § Every append must get a result, whatever has failed.
     async fn listen_to_all(&mut self) {
         for Waiting { written, durable, told } in std::mem::take(&mut self.waiting) {
             let told = tokio::time::timeout(Duration::from_secs(20), told).await.expect("every wait ends");
@@ -284,7 +284,8 @@ fn check(node_log: &NodeLog, before: &[Replica], end: End, context: &str) {
     }
 }
 
-/// Three lives of a log: the disk fails at the given operation of the first, at a random one of the second, not in the third. `ends`: of each.
+/// Runs three lives of a log, each ending as `ends` says. The disk fails at operation `fail_at` in the first life, at a
+/// random operation in the second, and not at all in the third. Returns whether the first life met its fault.
 fn live_thrice(fsync: Fsync, fail_at: u64, fault: Fault, ends: [End; 3], seed: u64) -> bool {
     let context = format!("{fsync:?} {fault:?} at operation {fail_at}, {ends:?}, seed {seed}");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -319,8 +320,8 @@ fn live_thrice(fsync: Fsync, fail_at: u64, fault: Fault, ends: [End; 3], seed: u
     // The third life ended with a clean stop.
     let (node_log, recovered) = open(&disk, fsync).unwrap_or_else(|error| panic!("{context}: {error}"));
     assert_eq!(recovered.dropped_tail, None, "{context}");
-    // § Where what was acknowledged was not synced, a sync that failed is known to all later starts. A dead disk keeps no mark of it; a start that failed may
-    // have left one, too.
+    // § In modes that acknowledge before syncing, all later starts must know of a failed sync. A dead disk cannot store
+    // the marker. A failed start may have left a marker too.
     let (suspected, is_marked) = (recovered.power_loss_suspected, fsync != Fsync::Always && fault != Fault::Dead);
     assert!(if is_marked { suspected || !sync_failed } else { !suspected }, "{context}: suspected: {suspected}");
     for replica in &mut before {
@@ -345,7 +346,7 @@ fn fail_everywhere_in(fsync: Fsync, fault: Fault, ends: [End; 3]) {
     }
 }
 
-/// In every mode: what was not synced is in the kernel's memory.
+/// This holds in every fsync mode, because unsynced data survives in the page cache.
 #[test]
 fn an_error_at_any_operation_loses_nothing_acknowledged() {
     for fsync in MODES {
@@ -353,7 +354,7 @@ fn an_error_at_any_operation_loses_nothing_acknowledged() {
     }
 }
 
-/// What a failed sync has left in the kernel's memory is found by the next start, and must not be taken for what is on the disk.
+/// After a failed sync, the next start finds the data in the page cache, and must not assume that it is durable.
 #[test]
 fn a_power_loss_after_an_error_and_a_start_loses_nothing_that_was_found() {
     let ends = [End::Kill, End::PowerLoss, End::PowerLoss];
@@ -379,7 +380,7 @@ fn without_fsync_a_power_loss_takes_no_vote_no_membership_and_nothing_flushed() 
     fail_everywhere(Fsync::No, Fault::Dead, End::PowerLoss);
 }
 
-/// The mark of a clean stop is a batch like others, and the last one whose sync may fail.
+/// The stop record is an ordinary batch, and the last one whose sync can fail.
 #[tokio::test]
 async fn a_stop_mark_that_was_not_synced_is_not_taken_for_what_is_on_the_disk() {
     let live = async |disk: &MemoryDisk| {
@@ -408,7 +409,7 @@ async fn a_failed_sync_stops_the_log_for_good_and_says_so() {
     let mut replica = Replica::new(&node_log, KEYS[0]);
     replica.append(vec![entry(log_id(1, 0), vec![1])], Fsync::Always).await.expect("queued");
     replica.listen_to_all().await;
-    // After the write. Some file systems notice only now that they are full.
+    // Fail the sync that follows the write. Some file systems notice only then that they are full.
     let sync = disk.operations() + 2;
     disk.fail_at(sync, Fault::Error(io::ErrorKind::StorageFull));
     let (callback, told) = TypeConfig::oneshot();

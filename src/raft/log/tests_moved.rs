@@ -1,4 +1,4 @@
-//! Entries that memory has let go of are read back from the log's files: the same ones, or an error.
+//! Entries that have left memory are read back from the log's files, either unchanged or with an error.
 
 use std::fs;
 use std::path::Path;
@@ -33,7 +33,7 @@ fn entry(term: u64, index: u64, length: usize) -> Entry {
     Entry::new(LogId::new(LeaderId { term, node_id: 1 }, index), EntryPayload::Normal(Batch(Bytes::from(bytes))))
 }
 
-/// Tiny ones, small ones, and one that is written in parts, over two batches.
+/// Tiny entries, small entries, and one entry so large that it is written in parts across several batches.
 fn entries() -> Vec<Entry> {
     let length = |index| match index {
         20 => 3 * BATCH_BYTES,
@@ -97,7 +97,7 @@ async fn the_replicas_of_a_node_share_its_memory() {
     assert_eq!(kept as u64 * 200, MEMORY_BYTES);
 }
 
-/// As many as may be under way at a time are not read back to be sent and applied.
+/// Large entries that may still be in flight stay in memory, so they are not read back to be sent and applied.
 #[tokio::test]
 async fn the_newest_large_entries_stay_in_memory() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -1,7 +1,8 @@
 //! The writer thread: drains the queue, writes one batch, syncs once, then calls back. Hot path.
 //!
-//! § A write or fsync error stops the node. There is no retry on the same file: the kernel may have dropped the pages it could not write and
-//! report success the next time (PostgreSQL's lesson of 2018). A full disk alone is waited out: see `segments.rs`.
+//! § A write or fsync error stops the node. The operation is not retried, because the kernel may have dropped the pages
+//! that it could not write, and would then report success (as PostgreSQL found in 2018). Only a full disk is waited
+//! out: see `segments.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,17 +28,20 @@ use crate::raft::log::segments::{Marks, ROOM_INTERVAL, Segments};
 use crate::raft::log::tail::{Allowance, entry_bytes};
 use crate::raft::types::{Entry, LogId};
 
-/// Bytes of one batch that are shared out among the groups. What one group's turn ends with may exceed it by `PART_BYTES`.
+/// Bytes of one batch, divided equally between the replicas. A replica's last item may exceed its share by up to
+/// `PART_BYTES`.
 pub const BATCH_BYTES: usize = 1 << 20;
-/// A batch of ops larger than this goes in parts, so that votes and other groups pass between. A value of 1 MiB goes in two.
+/// A larger batch of ops is written in parts, so that votes and other groups' records can be written in between. A
+/// value of 1 MiB takes two parts.
 pub const PART_BYTES: usize = 520 << 10;
-/// A shorter payload stays in memory: its place would take as much.
+/// A shorter payload stays in memory, because its disk location would take as much space.
 pub const MOVED_BYTES_MIN: usize = 32;
-/// The parts of its memory in which a replica keeps applied entries. A leader sends them to followers that lag; a
+/// A replica keeps applied entries in 1/N of its memory allowance. A leader sends them to followers that lag; a
 /// follower needs them only just after it is elected.
 const APPLIED_PART_LEADER: u64 = 2;
 const APPLIED_PART_FOLLOWER: u64 = 16;
-/// How often others get the processor before a batch is written; how long that may take, and for how long it is left when it took longer.
+/// Limits of `gather`: how many times it yields, how long that may take, and how long it is skipped after it has taken
+/// longer.
 const YIELDS: usize = 4;
 const GATHERED_MAX: Duration = Duration::from_millis(2);
 const CROWDED_INTERVAL: Duration = Duration::from_millis(100);
@@ -47,7 +51,7 @@ struct Placed {
     key: LogKey,
     log_id: LogId,
     share: Share,
-    /// Where in the batch its bytes end.
+    /// The offset in the batch at which the payload bytes end.
     end: usize,
     length: u32,
     crc32: u32,
@@ -55,7 +59,7 @@ struct Placed {
 
 enum Share {
     Whole,
-    /// Not worth reading back.
+    /// A whole entry that is too small to be worth reading back.
     Tiny,
     Part,
     Last,
@@ -67,27 +71,28 @@ pub struct Writer {
     queue: Arc<Queue>,
     failed: watch::Sender<Option<Arc<LogError>>>,
     marks: Marks,
-    /// § Ids are not reused, so that what a removed replica's task still appends can be refused here; written, it would hold segments for ever.
+    /// § Replicas that were removed. Their ids are never reused, so anything that their tasks still append can be
+    /// refused. If it were written, it would never be purged and would pin its segments for ever.
     removed: BTreeSet<LogKey>,
     held: Lanes,
-    /// Of the lanes that share a batch; kept for its room.
+    /// The lanes that share the current batch. A field so that its allocation is reused.
     keys: Vec<LogKey>,
     tails: Arc<Mutex<Tails>>,
-    /// Entries of the batch, to be told where they are; in runs of one replica's.
+    /// The entries in the current batch, grouped by replica. Their tails learn the locations once it is written.
     placed: Vec<Placed>,
-    /// Of the entries of which the rest is still to be written.
+    /// For each replica, the parts already written of a large entry that is not yet complete.
     parts: BTreeMap<LogKey, Vec<Piece>>,
     batch: BytesMut,
     records: u64,
     entry_bytes: u64,
     waiters: Vec<Waiter>,
     must_sync: bool,
-    /// When a gathering that took too long was over.
+    /// When the last `gather` ended, if it took too long.
     crowded: Option<Instant>,
 }
 
 impl Writer {
-    /// Begins the first segment, so that a directory that cannot be written is noticed before the node starts.
+    /// Starts the first segment, so that an unwritable directory is noticed before the node starts.
     pub fn new(
         mut segments: Segments,
         fsync: Fsync,
@@ -118,7 +123,8 @@ impl Writer {
         })
     }
 
-    /// The thread's body; returns after `Queue::close`, with everything synced and a stop mark written, or when the log cannot be written.
+    /// The thread's body. After `Queue::close`, it syncs everything, writes the stop record and returns. It also
+    /// returns if the log cannot be written.
     pub fn run(mut self) {
         let served = catch_unwind(AssertUnwindSafe(|| self.serve()));
         self.end(served.unwrap_or(Err(LogError::Panicked)));
@@ -128,7 +134,7 @@ impl Writer {
         let error = match served {
             Ok(()) => Arc::new(LogError::Closed),
             Err(error) => {
-                // § Before anybody hears of it, and the process ends.
+                // § Record a failed sync before reporting the error, because the report ends the process.
                 self.segments.note_end(&error);
                 self.report(error)
             }
@@ -139,7 +145,7 @@ impl Writer {
         self.queue.end(std::mem::take(&mut self.held), &error);
     }
 
-    /// What the thread does in one round, for a simulation that has no threads. False once the log has ended.
+    /// Runs one round of the thread's loop, for the simulation, which has no threads. False once the log has ended.
     #[cfg(test)]
     pub fn step(&mut self) -> bool {
         if self.queue.take(&mut self.held, Some(Duration::ZERO)) == Next::Close {
@@ -169,12 +175,12 @@ impl Writer {
             self.write_when_there_is_space()?;
             self.end_turn()?;
         }
-        // § The mark of a clean stop says that what is before it is on the disk.
+        // § The stop record declares that everything before it is on disk, so sync first.
         self.segments.sync()?;
         self.begin_batch();
         put_record(&mut self.batch, LogKey::default(), &Record::Stop);
         match self.segments.write(&mut self.batch, 1) {
-            // Without it the next start has more to check.
+            // The stop record is optional: without it, the next start treats the stop as unclean.
             Err(LogError::Full { .. }) => (),
             written => written.and_then(|()| self.segments.sync())?,
         }
@@ -187,8 +193,9 @@ impl Writer {
         self.segments.note_durable()
     }
 
-    /// Lets other threads run that are ready to: what they append then shares this batch's sync, which costs more than all else that is done for a
-    /// small entry. Where a processor is free this takes no time; where somebody computes for long, it is left for a while.
+    /// Yields to other runnable threads, so that their appends share this batch's sync. For a small entry, the sync
+    /// costs more than everything else together. Yielding is free when a processor is idle. When another thread
+    /// computes for long, yielding is slow and is skipped for a while.
     fn gather(&mut self) {
         let began = Instant::now();
         if self.fsync != Fsync::Always || self.crowded.is_some_and(|ended| began - ended < CROWDED_INTERVAL) {
@@ -202,12 +209,12 @@ impl Writer {
         }
         let ended = Instant::now();
         self.crowded = (ended - began > GATHERED_MAX).then_some(ended);
-        // A close is seen again in the next round.
+        // The result is ignored: the next round sees a close again.
         self.queue.take(&mut self.held, Some(Duration::ZERO));
     }
 
-    /// § With the reserve used up too, everything waits for space and nobody is told anything: what was not acknowledged may still be written.
-    /// Only a node that is told to stop gives up.
+    /// § If the reserve is used up too, the writer waits for space and fails no waiter, because the batch may still be
+    /// written. It gives up only when the node is told to stop.
     fn write_when_there_is_space(&mut self) -> Result<(), LogError> {
         loop {
             match self.write_batch() {
@@ -218,7 +225,7 @@ impl Writer {
     }
 
     fn begin_batch(&mut self) {
-        // A huge record should not keep its room for ever.
+        // Free the buffer if a huge record has enlarged it.
         if self.batch.capacity() > 2 * (BATCH_BYTES + PART_BYTES) {
             self.batch = BytesMut::new();
         }
@@ -228,7 +235,7 @@ impl Writer {
     }
 
     fn fill_batch(&mut self) -> Result<(), LogError> {
-        // The marks are those of what is written, as no record is taken yet.
+        // No record has been taken for this batch yet, so the marks match what is written.
         self.segments.free_space(&self.marks)?;
         if self.segments.is_full() {
             self.segments.begin(&self.marks)?;
@@ -242,7 +249,7 @@ impl Writer {
         Ok(())
     }
 
-    /// May be repeated after `LogError::Full`.
+    /// Writes the filled batch. May be called again after `LogError::Full`.
     fn write_batch(&mut self) -> Result<(), LogError> {
         if self.records == 0 {
             return self.segments.take_space(0);
@@ -266,7 +273,8 @@ impl Writer {
         Ok(())
     }
 
-    /// § Before anything is synced or acknowledged, but only once it is in the file: memory may let go of it from now on.
+    /// Tells each tail where its entries were written, which lets it drop them from memory. § This must wait until the
+    /// batch is in the file, but need not wait for the sync or the acknowledgement.
     fn tell_places(&mut self) {
         let (segment, end) = self.segments.place_of_batch();
         let begin = end - self.batch.len() as u64;
@@ -275,7 +283,7 @@ impl Writer {
             (tails.len().max(1) as u64, tails.values().map(|tail| tail.lock().memory_bytes()).sum::<u64>())
         };
         for run in self.placed.chunk_by(|one, next| one.key == next.key) {
-            // A replica that is gone has none.
+            // A removed replica has no tail.
             let Some(tail) = self.tails.lock().get(&run[0].key).cloned() else { continue };
             let mut tail = tail.lock();
             let others_bytes = used_bytes.saturating_sub(tail.memory_bytes());
@@ -298,19 +306,19 @@ impl Writer {
                 };
                 tail.written(*log_id, place);
             }
-            // An equal share of the node's memory, or all that the other replicas leave.
+            // A replica may use an equal share of the node's allowance, or whatever the others leave if that is more.
             let node_bytes = self.segments.memory_bytes();
             let bytes = node_bytes.saturating_sub(others_bytes).max(node_bytes / replicas);
             let leads = tail.vote.is_some_and(|vote| vote.leader_id.node_id == run[0].key.1.0);
             let applied_bytes = bytes / if leads { APPLIED_PART_LEADER } else { APPLIED_PART_FOLLOWER };
-            // § One large entry may have to displace thousands of small ones.
+            // § No limit on the count, because one large entry may have to displace thousands of small ones.
             tail.move_to_disk(Allowance { applied_bytes, bytes }, usize::MAX);
             used_bytes = others_bytes + tail.memory_bytes();
         }
         self.placed.clear();
     }
 
-    /// One replica's share of the batch; at least one item.
+    /// Moves about `share` bytes of one replica's items into the batch, and at least one item.
     fn take_turn(&mut self, key: LogKey, share: usize) {
         let stop = self.batch.len() + share;
         while self.batch.len() < stop {
@@ -322,7 +330,8 @@ impl Writer {
             match item {
                 Item::Entry(entry) if payload(&entry).len() > PART_BYTES => self.put_part(key, entry, 0),
                 Item::Entry(entry) => self.put_whole(key, &entry),
-                // § What is left of a full disk is for votes. The old copies are as good as before, and this is asked for again.
+                // § The last space on a full disk is kept for votes. Skip the rewrite: the old copies are still valid,
+                // and the rewrite is requested again later.
                 Item::Again { .. } if !self.segments.can_spare(self.batch.len() as u64 + item.entry_bytes()) => {
                     self.queue.written(item.entry_bytes());
                 }
@@ -350,25 +359,25 @@ impl Writer {
         self.entry_is_written(key, entry);
     }
 
-    /// What was just put into the batch.
+    /// Records the location of `bytes`, which were just appended to the batch.
     fn place(&mut self, key: LogKey, log_id: LogId, share: Share, bytes: &[u8]) {
         let crc32 = if matches!(share, Share::Tiny) { 0 } else { crc32fast::hash(bytes) };
         let length = u32::try_from(bytes.len()).expect("a part is far below 4 GiB");
         self.placed.push(Placed { key, log_id, share, end: self.batch.len(), length, crc32 });
     }
 
-    /// The next part of a large entry, or what is left of it.
+    /// Appends the next part of a large entry, or its remainder if that fits in one part.
     fn put_part(&mut self, key: LogKey, entry: Entry, offset: usize) {
         let (log_id, rest) = (entry.log_id, &payload(&entry)[offset..]);
         self.segments.holds(key, log_id.index);
-        // A replica without a mark needs no segment.
+        // Create the mark if it is missing, because segments are kept only for replicas that have one.
         self.marks.entry(key).or_default();
         if rest.len() > PART_BYTES {
             let part = &rest[..PART_BYTES];
             put_part(&mut self.batch, key, log_id, offset as u64, part);
             self.place(key, log_id, Share::Part, part);
             self.records += 1;
-            // Each part is synced as it goes: what is left for the last sync must not hold up other groups for long.
+            // Sync each part as it is written, so that the final sync is short and does not stall other groups.
             self.must_sync |= self.fsync == Fsync::Always;
             self.held.push_front(key, Item::Rest { entry, offset: offset + PART_BYTES });
         } else {
@@ -383,7 +392,7 @@ impl Writer {
         self.entry_bytes += entry_bytes(entry);
         self.segments.holds(key, entry.log_id.index);
         self.marks.entry(key).or_default().last = Some(entry.log_id);
-        // § In every mode, with all that this log holds before them.
+        // § Memberships and durable batches are synced in every mode, along with all earlier records.
         self.must_sync |= match &entry.payload {
             EntryPayload::Membership(_) => true,
             EntryPayload::Normal(batch) => batch::is_durable(batch),

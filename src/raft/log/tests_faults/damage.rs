@@ -1,16 +1,17 @@
-//! Damaged and missing files: what had reached the disk is missed, what a crash cut short is dropped.
+//! Damaged and missing files: the loss of durable data is detected, and a write that a crash cut short is dropped.
 
 use super::*;
 use crate::raft::log::format::{
     BATCH_HEADER_BYTES, BatchHeader, SEGMENT_HEADER_BYTES, SegmentHeader, read_segment_header, seal,
 };
 
-/// As if the log had ended before it was noted, however long that took.
+/// Removes the durable LSN file, as if the process had ended before the file was updated.
 fn forget_durable(disk: &MemoryDisk) {
     disk.remove(&Path::new(DIRECTORY).join(durable_lsn::FILE)).expect("is there");
 }
 
-/// Five acknowledged entries of one replica in one segment, its path and length without room.
+/// Writes five acknowledged entries to one segment. Returns the disk, the segment's path, and its length without the
+/// trailing zeros.
 async fn five_entries() -> (MemoryDisk, PathBuf, usize) {
     let disk = MemoryDisk::default();
     let (node_log, _) = open(&disk, Fsync::Always).expect("opens");
@@ -50,7 +51,7 @@ async fn a_flipped_bit_is_refused_before_the_last_recorded_durable_batch_and_dro
     }
 }
 
-/// § Nothing in the log itself tells the last batch from one that was torn.
+/// § The segments alone cannot tell a damaged last batch from a torn one. That takes the durable LSN file.
 #[tokio::test]
 async fn what_was_acknowledged_at_the_end_of_a_log_that_rested_is_missed() {
     let disk = MemoryDisk::default();
@@ -115,7 +116,7 @@ async fn a_segment_that_is_missing_is_noticed() {
 #[tokio::test]
 async fn a_value_that_looks_like_a_batch_does_not_turn_a_torn_tail_into_corruption() {
     let (whole, path, length) = five_entries().await;
-    // Of the same log, but of another segment, as a client could know at best.
+    // Real batches of the same log, but from another segment, which is the most that a client could know.
     let forged = whole.read(&path).expect("reads")[24..length].to_vec();
     let disk = whole.after_kill();
     let (node_log, _) = open(&disk, Fsync::Always).expect("opens");
@@ -135,7 +136,7 @@ async fn a_value_that_looks_like_a_batch_does_not_turn_a_torn_tail_into_corrupti
     assert_eq!(node_log.group(KEYS[1].0, KEYS[1].1).last_log_id(), Some(log_id(1, 4)));
 }
 
-/// § A value in a torn batch may look like a batch at many places, each time as long as all that follows.
+/// § A value in a torn batch may look like a batch at many offsets, each with a body that runs to the value's end.
 #[tokio::test]
 async fn what_looks_like_many_long_batches_hides_no_sound_one_and_holds_up_no_start() {
     const EACH_BYTES: usize = 128;
@@ -147,7 +148,7 @@ async fn what_looks_like_many_long_batches_hides_no_sound_one_and_holds_up_no_st
         let body_bytes = following * EACH_BYTES + EACH_BYTES - BATCH_HEADER_BYTES;
         crafted.extend_from_slice(&bytes[SEGMENT_HEADER_BYTES..][..4]);
         crafted.extend_from_slice(&(body_bytes as u32).to_le_bytes());
-        // Its LSN and its durable LSN are as high as can be.
+        // Fill with 0xff, so that the fake batch's LSN and durable LSN are the highest possible.
         crafted.resize(crafted.len().next_multiple_of(EACH_BYTES), 0xff);
     }
     let mut sound = vec![0; BATCH_HEADER_BYTES];

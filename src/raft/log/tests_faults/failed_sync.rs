@@ -1,15 +1,16 @@
-//! Syncs that fail where what was acknowledged was not synced before.
+//! Failed syncs in the modes that acknowledge writes before syncing them.
 
 use super::*;
 
-/// An acknowledged entry, then a vote whose sync fails; the disk as the next start finds it when the kernel has let go of what it could not write.
+/// Writes an acknowledged entry, then a vote whose sync fails. Returns the disk as the next start finds it, after the
+/// kernel has dropped the data that it could not write.
 async fn failed_sync(fsync: Fsync) -> MemoryDisk {
     let disk = MemoryDisk::default();
     let (node_log, _) = open(&disk, fsync).expect("opens");
     let mut replica = Replica::new(&node_log, KEYS[0]);
     replica.append(vec![entry(log_id(1, 0), vec![1])], fsync).await.expect("queued");
     replica.listen_to_all().await;
-    // After the write.
+    // Fail the sync that follows the write.
     disk.fail_at(disk.operations() + 2, Fault::Error(io::ErrorKind::Other));
     replica.log.save_vote(&Vote::new(9, 1)).await.expect_err("not synced");
     assert!(matches!(*node_log.failure().await, LogError::Unsynced { .. }));
@@ -31,13 +32,13 @@ async fn a_failed_sync_is_suspected_of_loss_where_what_was_acknowledged_was_not_
             node_log.close();
             recovered.power_loss_suspected
         };
-        // Until the loss is accepted, and not after.
+        // The loss is suspected at each start until it is accepted, and at none after that.
         let found = [false, false, true, false].map(start);
         assert_eq!(found, [suspected, suspected, false, false], "{fsync:?}");
     }
 }
 
-/// What a process that was killed had acknowledged is in the kernel's memory, and it is the next start that hears of the disk.
+/// A killed process leaves acknowledged entries in the page cache, so it is the next start that sees the disk fail.
 #[tokio::test]
 async fn a_start_that_cannot_sync_what_was_acknowledged_is_suspected_of_loss_by_the_next() {
     for (torn, written) in [(false, unsynced_entry().await), (true, torn_entry().await)] {
@@ -50,7 +51,7 @@ async fn a_start_that_cannot_sync_what_was_acknowledged_is_suspected_of_loss_by_
                 let disk = written.after_kill();
                 disk.fail_at(operation, Fault::Error(kind));
                 let Err(error) = open(&disk, fsync) else { continue };
-                // Not a write that failed: that takes nothing from the kernel's memory.
+                // Skip failed writes, which drop nothing from the page cache.
                 let (LogError::Unsynced { .. }
                 | LogError::Io { action: "cut the torn end off", .. }
                 | LogError::Full { action: "sync" | "cut the torn end off", .. }) = error
@@ -68,7 +69,7 @@ async fn a_start_that_cannot_sync_what_was_acknowledged_is_suspected_of_loss_by_
     }
 }
 
-/// Acknowledged, and in the kernel's memory when the process was killed.
+/// A disk with an acknowledged entry that was only in the page cache when the process was killed.
 async fn unsynced_entry() -> MemoryDisk {
     let disk = MemoryDisk::default();
     let (node_log, _) = open(&disk, Fsync::No).expect("opens");
@@ -78,7 +79,7 @@ async fn unsynced_entry() -> MemoryDisk {
     disk.after_kill()
 }
 
-/// The same, and a write that was cut short behind it.
+/// Like `unsynced_entry`, with a torn write after the entry.
 async fn torn_entry() -> MemoryDisk {
     let disk = unsynced_entry().await;
     let path = segments(&disk).remove(0);

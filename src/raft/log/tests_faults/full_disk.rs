@@ -1,11 +1,12 @@
-//! The log on a disk that gets full: what must find a place does, the rest waits, nothing acknowledged is lost.
+//! Tests of the log on a disk that fills up: essential records are written, the rest waits, and nothing acknowledged is
+//! lost.
 
 use futures_util::future::join_all;
 
 use super::*;
 use crate::raft::log::segments::{RESERVE_BYTES, ROOM_INTERVAL};
 
-/// Appends small entries until the log has no more space for segments; the next index.
+/// Appends small entries until the log cannot reserve more space. Returns the next index.
 async fn fill(node_log: &NodeLog, replica: &mut Replica) -> u64 {
     fill_from(node_log, replica, 0).await
 }
@@ -32,7 +33,7 @@ async fn on_a_full_disk_votes_and_what_is_under_way_find_a_place_and_later_entri
     replica.passes(|holds| holds.vote = Some(vote));
     replica.log.save_vote(&vote).await.expect("there is the reserve");
     replica.is_durable();
-    // What a power loss leaves now is a whole log.
+    // A power loss at this point leaves a valid log.
     let after = disk.after_power_loss(&mut Chance(7));
     let (found, _) = open(&after, Fsync::Always).expect("opens");
     check(&found, std::slice::from_ref(&replica), End::PowerLoss, "while the disk is full");
@@ -68,7 +69,7 @@ async fn a_log_that_waits_for_space_can_be_closed() {
     told.await.expect("called").expect_err("not written");
 }
 
-/// § The reserve of the life before is all that such a node has for its vote.
+/// § The previous process's reserve is the only space that such a node has for its vote.
 #[tokio::test]
 async fn a_log_opens_on_a_disk_that_was_full_when_its_last_process_ended() {
     let disk = MemoryDisk::default();
@@ -91,7 +92,7 @@ async fn a_log_opens_on_a_disk_that_was_full_when_its_last_process_ended() {
     }
 }
 
-/// Somebody else's files have filled the disk, and what the last process gave back is more than the reserve.
+/// Other files have filled the disk, and the previous process has freed more than the reserve.
 #[tokio::test]
 async fn a_log_that_opened_on_a_full_disk_notices_space_without_another_write() {
     let disk = MemoryDisk::default();
@@ -110,7 +111,7 @@ async fn a_log_that_opened_on_a_full_disk_notices_space_without_another_write() 
     node_log.close();
 }
 
-/// Neither btrfs, which writes elsewhere what is written again, nor NFS keeps space for a file.
+/// Preallocation guarantees nothing on NFS, or on btrfs, which copies on write.
 #[tokio::test]
 async fn a_disk_that_keeps_no_space_is_known_to_be_full_while_a_batch_waits() {
     let disk = MemoryDisk::default();
@@ -135,11 +136,11 @@ async fn a_disk_that_keeps_no_space_is_known_to_be_full_while_a_batch_waits() {
     node_log.close();
 }
 
-/// Some file systems find that they are full when a file is cut or removed, also what was just created in vain.
+/// Some file systems report a full disk on truncation or removal, even for a segment that could not be started.
 #[tokio::test]
 async fn a_disk_that_is_full_for_some_operations_does_not_stop_the_log() {
     for duration in 1..=3 {
-        // Side by side, as each waits for space in its turn.
+        // Run the cases concurrently, because each spends time waiting for space.
         let mut first = 1;
         while join_all((first..first + 50).map(|operation| is_reached(operation, duration))).await.contains(&true) {
             first += 50;
@@ -148,7 +149,8 @@ async fn a_disk_that_is_full_for_some_operations_does_not_stop_the_log() {
     }
 }
 
-/// Of a log that works meanwhile. False if it ended before.
+/// Runs a workload on a disk that is full for `duration` operations from `operation` on. Returns false if the workload
+/// ended before that operation.
 async fn is_reached(operation: u64, duration: u64) -> bool {
     let context = format!("full for {duration} from operation {operation} on");
     let disk = MemoryDisk::default();
@@ -203,7 +205,7 @@ async fn without_a_file_descriptor_the_log_goes_on_in_its_segment_until_there_is
     check(&found, &[replica], End::PowerLoss, "after a crowd");
 }
 
-/// There was one for the new segment, and none to sync its directory by.
+/// There is a descriptor for the new segment, but none for syncing its directory.
 #[tokio::test]
 async fn without_a_file_descriptor_for_its_directory_the_log_waits_for_one() {
     for operation in 0..16 {
@@ -250,7 +252,7 @@ async fn on_a_full_disk_segments_that_are_not_needed_are_given_back_without_anot
     assert_eq!(found.group(KEYS[0].0, KEYS[0].1).last_log_id(), Some(log_id(1, last)));
 }
 
-/// The disk is full half of the time, now and then.
+/// The disk switches between full and not full at random, and is full about half of the time.
 #[test]
 fn a_disk_that_gets_full_again_and_again_loses_nothing_acknowledged() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -1,4 +1,4 @@
-//! What is on the disk when it is acknowledged, whatever the mode.
+//! Tests of the entries that are synced before they are acknowledged in every fsync mode.
 
 use super::*;
 use crate::clock::Timestamp;
