@@ -1,8 +1,9 @@
 //! Hot path. Appends on the receiving side: one long-lived `stream_append` per link, replica and lane.
 //!
-//! openraft's stream answers in order and ends with the first error. The ids of requests in it are kept in the same order;
-//! when it ends, those still there are refused, and the next frame opens a new stream. Heartbeats have a stream of their
-//! own, or they would wait behind entries that are being written to disk; see `heartbeats.rs`.
+//! openraft's stream answers in order and ends at the first error. The ids of its requests are queued in the same
+//! order. When the stream ends, the requests still queued are refused, and the next frame opens a new stream.
+//! Heartbeats have their own stream, so that they do not wait behind entries that are being written to disk; see
+//! `heartbeats.rs`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,23 +21,26 @@ use super::registry::Registered;
 use super::tasks::Tasks;
 use crate::raft::types::{LogId, Vote};
 
-/// Requests that wait for the core. A sender keeps at most 64 in flight, but may start over.
+/// Limit on the requests that wait for the Raft core. A sender keeps at most 64 in flight, but may restart its stream.
 const APPENDS_WAITING_MAX: usize = 256;
 
 #[derive(Default)]
 struct Waiting {
-    /// Ids, and the leaderships they are of.
+    /// The id of each unanswered request, with the vote of the leader that sent it.
     requests: VecDeque<(u64, Vote)>,
-    /// The leadership whose request was accepted last: what it sends from then on follows entries that are here, unless one was refused in between.
+    /// The vote of the leader whose request was accepted last. That leader's later requests follow entries that this
+    /// replica has, unless a request was refused in between.
     accepted: Option<Vote>,
     ended: bool,
 }
 
 impl Waiting {
-    /// As far as the request's own entries, or those they follow, are committed: Raft's figure 2, `AppendEntries`, 5.
+    /// Caps the leader's commit index at the request's last entry, or at its previous log id if it has no entries
+    /// (Raft's figure 2, `AppendEntries`, step 5).
     ///
-    /// § openraft would remember the rest until it has the entries. When those are lost with the power of all who had them, and the operator accepts that, others
-    /// come in their place, which it would take for committed, or pass over.
+    /// § Without the cap, openraft would remember the higher commit index until the entries arrived. Those entries can
+    /// be lost if every node that has them loses power and the operator accepts the loss. Other entries then take their
+    /// indexes, and openraft would treat these as committed, or skip them.
     fn commit_here(&self, append: &AppendRequest) -> Option<LogId> {
         let last = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id)?;
         let committed = append.leader_commit.filter(|_| self.accepted == Some(append.vote))?;
@@ -76,14 +80,14 @@ impl AppendStream {
         Self { registered, waiting, input }
     }
 
-    /// False if the stream has ended and a new one is needed.
+    /// Queues the request for the core. If the stream has ended, returns the request so that it can go to a new stream.
     pub fn push(&self, request: u64, mut append: AppendRequest, link: &Link) -> Result<(), AppendRequest> {
-        // The id and the request enter under one lock, so the pump cannot end between them and leave one unanswered.
+        // Queue the id and the request under one lock, so that the pump cannot end in between and leave it unanswered.
         let mut waiting = self.waiting.lock();
         if waiting.ended {
             return Err(append);
         }
-        // § A leader commits only by entries of its own term: what it remembers of an earlier one may have been lost.
+        // § Trust a commit index only from the leader's own term. An earlier term's entries may have been lost since.
         append.leader_commit = append.leader_commit.filter(|committed| committed.leader_id == append.vote.leader_id);
         {
             let mut heard = self.registered.place.heard_commit.lock();
@@ -109,7 +113,7 @@ async fn answer_in_order(
     link: &Link,
 ) {
     while let Some(answer) = answers.next().await {
-        // The core may answer before `push` has let go of the lock, but not before the id is in.
+        // The core may answer while `push` still holds the lock. Once the lock is free, the id is queued.
         let request = {
             let mut waiting = waiting.lock();
             let (request, vote) = waiting.requests.pop_front().expect("openraft answers each request once, in order");
@@ -124,7 +128,7 @@ async fn answer_in_order(
             Answer::Promise { .. } => link.refuse(request, Refusal::Syncing),
             Answer::Core(Ok(result)) => link.answer(request, encode_append_answer(&result)),
             Answer::Core(Err(fatal)) => {
-                // The failure watch says why a replica ended that was not told to.
+                // If the replica stopped unexpectedly, the failure watch reports the cause.
                 tracing::debug!(group = %registered.group, replica = %registered.replica, %fatal, "append refused: the replica has stopped");
                 link.refuse(request, Refusal::Stopped);
             }
@@ -150,7 +154,7 @@ mod tests {
             (current, Some(7), vec![8, 9], 12, Some(9)),
             (current, Some(7), vec![8, 9], 8, Some(8)),
             (current, None, vec![], 9, None),
-            // Whether entry 7 is here, nobody has said yet.
+            // This leader has had no request accepted yet, so entry 7 is not known to be here.
             (former, Some(7), vec![], 9, None),
         ] {
             let waiting = Waiting { accepted: Some(accepted), ..Waiting::default() };

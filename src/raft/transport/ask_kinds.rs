@@ -15,7 +15,7 @@ macro_rules! ask_kinds {
                 [$(Self::$name),*].into_iter().find(|kind| *kind as u8 == number)
             }
 
-            /// A number that is not listed is sent to no older release.
+            /// The feature level that introduced a kind. An unlisted number counts as the latest level.
             pub(super) fn level_of(number: u8) -> u16 {
                 match Self::of_number(number) {
                     $(Some(Self::$name) => $level,)*
@@ -27,54 +27,57 @@ macro_rules! ask_kinds {
 }
 
 ask_kinds! {
-    /// The body is postcard of (group, replica): hand leadership of the group to the replica.
+    /// Transfer a group's leadership to a replica. The body is postcard of (group, replica).
     Transfer = 1, level 1;
-    /// The body is a meta op: propose it.
+    /// Propose the meta op in the body.
     Propose = 2, level 1;
-    /// The body is empty: what is known of the groups led there?
+    /// Report on the groups that the receiver leads. The body is empty.
     LedGroups = 3, level 1;
     /// A step of a move; see `move_calls.rs`.
     Move = 4, level 1;
-    /// The body is empty: what does each slot led there cost?
+    /// Report the load of each slot that the receiver leads. The body is empty.
     SlotLoads = 5, level 1;
     /// The beginning of a page that is too long for its step; see `move_calls.rs`.
     MovePart = 6, level 1;
-    /// The body is postcard of a group that is led there: commit an entry in it.
+    /// Commit an entry in a group that the receiver leads. The body is postcard of the group.
     Commit = 7, level 1;
-    /// The body is empty: how often is each slot asked for, as the scheduler there has seen it?
+    /// Report each slot's request rate, as seen by the receiver's scheduler. The body is empty.
     SlotRates = 8, level 1;
-    /// The body is postcard of a join's meta op, encoded, and what the newcomer is: admit it.
+    /// Admit a new node. The body is postcard of the join's encoded meta op and a description of the node.
     Join = 9, level 1;
-    /// The body is postcard of (group, replica): that replica has lost acknowledged entries; see `rollback.rs`.
+    /// Reports a replica that lost acknowledged entries. The body is postcard of (group, replica); see `rollback.rs`.
     RolledBack = 10, level 2;
-    /// The body is postcard of a list of (group, replica): what have those replicas acknowledged to leaders there?
+    /// Report what some replicas have acknowledged to the receiver's leaders. The body is postcard of a list of (group,
+    /// replica).
     Acknowledged = 11, level 2;
-    /// The body is empty: is the cluster key on disk there?
+    /// Report whether the receiver has the cluster key on disk. The body is empty.
     HasKey = 12, level 2;
-    /// The body is empty: what do the data replicas there hold? See `recovery.rs`.
+    /// Report what the receiver's data replicas hold. The body is empty; see `recovery.rs`.
     Survey = 13, level 2;
-    /// The body and the answer are postcard of the cluster-wide parameters that each side knows; see `cluster_config.rs`.
+    /// The body and the answer are postcard of the cluster-wide parameters that each side knows; see
+    /// `cluster_config.rs`.
     Config = 20, level 2;
-    /// The body is empty: how much memory does the data there take?
+    /// Report how much memory the receiver's data takes. The body is empty.
     Memory = 21, level 2;
     /// The body is a part of a meta op that is too long for [`Ask::Propose`]; see `proposal_parts.rs`.
     ProposePart = 27, level 2;
     /// The body is a report of memory use with access hints; see `memory_reports.rs`.
     MemoryReport = 30, level 2;
-    /// The body is postcard of (group, asking replica), the answer of an optional `ReadIndex`; see `group/replica_reads.rs`.
+    /// A follower asks its leader for a read index. The body is postcard of (group, asking replica), and the answer is
+    /// an optional `ReadIndex`; see `group/replica_reads.rs`.
     ReadIndex = 43, level 2;
     /// The body is for the server layer; see `server_questions.rs`.
     Server = 51, level 2;
-    /// The body is empty: how far back does `--history` reach there?
+    /// Report how far back the receiver's `--history` reaches. The body is empty.
     History = 59, level 3;
     /// A proxy asks for a piece of the topology; see `proxies/topology_copies.rs`.
     Topology = 60, level 3;
     /// A proxy asks a server to pass a question on to another proxy; see `proxies/relaying.rs`.
     Relay = 61, level 3;
-    /// The body is postcard of the digest of a proxy's `requirepass`: is it the same there? See `proxies/password.rs`.
+    /// Compare passwords. The body is postcard of the digest of a proxy's `requirepass`; see `proxies/password.rs`.
     SharesPassword = 62, level 3;
     /// The body is postcard of a `FollowChange`, for the leader of the only group; see `following.rs`.
     ChangeFollowing = 70, level 3;
-    /// The body is empty: how is the link to the followed Redis?
+    /// Report the state of the link to the followed Redis. The body is empty.
     FollowStatus = 71, level 3;
 }

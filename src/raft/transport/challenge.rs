@@ -7,9 +7,9 @@
 //! proof = HMAC-SHA-256(key, role | the dialler's nonce | the acceptor's nonce | the acceptor's node id)
 //! ```
 //!
-//! § Nothing about the cluster is told or believed before both proofs. The nonces make a recording useless, and the role
-//! keeps a proof from being reflected. The node id keeps whoever takes over a member's address from passing the challenge
-//! on to another member. The frames that follow are protected only by TLS.
+//! § Neither side sends or trusts any information about the cluster until both proofs are verified. The nonces prevent
+//! replay, and the role prevents a proof from being reflected. The node id prevents an attacker who takes over a
+//! member's address from relaying the challenge to another member. The frames that follow are protected only by TLS.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;

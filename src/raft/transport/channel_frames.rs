@@ -13,29 +13,29 @@ use bytes::Bytes;
 
 use super::errors::LinkError;
 
-/// A longer message is cut.
+/// A longer message is split into pieces of this size.
 const PIECE_BYTES_MAX: usize = 128 << 10;
-/// One write takes small messages up to here, and one piece of a large message.
+/// One write takes up to this many bytes of small messages, plus one piece of a large message.
 const SMALL_BYTES_MAX: usize = 128 << 10;
-/// What a frame counts for beside its bytes.
+/// Bytes charged per frame, in addition to its payload.
 const FRAME_BYTES: usize = 32;
 
-/// What a frame says. The numbers are the wire's.
+/// The type of a channel frame. The numbers are part of the wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Piece {
-    /// A message, or its end.
+    /// A whole message, or the last piece of one.
     Last = 0,
-    /// A part of a message that goes on.
+    /// A piece of a message, with more to follow.
     More = 1,
     Open = 2,
     Close = 3,
-    /// Of no channel: the sender is about to stop, and wants no further message on the channels that it serves.
+    /// Applies to the whole link: the sender is about to stop, and wants no more messages on the channels it serves.
     Retire = 4,
-    /// The answer to `Retire`. Both follow everything that was queued before them.
+    /// The answer to `Retire`. Neither frame overtakes anything that was queued before it.
     Retired = 5,
 }
 
-/// One node's name for a channel. Each node numbers the channels that it opens.
+/// Identifies a channel from one node's point of view. Each node numbers the channels that it opens.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ChannelId {
     pub is_opened_here: bool,
@@ -49,11 +49,11 @@ pub struct ChannelFrame {
     pub bytes: Bytes,
 }
 
-/// What waits to be written. It needs no limit of its own, because a channel's ends take turns.
+/// The frames that wait to be written. The queue needs no limit of its own, because a channel's ends take turns.
 #[derive(Debug, Default)]
 pub struct ChannelQueue {
     waiting: VecDeque<ChannelFrame>,
-    /// Channels with a large message under way, each with what it has queued from that message on.
+    /// One queue per channel that is sending a large message: that message, then the channel's later frames.
     large: VecDeque<VecDeque<ChannelFrame>>,
     bytes: usize,
 }
@@ -67,7 +67,7 @@ impl ChannelFrame {
         2 * self.piece as u8 + u8::from(self.channel.is_opened_here)
     }
 
-    /// The frame as its receiver sees it.
+    /// Decodes a frame, converting its channel id to the receiver's point of view.
     pub fn decode(number: u64, mut body: Bytes) -> Result<Self, LinkError> {
         const PIECES: [Piece; 6] = [Piece::Last, Piece::More, Piece::Open, Piece::Close, Piece::Retire, Piece::Retired];
         let tag = bytes::Buf::try_get_u8(&mut body).map_err(|_| LinkError::Damaged("channel frame without a tag"))?;

@@ -1,7 +1,9 @@
-//! Hot path. Channels: many two-way streams of messages on one link, each reliable and in order for as long as it lasts.
+//! Hot path. Channels multiplex many two-way message streams on one link. Each is reliable and ordered while it is
+//! open.
 //!
-//! The server layer opens one for each client whose requests it forwards. A channel ends when either end is dropped, or
-//! with its link. There is no flow control, so the two ends must take turns. `channel_frames.rs` has the format.
+//! The server layer opens a channel for each client whose requests it forwards. A channel ends when either end is
+//! dropped, or when its link closes. There is no flow control, so the two ends must take turns. `channel_frames.rs` has
+//! the format.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,13 +16,13 @@ use super::channel_frames::{ChannelFrame, ChannelId, Piece};
 use super::errors::LinkError;
 use super::link::Link;
 
-/// The largest message: a reply of a gibibyte, behind as much again.
+/// The largest message: a reply of 1 GiB that follows another 1 GiB of replies, plus slack.
 pub const CHANNEL_BYTES_MAX: usize = (2 << 30) + (64 << 20);
-/// Channels on one link. One more is closed at once.
+/// Limit on the channels of one link. Any further channel is closed as soon as the peer opens it.
 const CHANNEL_COUNT_MAX: usize = 1 << 18;
-/// Messages that may wait for a channel's reader. One more closes the channel.
+/// Limit on a channel's unread messages. Exceeding it closes the channel.
 const UNREAD_COUNT_MAX: usize = 16;
-/// So many pieces of a message are joined before other tasks get their turn.
+/// Pieces of a message that are joined before yielding to other tasks.
 const JOINED_COUNT_MAX: usize = 8;
 
 /// One end of a channel. Dropping it closes the channel.
@@ -54,9 +56,9 @@ pub struct Channels(Mutex<State>);
 struct State {
     inboxes: BTreeMap<ChannelId, Inbox>,
     opened_count: u64,
-    /// The peer is about to stop, or the link has ended: the channels that this node opens carry nothing more.
+    /// The peer is about to stop, or the link has ended, so nothing more is sent on channels that this node opens.
     is_peer_retired: bool,
-    /// Told when the peer has confirmed this node's retirement.
+    /// Signalled when the peer has confirmed this node's retirement.
     retiring: Option<oneshot::Sender<()>>,
 }
 
@@ -64,13 +66,13 @@ struct State {
 struct Inbox {
     /// `None` once the peer has confirmed that nothing more will come.
     sender: Option<mpsc::Sender<Message>>,
-    /// The start of a message whose end has not come.
+    /// The pieces received so far of an incomplete message.
     partial: Vec<Bytes>,
     partial_bytes: usize,
 }
 
 impl Channel {
-    /// `None` if the peer takes no messages.
+    /// Opens a channel. `None` if the peer is stopping or the link has ended.
     pub(super) fn open(link: Arc<Link>) -> Option<Self> {
         let mut state = link.channels.0.lock();
         if state.is_peer_retired {
@@ -88,7 +90,7 @@ impl Channel {
         &self.sender
     }
 
-    /// Ascends in the order in which a node has opened its channels on one link.
+    /// The channel's number. Numbers ascend in the order in which a node opens its channels on one link.
     pub(crate) fn number(&self) -> u64 {
         self.sender.id.number
     }
@@ -98,12 +100,12 @@ impl Channel {
         self.sender.link.carries(level)
     }
 
-    /// Whether the peer has closed it, or the link has ended.
+    /// Whether the peer has closed the channel, or the link has ended.
     pub fn is_closed(&self) -> bool {
         self.inbox.is_closed()
     }
 
-    /// `None` once no message will come any more. Cancel-safe.
+    /// Waits for the next message. `None` once no more can arrive. Cancel-safe.
     pub async fn receive(&mut self) -> Option<Bytes> {
         if self.joining.is_none() {
             let pieces = match self.inbox.recv().await? {
@@ -156,15 +158,16 @@ impl std::fmt::Debug for ChannelSender {
 }
 
 impl Channels {
-    /// Ends all channels; for a link that has ended.
+    /// Closes all channels. Called when the link has ended.
     pub fn close(&self) {
         *self.0.lock() = State { is_peer_retired: true, ..State::default() };
     }
 }
 
 impl Link {
-    /// Asks the peer to send nothing more on the channels that it opens. § When the receiver ends well, all that the peer
-    /// has sent on them has arrived, and the peer has got all that was sent to it before.
+    /// Asks the peer to send nothing more on the channels that it opens. § When the returned receiver yields `Ok`,
+    /// everything that the peer sent on those channels has arrived, and the peer has received everything sent to it
+    /// before this call.
     pub fn retire_channels(&self) -> oneshot::Receiver<()> {
         let ((sender, receiver), mut state) = (oneshot::channel(), self.channels.0.lock());
         state.retiring =
@@ -172,7 +175,7 @@ impl Link {
         receiver
     }
 
-    /// Takes in a frame. Returns the channel that the peer has opened with it, if any.
+    /// Handles a received frame. Returns the new channel if the frame opens one.
     pub fn receive_on_channel(self: &Arc<Self>, frame: ChannelFrame) -> Result<Option<Channel>, LinkError> {
         let (id, mut state) = (frame.channel, self.channels.0.lock());
         let refuse = || self.send_on_channel(ChannelFrame::signal(id, Piece::Close));
@@ -186,7 +189,7 @@ impl Link {
                 return Ok(Some(Channel { sender, inbox: state.add(id), joining: None }));
             }
             Piece::Last | Piece::More => {
-                // This end may have been dropped meanwhile.
+                // The local end of the channel may have been dropped meanwhile.
                 let Some(inbox) = state.inboxes.get_mut(&id) else { return Ok(None) };
                 if !inbox.take_in(frame) {
                     state.inboxes.remove(&id);
@@ -217,7 +220,7 @@ impl State {
 }
 
 impl Inbox {
-    /// False if the peer has passed a limit.
+    /// Adds a piece, and delivers the message if it is complete. False if the peer has exceeded a limit.
     fn take_in(&mut self, ChannelFrame { piece, bytes, .. }: ChannelFrame) -> bool {
         let message = if piece == Piece::Last && self.partial.is_empty() {
             Message::Whole(bytes)

@@ -32,9 +32,9 @@ use crate::raft::types::{Batch, Entry, LogId, Member, TypeConfig, Vote};
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 pub type AppendResult = StreamAppendResult<TypeConfig>;
 
-/// Batches from here on are sent from where they are, smaller ones copied into the message.
+/// Batches of at least this size are sent without copying. Smaller ones are copied into the message.
 const SEPARATE_BYTES_MIN: usize = 16 * 1024;
-/// Batches from here on keep a slice of the frame they came in, smaller ones are copied so as not to pin it.
+/// Batches of at least this size stay slices of their received frame. Smaller ones are copied so as not to pin it.
 const SLICE_BYTES_MIN: usize = 4 * 1024;
 const LOG_ID_BYTES: usize = 24;
 const ENTRY_BYTES_MIN: usize = LOG_ID_BYTES + 1;
@@ -87,7 +87,7 @@ pub fn decode_append(body: Bytes) -> Result<AppendRequest, LinkError> {
     let prev_log_id = input.optional_log_id()?;
     let leader_commit = input.optional_log_id()?;
     let count = input.u32()? as usize;
-    // Bounded by what is there, not by what is announced.
+    // Bound the allocation by the bytes received, not by the announced count.
     let mut entries = Vec::with_capacity(count.min(input.0.len() / ENTRY_BYTES_MIN));
     for _ in 0..count {
         let log_id = input.log_id()?;
@@ -141,7 +141,7 @@ pub fn decode_append_answer(answer: Bytes) -> Result<AppendResult, LinkError> {
     Ok(result)
 }
 
-/// A reply's body: the answer behind its mark.
+/// Encodes a successful reply's body: a 0 byte, then the answer.
 pub fn encode_answer(answer: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + answer.len());
     out.put_u8(0);
@@ -153,7 +153,7 @@ pub fn encode_refusal(refusal: Refusal) -> Bytes {
     Bytes::copy_from_slice(&[1, refusal as u8])
 }
 
-/// Takes a reply's body apart.
+/// Decodes a reply's body into the answer or the peer's refusal.
 pub fn decode_reply(body: Bytes) -> Result<Result<Bytes, Refusal>, LinkError> {
     let mut input = Input(body);
     match input.u8()? {
@@ -171,11 +171,11 @@ pub fn decode_rare<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LinkError> {
     postcard::from_bytes(bytes).map_err(|_| LinkError::Damaged("message is not what its kind says"))
 }
 
-/// The three frames of a snapshot transfer.
+/// The first frame of a snapshot transfer. `SnapshotChunk` frames and a `SnapshotEnd` follow.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SnapshotBegin {
     pub transfer: u64,
-    /// About how many bytes there will be.
+    /// The snapshot's approximate size in bytes.
     pub len: u64,
     pub vote: Vote,
     pub meta: crate::raft::types::SnapshotMeta,
@@ -268,7 +268,7 @@ fn put_vote(vote: &Vote, out: &mut BytesMut) {
     out.put_u8(u8::from(vote.committed));
 }
 
-/// A body being taken apart, bounds-checked: what came from a peer never panics.
+/// A bounds-checked reader of a body, so that input from a peer cannot cause a panic.
 struct Input(Bytes);
 
 const TRUNCATED: LinkError = LinkError::Damaged("body ends too early");
@@ -301,7 +301,7 @@ impl Input {
         Ok(self.0.split_to(len))
     }
 
-    /// A batch's bytes. § A small slice would pin the whole frame for as long as the log keeps the entry.
+    /// Takes a batch's bytes. § Small batches are copied, or each would pin its frame for as long as the log keeps it.
     fn payload(&mut self, len: usize) -> Result<Bytes, LinkError> {
         let bytes = self.take(len)?;
         Ok(if len < SLICE_BYTES_MIN { Bytes::copy_from_slice(&bytes) } else { bytes })

@@ -1,8 +1,13 @@
-//! Tests only: finds the requests in what one end of a connection writes, so that the simulated network can deliver some of them once more.
+//! Tests only: finds the requests in what one end of a connection writes, so that the simulated network can deliver
+//! some of them once more.
 //!
-//! A copy is what a receiver may get of a sender that gave up waiting and asked again, or that was away: the same request, late, behind newer
-//! ones or on a later connection. Its answer finds nobody who waits. What TCP rules out has no copies: replies, which their own connection alone carries;
-//! hints, which one channel keeps in order; snapshots, of which no part is sent twice, and what travels in fragments.
+//! A copy models a sender that timed out and retried, or that was disconnected: the receiver gets the same request
+//! late, after newer ones or on a later connection, and nobody waits for the answer. Frames that cannot be duplicated
+//! over TCP are not copied:
+//! * replies, which travel only on their request's connection;
+//! * hints, which one channel keeps in order;
+//! * snapshots, of which no part is sent twice;
+//! * fragmented messages.
 
 use std::collections::BTreeSet;
 
@@ -14,13 +19,13 @@ const KIND_AT: usize = LEN_BYTES;
 const GROUP_AT: usize = KIND_AT + 1;
 const REQUEST_AT: usize = LEN_BYTES + HEADER_BYTES - 8;
 
-/// What was copied.
+/// The kind of request that was copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Copied {
     Append,
     /// Heartbeats, votes and transfers of leadership.
     Election,
-    /// What the nodes ask each other: steps of moves, and ops of the meta group.
+    /// Questions between nodes, such as the steps of moves and the ops of the meta group.
     Question,
 }
 
@@ -34,11 +39,11 @@ impl Copied {
     }
 }
 
-/// What one end writes, from its first byte on.
+/// Parses the bytes that one end of a connection writes, from the first byte on.
 pub struct WrittenFrames {
     greeting_left: usize,
     partial: Vec<u8>,
-    /// Groups with a message of which some fragments are written.
+    /// Groups that are in the middle of a fragmented message.
     cut: BTreeSet<[u8; 4]>,
 }
 
@@ -49,7 +54,7 @@ impl Default for WrittenFrames {
 }
 
 impl WrittenFrames {
-    /// Whether another frame may follow what was written.
+    /// Whether the bytes written so far end at a frame boundary, so that a copy can be inserted.
     pub fn are_whole(&self) -> bool {
         self.greeting_left == 0 && self.partial.is_empty()
     }
@@ -89,7 +94,7 @@ impl WrittenFrames {
             }
             Kind::Reply | Kind::Hint | Kind::Ping | Kind::Pong | Kind::Messages | Kind::Channel => return None,
         };
-        // Ids are counted from 1.
+        // Request ids count up from 1, so no request waits for this id.
         frame[REQUEST_AT..REQUEST_AT + 8].copy_from_slice(&u64::MAX.to_le_bytes());
         Some((copied, frame))
     }
@@ -121,7 +126,7 @@ mod tests {
         whole(Kind::Heartbeat, &mut written);
         whole(Kind::Append, &mut written);
         whole(Kind::Append, &mut written);
-        // However it is cut up.
+        // The result must not depend on how the bytes are split into writes.
         for step in [1, 7, written.len()] {
             let mut frames = WrittenFrames::default();
             let copies: Vec<_> = written.chunks(step).flat_map(|bytes| frames.write(bytes)).collect();

@@ -40,9 +40,9 @@ use crate::raft::log::{Disk, Room};
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{Entry, TypeConfig};
 
-/// Largest body of `ask`, its answer, and a hint: they travel in one frame each.
+/// The largest body of an `ask`, of its answer, or of a hint. Each must fit in one frame.
 pub const ASK_BYTES_MAX: usize = FRAGMENT_BYTES_MAX - 64;
-/// Connections that have not yet said who they are.
+/// Limit on the accepted connections that have not finished their handshake.
 const HANDSHAKES_MAX: usize = 64;
 /// Channels that peers have opened and that the server layer has not taken yet.
 const OPENED_CHANNELS_MAX: usize = 1 << 16;
@@ -54,23 +54,23 @@ pub struct TransportConfig {
     pub node: NodeId,
     pub cluster: ClusterId,
     pub key: KeyState,
-    /// Of the cluster.
+    /// The cluster's hash secret.
     pub hash_secret: HashSecret,
     /// The ahash of a fixed text under the cluster's secret. Peers of release 0.1 compare it with their own.
     pub hash_vector: u64,
     /// The feature level that this node writes with.
     pub level: Arc<AtomicU16>,
-    /// Fingerprint of the settings all nodes must share (group count and kin).
+    /// Fingerprint of the settings that all nodes must share, such as the group count.
     pub settings_fingerprint: u32,
-    /// The longest that this node waits for a leader.
+    /// This node's maximum election timeout.
     pub election_timeout: Duration,
-    /// For the password as it is at the time.
+    /// The live configuration, from which each handshake reads the current password.
     pub parameters: Arc<ConfigTable>,
-    /// Of this node's log.
+    /// The disk space of this node's log.
     pub room: Arc<Room>,
-    /// A connection that brings nothing for so long, pings included, is dropped and dialled again.
+    /// A connection that receives nothing for this long, despite pings, is dropped and dialled again.
     pub silent_max: Duration,
-    /// Where snapshots are.
+    /// The disk that holds the snapshots.
     pub disk: Arc<dyn Disk>,
 }
 
@@ -84,7 +84,7 @@ pub struct PeerState {
     pub connected_for: Option<Duration>,
     /// How long there has been no connection; `None` while there is one.
     pub lost_for: Option<Duration>,
-    /// Since anything was last heard on the present connection.
+    /// Time since the current connection last received anything.
     pub silent_for: Option<Duration>,
     /// True if this node dials, false if the peer does.
     pub dialled_here: bool,
@@ -107,7 +107,7 @@ pub struct Transport {
 }
 
 pub struct Shared {
-    /// What does not change between handshakes; `hello()` adds the rest.
+    /// The fields that are the same in every handshake. `hello()` fills in the rest.
     pub(super) hello: Hello,
     pub(super) key: Mutex<KeyState>,
     level: Arc<AtomicU16>,
@@ -176,7 +176,7 @@ impl Transport {
         Ok(Self { shared, local_addresses })
     }
 
-    /// Where the transport listens; port 0 in the configuration has become a real one.
+    /// The addresses that the transport listens on, with any port 0 resolved to the real port.
     pub fn local_addresses(&self) -> &[SocketAddr] {
         &self.local_addresses
     }
@@ -185,13 +185,13 @@ impl Transport {
         *self.shared.key.lock()
     }
 
-    /// For new connections. § Call it only with what the node file says, since peers take it as stored.
+    /// Sets the key state for new connections. § The node file must already hold it, since peers assume it is stored.
     pub fn set_key_state(&self, key: KeyState) {
         *self.shared.key.lock() = key;
     }
 
-    /// Names a peer and where it is. With an address that changed, the next connection goes there; the present one, which
-    /// has proved that it is the right node, is kept. This node itself is ignored.
+    /// Adds a peer or updates its address. A new address is used for the next connection. The current connection is
+    /// kept, because its handshake proved that it reaches the right node. This node's own id is ignored.
     pub fn set_peer(&self, node: NodeId, host: &str, peer_port: u16) {
         if node == self.shared.hello.node {
             return;
@@ -207,7 +207,8 @@ impl Transport {
         }
     }
 
-    /// Where a peer without a connection says that it is: dialled beside the address that `set_peer` named, until that one changes.
+    /// Records an address that a disconnected peer claims for itself. It is dialled in turn with the address from
+    /// `set_peer`, until that address changes.
     pub fn hear_address(&self, node: NodeId, host: &str, peer_port: u16) {
         let peer = self.shared.peers.read().get(&node).cloned();
         if let Some(peer) = peer.filter(|peer| peer.link.load().is_none()) {
@@ -239,7 +240,7 @@ impl Transport {
         peers.iter().map(|peer| self.state(peer)).collect()
     }
 
-    /// The greatest election timeouts of this node and of its connected peers, in milliseconds.
+    /// The maximum election timeouts of this node and of the connected servers, in milliseconds.
     pub fn election_timeouts(&self) -> BTreeSet<u32> {
         let peers = self.shared.peers.read();
         let connected = peers.values().filter(|peer| !peer.node.is_proxy() && peer.link.load().is_some());
@@ -276,25 +277,26 @@ impl Transport {
         self.shared.link(node).is_some_and(|link| link.carries(level))
     }
 
-    /// Of this node's present `requirepass`, as the handshake sends it.
+    /// The digest of this node's current `requirepass`, as the handshake sends it.
     pub(crate) fn password_digest(&self) -> u64 {
         self.shared.hello().password_digest
     }
 
-    /// Whether `node` shows within `wait` that it runs and can be reached.
+    /// Whether anything is received from `node` within `wait`, which shows that it is running and reachable.
     pub(crate) async fn answers_within(&self, node: NodeId, wait: Duration) -> bool {
         let Some(link) = self.shared.link(node) else { return false };
         link.answers_within(wait).await
     }
 
-    /// openraft's network for one group. Appends of entries before index `floor` are given up (see `network.rs`).
+    /// Creates openraft's network for one group. Appends of entries before index `floor` fail (see `network.rs`).
     pub fn network(&self, group: GroupId, acks: Arc<Acks>, floor: watch::Receiver<u64>) -> GroupNetwork {
         GroupNetwork { shared: Arc::clone(&self.shared), group, acks, floor, progress: None }
     }
 
-    /// Lets a replica take part: from now on frames that name exactly this id reach it. Call it on the runtime the replica
-    /// lives on, once it may vote (§ a restarted voter stays silent for a while). Received snapshots are written to
-    /// the directory of `snapshots`, which must exist and be on the file system they are renamed on.
+    /// Registers a replica, so that frames addressed to exactly this id reach it. Call this on the replica's runtime,
+    /// and only once the replica may vote (§ a restarted voter stays silent for a while). Received snapshots are
+    /// written to the directory in `snapshots`, which must exist and be on the same file system as their final
+    /// location.
     pub fn register<SM>(&self, group: GroupId, replica: ReplicaId, raft: Raft<TypeConfig, SM>, snapshots: ReplicaPlace)
     where
         SM: RaftStateMachine<TypeConfig, SnapshotData = SnapshotFile>,
@@ -302,7 +304,7 @@ impl Transport {
         self.register_port(group, replica, Arc::new(raft), snapshots);
     }
 
-    /// The same for anything that answers like a replica.
+    /// Like `register`, for any `RaftPort`.
     pub fn register_port(&self, group: GroupId, replica: ReplicaId, port: Arc<dyn RaftPort>, snapshots: ReplicaPlace) {
         self.shared.registry.register(group, replica, port, snapshots);
     }
@@ -311,8 +313,8 @@ impl Transport {
         self.shared.registry.deregister(group, replica);
     }
 
-    /// Sends `hint` to all peers, and to those that connect later. Latest wins: one not yet written is replaced. False if
-    /// it is larger than `ASK_BYTES_MAX`.
+    /// Sends `hint` to all peers, including those that connect later. It replaces any earlier hint that is not yet
+    /// written. Returns false if it is larger than `ASK_BYTES_MAX`.
     pub fn broadcast_hint(&self, hint: Bytes) -> bool {
         if hint.len() > ASK_BYTES_MAX {
             return false;
@@ -331,7 +333,7 @@ impl Transport {
         let mut record = None;
         for peer in self.shared.peers.read().values().filter(|peer| is_for(peer.node)) {
             let is_lost = match peer.link.load().as_ref() {
-                // § Release 0.1 would take the frame for damage. It has no subscribers, so nothing is lost.
+                // § Release 0.1 would treat the frame as damage. It has no subscribers, so nothing is lost.
                 Some(link) if !link.carries(Kind::Messages.level()) => false,
                 Some(link) => !link.send_message(record.get_or_insert_with(|| encode_record(parts)).clone()),
                 // A proxy without a link has most likely ended, and its subscribers with it.
@@ -343,12 +345,12 @@ impl Transport {
         }
     }
 
-    /// Sends one peer a record that travels with the published messages. False if it is dropped.
+    /// Sends a record to one peer in the stream of published messages. False if it is dropped.
     pub fn send_record(&self, node: NodeId, parts: &[&[u8]]) -> bool {
         self.shared.link(node).is_some_and(|link| link.send_message(encode_record(parts)))
     }
 
-    /// The next messages that peers have published. For one task. Cancel-safe.
+    /// Waits for the next messages that peers have published. Only one task may call this. Cancel-safe.
     pub async fn published(&self) -> Records {
         self.shared.messages.next().await
     }
@@ -358,7 +360,7 @@ impl Transport {
         self.shared.link(node).filter(|link| link.carries(Kind::Channel.level())).and_then(Channel::open)
     }
 
-    /// The next channel that a peer has opened. For one task. Cancel-safe.
+    /// Waits for the next channel that a peer opens. Only one task may call this. Cancel-safe.
     pub async fn accept_channel(&self) -> Channel {
         self.shared.opened_channels.1.lock().await.recv().await.expect("the sender is in `self`")
     }
@@ -370,8 +372,8 @@ impl Transport {
         futures_util::future::join_all(current.map(|link| link.retire_channels())).await;
     }
 
-    /// A request to another node's layer above, answered by its `Receiver::ask`. A peer whose release does not know
-    /// the kind counts as not connected.
+    /// Sends a request that the other node's `Receiver::ask` answers. A peer whose release does not know the kind
+    /// counts as not connected.
     pub async fn ask(&self, node: NodeId, kind: u8, body: &[u8], wait_max: Duration) -> Result<Bytes, CallError> {
         if body.len() > ASK_BYTES_MAX {
             return Err(CallError::TooLarge);
@@ -402,7 +404,7 @@ impl Shared {
         self.stop.subscribe().wait_for(|stop| *stop).await.ok();
     }
 
-    /// § The password is hashed under the cluster's secret, so that what travels tells nothing about it.
+    /// Builds this node's hello. § The password is hashed under the cluster's secret, so the hello does not reveal it.
     pub(super) fn hello(&self) -> Hello {
         let password = self.parameters.tunables().requirepass.clone().unwrap_or_default();
         let (password, [a, b, c, d]) = (password.0.as_bytes(), self.hash_secret.0);
@@ -419,8 +421,9 @@ impl Shared {
         self.link_for(node, &[])
     }
 
-    /// § Every request takes its connection from here. A connection whose protocol is too old for this node's feature
-    /// level, or for the entries to be sent, is closed instead: the peer would take the data for damage, or stop at it.
+    /// § Every request gets its connection from here. If the connection's protocol is too old for this node's feature
+    /// level, or for the entries to be sent, the connection is closed instead. The peer would treat such data as
+    /// damage, or stop when it met it.
     pub(super) fn link_for(&self, node: NodeId, entries: &[Entry]) -> Option<Arc<Link>> {
         let link = self.peers.read().get(&node)?.link.load_full()?;
         if link.protocol < PROTOCOL_VERSION {
@@ -445,7 +448,7 @@ impl Shared {
         Some(Arc::clone(peers.entry(node).or_insert_with(|| Arc::new(Peer::new(node)))))
     }
 
-    /// Why a node that dialled us is not welcome, if so.
+    /// The reason to refuse a node that has dialled this one, if there is any.
     pub(super) fn objection(&self, node: NodeId) -> Option<String> {
         if node > self.hello.node {
             return Some(format!("of two nodes the smaller id dials: {} here, {node} there", self.hello.node));

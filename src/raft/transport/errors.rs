@@ -1,10 +1,10 @@
-//! What can go wrong between two nodes.
+//! The errors of connections and requests between nodes.
 
 use std::io;
 
 use thiserror::Error;
 
-/// Why a connection is given up. All of these drop the connection and nothing else: the peer is dialled again.
+/// Why a connection was closed. These errors affect only the connection: the peer is dialled again.
 #[derive(Debug, Error)]
 pub enum LinkError {
     #[error("{0}")]
@@ -72,7 +72,7 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// § An error says whether its effect is known: true if the peer may have acted on the request.
+    /// § Whether the peer may have acted on the request. Every error must say whether its effect is known.
     pub fn outcome_is_unknown(&self) -> bool {
         match self {
             Self::TimedOut | Self::Lost | Self::Unreadable(_) | Self::Behind => true,
@@ -89,7 +89,7 @@ impl CallError {
     }
 }
 
-/// The peer's reason not to answer; travels as one byte.
+/// The peer's reason for refusing a request. It is sent as one byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[repr(u8)]
 pub enum Refusal {
@@ -107,7 +107,7 @@ pub enum Refusal {
     Storage = 6,
     #[error("no space on the disk there")]
     NoSpace = 7,
-    /// To a heartbeat, since protocol 8: the replica follows the sender, but cannot vouch for its log yet.
+    /// A heartbeat's answer, since protocol 8: the replica follows the sender, but its log is not yet synced.
     #[error("the disk there is still writing")]
     Syncing = 8,
 }

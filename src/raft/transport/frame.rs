@@ -3,16 +3,17 @@
 //! ```text
 //! frame     len u32 | kind u8 | group u32 | target replica u64 | request id u64 | body          little-endian
 //! ```
-//! `len` counts everything after itself. A message whose body is above `FRAGMENT_BYTES_MAX` travels as several frames
-//! with equal header; all but the last have `MORE` set in `kind`, and their bodies begin with the message's whole length:
+//! `len` counts everything after itself. A message whose body exceeds `FRAGMENT_BYTES_MAX` is sent as several frames
+//! with the same header. All but the last have `MORE` set in `kind`, and begin their body with the message's total
+//! length:
 //! ```text
 //! fragment  len u32 | kind|0x80 u8 | group | target | request id | total u32 | piece            (repeated)
 //! last      len u32 | kind u8      | group | target | request id | piece
 //! ```
 //! Fragments of different groups interleave, those of one group never do, so a message is assembled per group.
 //!
-//! § Memory is allocated as bytes come, never by an announced length: a frame is at most 256 KiB, and beyond its first 2 MiB a message's
-//! buffer grows with what has arrived.
+//! § An announced length alone causes no large allocation. A frame is at most 256 KiB, and a message's buffer starts at
+//! no more than 2 MiB and then grows with the bytes received.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
@@ -25,30 +26,32 @@ use crate::cluster::{GroupId, ReplicaId};
 use crate::command::op::BODY_BYTES_MAX;
 use crate::raft::batch::{BATCH_BYTES_MAX, CHUNK_BYTES_MAX};
 
-/// Largest body of one frame; larger messages are cut.
+/// The largest body of one frame. Larger messages are fragmented.
 pub const FRAGMENT_BYTES_MAX: usize = 256 * 1024;
 /// Largest message: a 512 MB value, and slack for its key, the rest of its batch, and its neighbours in the request.
 pub const MESSAGE_BYTES_MAX: usize = (512 + 64) * 1024 * 1024;
 /// `kind | group | target | request id`.
 pub const HEADER_BYTES: usize = 1 + 4 + 8 + 8;
-/// The length field, and `total` of a fragment.
+/// The size of the `len` field, and of a fragment's `total` field.
 const LEN_BYTES: usize = 4;
 const FRAME_BYTES_MAX: usize = HEADER_BYTES + LEN_BYTES + FRAGMENT_BYTES_MAX;
 const READ_BYTES: usize = 64 * 1024;
-/// The bodies of frames this large are read to where they belong instead of through the shared buffer.
+/// The bodies of frames this large are read straight into their own buffer, not through the shared buffer.
 const OWN_BUFFER_BYTES_MIN: usize = 32 * 1024;
 pub const MORE: u8 = 0x80;
-/// An assembly buffer starts with the message's length, at most this, and doubles: most large values are not moved while they come,
+/// An assembly buffer starts at this size, or at the message's length if that is less, and then doubles. Most large
+/// values therefore need no reallocation.
 const ASSEMBLY_BYTES_MIN: usize = 2 * 1024 * 1024;
-/// up to here; then it takes the rest at once, for moving more would hold up the control frames behind.
+/// From this size on, an assembly buffer grows to the full message length at once. Further doublings would copy so much
+/// that the control frames behind the message would be delayed.
 const ASSEMBLY_DOUBLING_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const _: () = assert!(MESSAGE_BYTES_MAX <= u32::MAX as usize);
-/// § An entry that a follower would refuse must never be proposed: the group could not commit anything behind it. The largest holds
-/// a batch of small ops, a chunk that was not full, and the largest op.
+/// § An entry that is too large for a follower must never be proposed, because the group could commit nothing after it.
+/// The largest entry holds a batch of small ops, a chunk that was not yet full, and the largest op.
 const _: () = assert!(BATCH_BYTES_MAX + CHUNK_BYTES_MAX + BODY_BYTES_MAX + 1024 * 1024 < MESSAGE_BYTES_MAX);
 
-/// Numbers are the wire's: never reuse one.
+/// The type of a frame. The numbers are part of the wire format: never reuse one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
@@ -91,7 +94,7 @@ impl Kind {
         })
     }
 
-    /// The feature level that introduced the frame. An older peer would take it for damage.
+    /// The feature level that introduced the frame. An older peer would treat it as damage.
     pub fn level(self) -> u16 {
         match self {
             Self::Append
@@ -145,7 +148,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// A header between nodes rather than replicas.
+    /// A header for a frame that is addressed to a node, not to a replica.
     pub fn of_node(kind: Kind, request: u64) -> Self {
         Self { kind, group: GroupId::META, target: ReplicaId(0), request }
     }
@@ -155,7 +158,7 @@ impl Header {
         self.encode(0, HEADER_BYTES + body, out);
     }
 
-    /// Takes the header off a frame of at least its length; and a fragment's `total`, if it is not the last one.
+    /// Decodes a header, and the `total` field if more fragments follow. `frame` must hold at least `HEADER_BYTES`.
     fn decode(frame: &mut &[u8]) -> Result<(Self, Option<usize>), LinkError> {
         let kind_byte = frame.get_u8();
         let kind = Kind::from_byte(kind_byte & !MORE).ok_or(LinkError::FrameKind(kind_byte))?;
@@ -201,7 +204,7 @@ struct Assembly {
     bytes: Vec<u8>,
 }
 
-/// A frame whose body is read to where it belongs.
+/// A frame whose body is being read straight into its destination buffer.
 struct Own {
     header: Header,
     body: OwnBody,
@@ -210,7 +213,7 @@ struct Own {
 
 enum OwnBody {
     Whole(BytesMut),
-    /// Goes to the end of its group's assembly.
+    /// The body is appended to its group's assembly.
     Fragment,
     Last,
 }
@@ -222,21 +225,21 @@ enum Begun {
     Nothing,
 }
 
-/// Cuts a byte stream into messages. `fill` reads, `next_message` takes what is complete.
+/// Splits a byte stream into messages. `fill` reads bytes, and `next_message` returns the complete messages.
 #[derive(Default)]
 pub struct FrameReader {
     shared: BytesMut,
     own: Option<Own>,
     assemblies: BTreeMap<GroupId, Assembly>,
-    /// What the open assemblies will come to.
+    /// The sum of the announced lengths of the open assemblies.
     assemblies_total: usize,
 }
 
 impl FrameReader {
-    /// Reads once; the number of bytes read, 0 at the end of the stream. Cancel-safe.
+    /// Reads once and returns the number of bytes read, which is 0 at the end of the stream. Cancel-safe.
     pub async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> Result<usize, LinkError> {
         let Some(Own { header, body, missing }) = &mut self.own else {
-            // Grown for a frame once, the buffer is kept: it is never frozen, so `reserve` only moves the rest to its front.
+            // The buffer is never frozen, so once it has grown, `reserve` only moves the unread bytes to its front.
             self.shared.reserve(READ_BYTES);
             return Ok(stream.read_buf(&mut self.shared).await?);
         };
@@ -272,7 +275,7 @@ impl FrameReader {
         }
     }
 
-    /// Takes the next frame out of the shared buffer, or as much as has come of a large one.
+    /// Takes the next frame out of the shared buffer. Of a large frame, takes the part that has arrived.
     fn begin(&mut self) -> Result<Begun, LinkError> {
         let Some(announced) = self.shared.first_chunk() else { return Ok(Begun::Nothing) };
         let announced = u32::from_le_bytes(*announced);
@@ -294,8 +297,8 @@ impl FrameReader {
                 MapEntry::Vacant(place) => {
                     let total = total.expect("only a fragment that has more behind it opens an assembly");
                     self.assemblies_total += total;
-                    // A sender queues at most one message above its queue's limit, so honest peers stay below this for all
-                    // groups together.
+                    // A sender queues at most one message above its queue's limit, so a correct peer stays below this
+                    // for all groups together.
                     if self.assemblies_total > MESSAGE_BYTES_MAX {
                         return Err(LinkError::MessageLength(self.assemblies_total as u64));
                     }
@@ -328,7 +331,7 @@ impl FrameReader {
 }
 
 impl Assembly {
-    /// `total`: what a fragment says, if it is not the last one; `piece`: the bytes that it brings.
+    /// Checks that a fragment of `piece` bytes continues this message. `total` is `None` for the last fragment.
     fn check(&self, header: &Header, total: Option<usize>, piece: usize) -> Result<(), LinkError> {
         let end = self.bytes.len() + piece;
         let fits = match total {
@@ -375,7 +378,7 @@ mod tests {
         }
     }
 
-    /// What arrives in packets of one size.
+    /// A stream that delivers its bytes in packets of one size.
     struct Packets<'a> {
         bytes: &'a [u8],
         packet: usize,

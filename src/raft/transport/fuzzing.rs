@@ -13,8 +13,8 @@ use crate::cluster::{FoundingPlan, MetaOp, News, Topology};
 use crate::raft::batch;
 use crate::raft::types::{Batch, Member, TypeConfig, Vote};
 
-/// A stream is cut into the same messages wherever its packets end; every decoder reads a body or refuses it, and what it read, its
-/// encoder writes as it was.
+/// Checks that a stream splits into the same messages wherever its packets end, that no decoder panics, and that
+/// whatever decodes survives a round trip through its encoder.
 pub fn messages(input: &[u8]) {
     let Some((cut, stream)) = input.split_first_chunk::<2>() else { return };
     let cut = usize::from(u16::from_be_bytes(*cut)).min(stream.len());

@@ -3,20 +3,21 @@
 //!
 //! ```text
 //! hello    "KVPEER\r\n" 8 | version u16 | oldest u16 | cluster id 16 | node id 20 | hash of the test vector u64 |
-//!          settings fingerprint u32 | election timeout u32 (ms) | password check u64 | crc32 of all before u32                little-endian
-//! verdict  0 u8 | 0 u16                       accepted, protocol 6
+//!          settings fingerprint u32 | election timeout u32 (ms) | password check u64 |
+//!          crc32 of all before u32                                                            little-endian
+//! verdict  0 u8 | 0 u16                         accepted, protocol 6
 //!          0 u8 | 0 u16 | password digest u64   accepted, from protocol 7 on
-//!          1 u8 | length u16 | text           refused, with the reason, which both sides log
+//!          1 u8 | length u16 | text             refused, with the reason, which both sides log
 //!
 //! dialler:  hello ............................... verdict
 //! acceptor: ............ hello verdict ..................
 //! ```
-//! The hello and the refusal keep this form in every version. A node speaks the versions from `oldest` to `version`. Two
-//! nodes speak the highest version that both have, and refuse each other if there is none. What entries mean is settled
-//! separately, by the feature level (`raft/level.rs`).
+//! The hello and the refusal keep this form in every version. A node speaks the versions from `oldest` to `version`.
+//! Two nodes speak the highest version that both have, and refuse each other if there is none. What entries mean is
+//! settled separately, by the feature level (`raft/level.rs`).
 //!
-//! § The hash of the test vector and the password check come from ahash, whose output differs between builds. Protocol 7
-//! ignores both and compares passwords by the digest, a SipHash-1-3 under the cluster's secret. A peer of protocol 6
+//! § The hash of the test vector and the password check come from ahash, whose output differs between builds. Protocol
+//! 7 ignores both and compares passwords by the digest, a SipHash-1-3 under the cluster's secret. A peer of protocol 6
 //! refuses any hash but its own, although no message depends on it, so such a peer is sent its own values back.
 
 use std::fmt::Display;
@@ -36,7 +37,7 @@ pub const PROTOCOL_VERSION: u16 = 8;
 pub const PROTOCOL_OLDEST: u16 = 6;
 const _: () = assert!(PROTOCOL_VERSION - PROTOCOL_OLDEST == LATEST_LEVEL - FIRST_LEVEL, "one protocol for each level");
 
-/// The version of a hello that wants no connection: the text of the refusal is where its node is registered.
+/// The version in a hello that only asks for the sender's registered address. The refusal's text is that address.
 const INQUIRY: u16 = 0;
 const MAGIC: &[u8; 8] = b"KVPEER\r\n";
 const HELLO_BYTES: usize = 8 + 2 + 2 + 16 + 20 + 8 + 8 + 8 + 4;
@@ -58,7 +59,7 @@ pub struct BuildHashes {
     pub password: u64,
 }
 
-/// What one side says of itself.
+/// One side's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
     pub version: u16,
@@ -67,9 +68,9 @@ pub struct Hello {
     pub node: NodeId,
     pub hashes: BuildHashes,
     pub settings_fingerprint: u32,
-    /// Milliseconds; the greatest.
+    /// The node's maximum election timeout, in milliseconds.
     pub election_timeout: u32,
-    /// Travels in the verdict; 0 in a peer's hello under protocol 6.
+    /// Sent in the verdict, not in the hello. It stays 0 for a peer of protocol 6.
     pub password_digest: u64,
 }
 
@@ -79,7 +80,7 @@ impl Hello {
         self.version.min(other.version)
     }
 
-    /// False also if it cannot be told, because a peer of protocol 6 has another ahash.
+    /// Whether the two passwords differ. False if that is unknown because a peer of protocol 6 has a different ahash.
     pub fn has_other_password(&self, other: &Self) -> bool {
         if self.protocol_with(other) > PROTOCOL_OLDEST {
             return self.password_digest != other.password_digest;
@@ -140,7 +141,7 @@ impl Hello {
         })
     }
 
-    /// Why `self` will not talk to `other`, if so.
+    /// The reason why `self` refuses `other`, if there is any.
     fn objection(&self, other: &Self) -> Option<String> {
         fn differ<T: PartialEq + Display>(what: &str, mine: T, theirs: T) -> Option<String> {
             (mine != theirs).then(|| format!("{what} differs: {mine} here, {theirs} there"))
@@ -163,8 +164,9 @@ impl Hello {
     }
 }
 
-/// § A leader's lease is half of its own election timeout, and a follower honours its own: with timeouts that are too far apart another would be elected
-/// while the lease runs. Milliseconds.
+/// Refuses two maximum election timeouts, in milliseconds, if one exceeds 1.5 times the other. § A leader's lease is
+/// half of its own timeout, but a follower waits for the follower's timeout before voting. If the two were too far
+/// apart, a new leader could be elected while the lease was still valid.
 pub fn lease_objection(mine: u32, theirs: u32) -> Option<String> {
     (2 * u64::from(mine.max(theirs)) > 3 * u64::from(mine.min(theirs))).then(|| {
         format!("election-timeout-max-ms differs by more than half: {mine} here, {theirs} there; change it in steps, node by node")
@@ -177,7 +179,7 @@ fn take<const N: usize>(rest: &mut &[u8], field: &mut [u8; N]) {
     *rest = tail;
 }
 
-/// The dialler's side: who answered. `expected` is the node that should answer at that address. After
+/// The dialler's side of the handshake. Returns the peer's hello. `expected` is the node that should answer. After
 /// `LinkError::OtherBuild` the caller should dial again with the peer's hashes.
 pub async fn dial(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -209,8 +211,8 @@ pub async fn dial(
     .await
 }
 
-/// Asks who listens at a peer port, if it is of this cluster, and at which peer address it has `node` registered.
-/// `proof` is the cluster key and the node that should answer.
+/// Asks the node at a peer port for its id, and for the peer address that it has registered for `node`. `None` if it
+/// does not answer or belongs to another cluster. `proof` is the cluster key and the node that should answer.
 pub async fn inquire(
     stream: &mut impl Duplex,
     proof: Option<(ClusterKey, NodeId)>,
@@ -239,7 +241,8 @@ pub async fn inquire(
     Some((theirs.node, Address::parse(&text)))
 }
 
-/// The acceptor's side: who dialled. `objection` judges a node whose hello is otherwise fine; `registered` answers an inquiry.
+/// The acceptor's side of the handshake. Returns the dialler's hello. `objection` may refuse a node whose hello is
+/// otherwise valid, and `registered` answers an inquiry.
 pub async fn accept(
     stream: &mut impl Duplex,
     mine: &Hello,

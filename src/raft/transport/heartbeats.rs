@@ -4,12 +4,13 @@
 //! entries are on the disk. If that answer does not come at once, the leader is told of the promise alone, which is all
 //! that its lease and its ReadIndex need.
 //!
-//! * § The promise is read from the Raft core, which is also what refuses votes: its vote is the heartbeat's, and was
-//!   renewed after the heartbeat arrived.
-//! * § It survives a restart, because a replica with a stored vote waits out all leases (`lease/restart_vote_delay.rs`).
-//!   The leader counts a promise only after an ordinary answer, which proves that the vote is stored (`lease/acks.rs`).
-//! * § A disk that takes longer than `DISK_WAIT_MAX` has hung. Its replica falls silent, which also bounds the answers
-//!   that the core holds back.
+//! * § The promise is read from the Raft core, which is also what refuses votes. The core's vote must equal the
+//!   heartbeat's, and must have been renewed after the heartbeat arrived.
+//! * § The promise survives a restart, because a replica with a stored vote waits out all leases
+//!   (`lease/restart_vote_delay.rs`). The leader counts a promise only after an ordinary answer, which proves that the
+//!   vote is stored (`lease/acks.rs`).
+//! * § A disk that takes longer than `DISK_WAIT_MAX` counts as hung. Its replica stops answering, which also limits how
+//!   many answers the core holds back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,7 @@ use crate::raft::types::{TypeConfig, Vote};
 
 /// The feature level of the releases that know [`Answer::Promise`].
 pub const PROMISE_LEVEL: u16 = 3;
-/// How long the ordinary answer is waited for. It is preferred, since it also shows that the disk works.
+/// How long to wait for the ordinary answer, which is preferred because it also shows that the disk works.
 const ANSWER_WAIT: Duration = Duration::from_millis(1);
 
 type CoreAnswer = Result<AppendResult, Fatal<TypeConfig>>;
@@ -58,7 +59,8 @@ pub fn answer_all(port: Arc<dyn RaftPort>, requests: BoxStream<'static, AppendRe
     answers.boxed()
 }
 
-/// `oldest` is kept to measure how long the disk takes. `None` ends the stream.
+/// Answers one heartbeat. `oldest` is the oldest heartbeat that the core has not answered, and its age shows how long
+/// the disk is taking. Returns `None` to end the stream.
 async fn answer(port: &dyn RaftPort, request: AppendRequest, oldest: &mut Option<Unanswered>) -> Option<Answer> {
     let mut accepted = None;
     if let Some(Unanswered { vote, arrived, answer }) = oldest {

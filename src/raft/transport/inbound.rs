@@ -1,5 +1,5 @@
-//! Hot path. What comes in on one link, frame by frame, to where it belongs. Nothing here waits: work goes to tasks of the
-//! replica it is for, behind bounded queues, and a full queue is an answer.
+//! Hot path. Dispatches the frames received on one link. Nothing here waits: work goes through bounded queues to tasks
+//! of the target replica, and a request that finds its queue full is refused.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -28,22 +28,22 @@ use crate::cluster::{GroupId, NodeId, ReplicaId};
 use crate::raft::disk::JOIN_ANEW;
 use crate::raft::types::{Entry, LogId, Vote};
 
-/// Votes, transfers and asks of one peer being served at once.
+/// Limit on the votes, leadership transfers and asks of one peer that are served at a time.
 const CALLS_MAX: usize = 256;
 
-/// What the node layer gets from its peers. Called on the connection's own task: must not block.
+/// The node layer's callbacks for events from peers. They run on the connection's own task and must not block.
 pub trait Receiver: Send + Sync + 'static {
     /// Whether a node that dials us, but was not named by `set_peer`, belongs to the cluster.
     fn knows(&self, node: NodeId) -> bool;
     /// The newest hint of `from`.
     fn hint(&self, from: NodeId, hint: Bytes);
-    /// A request of `from`; answered through `reply`, now or later, from any task.
+    /// Handles a request from `from`. Any task may answer it through `reply`, now or later.
     fn ask(&self, from: NodeId, kind: u8, body: Bytes, reply: AskReply);
     /// A connection to `node` was made (true) or lost (false).
     fn connection_changed(&self, node: NodeId, connected: bool);
 }
 
-/// Answers one `ask`. Dropped unused, it tells the asker that there will be no answer.
+/// Answers one `ask`. If it is dropped unused, the asker gets a refusal.
 pub struct AskReply {
     link: Arc<Link>,
     request: u64,
@@ -52,7 +52,7 @@ pub struct AskReply {
 }
 
 impl AskReply {
-    /// `body` above `ASK_BYTES_MAX` is refused as `Busy`.
+    /// Sends the answer. If `body` exceeds `ASK_BYTES_MAX`, the asker gets `Busy` instead.
     pub fn send(mut self, body: &[u8]) {
         self.answered = true;
         if body.len() > super::endpoint::ASK_BYTES_MAX {
@@ -71,8 +71,9 @@ impl Drop for AskReply {
     }
 }
 
-/// Whether a log that ends with `last` gets ops by these. Those of older leaderships count as held; in the rare case that the log has what a deposed
-/// leader wrote in their place, they take what is left of the reserve.
+/// Whether `entries` would add ops to a log that ends with `last`. Entries from older leaders are assumed to be in the
+/// log already. In the rare case that it holds a deposed leader's entries at their indexes, they use the rest of the
+/// reserve.
 fn brings_ops(entries: &[Entry], last: Option<LogId>) -> bool {
     entries.iter().any(|entry| match entry.payload {
         EntryPayload::Normal(_) => Some(entry.log_id) > last,
@@ -80,7 +81,7 @@ fn brings_ops(entries: &[Entry], last: Option<LogId>) -> bool {
     })
 }
 
-/// Holds one of the link's `CALLS_MAX` places.
+/// Occupies one of the link's `CALLS_MAX` slots until it is dropped.
 struct Call(Arc<AtomicUsize>);
 
 impl Drop for Call {
@@ -138,7 +139,7 @@ impl<'a> Inbound<'a> {
             Kind::Ask => return self.ask(header.request, body),
             Kind::Channel => {
                 if let Some(channel) = self.link.receive_on_channel(ChannelFrame::decode(header.request, body)?)? {
-                    // If too many wait already, the channel is dropped, which closes it.
+                    // If too many channels are waiting to be accepted, this one is dropped, which closes it.
                     let _ = self.shared.opened_channels.0.try_send(channel);
                 }
             }
@@ -156,7 +157,7 @@ impl<'a> Inbound<'a> {
             | Kind::SnapshotChunk
             | Kind::SnapshotEnd => {
                 let Some(registered) = self.shared.registry.find(header.group, header.target) else {
-                    // § Meant for a replica that is not, or no more, here. The sender is told, so that it backs off.
+                    // § The target replica is not on this node, or no longer. Tell the sender, so that it backs off.
                     self.peer.stats.frame_dropped();
                     self.appends.retain(|(group, replica, _), _| (*group, *replica) != (header.group, header.target));
                     self.link.refuse(header.request, Refusal::NoSuchReplica);
@@ -177,9 +178,10 @@ impl<'a> Inbound<'a> {
                 if self.is_of_other_history(&registered, &append.vote, named) {
                     self.link.refuse(request, Refusal::Stopped);
                 } else if self.shared.room.is_spent() && brings_ops(&append.entries, registered.port.last_log_id()) {
-                    // § On a full disk they could only wait for space, and whatever this replica is to write behind them, its vote above all,
-                    // would wait with them. Refused, the leader tries again; what elects a leader passes, and so does what is in the log already, by
-                    // which a new leader finds out how far this replica is.
+                    // § On a full disk these entries would wait for space and block the replica's later records, above
+                    // all its vote. So they are refused, and the leader retries. A new leader's blank entry is
+                    // accepted. So are entries that the log already has, from which a new leader learns this replica's
+                    // position.
                     self.link.refuse(request, Refusal::NoSpace);
                 } else {
                     self.append(registered, header, append);
@@ -195,7 +197,7 @@ impl<'a> Inbound<'a> {
                     return Ok(());
                 }
                 let transfer = Transfer::begin(registered, begin, request, Arc::clone(self.link), &self.shared.tasks);
-                // An earlier transfer to the same replica ends here, as its sender is dropped.
+                // This ends any earlier transfer to the same replica, by dropping its sender.
                 self.transfers.insert((header.group, header.target), transfer);
             }
             Kind::SnapshotChunk => {
@@ -214,8 +216,11 @@ impl<'a> Inbound<'a> {
         Ok(())
     }
 
-    /// § Raft never replaces what is committed, and openraft relies on it: a replica would take others in place of what it has applied for known, acknowledge
-    /// them, and pass them over. They come all the same when the operator has accepted a loss, and a quorum went on without this node (`raft/bootstrap/power_loss.rs`).
+    /// Whether the leader names entries that conflict with the last entry applied here. If so, this node stops.
+    ///
+    /// § Raft never replaces committed entries, and openraft relies on that: it would assume that it already had the
+    /// replacements, acknowledge them, and skip them. Replacements do arrive when the operator has accepted a loss and
+    /// a quorum has continued without this node (`raft/bootstrap/power_loss.rs`).
     fn is_of_other_history(&self, to: &Registered, vote: &Vote, mut named: impl Iterator<Item = LogId>) -> bool {
         let Some(applied) = to.port.applied(vote) else { return false };
         let is_other = named.any(|entry| !fit_one_log(entry, applied));
@@ -303,7 +308,7 @@ impl<'a> Inbound<'a> {
     }
 }
 
-/// Leaderships never go back along a log, and an index has one entry.
+/// Whether two log ids can be in the same log: leader ids never decrease along a log, and each index has one entry.
 fn fit_one_log(one: LogId, other: LogId) -> bool {
     one.leader_id == other.leader_id || one.leader_id.cmp(&other.leader_id) == one.index.cmp(&other.index)
 }

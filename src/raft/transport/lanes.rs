@@ -1,8 +1,8 @@
-//! Hot path. What waits to be written to one peer: four lanes, bounded, and the next write put together from them.
+//! Hot path. The send queue for one peer: four bounded lanes, from which each write is assembled.
 //!
-//! Control frames go first at every write. Bulk is written in pieces of at most `FRAGMENT_BYTES_MAX`, one group after the
-//! other, so that neither a heartbeat nor another group's entries wait behind a 512 MB value. Forwarded requests
-//! (`channel_frames.rs`) and published messages (`messages.rs`) go last.
+//! Control frames go first in every write. Bulk messages are written in fragments of at most `FRAGMENT_BYTES_MAX`, with
+//! the groups taking turns, so that neither a heartbeat nor another group's entries wait behind a 512 MB value.
+//! Forwarded requests (`channel_frames.rs`) and published messages (`messages.rs`) go last.
 
 use std::collections::VecDeque;
 
@@ -13,17 +13,17 @@ use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind, Lane};
 use super::messages::MessageQueue;
 use crate::cluster::GroupId;
 
-/// A bulk message is refused if it would take the lane above this; one larger message alone is accepted.
+/// A bulk message is refused if it would take the lane above this size. An empty lane accepts a message of any size.
 pub const BULK_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub const BULK_FRAMES_MAX: usize = 16 * 1024;
 pub const CONTROL_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const CONTROL_FRAMES_MAX: usize = 64 * 1024;
-/// One write takes bulk up to here: what a control frame can have to wait for.
+/// A write takes no more frames once it has this many bytes. This bounds how long a control frame can wait.
 const WRITE_BYTES_MAX: usize = 256 * 1024;
-/// Smaller pieces are copied together, larger ones are written from where they are.
+/// Pieces up to this size are copied into one buffer. Larger ones are written without copying.
 const COPY_BYTES_MAX: usize = 16 * 1024;
 
-/// A message's body as parts that are not copied together: entries' bytes are the log's own.
+/// A message's body as a list of parts, so that entries can share their bytes with the log.
 #[derive(Debug, Default, Clone)]
 pub struct Body {
     parts: Vec<Bytes>,
@@ -62,7 +62,7 @@ struct Waiting {
     body: Body,
     /// Bytes of the body already taken.
     taken: usize,
-    /// Parts wholly taken, and bytes taken of the next.
+    /// `part` is the index of the next part to take, and `offset` is how much of that part is already taken.
     part: usize,
     offset: usize,
 }
@@ -76,7 +76,7 @@ pub struct Lanes {
     control_bytes: usize,
     /// The newest hint replaces one that was not yet written.
     hint: Option<Bytes>,
-    /// Groups with something to write, next one first. Few, so looked up by walking.
+    /// The groups with queued messages, in the order of their turns. There are few, so a linear search is enough.
     bulk: VecDeque<(GroupId, VecDeque<Waiting>)>,
     bulk_bytes: usize,
     bulk_frames: usize,
@@ -125,7 +125,7 @@ impl Lanes {
         self.control.len() + self.bulk_frames
     }
 
-    /// Moves the next write into `out`, which stays empty if nothing waits. The number of frames moved.
+    /// Moves the frames of the next write into `out` and returns their number, which is 0 if nothing is queued.
     pub fn gather(&mut self, out: &mut Outgoing) -> u64 {
         let mut frames = 0;
         if let Some(hint) = self.hint.take() {
@@ -140,7 +140,7 @@ impl Lanes {
             body.parts.into_iter().for_each(|part| out.put(part));
             frames += 1;
         }
-        // At least one: control must not starve bulk either.
+        // Take at least one bulk frame, so that control traffic cannot starve bulk.
         while let Some((group, mut queue)) = self.bulk.pop_front() {
             let first = queue.front_mut().expect("a group without messages is not kept");
             first.take(out);
@@ -173,7 +173,7 @@ impl Lanes {
 }
 
 impl Waiting {
-    /// Moves the next frame of this message.
+    /// Moves this message's next frame into `out`.
     fn take(&mut self, out: &mut Outgoing) {
         let left = self.body.len - self.taken;
         let mut piece = left.min(FRAGMENT_BYTES_MAX);
@@ -190,7 +190,7 @@ impl Waiting {
             out.put(part.slice(self.offset..end));
             self.offset = end;
             if end == part.len() {
-                // Given back at once, not when the whole message is through.
+                // Release each part as soon as it is taken, without waiting for the end of the message.
                 self.body.parts[self.part] = Bytes::new();
                 self.part += 1;
                 self.offset = 0;
@@ -218,7 +218,7 @@ impl Outgoing {
         }
     }
 
-    /// Closes the run of copied bytes, so that `chunks` is everything.
+    /// Moves the copied bytes to `chunks`, which then holds the whole write.
     pub fn seal(&mut self) {
         if !self.copied.is_empty() {
             let copied = self.copied.split().freeze();

@@ -1,7 +1,7 @@
-//! Hot path. One live connection: what waits to be written, what waits for a reply, and the write loop.
+//! Hot path. One live connection: its send queue, the requests that await a reply, and the write loop.
 //!
-//! A link ends once (`close`), whatever the cause; every waiting request then fails and the peer is dialled again. Senders
-//! never block: they queue under a short lock and wake the writer.
+//! A link ends once (`close`), whatever the cause; every waiting request then fails and the peer is dialled again.
+//! Senders never block: they queue under a short lock and wake the writer.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
@@ -28,14 +28,14 @@ use super::stats::PeerStats;
 
 /// Slices per vectored write; the kernel's limit is 1024.
 const WRITE_SLICES_MAX: usize = 64;
-/// A request without a reply for so long fails although the connection lives: its replica is stuck. Callers that want an
-/// answer sooner bring their own time-out.
+/// A request fails if it has no reply after this long, even on a live connection, because its replica must be stuck.
+/// Callers that need an answer sooner set their own timeout.
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(600);
-/// The same for appends, which have no other time-out.
+/// Like `REPLY_WAIT_MAX`, for appends, which have no other timeout.
 const APPEND_REPLY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 enum ReplyTo {
-    /// Decoded by the reader: an allocation less per acknowledged append.
+    /// The link's reader decodes an append's reply itself, which saves one allocation per append.
     Append(oneshot::Sender<Result<AppendResult, CallError>>),
     Other(oneshot::Sender<Result<Bytes, CallError>>),
 }
@@ -59,12 +59,12 @@ pub struct Link {
     /// Locked before `state` where both are needed.
     pub(super) channels: Channels,
     state: Mutex<State>,
-    /// Something to write.
+    /// Notified when there is something to write.
     wake: Notify,
-    /// `close` was called.
+    /// Notified when `close` is called.
     closing: Notify,
     next_request: AtomicU64,
-    /// Milliseconds since `start` at which the last bytes came.
+    /// When bytes were last received, in milliseconds since `start`.
     heard_ms: AtomicU64,
     start: Instant,
     stats: Arc<PeerStats>,
@@ -90,7 +90,7 @@ impl Link {
         self.protocol >= protocol_of(level)
     }
 
-    /// Queues an append or heartbeat; the reply comes by the returned future, which may be dropped.
+    /// Queues an append or heartbeat. The returned future yields the reply, and may be dropped.
     pub fn request_append(
         self: &Arc<Self>,
         header: Header,
@@ -145,7 +145,7 @@ impl Link {
         }
     }
 
-    /// Queues a frame that has no reply. A peer that lets its replies pile up loses the connection.
+    /// Queues a frame that has no reply. If the queue is full because the peer does not read, the link is closed.
     pub fn send(&self, header: Header, body: Body) {
         let mut state = self.state.lock();
         if state.is_closed || !self.carries(header.kind.level()) {
@@ -199,7 +199,8 @@ impl Link {
         true
     }
 
-    /// Hands a reply frame to the request that waits for it; nobody waiting is fine, it may have timed out.
+    /// Passes a reply to the request that awaits it. An unexpected reply is ignored, since its request may have timed
+    /// out.
     pub fn complete(&self, request: u64, body: Bytes) -> Result<(), LinkError> {
         let pending = self.state.lock().pending.remove(&request);
         let Some(Pending { reply, .. }) = pending else { return Ok(()) };
@@ -219,7 +220,7 @@ impl Link {
         Ok(())
     }
 
-    /// Ends the link. The first reason given stays.
+    /// Closes the link. Only the first call's reason is kept.
     pub fn close(&self, reason: LinkError) {
         let mut state = self.state.lock();
         if state.is_closed {
@@ -228,7 +229,7 @@ impl Link {
         state.is_closed = true;
         state.closed = Some(reason);
         state.lanes = Lanes::default();
-        // Dropped senders tell the waiting requests that their reply is lost.
+        // Dropping the senders fails the pending requests with `CallError::Lost`.
         let pending = std::mem::take(&mut state.pending);
         drop(state);
         drop(pending);
@@ -236,7 +237,7 @@ impl Link {
         self.closing.notify_one();
     }
 
-    /// Resolves with the reason when `close` is called; for the link's one task.
+    /// Resolves with the reason when `close` is called. Only the link's own task may call this.
     pub async fn closed(&self) -> LinkError {
         loop {
             if let Some(reason) = self.state.lock().closed.take() {
@@ -254,7 +255,7 @@ impl Link {
         self.start.elapsed().saturating_sub(Duration::from_millis(self.heard_ms.load(Ordering::Relaxed)))
     }
 
-    /// Says after `wait` whether anything has come from the peer meanwhile. A silent peer is pinged halfway.
+    /// Waits for `wait` and returns whether anything was received meanwhile. A silent peer is pinged halfway.
     pub async fn answers_within(&self, wait: Duration) -> bool {
         let before = self.heard_ms.load(Ordering::Relaxed);
         tokio::time::sleep(wait / 2).await;
@@ -292,8 +293,8 @@ impl Link {
         }
     }
 
-    /// § A dead peer is noticed by silence: pings go out when nothing was heard for a third of `silent_max`, and the
-    /// connection is dropped when even they bring nothing. Waiting for TCP would take minutes.
+    /// § Detects a dead peer by its silence, since TCP would take minutes. Sends pings when nothing has been received
+    /// for a third of `silent_max`, and fails if the silence lasts for all of `silent_max`.
     pub async fn watch_loop(&self, silent_max: Duration) -> Result<(), LinkError> {
         let mut tick = tokio::time::interval(silent_max / 8);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -301,7 +302,7 @@ impl Link {
         loop {
             tick.tick().await;
             let silent = self.silent_for();
-            // Ticks are counted too: a process that was itself stopped must not blame its peer at the first look.
+            // Count ticks as well as time, so that a process that was itself suspended does not blame its peer at once.
             unheard_ticks = if silent > silent_max / 3 { unheard_ticks + 1 } else { 0 };
             if silent > silent_max && unheard_ticks > 5 {
                 return Err(LinkError::Silent(silent.as_millis()));
@@ -339,7 +340,7 @@ impl Link {
     }
 }
 
-/// Takes a request that nobody waits for any more out of the pending ones.
+/// Removes a request from the pending map when its future is dropped before the reply.
 struct ForgetOnDrop {
     link: Option<Arc<Link>>,
     request: u64,
@@ -374,6 +375,6 @@ async fn write_all(stream: &mut (impl AsyncWrite + Unpin), out: &mut Outgoing) -
             out.chunks.pop_front();
         }
     }
-    // TLS keeps what the socket did not take at once.
+    // TLS buffers the bytes that the socket did not take at once.
     stream.flush().await
 }

@@ -3,11 +3,11 @@
 //! ```text
 //! record    len u32 | body                                                                     little-endian
 //! ```
-//! The records of a link form one byte stream, which is cut into frames of kind `Messages` wherever a frame is full. The
-//! layer above gives the body its meaning, and numbers the records whose loss it must notice.
+//! The records of a link form one byte stream, which is cut into frames of kind `Messages` wherever a frame is full.
+//! The layer above gives the body its meaning, and numbers the records whose loss it must notice.
 //!
-//! § Messages never hold up Raft. They have a queue of their own on either side, a full queue drops them, and a write to
-//! a peer takes at most one frame of them, behind Raft's frames.
+//! § Published messages never delay Raft. They have their own queue on each side, and are dropped when it is full. A
+//! write to a peer includes at most one frame of them, after Raft's frames.
 
 use std::collections::VecDeque;
 
@@ -20,9 +20,9 @@ use crate::raft::failpoints;
 
 /// The largest body of a record.
 pub const PUBLISHED_BYTES_MAX: usize = 65 << 20;
-/// What may wait to be written to one peer, and what may wait to be delivered from all peers together.
+/// Limit on the send queue for each peer, and on the receive queue that all peers share.
 const QUEUE_BYTES_MAX: usize = 128 << 20;
-/// What an entry of a queue counts for beside its bytes.
+/// Bytes charged per queue entry, in addition to its contents.
 const ENTRY_BYTES: usize = 64;
 const FRAME_BYTES_MAX: usize = 64 << 10;
 const LEN_BYTES: usize = 4;
@@ -33,7 +33,7 @@ const _: () = assert!(LEN_BYTES + PUBLISHED_BYTES_MAX + FRAME_BYTES_MAX + ENTRY_
 #[derive(Debug)]
 pub struct Records(Bytes);
 
-/// Runs of records, bounded.
+/// A bounded queue in which each entry holds one or more records.
 #[derive(Debug, Default)]
 pub struct MessageQueue {
     entries: VecDeque<Bytes>,
@@ -43,18 +43,18 @@ pub struct MessageQueue {
 /// Finds the records in one link's frames.
 #[derive(Debug, Default)]
 pub struct RecordReader {
-    /// The start of a record whose end has not come.
+    /// The bytes received so far of an incomplete record.
     partial: Vec<u8>,
 }
 
-/// What has come from all peers, until the node layer takes it.
+/// Holds the records from all peers until the node layer takes them.
 #[derive(Debug, Default)]
 pub struct MessageInbox {
     queue: Mutex<MessageQueue>,
     arrived: Notify,
 }
 
-/// The record whose body is `parts`, one after the other.
+/// Encodes a record whose body is the concatenation of `parts`.
 pub fn encode_record(parts: &[&[u8]]) -> Bytes {
     let len: usize = parts.iter().map(|part| part.len()).sum();
     assert!(len <= PUBLISHED_BYTES_MAX, "the publisher checks the size");
@@ -152,7 +152,7 @@ impl MessageInbox {
         0
     }
 
-    /// For one task. Cancel-safe.
+    /// Waits for the next records. Only one task may call this. Cancel-safe.
     pub async fn next(&self) -> Records {
         loop {
             failpoints::before("messages", 0).await;

@@ -1,25 +1,25 @@
 //! The peer transport of one node: one TCP connection per pair of nodes, carrying the frames of all groups.
 //!
-//! | file | what |
+//! | File | Subject |
 //! |---|---|
-//! | `endpoint` | what the rest of the node uses: peers, replicas, hints, asks, shutdown |
+//! | `endpoint` | the interface for the rest of the node: peers, replicas, hints, asks, shutdown |
 //! | `network` | openraft's client side: encode, queue, await the reply |
-//! | `peer` | dialling, accepting, running a connection until it ends |
-//! | `challenge`, `handshake` | the first bytes: proofs of the cluster key, then who is there |
-//! | `link` | one live connection: queue, pending requests, write loop, dead-peer watch |
-//! | `lanes` | the queue: control overtakes bulk, groups take turns, large messages are cut |
-//! | `frame`, `codec` | the format: frames and their bodies |
-//! | `inbound` | what comes in, to the replica it names or to the node layer |
-//! | `registry` | the replicas that take part |
+//! | `peer` | dialling, accepting, and running a connection until it ends |
+//! | `challenge`, `handshake` | a connection's first bytes: proofs of the cluster key, then identities |
+//! | `link` | one live connection: queue, pending requests, write loop, dead-peer detection |
+//! | `lanes` | the send queue: control overtakes bulk, groups take turns, large messages are fragmented |
+//! | `frame`, `codec` | the wire format of frames and of their bodies |
+//! | `inbound` | dispatching received frames to a replica or to the node layer |
+//! | `registry` | the local replicas that can receive frames |
 //! | `appends` | appends on the receiving side, pipelined |
 //! | `ask_kinds` | the questions that nodes ask each other, and their feature levels |
 //! | `heartbeats` | heartbeats on the receiving side, which do not wait for the disk |
 //! | `messages` | published messages: their records and queues |
 //! | `channels`, `channel_frames` | streams of messages for forwarded requests |
-//! | `throttle` | which messages about strangers are logged |
-//! | `send_snapshot`, `receive_snapshot` | a snapshot as a file, chunk by chunk |
+//! | `throttle` | rate limit for log messages about refused connections |
+//! | `send_snapshot`, `receive_snapshot` | transferring a snapshot, chunk by chunk |
 //!
-//! Nothing here decides anything: a frame that cannot be delivered is refused, and Raft sends again.
+//! The transport makes no decisions for Raft: it refuses a frame that it cannot deliver, and Raft retries.
 
 mod appends;
 mod ask_kinds;

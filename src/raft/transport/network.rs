@@ -34,10 +34,10 @@ use crate::raft::log::Disk;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{Member, TypeConfig, Vote};
 
-/// Appends in flight to one replica; openraft's receiving side pipelines as many.
+/// Limit on the appends in flight to one replica. openraft's receiving side pipelines the same number.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
-/// Bytes in flight to one replica, in KiB, unless one append alone is larger: a slow peer must not pull the log into the
-/// queue. The replication task waits here, the core does not.
+/// Limit on the KiB in flight to one replica, so that a slow peer does not pull the whole log into its queue. A larger
+/// append is sent alone. The replication task waits for this window; the Raft core does not.
 const WINDOW_KIB: u32 = 8 * 1024;
 const BACKOFF_MS: [u64; 5] = [20, 50, 100, 200, 500];
 
@@ -58,8 +58,8 @@ impl RaftNetworkFactory<TypeConfig> for GroupNetwork {
         self.client(target, node, Kind::Append)
     }
 
-    /// § Heartbeats take the control lane: behind a large batch or a snapshot they would come too late, and followers
-    /// would elect another leader.
+    /// § Heartbeats use the control lane. Behind a large batch or a snapshot they would arrive too late, and the
+    /// followers would elect another leader.
     async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> PeerNetwork {
         self.client(target, node, Kind::Heartbeat)
     }
@@ -86,7 +86,7 @@ impl GroupNetwork {
     }
 }
 
-/// Sends to one replica. Where its node is, and whether it is connected, is looked up at each request.
+/// The client for one replica. It looks up the connection to the replica's node for each request.
 #[derive(Clone)]
 pub struct PeerNetwork {
     shared: Arc<Shared>,
@@ -97,8 +97,9 @@ pub struct PeerNetwork {
     target: ReplicaId,
     append_kind: Kind,
     window: Arc<Semaphore>,
-    /// Entries before this index must go: the log has grown too long, and openraft keeps what a replica is being sent, however slow or
-    /// stuck it is. Such a replica's appends fail, upon which openraft purges and sends it the snapshot.
+    /// Entries before this index must be purged because the log has grown too long. openraft does not purge entries
+    /// that it is sending to a replica, however slow or stuck that replica is. So appends below the floor are made to
+    /// fail, and openraft then purges and sends the snapshot instead.
     floor: watch::Receiver<u64>,
 }
 
@@ -111,12 +112,12 @@ impl PeerNetwork {
         self.shared.link(self.node).is_some()
     }
 
-    /// What a follower needs behind a snapshot that it is sent.
+    /// Keeps the entries after `index`, which the follower needs once it has installed the snapshot being sent.
     pub fn hold_entries_behind(&self, index: u64) -> Hold {
         self.acks.hold(self.target, index)
     }
 
-    /// The replica of the group that leads it by `vote`, if that is one here.
+    /// The local replica that `vote` names as the group's leader, if it is registered.
     pub(super) fn leader(&self, vote: &Vote) -> Option<Arc<Registered>> {
         self.shared.registry.find(self.group, ReplicaId(vote.leader_id.node_id))
     }
@@ -125,7 +126,7 @@ impl PeerNetwork {
         Header { kind, group: self.group, target: self.target, request: 0 }
     }
 
-    /// Queues a request; the answer comes by the returned future.
+    /// Queues a request. The returned future yields the answer.
     pub fn request(
         &self,
         kind: Kind,
@@ -134,8 +135,8 @@ impl PeerNetwork {
         self.shared.link(self.node).ok_or(CallError::NotConnected)?.request(self.header(kind), body)
     }
 
-    /// Queues an append, after waiting for its place in the window; the answer comes by the inner future. Called for one
-    /// append after the other, so the order of the log is the order on the wire.
+    /// Waits for room in the window and queues an append. The inner future yields the answer. Appends are queued one
+    /// after another, so they reach the wire in log order.
     async fn enqueue_append(
         self,
         mut request: AppendRequest,
@@ -144,7 +145,8 @@ impl PeerNetwork {
             request.leader_commit = progress.commit_to_tell(request.leader_commit);
         }
         let body = codec::encode_append(&request);
-        // Entries are bulk, whoever sends them: control frames are never cut.
+        // Entries always use the bulk lane, even from the heartbeat client, because control frames cannot be
+        // fragmented.
         let kind = if request.entries.is_empty() { self.append_kind } else { Kind::Append };
         let size_kib = u32::try_from(body.len() / 1024 + 1).unwrap_or(u32::MAX).min(WINDOW_KIB);
         let begins = request.entries.first().map_or(u64::MAX, |entry| entry.log_id.index);
@@ -173,7 +175,7 @@ impl PeerNetwork {
             };
             let is_promise = kind == Kind::Heartbeat && matches!(answer, Err(CallError::Refused(Refusal::Syncing)));
             if is_promise && self.acks.record_promise(self.target, leader, sent) {
-                // § No entry is acknowledged. openraft takes only the time from a heartbeat's answer.
+                // § This acknowledges no entry. openraft uses a heartbeat's answer only for its timing.
                 return Ok(Ok(None));
             }
             let result = answer.map_err(unreachable)?;
@@ -187,8 +189,8 @@ impl PeerNetwork {
         }
     }
 
-    /// § The replica has lost entries that it acknowledged (`replication/rollback.rs`). openraft must not hear of the
-    /// conflict, which breaks its invariants, so the replica counts as unreachable until it is replaced.
+    /// § The replica has lost entries that it acknowledged (`replication/rollback.rs`). Reporting the conflict would
+    /// break openraft's invariants, so the replica is reported as unreachable until it is replaced.
     #[cold]
     fn refuse_rollback(&self) -> RPCError<TypeConfig> {
         if self.acks.record_rollback(self.target) {
@@ -213,10 +215,10 @@ impl PeerNetwork {
     }
 }
 
-/// Returns when entries that begin at `index` are below the floor.
+/// Resolves when the floor has risen above `index`.
 async fn is_below(mut floor: watch::Receiver<u64>, index: u64) {
     if floor.wait_for(|floor| index < *floor).await.is_err() {
-        // Nobody will raise it: the group has none, or is being stopped and openraft with it.
+        // The floor will never rise: the group has none, or the group and its openraft instance are stopping.
         std::future::pending::<()>().await;
     }
 }
@@ -238,8 +240,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         Ok(answer.unwrap_or(Err(unreachable(CallError::TimedOut)))?.into())
     }
 
-    /// `option`'s time is for one exchange and not used here: entries may take longer to reach the follower's disk than a
-    /// heartbeat may take, and a dead peer is noticed by its link (see `link.rs`).
+    /// The timeout in `option` is not used. It is meant for one exchange, and entries may take longer than a heartbeat
+    /// to reach the follower's disk. The link detects a dead peer (see `link.rs`).
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -250,7 +252,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     {
         let network = self.clone();
         let requests = match self.group {
-            // Clients of a frozen slot wait for its followers to hear of a commit.
+            // The meta group is not paced: clients of a frozen slot wait until its followers learn of a commit.
             GroupId::META => input.left_stream(),
             _ => pace::paced(input, Arc::clone(&self.acks), self.progress.clone(), self.target).right_stream(),
         };
@@ -269,7 +271,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         self.call(Kind::Vote, &request, option.soft_ttl()).await
     }
 
-    /// § Forwarded: openraft's default grants without asking, which would make every isolated node raise its term.
+    /// § Sends a real request. openraft's default grants without asking, so every isolated node would raise its term.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,

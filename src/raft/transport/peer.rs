@@ -21,26 +21,26 @@ use crate::cluster::NodeId;
 
 const DIAL_WAIT_MAX: Duration = Duration::from_secs(2);
 const REDIAL_MS_MIN: u64 = 20;
-/// A node that is back may have to wait for this long until it knows who leads, and its clients with it.
+/// Kept short, because a restarted node and its clients may wait this long to learn who the leaders are.
 const REDIAL_MS_MAX: u64 = 100;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
-/// A peer that cannot be reached for so long is worth a warning.
+/// A warning is logged once a peer has been unreachable for this long.
 const ABSENT_AFTER: Duration = Duration::from_secs(5);
 const STEADY_AFTER: Duration = Duration::from_secs(1);
 
 pub struct Peer {
     pub node: NodeId,
     pub stats: Arc<PeerStats>,
-    /// Port 0: not known.
+    /// The registered host and peer port. Port 0 means that the port is unknown.
     pub address: Mutex<Option<(String, u16)>>,
-    /// Where it says that it is. Nobody vouches for it, so `address` is dialled as well.
+    /// The address that the peer claims for itself. It is unverified, so `address` is dialled as well.
     pub told_address: Mutex<Option<(String, u16)>>,
     pub link: ArcSwapOption<Link>,
-    /// When the last connection ended; until there was one, when the peer was first named.
+    /// When the last connection ended or, before the first connection, when the peer was added.
     pub lost_at: Mutex<Instant>,
-    /// The greatest, in milliseconds, as it said at the last handshake.
+    /// The peer's maximum election timeout in milliseconds, from the last handshake.
     pub election_timeout: Mutex<Option<u32>>,
-    /// What the peer expects in a hello, if it has refused this build's hashes.
+    /// The hashes that the peer expects in a hello, if it has refused this build's.
     hashes: Mutex<Option<BuildHashes>>,
     /// Set when the peer is removed or the node stops.
     pub gone: watch::Sender<bool>,
@@ -61,7 +61,7 @@ impl Peer {
         }
     }
 
-    /// Ends its connection and its dialling, for good.
+    /// Closes the peer's connection and stops dialling it, permanently.
     pub fn end(&self, reason: LinkError) {
         self.gone.send_replace(true);
         if let Some(link) = self.link.load_full() {
@@ -69,7 +69,7 @@ impl Peer {
         }
     }
 
-    /// The addresses take turns.
+    /// The address to dial on this attempt. Attempts alternate between the registered and the claimed address.
     fn address_of(&self, attempt: usize) -> Option<(String, u16)> {
         let named = self.address.lock().clone().filter(|(_, port)| *port != 0);
         let told = self.told_address.lock().clone();
@@ -77,7 +77,7 @@ impl Peer {
         first.or(second)
     }
 
-    /// It is where it is registered: what was told otherwise would only delay the next connection.
+    /// Forgets the claimed address if this attempt reached the registered one. It would only delay the next reconnect.
     fn forget_told(&self, attempt: usize) {
         let is_named = self.address.lock().as_ref().is_some_and(|(_, port)| *port != 0);
         if is_named && attempt.is_multiple_of(2) {
@@ -91,15 +91,15 @@ impl Peer {
     }
 }
 
-/// For people, who do not know nodes by their ids.
+/// Formats an address for log messages, since operators do not know nodes by their ids.
 fn shown(address: Option<(String, u16)>) -> String {
     address.map_or_else(|| "unknown".to_owned(), |(host, port)| format!("{host}:{port}"))
 }
 
-/// Keeps one connection to `peer` until it is removed. Of two nodes the one with the smaller id runs this.
+/// Keeps one connection to `peer` until the peer is removed. Of two nodes, the one with the smaller id runs this.
 pub async fn dial_loop(shared: Arc<Shared>, peer: Arc<Peer>) {
     let mut wait_ms = REDIAL_MS_MIN;
-    // Of each of its addresses.
+    // The last error logged for each of the peer's two addresses.
     let mut last_errors = [String::new(), String::new()];
     for turn in 0.. {
         let attempt = tokio::select! {
@@ -113,7 +113,7 @@ pub async fn dial_loop(shared: Arc<Shared>, peer: Arc<Peer>) {
                 peer.forget_told(turn);
                 let start = Instant::now();
                 run(&shared, &peer, stream, protocol).await;
-                // A connection that breaks at once is not a success.
+                // Reset the backoff only if the connection lasted for a while.
                 if start.elapsed() > STEADY_AFTER {
                     wait_ms = REDIAL_MS_MIN;
                 }
@@ -121,13 +121,13 @@ pub async fn dial_loop(shared: Arc<Shared>, peer: Arc<Peer>) {
             Err(LinkError::OtherBuild { test_vector, password }) => {
                 *peer.hashes.lock() = Some(BuildHashes { test_vector, password });
             }
-            // Starting or stopping, like this node itself.
+            // Not worth a warning yet: the peer may be starting or stopping together with this node.
             Err(LinkError::Io(_)) if peer.lost_at.lock().elapsed() < ABSENT_AFTER => (),
             // The server has yet to apply the entry that lists this proxy.
             Err(LinkError::RefusedByPeer(_))
                 if shared.hello.node.is_proxy() && peer.lost_at.lock().elapsed() < ABSENT_AFTER => {}
             Err(error) => {
-                // Each cause once, not at each attempt.
+                // Log each error once, not at every attempt.
                 let error = error.to_string();
                 let last = &mut last_errors[turn % 2];
                 if error != *last {
@@ -145,7 +145,7 @@ pub async fn dial_loop(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-/// The connection and its protocol version.
+/// Connects and shakes hands. Returns the connection and its protocol version.
 async fn dial(shared: &Shared, peer: &Peer, address: Option<(String, u16)>) -> Result<(Stream, u16), LinkError> {
     let Some((host, port)) = address else {
         return Err(std::io::Error::new(std::io::ErrorKind::AddrNotAvailable, "address not known").into());
@@ -160,7 +160,7 @@ async fn dial(shared: &Shared, peer: &Peer, address: Option<(String, u16)>) -> R
         match handshake::in_time(challenge::dial(&mut stream, key, peer.node)).await {
             Ok(()) => (),
             Err(error) if state.is_required() => return Err(error),
-            // The peer may not have the key yet, and gets it over this connection.
+            // Retry without the key. The peer may not have it yet, and gets it over this connection.
             Err(_) => stream = connect().await?,
         }
     }
@@ -173,7 +173,7 @@ async fn dial(shared: &Shared, peer: &Peer, address: Option<(String, u16)>) -> R
 
 fn take_note(peer: &Peer, mine: &Hello, theirs: &Hello) {
     *peer.election_timeout.lock() = Some(theirs.election_timeout);
-    // Not refused: while an operator changes it node by node, old and new have to live together.
+    // Only a warning: while an operator changes the password node by node, both values must coexist.
     if mine.has_other_password(theirs) {
         tracing::warn!(
             peer = %theirs.node,
@@ -204,7 +204,7 @@ pub async fn accept_loop(shared: Arc<Shared>, listener: Arc<dyn Listener>) {
                 }
             },
             Err(error) => {
-                // Out of file descriptors, most likely: let others free some.
+                // Most likely out of file descriptors. Pause so that others can free some.
                 tracing::warn!(%error, "cannot accept a peer's connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
@@ -245,7 +245,7 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
             let text = error.to_string();
             if shared.refusals.lock().admits(&text, Instant::now()) {
                 match error {
-                    // A peer that stops, or nobody's: a port scan, a health check.
+                    // Probably a peer that is stopping, a port scan or a health check.
                     LinkError::Io(_) | LinkError::HandshakeTimedOut(_) => {
                         tracing::info!(%from, error = text, "a connection to the peer port came to nothing");
                     }
@@ -259,11 +259,11 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
 /// Runs one connection to its end.
 async fn run(shared: &Shared, peer: &Arc<Peer>, stream: Stream, protocol: u16) {
     let link = Arc::new(Link::new(Arc::clone(&peer.stats), protocol));
-    // The newest connection counts: the old one may be half dead without either side knowing.
+    // The newest connection wins, because the old one may be half dead without either side knowing.
     if let Some(old) = peer.link.swap(Some(Arc::clone(&link))) {
         old.close(LinkError::Replaced);
     }
-    // Whoever sets `gone` closes the link after that, so that it is closed by one of the two.
+    // `end` sets `gone` and then closes the current link, so either it or this check closes the new link.
     if *peer.gone.borrow() {
         link.close(LinkError::Removed);
     }
@@ -280,11 +280,12 @@ async fn run(shared: &Shared, peer: &Arc<Peer>, stream: Stream, protocol: u16) {
         biased;
         reason = link.closed() => Err(reason),
         ended = link.watch_loop(shared.silent_max) => ended,
-        // Before reading, which a peer that never pauses could keep at for ever; writing ends when the peer takes no more.
+        // Poll writes before reads, because a peer that never pauses could keep the read loop busy for ever. The write
+        // loop yields when the socket is full.
         ended = link.write_loop(&mut write) => ended,
         ended = inbound.read_loop(&mut read) => ended,
     };
-    // Requests fail now; those sent from here on see a closed link.
+    // Fail the pending requests. Later requests find the link closed.
     link.close(LinkError::Closed);
     *peer.lost_at.lock() = Instant::now();
     let current = peer.link.compare_and_swap(&link, None);

@@ -20,9 +20,9 @@ use crate::raft::disk::{is_crowded, is_full};
 use crate::raft::log::{Disk, DiskFile};
 use crate::raft::snapshot::{InMemory, Received, SnapshotFile, verify, write_in_steps};
 
-/// Steps that wait for the disk; twice what a sender may have in flight.
+/// Limit on the steps that wait for the disk: twice what a sender may have in flight.
 const STEPS_WAITING_MAX: usize = 2 * super::send_snapshot::CHUNKS_IN_FLIGHT_MAX;
-/// A transfer that brings nothing for so long is given up.
+/// A transfer that receives nothing for this long is abandoned.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub enum Step {
@@ -70,7 +70,7 @@ impl Transfer {
     }
 }
 
-/// Also when the task is aborted, no temporary file stays.
+/// Removes the temporary file, even if the task is aborted.
 struct RemoveOnDrop(Arc<dyn Disk>, PathBuf);
 
 impl Drop for RemoveOnDrop {
@@ -85,7 +85,7 @@ struct Incoming {
     steps: mpsc::Receiver<Step>,
     link: Arc<Link>,
     path: RemoveOnDrop,
-    /// Space that the disk had at the beginning, as far as it is known.
+    /// The disk's free space when the transfer began, if known.
     free: Option<u64>,
 }
 
@@ -101,7 +101,7 @@ impl Incoming {
         if self.registered.place.storage == Storage::Memory {
             return Some(Sink::Memory(Received::default()));
         }
-        // Not begun: it would take what space there is, to be given up, again and again.
+        // Refuse a snapshot that cannot fit. Otherwise every retry would fill the disk before it failed.
         let (disk, directory) = (self.path.0.clone(), self.registered.place.directory.clone());
         self.free = blocking(move || disk.free_bytes(&directory)).await.flatten().ok();
         if self.free.is_some_and(|free| free < self.begin.len) {
@@ -156,8 +156,10 @@ impl Incoming {
         }
     }
 
-    /// § The state machine renames the file into place, so its bytes must be on disk before that. Damage that it finds stops this node, and the transfer's
-    /// checksum says nothing of bytes that were damaged on the sender's disk: all who are sent them would stop.
+    /// Syncs and verifies the received file, then installs it. § The state machine renames the file into place, so it
+    /// must be on disk first. The state machine also stops the node if it finds damage. The transfer's checksum does
+    /// not detect damage on the sender's disk, so without verification such a file would stop every node that received
+    /// it.
     async fn finish(self, request: u64, file: Arc<dyn DiskFile>, len: u64) {
         let (disk, path) = (self.path.0.clone(), self.path.1.clone());
         match blocking(move || file.sync().and_then(|()| verify(&*disk, &path))).await.flatten() {
@@ -166,7 +168,7 @@ impl Incoming {
                 let file = SnapshotFile::new(self.path.1.clone(), len);
                 self.install(request, file).await;
             }
-            // What the error advises is for a file of this node's own.
+            // Do not log the error: its advice is meant for damage to this node's own files.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 self.fail(request, None, Refusal::SnapshotDamaged);
             }
@@ -185,7 +187,7 @@ impl Incoming {
         let path = &self.path.1;
         let refusal = if error.is_some_and(is_full) { Refusal::NoSpace } else { refusal };
         let (group, len) = (self.registered.group, self.begin.len);
-        // What did not fit although there was room for it at the beginning needs more than that.
+        // If the disk filled up although the announced size fitted, require a quarter more than was free.
         let needed = self.free.filter(|free| *free >= len).map_or(len, |free| free.saturating_add(free / 4));
         let is_crowded = error.is_some_and(is_crowded);
         if refusal != Refusal::NoSpace {
@@ -201,8 +203,9 @@ impl Incoming {
     }
 }
 
-/// What can be deleted to make room. § A node is taken in anew only when each group that it had a copy of has committed an entry without it
-/// (`raft/replication/peers.rs`), so the others have all that was acknowledged before.
+/// Advice on what can be deleted to make room. § The set-aside data is safe to delete. A node is readmitted only after
+/// each group that had a replica on it has committed an entry without it (`raft/replication/peers.rs`), so the other
+/// nodes have every write acknowledged before that.
 fn advice(set_aside: &Path) -> String {
     if !set_aside.is_dir() {
         return String::new();

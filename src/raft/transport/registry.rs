@@ -1,7 +1,7 @@
-//! The replicas of this node that take part, and how a frame reaches one.
+//! The local replicas that can receive frames, and how a frame reaches its replica.
 //!
-//! § Replica ids are never reused, and a frame names the one it is for: whatever was meant for an earlier replica of the
-//! same group on this node is refused here, before it can reach a Raft core.
+//! § Each frame names its target replica, and replica ids are never reused. A frame meant for an earlier replica of the
+//! same group on this node is therefore refused here, before it can reach a Raft core.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ use crate::raft::log::{Disk, Space};
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 
-/// What the transport asks of a Raft instance, whatever its state machine is.
+/// The operations that the transport needs from a Raft instance, independent of its state machine's type.
 pub trait RaftPort: Send + Sync + 'static {
     fn stream_append(
         &self,
@@ -44,10 +44,10 @@ pub trait RaftPort: Send + Sync + 'static {
         meta: SnapshotMeta,
         file: SnapshotFile,
     ) -> BoxFuture<'static, Option<SnapshotResponse<TypeConfig>>>;
-    /// Asks for a new snapshot, also where nothing was applied since the last one.
+    /// Requests a new snapshot, even if nothing was applied since the last one.
     fn build_snapshot(&self) -> BoxFuture<'static, ()>;
     fn last_log_id(&self) -> Option<LogId>;
-    /// The last entry that is applied here; `None` also if `vote` is that of a deposed leader.
+    /// The last entry applied here. `None` if there is none, or if `vote` belongs to a deposed leader.
     fn applied(&self, vote: &Vote) -> Option<LogId>;
     /// Whether the replica follows the leader of `vote`, and has renewed its promise not to vote at or after `since`.
     fn has_renewed(&self, _vote: Vote, _since: InstantOf<TypeConfig>) -> BoxFuture<'static, bool> {
@@ -122,24 +122,24 @@ where
     }
 }
 
-/// What a replica has on its node, as far as the transport needs it.
+/// The node's resources that the transport needs in order to serve a replica.
 pub struct ReplicaPlace {
     /// With `Storage::Memory`, received snapshots stay in memory.
     pub storage: Storage,
     pub disk: Arc<dyn Disk>,
     /// Received snapshots are written here until they are installed.
     pub directory: PathBuf,
-    /// Is told of those that do not fit.
+    /// Records the snapshots that do not fit on the disk.
     pub space: Arc<Space>,
-    /// What the node had before it became a new member; mostly not there.
+    /// The directory with the node's data from before it rejoined as a new member. Usually it does not exist.
     pub set_aside: PathBuf,
-    /// The last entry that a leader has called committed, whether it is here or not.
+    /// The last entry that a leader has reported as committed, whether or not this replica has it.
     pub heard_commit: Arc<Mutex<Option<LogId>>>,
-    /// Is told why the node must stop.
+    /// Receives the reason when the node must stop.
     pub failed: mpsc::Sender<String>,
 }
 
-/// A replica that takes part.
+/// A replica that can receive frames.
 pub struct Registered {
     pub group: GroupId,
     pub replica: ReplicaId,
@@ -160,7 +160,7 @@ impl Registered {
 
 struct Place {
     registered: Arc<Registered>,
-    /// Dropped with the place, it lets `Registered::gone` resolve.
+    /// Dropping this receiver resolves `Registered::gone`.
     _here: watch::Receiver<()>,
 }
 

@@ -1,5 +1,5 @@
-//! Sends a snapshot in chunks of one frame each, a few of them unacknowledged at a time. It is either a file and the
-//! entries behind it, or the live state of a replica in memory.
+//! Sends a snapshot in chunks of one frame each, with a few chunks in flight. The snapshot is either a file followed by
+//! later log entries, or the live state of an in-memory replica.
 
 use std::future::Future;
 use std::io;
@@ -30,17 +30,17 @@ use crate::raft::snapshot::{EntriesBehind, InMemory, LiveOutput, SnapshotFile, v
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::random;
 
-/// Together 2 MiB: enough for a fast link, and what entries of the same group wait behind at most.
+/// 2 MiB in total. That is enough for a fast link, and bounds how long the same group's entries wait behind chunks.
 pub const CHUNKS_IN_FLIGHT_MAX: usize = 8;
 const CHUNK_BYTES: usize = FRAGMENT_BYTES_MAX - SnapshotChunk::HEAD_BYTES;
-/// A chunk not acknowledged for so long means that the receiver's disk or task is stuck.
+/// If a chunk is not acknowledged within this time, the receiver's disk or task is stuck.
 const CHUNK_WAIT_MAX: Duration = Duration::from_secs(20);
-/// Installing reads the whole snapshot into memory there.
+/// Long, because the receiver reads the whole snapshot into memory to install it.
 const INSTALL_WAIT_MAX: Duration = Duration::from_secs(600);
 const QUEUE_RETRY_WAIT: Duration = Duration::from_millis(10);
-/// Between two looks whether a damaged snapshot was replaced, at least.
+/// The shortest interval between checks of whether a damaged snapshot has been replaced.
 const REPLACED_POLL: Duration = Duration::from_secs(1);
-/// Before a whole snapshot that arrived damaged is sent again.
+/// The pause before resending a snapshot that arrived damaged.
 const DAMAGED_PAUSE: Duration = Duration::from_secs(10);
 
 type SendError = StreamingError<TypeConfig>;
@@ -71,12 +71,12 @@ async fn send_all(
     }
     let behind_bytes = behind.as_ref().map_or(0, EntriesBehind::bytes);
     let covered = behind.as_ref().map_or(last, EntriesBehind::after);
-    // Not there: a newer snapshot replaced it, openraft asks for the current one and tries again.
+    // If the file is gone, a newer snapshot has replaced it. openraft then retries with the current one.
     let (disk, opening) = (network.disk().clone(), path.clone());
     let opened = blocking(move || disk.open(&opening)).await.flatten();
     let file = opened.map_err(|error| NetworkError::new(&error))?;
     let mut transfer = Transfer::begin(network, len + behind_bytes, vote, snapshot.meta).await?;
-    // Not for one that is away, or has no room: openraft tries for ever.
+    // Hold entries only once the transfer has begun: openraft retries for ever if the follower is down or has no room.
     let _hold = network.hold_entries_behind(covered);
     let mut source = Source { file, read: 0, len, behind };
     loop {
@@ -87,7 +87,7 @@ async fn send_all(
                 if source.is_in_file() {
                     replace_damaged(network, &vote, &path).await;
                 } else if let Some(leader) = network.leader(&vote) {
-                    // The log has let go of them, or cannot be read there: a newer snapshot needs them no more.
+                    // The later entries were purged or cannot be read. A newer snapshot does not need them.
                     tracing::info!(%error, path = %path.display(), "the entries behind a snapshot cannot be sent: it is written anew");
                     leader.port.build_snapshot().await;
                 }
@@ -104,15 +104,15 @@ async fn send_all(
 
 /// Sends a replica's state while it is encoded.
 ///
-/// The snapshot may end behind the entry `asked_at`, which openraft takes for its end. The follower then passes over the
-/// entries in between when it is sent them.
+/// The snapshot may extend past entry `asked_at`, which openraft believes to be its last. The follower then skips the
+/// entries in between when it receives them.
 async fn send_live(
     network: &PeerNetwork,
     vote: Vote,
     asked_at: u64,
     write: &(dyn Fn(LiveOutput) -> BoxFuture<'static, io::Result<()>> + Send + Sync),
 ) -> Result<SnapshotResponse<TypeConfig>, SendError> {
-    // Beginning a capture takes milliseconds, and openraft tries for ever.
+    // Check first, because starting a capture takes milliseconds and openraft retries for ever.
     if !network.is_connected() {
         return Err(unreachable(CallError::NotConnected));
     }
@@ -127,7 +127,7 @@ async fn send_live(
         }
         Ok((transfer, hold))
     };
-    // § The transfer is ended only after the writer has vouched for it.
+    // § End the transfer only after the writer has reported success.
     let ((), (transfer, _hold)) = try_join(writing, sending).await?;
     decode_answer(transfer.end().await)
 }
@@ -179,10 +179,10 @@ fn decode_answer(answer: Result<Bytes, CallError>) -> Result<SnapshotResponse<Ty
     codec::decode_rare(&answer.map_err(unreachable)?).map_err(|error| Unreachable::new(&error).into())
 }
 
-/// A file and the entries behind it, piece by piece.
+/// Reads a snapshot file and then the log entries that follow it, piece by piece.
 struct Source {
     file: Arc<dyn DiskFile>,
-    /// Bytes read of the file's `len`.
+    /// How many of the file's `len` bytes have been read.
     read: u64,
     len: u64,
     behind: Option<EntriesBehind>,
@@ -207,13 +207,14 @@ impl Source {
     }
 }
 
-/// After a refusal: returns when it may help to send a snapshot again. One that is damaged here is made anew from memory, which is whole.
+/// Called when a snapshot could not be read or was refused as damaged. Returns when it is worth sending again. If the
+/// local file is damaged, a new snapshot is first built from the intact state in memory.
 async fn replace_damaged(network: &PeerNetwork, vote: &Vote, path: &Path) {
     let mut is_told = false;
     loop {
         let (disk, looked, began) = (network.disk().clone(), path.to_owned(), Instant::now());
         let verified = blocking(move || verify(&*disk, &looked)).await.flatten();
-        // One that is gone was replaced; a sector that cannot be read is damage as well.
+        // A missing file has been replaced. An unreadable sector counts as damage.
         if !verified.is_err_and(|error| error.kind() != io::ErrorKind::NotFound && !is_crowded(&error)) {
             break;
         }
@@ -226,16 +227,16 @@ async fn replace_damaged(network: &PeerNetwork, vote: &Vote, path: &Path) {
             );
         }
         if let Some(leader) = network.leader(vote) {
-            // openraft forgets the request while it builds one: asked for again at the next look.
+            // openraft ignores the request while it is building a snapshot, so repeat it on every round.
             leader.port.build_snapshot().await;
         }
-        // A large file takes long to read, and longer to write.
+        // Wait longer for a large file, which is slow to verify and slower to rewrite.
         tokio::time::sleep(REPLACED_POLL.max(began.elapsed() * 10)).await;
     }
     if is_told {
         tracing::info!(path = %path.display(), "the damaged snapshot was replaced");
     } else {
-        // It was damaged on its way, or over there.
+        // The local file is intact, so the damage happened in transit or on the receiver.
         tokio::time::sleep(DAMAGED_PAUSE).await;
     }
 }
@@ -245,7 +246,7 @@ fn unreachable(error: CallError) -> SendError {
 }
 
 fn read(file: Arc<dyn DiskFile>, offset: u64, size: usize) -> impl FnOnce() -> io::Result<BytesMut> {
-    // Allocated by the caller's thread: each blocking thread would keep megabytes of such buffers for itself.
+    // Allocate on the caller's thread. Otherwise each blocking thread would retain megabytes of such buffers.
     let mut bytes = BytesMut::with_capacity(size);
     move || {
         bytes.resize(size, 0);
@@ -260,7 +261,7 @@ async fn call(network: &PeerNetwork, kind: Kind, body: Body, wait_max: Duration)
     enqueue(network, kind, body, wait_max).await?.await
 }
 
-/// Queues a frame, waiting for room if there is none; then its answer can be awaited.
+/// Queues a frame, waiting for room in the queue if necessary. The returned future yields the answer.
 async fn enqueue(
     network: &PeerNetwork,
     kind: Kind,

@@ -69,7 +69,7 @@ impl PeerStats {
         self.exported.frames_received.increment(1);
     }
 
-    /// A frame for a replica that is not here.
+    /// Counts a frame for a replica that is not on this node.
     pub fn frame_dropped(&self) {
         self.exported.frames_dropped.increment(1);
     }

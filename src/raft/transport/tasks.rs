@@ -21,7 +21,7 @@ impl Tasks {
         set.spawn_on(task, runtime);
     }
 
-    /// Waits for all tasks, which the caller has told to end; those that do not in time are aborted.
+    /// Waits for all tasks, which the caller has told to end. Aborts those that are still running after `wait_max`.
     pub async fn join(&self, wait_max: Duration) {
         let mut set = std::mem::take(&mut *self.set.lock());
         let joined = tokio::time::timeout(wait_max, async {

@@ -1,12 +1,13 @@
-//! Which of the messages that strangers can cause are logged: enough to find a wrong setting, not enough to fill a disk.
+//! Limits the log messages that unknown callers can cause: enough to diagnose a wrong setting, but not enough to fill a
+//! disk.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A text just logged is not logged again for so long; a refused node dials twice a second.
+/// The same text is not logged again for this long, since a refused node redials several times a second.
 const SAME_AFTER: Duration = Duration::from_secs(60);
-/// Nor is any other for so long: whoever dials chooses what is said of it.
+/// A different text must wait this long, since the caller can influence the text.
 const OTHER_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]

@@ -14,7 +14,7 @@ use crate::platform;
 use crate::tls::{self, Tls};
 
 const LISTEN_BACKLOG: i32 = 256;
-/// Unsent bytes the kernel holds per connection: what a control frame can have to wait behind besides one write.
+/// Limit on the kernel's unsent bytes per connection. A control frame waits behind at most this plus one write.
 const UNSENT_BYTES_MAX: u32 = 256 * 1024;
 
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -29,7 +29,7 @@ pub trait Wire: Send + Sync + 'static {
 }
 
 pub trait Listener: Send + Sync + 'static {
-    /// Port 0 in the configuration has become a real one.
+    /// The bound address, with port 0 resolved to the real port.
     fn local_address(&self) -> io::Result<SocketAddr>;
     fn accept(&self) -> BoxFuture<'_, io::Result<(Stream, SocketAddr)>>;
 }

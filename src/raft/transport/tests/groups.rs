@@ -53,7 +53,7 @@ async fn group(nodes: &[Node], voters: usize) -> Vec<Replica> {
     replicas
 }
 
-/// Elected is not enough: openraft refuses writes until a quorum has acknowledged the leader.
+/// Being elected is not enough: openraft refuses writes until a quorum has acknowledged the leader.
 fn leads(replica: &Replica) -> bool {
     replica.raft.as_leader().is_ok_and(|leader| leader.last_quorum_acked().is_some())
 }
@@ -78,7 +78,7 @@ async fn three_replicas_elect_replicate_and_transfer_leadership() {
     let replicas = group(&nodes, 3).await;
     let first = leader(&replicas).await;
 
-    // Many writers at once, so that appends are pipelined; sizes on all sides of the codec's and frames' limits.
+    // Concurrent writers make the appends pipelined. The sizes straddle the thresholds of the codec and the frames.
     let sizes = [1, 100, 5_000, 20_000, 300_000, 3_000_000];
     let writes = (0..300).map(|number| {
         let (raft, size) = (first.raft.clone(), if number < 12 { sizes[number % 6] } else { 64 });
@@ -133,7 +133,7 @@ async fn a_replica_that_fell_behind_gets_the_snapshot() {
     stop(nodes, replicas).await;
 }
 
-/// § It would stop each healthy replica that is sent it.
+/// § Otherwise the damaged snapshot would stop every healthy replica that received it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_is_damaged_on_the_leaders_disk_is_refused_and_made_anew() {
     let nodes = connected_nodes(2).await;
@@ -155,7 +155,7 @@ async fn a_snapshot_that_is_damaged_on_the_leaders_disk_is_refused_and_made_anew
     stop(nodes, replicas).await;
 }
 
-/// `raft/replication/new_replicas.rs` relies on it.
+/// `raft/replication/new_replicas.rs` relies on this behaviour of openraft.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_replica_gets_the_snapshot_when_no_more_than_the_first_entry_is_purged() {
     let nodes = connected_nodes(2).await;

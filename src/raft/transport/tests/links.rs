@@ -1,4 +1,4 @@
-//! Connections, frames and misbehaving peers, with replicas that only note what reaches them.
+//! Tests of connections, frames and misbehaving peers, with fake replicas that only record what reaches them.
 
 use futures_util::StreamExt;
 use openraft::EntryPayload;
@@ -27,7 +27,7 @@ use crate::raft::types::{Batch, Entry, LogId, Member, SnapshotMeta, TypeConfig, 
 const GROUP: GroupId = GroupId(1);
 const REPLICA: ReplicaId = ReplicaId(11);
 
-/// Notes what it is asked. Appends are answered when `gate` lets them.
+/// Records the calls that it receives. Each append is answered when `gate` has a permit.
 #[derive(Clone)]
 struct FakeReplica {
     calls: Arc<Mutex<Vec<&'static str>>>,
@@ -164,7 +164,7 @@ async fn check_nothing_newer_is_sent(known: u16, newer_question: u8) {
     let mut network = network.new_client(1, &Member { node: node_id(0) }).await;
     let mut newer_entry = append(1, 0);
     newer_entry.entries[0].payload = EntryPayload::Normal(Batch(newer.to_le_bytes().to_vec().into()));
-    // First the entry alone shows that the level has risen, then this node knows it.
+    // In the first case only the entry has the newer level. In the second, this node's own level has risen.
     for (node_level, request) in [(known, newer_entry), (newer, append(1, 0))] {
         let mut old = raw_of_version(&node, protocol).await.unwrap();
         until("connected", || node.seen.changes.lock().last() == Some(&(node_id(0), true))).await;
@@ -189,7 +189,7 @@ async fn a_peer_of_protocol_6_that_refuses_this_builds_hashes_is_dialled_again_w
     let old = Hello { hashes: BuildHashes { test_vector: 70, password: 90 }, ..hello(2, 6) };
     let mut streams = Vec::new();
     for is_accepted in [false, true] {
-        // As release 0.1 accepts a connection.
+        // Accept the connection as release 0.1 does.
         let (mut stream, _) = tokio::net::TcpListener::accept(&listener).await.unwrap();
         assert_eq!(handshake::read_hello(&mut stream).await.unwrap().hashes == old.hashes, is_accepted);
         stream.write_all(&[&old.encode()[..], &[u8::from(!is_accepted), 0, 0]].concat()).await.unwrap();
@@ -291,7 +291,7 @@ async fn a_replica_that_is_stuck_below_the_floor_is_given_up_and_one_above_it_is
     }
     let [waiting, full, above] = &mut clients[..] else { panic!("three") };
     let mut waiting = waiting.stream_append(futures_util::stream::iter([append(5, 100)]), option()).await.unwrap();
-    // The second of these finds the window full.
+    // The second append finds the window full.
     let large = futures_util::stream::iter([append(4, 40 << 20), append(5, 100)]);
     let mut full = full.stream_append(large, option()).await.unwrap();
     let give_up = async {
@@ -375,7 +375,7 @@ async fn a_node_without_space_takes_no_ops_but_heartbeats_votes_and_what_elects_
     let error = network.append_entries(append(2, 10), option()).await.unwrap_err();
     assert!(error.to_string().contains("no space"), "{error}");
     assert_eq!(fake.count(), 0);
-    // It is in the log already.
+    // This entry is already in the log, so it is accepted.
     network.append_entries(append(1, 10), option()).await.unwrap();
     let mut elects = append(2, 0);
     elects.entries[0].payload = EntryPayload::Blank;
@@ -385,7 +385,7 @@ async fn a_node_without_space_takes_no_ops_but_heartbeats_votes_and_what_elects_
     assert_eq!(fake.calls.lock().as_slice(), ["append", "append", "heartbeat", "vote"]);
 }
 
-/// § What is committed stays, unless an operator has accepted its loss.
+/// § Committed entries are never replaced, unless an operator has accepted their loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_has_others_in_place_of_applied_entries_is_not_followed() {
     let nodes = connected_nodes(2).await;
@@ -417,7 +417,7 @@ async fn a_leader_that_has_others_in_place_of_applied_entries_is_not_followed() 
     assert_eq!(fake.count(), 4);
 }
 
-/// Nobody is there; notes when it was asked.
+/// A wire that refuses every connection and records the time of each attempt.
 struct Nobody(Arc<Mutex<Vec<tokio::time::Instant>>>);
 
 impl Wire for Nobody {
@@ -453,7 +453,7 @@ async fn a_peer_is_dialled_where_it_was_named_to_be_and_where_it_says_that_it_is
         let (named, told) = if named_is_right { (right, 1) } else { (1, right) };
         node.transport.hear_address(peer.id, "127.0.0.1", told);
         assert!(node.transport.peers().is_empty(), "only of nodes that were named");
-        // Nothing runs between these two.
+        // There is no await between these two calls, so the dial loop sees both addresses.
         node.transport.set_peer(peer.id, "127.0.0.1", named);
         node.transport.hear_address(peer.id, "127.0.0.1", told);
         until("they are connected", || node.transport.is_connected(peer.id)).await;

@@ -17,7 +17,7 @@ pub(super) use crate::raft::transport::{AskReply, Receiver, Transport, Transport
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(20);
 
-/// What a node's layer above saw.
+/// Records the callbacks that the node layer receives.
 #[derive(Default)]
 pub(super) struct Seen {
     pub(super) known: Vec<NodeId>,

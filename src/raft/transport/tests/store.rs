@@ -1,4 +1,4 @@
-//! The least that openraft runs on: a log in memory, and a state machine that counts and concatenates nothing.
+//! Minimal storage for openraft: a log in memory, and a state machine that concatenates the batches.
 
 use std::fmt::Debug;
 use std::io;
@@ -107,7 +107,7 @@ impl RaftSnapshotBuilder<TypeConfig> for MemoryMachine {
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, SnapshotFile>> {
         let path = self.file();
         let mut machine = self.0.lock();
-        // As the real ones do: there is always a whole one in place.
+        // Write and then rename, like the real state machines, so that a complete snapshot is always in place.
         let written = path.with_extension("new");
         let mut writer = SnapshotWriter::create(&RealDisk, &written)?;
         writer.block(&machine.text)?;
