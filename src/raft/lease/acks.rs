@@ -1,10 +1,10 @@
-//! What each follower has acknowledged: when it last accepted this node's leadership, for the lease, and up to which entry, for the pace of appends
-//! (`transport/pace.rs`).
+//! Tracks what each follower has acknowledged: when it last accepted this node's leadership, which extends the lease,
+//! and up to which entry, which paces the appends (`transport/pace.rs`).
 //!
-//! § Counted here, where requests are sent, and not taken from openraft: `Leader::last_quorum_acked` credits an acknowledgement with
-//! the time of the newest request that ends at the same log id, also when that one was not answered yet, so a slow
-//! follower could be credited with a time after its last contact. What counts here is the time before the
-//! answered request itself was queued.
+//! § Acknowledgements are tracked here, where requests are sent, and not taken from openraft. Its
+//! `Leader::last_quorum_acked` dates an acknowledgement by the newest request that ends at the same log id, even if
+//! that request is still unanswered, so a slow follower could be credited with a time after its last contact. Here an
+//! acknowledgement is dated just before the answered request itself was queued.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,21 +17,21 @@ use crate::clock::Boottime;
 use crate::cluster::ReplicaId;
 use crate::raft::types::{LeaderId, StoredMembership};
 
-/// A disk that takes longer than this over one write counts as hung, and no longer as slow.
+/// A disk that takes longer than this for one write counts as hung, not merely slow.
 pub const DISK_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Of one group.
+/// The acknowledgements of one group's followers.
 #[derive(Debug, Default)]
 pub struct Acks(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     followers: BTreeMap<ReplicaId, Acked>,
-    /// As many followers as make a quorum with the leader. Entries go to them first.
+    /// The *front*: just enough followers to make a quorum with the leader. Entries are sent to them first.
     front: Vec<ReplicaId>,
-    /// Snapshots on their way.
+    /// The snapshots that are being sent, or were sent recently, by recipient.
     snapshots: BTreeMap<ReplicaId, Sent>,
-    /// Followers sync entries before they acknowledge them.
+    /// Whether followers sync entries before they acknowledge them.
     are_durable: bool,
     /// Followers that have lost entries which they had acknowledged.
     rolled_back: BTreeSet<ReplicaId>,
@@ -39,19 +39,19 @@ struct State {
 
 #[derive(Debug)]
 struct Sent {
-    /// Of the last entry that its file covers.
+    /// The index of the last entry that the snapshot's file covers.
     index: u64,
-    /// When it had arrived, or was given up.
+    /// When the transfer completed or was abandoned.
     ended: Option<Boottime>,
 }
 
-/// Entries behind a snapshot are kept for as long as this lives, and `HELD_AFTER` longer.
+/// Keeps the entries after a snapshot from being purged, until `HELD_AFTER` after this guard is dropped.
 pub struct Hold {
     acks: Arc<Acks>,
     replica: ReplicaId,
 }
 
-/// For the follower to be sent the first entries, upon which openraft keeps them itself.
+/// Time for replication to resume after a snapshot. From then on, openraft itself keeps the entries it is sending.
 const HELD_AFTER: Duration = Duration::from_secs(5);
 
 impl Drop for Hold {
@@ -65,19 +65,20 @@ impl Drop for Hold {
 #[derive(Debug, Clone, Copy)]
 struct Acked {
     leader: LeaderId,
-    /// Of the last request that the follower has answered with its disk up to date.
+    /// Send time of the last request that the follower has answered with its disk up to date.
     sent: Boottime,
-    /// Of the last request upon which the follower has promised not to vote. Never before `sent`.
+    /// Send time of the last request that renewed the follower's promise not to vote. Never earlier than `sent`.
     promised: Boottime,
     /// Index of the last entry of an accepted request; 0 before the first.
     last: u64,
-    /// Nanoseconds from sending entries to hearing that they were accepted, smoothed; `None` before the first.
+    /// Moving average of the nanoseconds from sending entries to their acknowledgement. `None` before the first.
     took: Option<u64>,
 }
 
-/// A follower that takes longer than this and twice the fastest's time together is of the front only if it has to be.
+/// A follower is slow if it takes longer than this plus twice the fastest follower's time. A slow follower joins the
+/// front only if the quorum needs it.
 const SLOW_NS: u64 = 2_000_000;
-/// The weight of one request in `took`, as a divisor.
+/// Each request has a weight of `1 / SMOOTHING` in the moving average `took`.
 const SMOOTHING: u64 = 8;
 
 impl Acked {
@@ -90,20 +91,20 @@ impl Acked {
 }
 
 impl Acks {
-    /// For a group that runs with this configuration.
+    /// Creates the tracker for a group that runs with this configuration.
     pub fn new(config: &openraft::Config) -> Self {
         Self(Mutex::new(State { are_durable: config.allow_log_reversion != Some(true), ..State::default() }))
     }
 
-    /// The last leader here that `replica` has acknowledged entries to, and the index of the last of them. The replica
-    /// must keep that entry for as long as it follows that leader.
+    /// The last local leader to which `replica` has acknowledged entries, and the highest index acknowledged. The
+    /// replica must keep that entry for as long as it follows that leader.
     pub fn last_durable(&self, replica: ReplicaId) -> Option<(LeaderId, u64)> {
         let state = self.0.lock();
         let acked = state.followers.get(&replica).filter(|acked| state.are_durable && acked.last > 0)?;
         Some((acked.leader, acked.last))
     }
 
-    /// `replica` lacks an entry that it must keep. True if that was not known yet.
+    /// Records that `replica` has lost an entry that it acknowledged. Returns true the first time.
     pub fn record_rollback(&self, replica: ReplicaId) -> bool {
         self.0.lock().rolled_back.insert(replica)
     }
@@ -112,7 +113,7 @@ impl Acks {
         self.0.lock().rolled_back.clone()
     }
 
-    /// Drops what `replica` has acknowledged, and that it was rolled back.
+    /// Forgets the acknowledgements of `replica`, and any record of its rollback.
     pub fn forget(&self, replica: ReplicaId) {
         let mut state = self.0.lock();
         state.followers.remove(&replica);
@@ -125,7 +126,8 @@ impl Acks {
         self.0.lock().snapshots.get(&replica).is_some_and(is_held)
     }
 
-    /// `replica` has accepted a request of `leader` that was sent at or after `sent` and ended with entry `last`, if it had any.
+    /// Records that `replica` has accepted a request from `leader`. The request was sent at or after `sent`, and `last`
+    /// is the index of its last entry, if it had entries.
     pub fn record(&self, replica: ReplicaId, leader: LeaderId, sent: Boottime, last: Option<u64>) {
         let took = last.map(|_| Boottime::now().saturating_since(sent).as_nanos() as u64);
         let mut state = self.0.lock();
@@ -143,8 +145,9 @@ impl Acks {
         }
     }
 
-    /// `replica` has answered a heartbeat while its disk is behind (`transport/heartbeats.rs`). § That counts only if it
-    /// has acknowledged `leader` before, and so has stored its vote; false otherwise.
+    /// Records that `replica` has answered a heartbeat while its disk is behind (`transport/heartbeats.rs`). § The
+    /// promise counts only if the replica has acknowledged `leader` before, which proves that its vote is stored.
+    /// Returns false otherwise.
     pub(crate) fn record_promise(&self, replica: ReplicaId, leader: LeaderId, sent: Boottime) -> bool {
         let mut state = self.0.lock();
         let Some(known) = state.followers.get_mut(&replica).filter(|known| known.leader == leader) else {
@@ -154,12 +157,13 @@ impl Acks {
         true
     }
 
-    /// Chooses whom entries go to first: of the other voters as many as make a quorum with the leader, in the order of `turns`, which is that of
-    /// `raft/group/leader_transfer.rs`: the first to stand for election should have the longest log. Not those that are slow to answer.
+    /// Chooses the front: just enough other voters to make a quorum with the leader. They are taken in the order of
+    /// `turns`, with slow followers last. That is the election order of `raft/group/leader_transfer.rs`, so the first
+    /// follower to stand for election has the longest log.
     pub fn form_front(&self, membership: &StoredMembership, mut turns: Vec<ReplicaId>) {
         let mut state = self.0.lock();
         let [voters] = membership.membership().get_joint_config().as_slice() else {
-            // Either set has its own quorum: all at once, for as long as the change takes.
+            // A joint membership needs a quorum of each set, so send to all followers at once until the change is done.
             state.front.clear();
             return;
         };
@@ -170,7 +174,7 @@ impl Acks {
         state.front = turns;
     }
 
-    /// How long the slowest of the front usually takes to accept entries; zero if that is not known.
+    /// How long the front's slowest follower usually takes to accept entries. Zero if unknown.
     pub fn front_takes(&self) -> Duration {
         let state = self.0.lock();
         let took = state.front.iter().filter_map(|replica| state.followers.get(replica)?.took);
@@ -182,13 +186,13 @@ impl Acks {
         self.0.lock().front.clone()
     }
 
-    /// A snapshot whose file covers entries up to `index` begins to be sent, with those behind it.
+    /// Records the start of sending a snapshot whose file covers entries up to `index`, and holds the later entries.
     pub fn hold(self: &Arc<Self>, replica: ReplicaId, index: u64) -> Hold {
         self.0.lock().snapshots.insert(replica, Sent { index, ended: None });
         Hold { acks: self.clone(), replica }
     }
 
-    /// The last entry that may be purged while snapshots are on their way; `None` if there are none.
+    /// The last entry that may be purged while snapshots are being sent. `None` if no snapshot holds entries.
     pub fn held(&self) -> Option<u64> {
         let now = Boottime::now();
         let mut state = self.0.lock();
@@ -196,12 +200,13 @@ impl Acks {
         state.snapshots.values().map(|sent| sent.index).min()
     }
 
-    /// This replica does not lead any more.
+    /// Clears the front. Called when this replica stops leading.
     pub fn dissolve_front(&self) {
         self.0.lock().front.clear();
     }
 
-    /// Up to which entry `leader` can commit without `follower`; `None` if that is of the front, or there is none.
+    /// The index up to which the whole front has acknowledged `leader`, and which can therefore commit without
+    /// `follower`. `None` if `follower` is in the front, or if there is no front.
     pub fn acked_without(&self, follower: ReplicaId, leader: LeaderId) -> Option<u64> {
         let state = self.0.lock();
         if state.front.contains(&follower) {
@@ -214,19 +219,20 @@ impl Acks {
         acked.min()
     }
 
-    /// For each follower that has acknowledged `leader`: how long ago the last request was sent that it has accepted.
-    /// § Promises do not count, so that a node whose disk hangs is given neither a leadership nor a vote.
+    /// For each follower that has acknowledged `leader`, the age of the last request that it accepted. § Promises do
+    /// not count, so a node whose disk hangs is not made a leader or a voter.
     pub fn ages(&self, leader: LeaderId) -> BTreeMap<ReplicaId, Duration> {
         let (state, now) = (self.0.lock(), Boottime::now());
         let acked = state.followers.iter().filter(|(_, acked)| acked.leader == leader);
         acked.map(|(replica, acked)| (*replica, now.saturating_since(acked.sent))).collect()
     }
 
-    /// A time at or after which a quorum of every voter set has acknowledged `leader`, who is `own`.
+    /// The latest time at or after which a quorum of every voter set has acknowledged `leader`, whose replica is `own`.
+    /// `None` if there is no such quorum, or if the leader is the sole voter.
     pub fn quorum(&self, leader: LeaderId, own: ReplicaId, membership: &StoredMembership) -> Option<Boottime> {
         let state = self.0.lock();
         let acked = |voter: &u64| match state.followers.get(&ReplicaId(*voter)) {
-            // It acknowledges itself at any time.
+            // The leader always counts as having acknowledged itself.
             _ if *voter == own.0 => Some(Boottime(u64::MAX)),
             Some(acked) if acked.leader == leader => Some(acked.promised),
             Some(_) | None => None,
@@ -240,13 +246,14 @@ impl Acks {
         quorums.min().flatten().filter(|time| *time != Boottime(u64::MAX))
     }
 
-    /// Whether a quorum has acknowledged `leader`, who is `own`, at or after `since`. A sole voter is one by itself.
+    /// Whether a quorum has acknowledged `leader`, whose replica is `own`, at or after `since`. A sole voter is a
+    /// quorum.
     pub fn confirm(&self, leader: LeaderId, own: ReplicaId, membership: &StoredMembership, since: Boottime) -> bool {
         let acked = self.quorum(leader, own, membership);
         membership.voter_ids().eq([own.0]) || acked.is_some_and(|acked| acked >= since)
     }
 
-    /// Whether a quorum has acknowledged `leader`, who is `own`, of late. A sole voter is one by itself.
+    /// Like `confirm`, for the period `within` before now.
     pub fn hears_quorum(
         &self,
         leader: LeaderId,

@@ -1,11 +1,12 @@
 //! The lease under which a leader answers reads without a round trip. Hot path.
 //!
-//! § The lease is one object per (term, leadership), swapped whole. A reader takes it, reads its values, then confirms: after a
-//! `fence(SeqCst)` it must find the same object, unrevoked and in time. Only the second check proves anything, since
-//! the process may have been paused between the first and the read.
+//! § The lease is one object per (term, leadership), replaced as a whole. A reader takes the lease, reads its values,
+//! and then confirms: after a `fence(SeqCst)` it must find the same object, unrevoked and unexpired. Only this second
+//! check proves anything, because the process may have been paused between the first check and the read.
 //!
-//! § Deadline: last quorum ack + 0.5 x the followers' lease (the election timeout's maximum), on CLOCK_BOOTTIME, which runs on
-//! while the machine sleeps. openraft counts acks on CLOCK_MONOTONIC, which does not, and too generously; ours are in `raft/lease/acks.rs`.
+//! § The deadline is the last quorum acknowledgement plus half of the followers' lease (the maximum election timeout).
+//! It is measured on CLOCK_BOOTTIME, which keeps running while the machine is suspended. openraft uses CLOCK_MONOTONIC,
+//! which does not, and dates acknowledgements too late, so `raft/lease/acks.rs` tracks them instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
@@ -24,7 +25,7 @@ const FOREVER: u64 = u64::MAX;
 #[derive(Debug)]
 pub struct Lease {
     leader: LeaderId,
-    /// Boot time in nanoseconds. Only ever raised, but for the end of an endless one.
+    /// Boot time in nanoseconds. It only ever rises, except when `end_endless` ends a sole voter's lease.
     deadline: AtomicU64,
     revoked: AtomicBool,
 }
@@ -33,11 +34,11 @@ pub struct Lease {
 #[derive(Debug, Default)]
 pub struct LeaseCell {
     lease: ArcSwapOption<Lease>,
-    /// The last that this replica has voted for.
+    /// The highest candidate that this replica has voted for.
     candidate: Mutex<Option<LeaderId>>,
 }
 
-/// A lease that held when it was taken. What was read under it counts only if `confirm` says so afterwards.
+/// A lease that was valid when it was taken. Values read under it may be used only if `confirm` then returns true.
 #[derive(Debug)]
 pub struct LeaseGuard<'a> {
     cell: &'a LeaseCell,
@@ -55,7 +56,7 @@ impl Lease {
 }
 
 impl LeaseCell {
-    /// Some if the lease holds now.
+    /// Returns a guard if the lease is valid now.
     pub fn get(&self) -> Option<LeaseGuard<'_>> {
         let lease = self.lease.load();
         lease.as_ref()?.holds().then_some(())?;
@@ -64,14 +65,14 @@ impl LeaseCell {
         Some(LeaseGuard { cell: self, lease })
     }
 
-    /// There is one, which may have run out.
+    /// Whether the cell has a lease, even an expired or revoked one.
     pub fn is_given(&self) -> bool {
         self.lease.load().is_some()
     }
 
-    /// Starts the lease of a leadership, or prolongs it. `until` of `None` is a sole voter's.
+    /// Starts or extends the lease of a leadership. `until` is `None` for a sole voter, whose lease has no deadline.
     pub fn extend(&self, leader: LeaderId, until: Option<Boottime>) {
-        // § A leadership that had no lease when this replica voted for another gets none afterwards.
+        // § After this replica has voted for a later candidate, its earlier leadership must not get a lease.
         let candidate = self.candidate.lock();
         if candidate.is_some_and(|candidate| candidate > leader) {
             return;
@@ -92,9 +93,9 @@ impl LeaseCell {
         }
     }
 
-    /// § Revoked before a transfer, whose vote overrides every lease, and stays so for the rest of the term: the object
-    /// is kept, marked, so that `extend` of the same leadership cannot bring it back. A leadership that had no lease yet gets
-    /// one that is revoked from the start.
+    /// § Revokes the lease for the rest of the term. This must precede a leadership transfer, whose election overrides
+    /// every lease. The revoked object stays in the cell, so that `extend` cannot revive the same leadership's lease. A
+    /// leadership with no lease yet gets one that is already revoked.
     pub fn revoke(&self, leader: LeaderId) {
         match self.lease.load().as_ref() {
             Some(lease) if lease.leader == leader => lease.revoked.store(true, Ordering::SeqCst),
@@ -105,7 +106,9 @@ impl LeaseCell {
         }
     }
 
-    /// § Before this replica's vote for `candidate` is known to anybody: whoever is elected with it serves writes that this lease knows nothing of.
+    /// § Revokes any lease that does not belong to `candidate`. This must happen before this replica's vote for
+    /// `candidate` is sent, because a leader elected with that vote serves writes that reads under the old lease would
+    /// miss.
     pub fn end_of_others(&self, candidate: LeaderId) {
         if planted::is(Bug::LeaseKeptAcrossTransfer) {
             return;
@@ -117,15 +120,15 @@ impl LeaseCell {
         }
     }
 
-    /// § The group has, or is about to have, other voters, who may elect another leader without asking this one: a lease
-    /// without end ends now, and the next quorum ack gives it a deadline.
+    /// § Ends a sole voter's endless lease. Called when the group has, or is about to have, other voters, which could
+    /// elect a leader without this replica. The next quorum acknowledgement gives the lease a deadline.
     pub fn end_endless(&self) {
         if let Some(lease) = self.lease.load().as_ref() {
             let _ = lease.deadline.compare_exchange(FOREVER, 0, Ordering::AcqRel, Ordering::Acquire);
         }
     }
 
-    /// This replica no longer leads.
+    /// Removes the lease. Called when this replica stops leading.
     pub fn clear(&self) {
         self.lease.store(None);
     }
@@ -134,7 +137,7 @@ impl LeaseCell {
 impl LeaseGuard<'_> {
     /// True if every value read since the guard was taken was read under the lease.
     pub fn confirm(self) -> bool {
-        // § The fence keeps the value reads before the checks.
+        // § The fence orders the reads of the values before the checks below.
         fence(Ordering::SeqCst);
         if planted::is(Bug::ReadUnconfirmed) {
             return true;
@@ -147,7 +150,7 @@ impl LeaseGuard<'_> {
     }
 }
 
-/// The share of the followers' lease that ours lasts: half leaves room for clocks that drift and for late timers.
+/// The length of the leader's lease: half of the followers' lease, which leaves room for clock drift and late timers.
 pub fn lease_of(election_timeout_max: Duration) -> Duration {
     election_timeout_max / 2
 }

@@ -1,7 +1,8 @@
-//! What the wall clocks of the other nodes say, which they tell with their hints (`News`).
+//! The other nodes' wall clocks, which they report with their hints (`News`).
 //!
-//! § One clock must not decide how late it is. A group whose replicas have all been restarted has no stamp that anybody saw in time, and takes the time
-//! from a wall clock: of the one machine whose clock is an hour ahead after a power cut, it would expire an hour's keys at once.
+//! § A single clock must not decide the time. When all replicas of a group have restarted, none of them received a
+//! stamp while it was current, so the group takes its time from the wall clock. If it trusted one machine whose clock
+//! was an hour ahead after a power cut, it would expire an hour's worth of keys at once.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +11,11 @@ use parking_lot::Mutex;
 use crate::clock::{Boottime, Timestamp};
 use crate::cluster::NodeId;
 
-/// Milliseconds by which the wall clock of each node that is connected is ahead of the boottime here; what the message took counts as behind.
+/// For each connected node, its wall clock minus this node's boot time, in milliseconds. Network delay makes a clock
+/// look slightly behind.
 ///
-/// § Not of the wall clock here, which may be turned before a node tells its own again: it would take them all along.
+/// § The offsets are not relative to this node's wall clock. If that were stepped, every peer's clock would seem to
+/// move with it until the peer's next report.
 #[derive(Debug, Default)]
 pub struct Walls(Mutex<BTreeMap<NodeId, i64>>);
 
@@ -25,14 +28,14 @@ impl Walls {
         self.0.lock().remove(&peer);
     }
 
-    /// Whether so many clocks of these nodes are known, beside this one's own.
+    /// Whether the clocks of at least `count` of these nodes are known. This node's own clock does not count.
     pub fn are_known(&self, mut nodes: impl Iterator<Item = NodeId>, count: usize) -> bool {
         let known = self.0.lock();
         count == 0 || nodes.by_ref().filter(|node| known.contains_key(node)).nth(count - 1).is_some()
     }
 
-    /// The wall clock that is in the middle of all known, this one's among them. Of an even number the earlier: what lives too long can be deleted, what has
-    /// expired does not come back.
+    /// The median of all known wall clocks, including this node's. With an even number it takes the earlier one,
+    /// because a key that lives too long can still be deleted, while an expired key cannot be restored.
     pub fn agreed(&self) -> Timestamp {
         self.agree(Timestamp::wall_now(), Boottime::now())
     }
@@ -65,7 +68,7 @@ mod tests {
             (&[0, 0], 0),
             (&[0, HOUR_MS], 0),
             (&[0, -HOUR_MS], 0),
-            // This node's own is the wrong one.
+            // This node's own clock is the wrong one.
             (&[HOUR_MS, HOUR_MS], 1),
             (&[-HOUR_MS, -HOUR_MS], -1),
             (&[HOUR_MS], 0),

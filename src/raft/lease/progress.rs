@@ -35,7 +35,7 @@ struct Entries {
 }
 
 impl Progress {
-    /// To be called before the entry's first op.
+    /// Marks `entry` as being applied. Call this before the entry's first op.
     pub fn begin(&self, entry: LogId) {
         self.entries.lock().begun = Some(entry);
     }
@@ -68,7 +68,7 @@ impl Progress {
         }
     }
 
-    /// As much of a leader's commit index as a follower may be told.
+    /// The leader's commit index, capped at what it has applied, which is the most that a follower may be told.
     pub fn commit_to_tell(&self, committed: Option<LogId>) -> Option<LogId> {
         if planted::is(Bug::FollowerAheadOfLeader) { committed } else { committed.min(self.applied()) }
     }
@@ -81,7 +81,7 @@ impl Progress {
         Ok(())
     }
 
-    /// Changes when an install begins or ends, and is odd in between.
+    /// A counter that rises when an install begins and when it ends, and so is odd during an install.
     pub fn installs(&self) -> u64 {
         self.installs.load(Ordering::SeqCst)
     }
@@ -97,7 +97,7 @@ impl Progress {
         (self.installs.load(Ordering::SeqCst) == before).then_some(result)
     }
 
-    /// Reads at `follower` wait for the entry `index`.
+    /// Records that reads at `follower` are waiting for entry `index`.
     pub fn note_awaited(&self, follower: ReplicaId, index: u64) {
         if self.awaited.lock().insert(follower, index) != Some(index) {
             self.awaited_changed.notify_waiters();

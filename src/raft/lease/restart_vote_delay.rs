@@ -1,8 +1,10 @@
-//! For how long a leader may count on this node's word after a restart: the longest election timeout under which it may have given it.
+//! Stores how long a leader may still rely on this node's promise not to vote after a restart. That is the longest
+//! election timeout under which the node may have made the promise.
 //!
-//! § A leader takes its lease from answers, and it lasts as they were given: a node that is started again with a shorter `election-timeout-max-ms` must not
-//! vote by that before the old one is over. So the timeout is in a file, the longer one before anything is answered under it, the shorter one only
-//! when the longer one is over.
+//! § A leader's lease rests on its followers' answers, and lasts as long as their timeout was when they answered. A
+//! node that restarts with a shorter `election-timeout-max-ms` must therefore not vote until the old timeout has
+//! passed. So the timeout is kept in a file. A longer value is stored before the node answers under it, and a shorter
+//! value only after the longer one has run out.
 
 use std::fs;
 use std::io;
@@ -13,12 +15,12 @@ use crate::raft::disk::{is_full, named, replace_file};
 
 const FILE_NAME: &str = "election-timeout-ms";
 
-/// The longer of this timeout and what was promised before; durable.
+/// Returns the longer of `timeout` and the stored timeout, and stores it durably.
 pub fn renew(directory: &Path, timeout: Duration) -> io::Result<Duration> {
     let before = read(directory)?;
     if before.unwrap_or_default() < timeout {
         match keep(directory, timeout) {
-            // Nothing was promised by another; a node must come up on a full disk, too.
+            // No earlier timeout is stored, and a node must be able to start on a full disk.
             Err(error) if before.is_none() && is_full(&error) => {
                 tracing::warn!(%error, "the election timeout cannot be kept: after a start with a shorter one this node may vote too soon");
             }
@@ -28,12 +30,12 @@ pub fn renew(directory: &Path, timeout: Duration) -> io::Result<Duration> {
     Ok(before.unwrap_or_default().max(timeout))
 }
 
-/// Longer than any lease that counts on an answer of this node from before it was started.
+/// How long a restarted node must not vote. This outlasts any lease that rests on an answer from before the restart.
 pub fn wait_after_restart(promised: Duration) -> Duration {
     promised.mul_f32(1.2)
 }
 
-/// From now on no more than this is promised.
+/// Stores `timeout` as the longest promise that this node has outstanding.
 pub fn keep(directory: &Path, timeout: Duration) -> io::Result<()> {
     replace_file(&directory.join(FILE_NAME), &[format!("{}\n", timeout.as_millis()).as_bytes()])
 }
