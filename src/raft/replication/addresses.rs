@@ -1,9 +1,11 @@
-//! Nodes that run at other addresses than the topology says: how they are found again, and how it gets to know.
+//! Finds nodes that run at a different address from the one in the topology, and updates the topology.
 //!
-//! While a node lacks the connection to a peer it tells nodes at their client ports who and where it is, and hears the same of them: where
-//! the topology says that its peers are, where it says that this node itself is (who took its place), and where the operator's list says.
-//! Either of the two then dials by its own rules. § What is told so is only where else to dial: the peers' handshake checks who is there,
-//! and the topology stays the only truth for clients and changes by the meta group alone.
+//! While a node has no connection to a peer, it calls other nodes at their client ports, and the two sides exchange
+//! their ids and addresses. It calls the peers' registered addresses, its own registered address (where another node
+//! may now run), and the addresses that the operator listed. Either side then dials by the usual rules.
+//!
+//! § An address learned this way is only another place to dial. The peer handshake checks who answers there. Clients
+//! are routed by the topology alone, which only the meta group changes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,31 +27,31 @@ use crate::raft::transport::inquire;
 use crate::tls::Tls;
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
-/// A connection that was lost for less is most likely made again by itself.
+/// A connection that has been down for less than this will most likely recover without a search.
 const MISSING_AFTER: Duration = Duration::from_millis(500);
 const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(500);
-/// While the same peers stay away. One that starts tells of itself at once.
+/// The pause grows to this while the same peers stay missing. A peer that starts announces itself at once.
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(5);
 const LISTED_WAIT_MAX: Duration = Duration::from_secs(600);
 const CALL_WAIT_MAX: Duration = Duration::from_secs(1);
 const CALLS_AT_ONCE: usize = 64;
-/// Longest host name of the DNS, and then some.
+/// The longest DNS host name, with some slack.
 const HOST_BYTES_MAX: usize = 255;
 
-/// What a node says of itself: the argument and the answer of `CLUSTER KVORUM HERE`, in postcard.
+/// A node's description of itself: the argument and the answer of `CLUSTER KVORUM HERE`, in postcard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Presence {
     cluster: ClusterId,
     node: NodeId,
-    /// As announced, whatever the topology says.
+    /// The address that the node announces, which may differ from the topology's.
     info: NodeInfo,
 }
 
-/// What every node will print and dial from now on.
+/// Checks that an address is well-formed, since every node will print and dial it once it is registered.
 pub(super) fn check_reachable(info: &NodeInfo) -> Result<(), String> {
     let host = &info.host;
     let is_host = (1..=HOST_BYTES_MAX).contains(&host.len()) && host.bytes().all(|byte| byte.is_ascii_graphic());
-    // § `.invalid` is the place of members that are nowhere: see `NodeInfo::unknown`.
+    // § `.invalid` is reserved for members whose address is unknown: see `NodeInfo::unknown`.
     let is_reserved = host.to_ascii_lowercase().ends_with(".invalid");
     if !is_host || is_reserved || host.contains([',', '@', '"']) || info.port == 0 || info.peer_port == 0 {
         return Err("refused: the address is none that clients and peers could connect to".to_owned());
@@ -57,7 +59,8 @@ pub(super) fn check_reachable(info: &NodeInfo) -> Result<(), String> {
     Ok(())
 }
 
-/// 127.0.0.1 is another machine for each that hears it, so of two nodes both announce it, or none.
+/// Requires that both nodes announce a loopback address or that neither does, since 127.0.0.1 means a different machine
+/// on every host.
 pub(super) fn check_same_side(newcomer: &NodeInfo, own: &NodeInfo) -> Result<(), String> {
     let is_loopback = |info: &NodeInfo| info.host.parse::<IpAddr>().ok().map(|ip| ip.is_loopback());
     let (Some(new), Some(known)) = (is_loopback(newcomer), is_loopback(own)) else { return Ok(()) };
@@ -72,17 +75,20 @@ pub(super) fn check_same_side(newcomer: &NodeInfo, own: &NodeInfo) -> Result<(),
     ))
 }
 
-/// A name that is none would be dialled by half of the peers only, and sent to all clients. It may be one in a moment, as a new pod's.
+/// Checks that the host name resolves. Otherwise the peers that have to dial this node could not, and all clients would
+/// be sent a useless name. The failure may be temporary, as with a new pod's name.
 pub async fn check_name(info: &NodeInfo) -> Result<(), String> {
     check_reachable(info)?;
     let found = tokio::net::lookup_host((info.host.as_str(), info.port)).await;
     found.map(drop).map_err(|error| format!("{} does not resolve ({error}): check --announce-host", info.host))
 }
 
-/// Err if this node runs already: where this directory says that it is registered, or where a peer does. To be asked before it listens itself.
+/// Fails if this node is already running, either at the address in this directory's topology or at the address that a
+/// peer has registered for it. Call this before the node starts listening.
 ///
-/// § A copy of a directory has its node's id, and so has what was left behind when a node moved. Beside the node it would vote and acknowledge as the same
-/// replicas, and each of the two lack what the other has promised. While that does not answer, a copy cannot be told from a node that has moved.
+/// § A copy of a data directory has the original node's id, and so does a directory that was left behind when a node
+/// moved. Running beside the original, the copy would vote and acknowledge as the same replicas, and each process would
+/// lack what the other had promised. If the original does not answer, a copy cannot be told from a node that has moved.
 pub async fn check_no_copy(record: &NodeRecord) -> Result<(), String> {
     check_no_copy_over(&Tls::default(), record).await
 }
@@ -102,7 +108,7 @@ pub async fn check_no_copy_over(tls: &Tls, record: &NodeRecord) -> Result<(), St
     let peers = topology.nodes().iter().filter(|(node, peer)| **node != own && peer.is_known());
     let asked: FuturesUnordered<_> =
         peers.take(CALLS_AT_ONCE).map(|(node, peer)| ask(*node, peer_address(peer))).collect();
-    // The first answer: no start is to wait for a peer that hangs.
+    // Take the first answer, so that a hung peer does not delay the start.
     let told = asked.filter_map(|answer| std::future::ready(answer.and_then(|(_, told)| told))).next().await;
     for address in told.into_iter().chain([peer_address(info)]).collect::<BTreeSet<_>>() {
         if ask(own, address.clone()).await.is_some_and(|(found, _)| found == own) {
@@ -114,8 +120,8 @@ pub async fn check_no_copy_over(tls: &Tls, record: &NodeRecord) -> Result<(), St
     Ok(())
 }
 
-/// Tells the cluster this node's present address while another one is registered. Runs until aborted: another node may still take the
-/// registered one.
+/// Proposes this node's current address whenever the topology has a different one. Runs until aborted, because another
+/// node may take over the registered address later.
 pub async fn announce_address(replication: Arc<Replication>) {
     let mut topologies = replication.newest_topologies();
     let (node, info) = (replication.node(), replication.announced().clone());
@@ -138,8 +144,8 @@ pub async fn announce_address(replication: Arc<Replication>) {
     }
 }
 
-/// Exchanges addresses with other nodes while there are peers without a connection. `listed` are client addresses that the operator has named.
-/// Runs until aborted.
+/// Exchanges addresses with other nodes while some peers have no connection. `listed` holds the client addresses that
+/// the operator has configured. Runs until aborted.
 pub async fn find_peers(replication: Arc<Replication>, listed: BTreeSet<Address>) {
     tokio::join!(warn_of_other_clusters(&replication, &listed), search(&replication, &listed));
 }
@@ -168,8 +174,9 @@ async fn search(replication: &Replication, listed: &BTreeSet<Address>) {
     }
 }
 
-/// A node that was started without its directory and without a list is a cluster of its own. The list alone does not bring it back.
-/// Asks until each that is no member has answered: it may start later. Not for ever: it may have been removed.
+/// Logs an error if a listed address belongs to another cluster. A node that was once started with no directory and no
+/// list has founded its own cluster, and giving it the list later does not bring it back. Each listed non-member is
+/// asked until it answers, since it may start late, but only for `LISTED_WAIT_MAX`, since it may have been removed.
 async fn warn_of_other_clusters(replication: &Replication, listed: &BTreeSet<Address>) {
     let (mut unheard, mut pause) = (Vec::from_iter(listed), SEARCH_PAUSE_MIN);
     let began = tokio::time::Instant::now();
@@ -192,7 +199,7 @@ async fn warn_of_other_clusters(replication: &Replication, listed: &BTreeSet<Add
     }
 }
 
-/// Who is at `address`, if it is a member of a cluster and answers.
+/// Exchanges presences with the node at `address`. `None` if it does not answer or is not in a cluster.
 async fn call(own: &Presence, caller: &Caller, address: &Address) -> Option<Presence> {
     let own = postcard::to_stdvec(own).expect("an address encodes");
     let answer = tokio::time::timeout(CALL_WAIT_MAX, caller.call(address, &[b"HERE", &own])).await;
@@ -205,7 +212,7 @@ impl Replication {
         Presence { cluster, node, info: self.announced().clone() }
     }
 
-    /// The node that answers at a client address, by whichever name, and the one that it announces.
+    /// The id and announced address of the node that answers at a client address, which may be another name for it.
     pub(super) async fn node_answering(&self, address: &Address) -> Option<(NodeId, Address)> {
         let found = match call(&self.presence(), &self.caller(), address).await {
             Some(member) => member,
@@ -230,7 +237,7 @@ impl Replication {
         places
     }
 
-    /// `is_trusted`: see [`Witness`].
+    /// Records where another node says it is. For `is_trusted`, see [`Witness`].
     fn hear_presence(&self, presence: &Presence, is_trusted: bool) {
         let Presence { cluster, node, info } = presence;
         let topology = self.newest_topology();
@@ -243,14 +250,16 @@ impl Replication {
         }
     }
 
-    /// Takes note of where the caller is, and answers where this node is. Both are encoded. `is_client`: the caller may send any command.
+    /// Records the caller's encoded presence and returns this node's. `is_client` is true if the caller is allowed to
+    /// send any command.
     pub fn exchange_presence(&self, caller: &[u8], is_client: bool) -> Result<Vec<u8>, String> {
         let caller = postcard::from_bytes(caller).map_err(|error| error.to_string())?;
         self.hear_presence(&caller, is_client);
         Ok(postcard::to_stdvec(&self.presence()).expect("an address encodes"))
     }
 
-    /// § Two nodes may announce one address, because one of them is wrong about its own: only that one gets it that answers there.
+    /// § Two nodes may announce the same address because one of them is misconfigured. An address that another node
+    /// holds is granted only to the node that actually answers there.
     pub(super) async fn check_address(&self, op: &MetaOp) -> Result<(), ProposeError> {
         let MetaOp::UpdateAddress { node, info } = op else { return Ok(()) };
         let address = info.address();

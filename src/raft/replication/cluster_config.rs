@@ -28,7 +28,7 @@ pub(super) const CHANGE_WAIT_MAX: Duration = Duration::from_secs(5);
 const STORE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A peer that does not answer in this time counts as unreachable.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How long a restarted node waits for its peers. Peers that are up connect within a fifth of this.
+/// How long a restarted node waits for its peers. Running peers connect within a fifth of this time.
 const START_WAIT_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
@@ -40,7 +40,8 @@ struct InForce {
     known: Option<ClusterConfig>,
     /// When `known` last changed.
     known_since: Option<Instant>,
-    /// What this node's flags change. They are in force here already, until the meta group has logged them.
+    /// The changes made by this node's flags. They already apply here, and are kept until the meta group has logged
+    /// them.
     flags: Option<ConfigChange>,
 }
 
@@ -102,8 +103,8 @@ impl Replication {
         let _ = tokio::time::timeout(START_WAIT_MAX, asking).await;
     }
 
-    /// Logs the flags given to [`Self::start_config`], for as long as that takes. Then it waits for `record`, which
-    /// comes before any CONFIG SET or REWRITE on this node.
+    /// Logs the flags given to [`Self::start_config`], retrying until that succeeds. It then awaits `record`, and only
+    /// after that may CONFIG SET or REWRITE run on this node.
     pub async fn commit_flags(&self, record: impl Future<Output = ()>) {
         let Some(flags) = self.config.0.lock().flags.clone() else { return record.await };
         while let Err(reason) = self.commit_config(&flags).await {
@@ -146,11 +147,11 @@ impl Replication {
         self.commit_config(&change).await.map_err(ConfigureError::Unknown)
     }
 
-    /// Comes before a change that a client asked for. The error says why the meta group commits nothing.
+    /// Checks that the meta group can commit, before a change that a client asked for. The error says why it cannot.
     pub(crate) async fn check_meta_quorum(&self) -> Result<(), String> {
         wait_until(CHANGE_WAIT_MAX, || self.is_founded()).await;
-        // § A leader without a quorum would keep the change in its log and commit it later. An entry without effect
-        // goes first, so that the usual failure changes nothing for certain.
+        // § A leader without a quorum would keep the change in its log and might commit it later. So a no-op entry goes
+        // first, and in the usual failure it is certain that nothing changed.
         let probe = self.config_change(ConfigSource::Founding, ConfigValues::new());
         self.propose_anywhere(&MetaOp::Configure(probe)).await?;
         // Just after the rise to level 2 there are no cluster-wide parameters yet whose version could be exchanged.
@@ -158,7 +159,7 @@ impl Replication {
         Ok(())
     }
 
-    /// True if a peer has lately told of a version that this node's replica of the meta group has not applied.
+    /// True if a peer has recently reported a version that this node's replica of the meta group has not applied.
     pub(super) fn awaits_change(&self) -> bool {
         let applied = self.newest_topology().config().map(ClusterConfig::version);
         let in_force = self.config.0.lock();
@@ -197,7 +198,8 @@ impl Replication {
             }
             tokio::time::sleep(POLL).await;
         };
-        // Also after a refusal: a client that is told that a library exists goes on to call it on any node.
+        // Spread the change even if the op was refused: a client told that a library exists may then call it on any
+        // node.
         self.learn_config(None);
         let mut told = BTreeSet::new();
         let tell_proxy = |proxy| tokio::time::timeout(STORE_WAIT_MAX, self.exchange_config(proxy));
@@ -206,8 +208,9 @@ impl Replication {
         Ok(outcome)
     }
 
-    /// § A restarted node serves before it has replayed the meta group's log, so a change has to be in the node file
-    /// when CONFIG SET returns. The coordinator publishes a topology only after it has written that file.
+    /// Waits until the known parameters are in the node file. § A restarted node serves before it has replayed the meta
+    /// group's log, so a change has to be in that file when CONFIG SET returns. The coordinator publishes a topology
+    /// with new parameters only after it has written the file.
     async fn wait_until_stored(&self) {
         let known = self.config.0.lock().known.as_ref().map(ClusterConfig::version);
         wait_until(STORE_WAIT_MAX, || self.topology().config().map(ClusterConfig::version) >= known).await;
@@ -234,7 +237,7 @@ impl Replication {
         true
     }
 
-    /// Puts the newest of the known parameters, the topology's and `heard` into force.
+    /// Puts the newest of three versions into force: the known parameters, the topology's, and `heard`.
     fn learn_config(&self, heard: Option<ClusterConfig>) {
         let topology = self.newest_topology();
         let newest = topology.config().into_iter().chain(&heard).max_by_key(|config| config.version());
@@ -262,7 +265,7 @@ impl Replication {
     }
 }
 
-/// False if the time ran out first.
+/// Polls until `condition` holds. Returns false if `wait_max` passes first.
 pub(super) async fn wait_until(wait_max: Duration, condition: impl Fn() -> bool) -> bool {
     let deadline = Instant::now() + wait_max;
     while !condition() {

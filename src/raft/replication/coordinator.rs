@@ -1,5 +1,6 @@
-//! The task that changes what `Replication` shows: it hears sightings of leaders, hints, connections and topologies, starts the replicas that
-//! the topology puts here, and stops those that it takes away. What it knows of leaders, and the route table that comes of it, are in `leaders.rs`.
+//! The task that updates the state in `Replication`. It receives leader sightings, hints, connection changes and
+//! topologies. It starts the replicas that the topology assigns to this node, and stops those that it removes.
+//! `leaders.rs` tracks the leaders and builds the route table.
 
 mod leaders;
 
@@ -30,13 +31,13 @@ use crate::raft::replication::recovery::Recovery;
 use crate::raft::transport::Transport;
 use crate::tls::Tls;
 
-/// Hints are sent at every change, and this often for peers that missed one.
+/// Hints are sent at every change, and also at this interval for peers that missed one.
 const HINT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Between looks at replicas that have yet to apply their logs: others learn at once when they may lead.
+/// How often replicas that are still applying their logs are checked, so that peers soon learn when they can lead.
 const LATE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long the connection to a node that was removed stays.
+/// How long the connection to a removed node is kept open.
 const PARTING: Duration = Duration::from_secs(3);
 
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,14 +47,14 @@ pub struct Start {
     pub file: NodeFile,
     /// An earlier process has run as this member.
     pub is_restart: bool,
-    /// Where this node is.
+    /// The address that this node announces.
     pub announced: NodeInfo,
     pub topology: Topology,
     pub seed: ReplicaSeed,
     pub transport: Transport,
     pub tls: Tls,
     pub parameters: Arc<ConfigTable>,
-    /// Where replicas run, in turn.
+    /// The runtimes across which the replicas are spread.
     pub runtimes: Vec<Handle>,
     pub sightings: mpsc::Receiver<LeaderSighting>,
     /// Hints from peers, encoded.
@@ -62,7 +63,7 @@ pub struct Start {
     pub connections: mpsc::Receiver<(NodeId, bool)>,
 }
 
-/// Owns the replicas; see the module's text.
+/// Owns this node's replicas; see the module documentation.
 pub struct Coordinator {
     replication: Arc<Replication>,
     meta: MetaReplica,
@@ -70,27 +71,27 @@ pub struct Coordinator {
     replicas: BTreeMap<GroupId, (ReplicaId, Replica)>,
     hints: Hints,
     leads: BTreeSet<GroupId>,
-    /// Peers whose connection was lost a moment ago.
+    /// Peers whose connection was lost recently, and when.
     lost: BTreeMap<NodeId, Instant>,
-    /// Nodes that neither this one nor any that it hears has a connection to, for long.
+    /// Nodes that have long been disconnected from this node, and that no connected peer reaches either.
     gone: BTreeSet<NodeId>,
     leaderless: BTreeMap<GroupId, Instant>,
-    /// Those of them that the log tells of.
+    /// The groups in `leaderless` for which a warning has been logged.
     leaderless_told: BTreeSet<GroupId>,
-    /// Peers that were members until a moment ago.
+    /// Peers that were recently removed from the cluster, and when.
     parting: BTreeMap<NodeId, Instant>,
     start: StartRest,
-    /// Replicas that are still being started, so that one slow snapshot does not hold up the rest.
+    /// Groups whose replica is still starting. Starts run concurrently, so one slow snapshot does not delay the rest.
     starting: BTreeSet<GroupId>,
-    /// Groups whose replica here was stopped while the process went on, and when.
+    /// Groups whose local replica was stopped during this process's life, and when.
     stopped: BTreeMap<GroupId, Instant>,
-    /// What replicas have seen that this task has yet to hear of.
+    /// Sightings from replicas that this task has not yet registered as started.
     early: BTreeMap<GroupId, LeaderSighting>,
     proposals: JoinSet<()>,
     log_checked: Instant,
-    /// The newest topology is to be taken when the disk has space for it.
+    /// The newest topology could not be written to a full disk, and must be tried again.
     untaken: bool,
-    /// The node file has another owner of some slot than the topology here.
+    /// The topology in use has slot owners that are not yet in the node file.
     unwritten: bool,
     started: (mpsc::Sender<StartedReplica>, mpsc::Receiver<StartedReplica>),
 }
@@ -106,7 +107,7 @@ struct StartRest {
 
 type StartedReplica = (GroupId, ReplicaId, io::Result<Replica>);
 
-/// Replicas that may be starting at once; more wait for a place in the channel.
+/// Capacity of the channel for started replicas. Further replicas wait for room in it.
 const STARTING_MAX: usize = 64;
 
 pub(super) fn all_groups(topology: &Topology) -> impl Iterator<Item = GroupId> {
@@ -136,7 +137,7 @@ impl Coordinator {
         let (node, topology) = (file.record.node, Arc::new(topology));
         let replica = topology.meta_replica_on(node).ok_or_else(no_longer_member)?;
         set_peers(&transport, &topology);
-        // § The founder alone begins the meta group, and does so after a crash in between if its log is still empty.
+        // § Only the founder initializes the meta group. After a crash it does so again if its log is still empty.
         let plan = file.plan().cloned();
         let founding = plan.iter().find(|plan| plan.founder() == node).map(|_| founding_of_meta(&topology, replica));
         let meta = MetaReplica::start(&seed, &runtimes[0], replica, topology.clone(), founding).await?;
@@ -209,7 +210,7 @@ impl Coordinator {
     /// Runs until `stop` changes, then stops every replica.
     pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
         let mut topologies = self.meta.state.topology();
-        // One applied before this line is taken too.
+        // Also take a topology that was applied before this subscription.
         topologies.mark_changed();
         let mut interval = tokio::time::interval(HINT_INTERVAL);
         let mut late_interval = tokio::time::interval(LATE_INTERVAL);
@@ -241,7 +242,7 @@ impl Coordinator {
                     }
                 }
                 _ = late_interval.tick(), if self.replication.is_late() => self.look_again(),
-                // Leaders refuse writes only when they know that a majority is short.
+                // Announce low disk space at once: a leader refuses writes only when it knows that a majority is short.
                 () = room.lowered() => self.replication.announce(),
                 Some(sighting) = self.start.sightings.recv() => self.learn_sighting(sighting),
                 Some((from, bytes)) = self.start.hint_messages.recv() => self.learn_news(from, &bytes),
@@ -262,7 +263,7 @@ impl Coordinator {
         self.meta.stop().await;
     }
 
-    /// The meta log's first op is the plan. Whichever founding node leads proposes it until it is applied.
+    /// The founding plan is the meta log's first op. Whichever founding node leads proposes it until it is applied.
     fn propose_founding(&mut self) {
         if self.meta.state.is_founded() {
             self.plan = None;
@@ -280,8 +281,9 @@ impl Coordinator {
         while self.proposals.try_join_next().is_some() {}
     }
 
-    /// A segment of the log stays until every group is purged past it, and a quiet group, the meta group above all, would hold them all: when there are
-    /// more than busy groups keep by themselves, those that hold the oldest let go of them.
+    /// Keeps the shared log within its size limit. A segment stays until every group is purged past it, so a quiet
+    /// group, above all the meta group, would pin every segment. When the log is longer than the busy groups alone
+    /// would keep it, the groups that pin the oldest segments are made to release them.
     fn release_log(&mut self) {
         if self.log_checked.elapsed() < LOG_CHECK_INTERVAL {
             return;
@@ -292,10 +294,12 @@ impl Coordinator {
         let data_bytes = |replica: &Replica| replica.group.keyspace().counters().bytes;
         let all_data: u64 = self.replicas.values().map(|(_, replica)| data_bytes(replica)).sum();
         let usual = retention::log_bytes_of(self.replicas.len(), seed.log_bytes_max);
-        // § On a disk that is short of space, which the log alone may have filled, it is no longer than the snapshots that take its place.
+        // § When the disk is short of space, which the log alone may have caused, the log is limited to the size of the
+        // snapshots that would replace it.
         let is_short = seed.space.is_short();
         let bytes_max = if is_short { usual.min(all_data) } else { usual };
-        // A follower that is sent a snapshot needs what is behind it, though not however long that is.
+        // A follower that is sent a snapshot needs the entries after it. They are held, but only up to this larger
+        // limit.
         let overdue = seed.log.pins(usual.saturating_add(all_data.saturating_mul(2)));
         let mut granted = 0u64;
         for pin in seed.log.pins(bytes_max) {
@@ -311,7 +315,8 @@ impl Coordinator {
             } else if pin.snapshot > pin.purged {
                 true
             } else {
-                // § All that are written now are to fit, not each of them. One that does not keeps no smaller one from it.
+                // § All snapshots started in this round must fit together. A snapshot that does not fit is skipped, and
+                // smaller ones may still be written.
                 let wanted = granted.saturating_add(data_bytes(replica));
                 let fits = seed.space.holds_snapshots_of(wanted);
                 granted = if fits { wanted } else { granted };
@@ -323,21 +328,23 @@ impl Coordinator {
         }
     }
 
-    /// § What is committed is known only to replicas that run: after a restart without a quorum it could not be applied, and, if it is more than is written
-    /// again, would hold all later segments for as long as the others are away.
+    /// § Snapshots the groups that have long been leaderless. The commit index is known only in memory, so after a
+    /// restart without a quorum their entries could not be applied. If those entries were too many to rewrite, they
+    /// would pin all later segments for as long as the other nodes were away.
     fn cover_leaderless(&mut self) {
         for (_, replica) in self.leaderless_told.iter().filter_map(|group| self.replicas.get(group)) {
             let (group, log) = (replica.group.clone(), &replica.group.log);
             let covers_more =
                 group.state().applied_id().is_some_and(|applied| log.snapshot_index() < Some(applied.index));
             if covers_more && log.bytes_since_snapshot() > WRITTEN_AGAIN_MAX && !self.start.seed.space.is_short() {
-                // openraft forgets the request while it builds one: asked for again at the next look.
+                // openraft ignores the request while it is building a snapshot, so it is repeated at the next check.
                 self.proposals.spawn(async move { drop(group.raft().trigger().snapshot().await) });
             }
         }
     }
 
-    /// Removes what is left of replicas that the topology took away, now, before a crash, or while this node was down.
+    /// Deletes the logs and directories of replicas that the topology has removed, whether just now, before a crash, or
+    /// while this node was down.
     fn forget_removed(&mut self) {
         let topology = self.replication.topology.load_full();
         let mut kept: BTreeSet<(GroupId, ReplicaId)> = topology.replicas_on(self.replication.node).collect();
@@ -347,7 +354,7 @@ impl Coordinator {
         for directory in retention::forget_others(&seed.log, &seed.data_directory, &kept, &self.starting) {
             self.proposals.spawn(async move {
                 let removed = directory.clone();
-                // Tried again at the next change or start.
+                // A failure is retried at the next topology change or start.
                 if let Err(error) = blocking(move || retire_replica(&removed)).await.flatten() {
                     tracing::warn!(%error, directory = %directory.display(), "a removed replica's directory stays");
                 }
@@ -365,11 +372,12 @@ impl Coordinator {
     async fn take_topology(&mut self, topology: Arc<Topology>) {
         self.replication.drop_forgotten_proxies();
         if !topology.proxies().is_empty() {
-            // The news carries the epoch, by which proxies know that there is a topology to copy.
+            // The news carries the epoch, which tells proxies that there is a new topology to copy.
             self.replication.announce();
         }
-        // § Replicas are started and stopped only by what the file says. Slots are not: their groups know what they own, and who asks for one is sent on.
-        // The file follows; clients of a slot that has moved do not wait for it, nor for a disk that is full.
+        // § Replicas are started and stopped only by a topology that is in the node file. A change of slots alone need
+        // not wait for the file, because each group knows which slots it owns and redirects requests for others. The
+        // file is written later, so clients of a moved slot wait neither for the write nor for a full disk.
         if topology.differs_in_slots_alone(&self.replication.topology.load()) {
             self.unwritten = true;
             self.replication.topology.store(topology);
@@ -382,12 +390,13 @@ impl Coordinator {
         }
         self.part();
         self.hints.forget_dissolved(&topology);
-        // § Nothing is removed that the file still names: the next start would bring it back empty, under its old id.
+        // § Write the file before removing any replica. If the file still named a removed replica, the next start would
+        // bring it back empty under its old id.
         if !self.write_down(topology.clone()).await {
             return;
         }
         if topology.node(node).is_none() {
-            // It goes on by the last topology that it is in until it has stopped.
+            // This node was removed. Until it stops, it keeps using the last topology that included it.
             return self.replication.mark_removed();
         }
         self.start.seed.level.fetch_max(topology.level(), Ordering::Relaxed);
@@ -397,7 +406,8 @@ impl Coordinator {
         self.publish();
     }
 
-    /// Writes the node file. False if it could not: on a full disk that is tried again, else the node stops.
+    /// Writes the node file, and returns false if that fails. A full disk is retried later; any other error stops the
+    /// node.
     async fn write_down(&mut self, topology: Arc<Topology>) -> bool {
         let file = self.start.file.clone();
         let written = blocking(move || file.lock().update_topology(&topology)).await;
@@ -418,7 +428,8 @@ impl Coordinator {
         true
     }
 
-    /// A node that was removed is to hear of it: the entry that says so comes by the connection that is about to end.
+    /// Drops removed peers after `PARTING`. The delay lets a removed node receive the entry that tells it of its
+    /// removal.
     fn part(&mut self) {
         let transport = &self.replication.transport;
         self.parting.retain(|node, since| {
@@ -435,8 +446,9 @@ impl Coordinator {
         let _ = self.start.seed.failed.try_send(reason);
     }
 
-    /// Stops replicas that the topology no longer puts here, and those that it has named initializer since they were started: they begin their group
-    /// as they are started again; see `GroupInfo::initializer`.
+    /// Stops the replicas that the topology no longer assigns to this node. Also stops an empty replica that has since
+    /// been named its group's initializer, so that it initializes the group when it restarts; see
+    /// `GroupInfo::initializer`.
     async fn stop_outdated(&mut self) {
         let topology = self.replication.topology.load_full();
         let wanted = self.replication.runnable_replicas(&topology);
@@ -461,13 +473,14 @@ impl Coordinator {
             let stopped = replica.group.clone();
             replica.stop().await;
             self.stopped.insert(group, Instant::now());
-            // Millions of keys take a while to free.
+            // Freeing millions of keys takes a while, so do it on a blocking thread.
             self.proposals.spawn(blocking(move || drop(stopped)).map(drop));
         }
         self.forget_removed();
     }
 
-    /// Starts the replicas that the topology puts here, and confirms fences. To be called after `stop_outdated`.
+    /// Starts the replicas that the topology assigns to this node, and publishes which fenced groups have stopped here.
+    /// Call this after `stop_outdated`.
     fn arrange_replicas(&mut self) {
         let topology = self.replication.topology.load_full();
         let is_stopped = |group: &GroupId| {
@@ -485,7 +498,8 @@ impl Coordinator {
             let founding = Founding { initializer: info.initializer, members: info.founding.clone() };
             let runtime = self.start.runtimes[group.0 as usize % self.start.runtimes.len()].clone();
             let (mut seed, started) = (self.start.seed.clone(), self.started.0.clone());
-            // § A leader may count on what the replica told it until it was stopped.
+            // § A leader's lease may rest on answers given until the replica stopped, so the vote delay counts from
+            // then.
             seed.started = self.stopped.remove(&group).unwrap_or(seed.started);
             let secret = HashSecret(topology.hash_secret());
             let target = runtime.clone();
@@ -511,7 +525,8 @@ impl Coordinator {
                 if let Some(sighting) = self.early.remove(&group).filter(|sighting| sighting.replica == id) {
                     self.learn_sighting(sighting);
                 }
-                // The topology may have moved on meanwhile, even to another replica of the same group here.
+                // The topology may have changed during the start, and may even assign another replica of the group
+                // here.
                 self.stop_outdated().await;
                 self.arrange_replicas();
                 self.publish();

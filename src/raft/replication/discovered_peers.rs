@@ -13,33 +13,34 @@ pub(super) struct Members {
     pub nodes: BTreeMap<NodeId, NodeInfo>,
 }
 
-/// A node that may know more.
+/// A node that may have a newer topology than this one.
 #[derive(Debug)]
 pub(super) struct Witness {
-    /// For clients.
+    /// Its client address.
     pub address: Address,
-    /// False: it is known of only by the call of one that protected mode keeps out.
+    /// False if the node is known only from a caller that protected mode keeps out.
     pub is_trusted: bool,
 }
 
 /// What this node has heard of members that its topology lacks, or has at another address.
 #[derive(Debug, Default)]
 pub(super) struct Hearsay {
-    /// The last one that was met, until it is asked.
+    /// The last node met that the topology lacks or lists elsewhere. It is cleared when that node is asked.
     pub stranger: Option<Witness>,
-    /// Those of a newer topology.
+    /// The members of a newer topology that differ from this node's.
     pub news: Option<Members>,
-    /// Of the witness that has told them.
+    /// Whether the witness that reported `news` is trusted.
     pub is_trusted: bool,
 }
 
 impl Hearsay {
-    /// For clients.
+    /// The client addresses of the members in `news`.
     pub fn addresses(&self) -> impl Iterator<Item = Address> + '_ {
         self.news.iter().flat_map(|members| members.nodes.values()).map(NodeInfo::address)
     }
 
-    /// What is heard next takes the place of the news if it ranks higher. An outsider may claim any epoch.
+    /// A later report replaces `news` only if it ranks higher. Trust ranks first, since an outsider can claim any
+    /// epoch.
     pub fn rank(&self) -> Option<(bool, Epoch)> {
         self.news.as_ref().map(|members| (self.is_trusted, members.epoch))
     }

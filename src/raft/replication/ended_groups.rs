@@ -25,7 +25,7 @@ struct LiveGroups {
     /// The groups that exist and are not fenced. Any other group below `next` has ended for good.
     groups: BTreeSet<GroupId>,
     next: GroupId,
-    /// No other member knows more than this one.
+    /// The answer is from the meta leader, so no other member has newer information.
     is_from_meta_leader: bool,
 }
 
@@ -42,7 +42,7 @@ impl Replication {
         postcard::to_stdvec(&live).expect("numbers encode")
     }
 
-    /// To be called before the data replicas start.
+    /// Asks the members which of this node's groups have ended. Call this before the data replicas start.
     pub(crate) async fn learn_ended_groups(&self) {
         let (topology, caller) = (self.topology(), &self.caller());
         if topology.level() < DISK_RESET_LEVEL || topology.storage() == Storage::Memory {

@@ -21,11 +21,12 @@ const CHANGE_WAIT_MAX: Duration = Duration::from_secs(5);
 const STATUS_WAIT_MAX: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Each is safe to repeat.
+/// A change to the following of a Redis. Each change is idempotent.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum FollowChange {
     Start(FollowSource),
-    /// Like `Start`, unless the cluster has ever followed. § A line left in redis.conf must not undo the cut-over.
+    /// Like `Start`, but ignored if the cluster has ever followed. § A line left in redis.conf must not undo the
+    /// cut-over.
     StartOnce(FollowSource),
     End,
 }
@@ -58,7 +59,7 @@ impl Replication {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         };
-        // The next ROLE at this node goes by its own replica.
+        // Wait for the local replica, because the next ROLE on this node reads from it.
         let is_known = |group: Arc<Group>| group.read_following(|following| following.generation) >= generation;
         wait_until(STATUS_WAIT_MAX, || self.first_replica().is_none_or(is_known)).await;
         Ok(())
@@ -78,7 +79,7 @@ impl Replication {
         self.first_replica()?.follow_status()
     }
 
-    /// Returns the generation that has the change.
+    /// Makes the change as the group's leader. Returns the generation that includes it.
     pub(super) async fn change_following_here(&self, body: &[u8]) -> Result<u64, FollowError> {
         let (Route::Local(group), Ok(change)) = (self.route(first_key_slot()), postcard::from_bytes(body)) else {
             return Err(FollowError::Unknown);
@@ -119,7 +120,7 @@ impl Replication {
         self.group(self.routes.load().group_of(first_key_slot())?)
     }
 
-    /// `None` unless another node leads that group and answers.
+    /// Asks the leader of the group that would follow. `None` unless another node leads it and answers.
     async fn ask_leader<T: serde::de::DeserializeOwned>(&self, kind: Ask, body: &[u8], wait: Duration) -> Option<T> {
         let leader = self.leader_of(first_key_slot())?;
         postcard::from_bytes(&self.ask(leader, kind, body, wait).await.ok()?).ok()

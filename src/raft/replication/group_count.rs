@@ -36,12 +36,12 @@ impl Replication {
         let unknown =
             |reason| format!("the meta group did not confirm the change, so it may or may not happen ({reason})");
         self.propose_anywhere(&op).await.map_err(unknown)?;
-        // It is committed even if this node's replica of the meta group is slow.
+        // A timeout is ignored: the change is committed even if this node's replica of the meta group is slow.
         wait_until(CHANGE_WAIT_MAX, || self.topology().has_set_groups(request)).await;
         Ok(())
     }
 
-    /// Keeps the topology's record of this node's `--cluster-enabled` true. Runs until aborted.
+    /// Keeps the topology's record of this node's `--cluster-enabled` up to date. Runs until aborted.
     pub async fn record_mode(self: Arc<Self>, is_plain: bool) {
         let (node, mut topologies) = (self.node, self.newest_topologies());
         let is_wrong =
@@ -64,12 +64,12 @@ pub(super) fn group_count_status(topology: &Topology) -> GroupCountStatus {
     }
 }
 
-/// § With more nodes than replicas, another count can put more of the data on one node. That must not evict keys.
-/// `planned` has the new count, and still the old groups. `memories` are those of the nodes that answered.
+/// § With more nodes than replicas, a different group count can put more data on one node, and that must not evict
+/// keys. `planned` has the new count but still the old groups. `memories` come from the nodes that answered.
 fn check_memory(planned: &Topology, memories: &[NodeMemory]) -> Result<(), String> {
     let nodes = planned.staying().count().max(1);
     let copies = nodes.min(planned.settings().replicas as usize);
-    // The part of all data that the fullest node holds.
+    // The fraction of all data that the fullest node holds.
     let share = |groups: usize| (groups * copies).div_ceil(nodes) as f64 / groups as f64;
     let (before, after) = (share(planned.groups().len()), share(planned.target_group_count()));
     let mean_bytes = memories.iter().map(|memory| memory.used_bytes as f64).sum::<f64>() / memories.len() as f64;

@@ -1,4 +1,4 @@
-//! Handing leaderships over: to whom, and all at once when a node stops.
+//! Transferring leaderships: choosing the successor, and transferring all of them when a node stops.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::raft::group::{Group, Heir, Leaderships, MembershipStatus, TransferErr
 use crate::raft::replication::handle::Replication;
 
 impl Replication {
-    /// Tries one voter elsewhere after the other, the best first, on nodes that suit.
+    /// Transfers a group's leadership to another voter that `suits` accepts, trying the best candidates first.
     pub async fn hand_over(&self, group: Arc<Group>, deadline: Instant, suits: impl Fn(&Heir) -> bool) {
         let mut heirs = self.heirs(group.id(), group.replica(), &self.membership(&group));
         heirs.retain(suits);
@@ -18,8 +18,8 @@ impl Replication {
         hand_over(group, heirs, deadline).await;
     }
 
-    /// Hands every leadership of this node to a caught-up voter elsewhere, all groups at once; returns when that is done or `deadline`
-    /// has passed.
+    /// Transfers all of this node's leaderships to caught-up voters on other nodes, concurrently. Returns when that is
+    /// done or `deadline` has passed.
     pub async fn hand_over_leadership(&self, deadline: Instant) {
         let mut leaderships = Leaderships::clone(&self.leaderships.load());
         let mut handed_over = Vec::new();
@@ -35,7 +35,7 @@ impl Replication {
         self.hand_over_meta(|_| true).await;
     }
 
-    /// Hands leadership of the meta group, if it is here, to the best of the voters that suit.
+    /// If this node leads the meta group, transfers the leadership to the best voter that `suits` accepts.
     pub async fn hand_over_meta(&self, suits: impl Fn(&Heir) -> bool) {
         let Some(raft) = &self.meta_raft else { return };
         let Some(leader) = self.meta.leadership(raft) else { return };
@@ -55,7 +55,7 @@ impl Replication {
             let matched = status.matched.get(voter).copied().unwrap_or(0);
             let lag = status.last_log_index.saturating_sub(matched);
             let node = *status.members.get(voter)?;
-            // § Of a node that is back, nothing is known before its first news: its replicas may be late.
+            // § A reconnected node is not eligible until its first news arrives, because its replicas may be late.
             let able = self.transport.is_connected(node) && self.space.is_at(node) && !late.contains(&(node, group));
             let answers = status.heard.get(voter).is_some_and(|ago| *ago < self.election_timeout);
             Some(Heir { replica: *voter, node, lag, preferred: preferred == Some(*voter), able, answers })

@@ -1,6 +1,7 @@
 //! Replication of one node: its replicas, the topology, leader hints and routing, behind one handle.
 //!
-//! One task (`replication/coordinator.rs`) owns what changes; everybody else reads swapped values and never waits.
+//! One task (`replication/coordinator.rs`) makes the changes. Other tasks read atomically swapped values and never
+//! wait.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
@@ -41,8 +42,8 @@ use crate::raft::transport::{Ask, Channel, PeerState, Records, Transport};
 use crate::slot::{KeySlot, Slot};
 use crate::tls::Tls;
 
-/// A node without a connection for so long is shown as failed: a fifth of Redis's cluster-node-timeout, and longer than a restart's
-/// or a network's hiccup that nobody should see.
+/// A node is shown as failed after this long without a connection. This is a fifth of Redis's `cluster-node-timeout`,
+/// and long enough to hide a restart or a brief network fault.
 const FAILED_AFTER: Duration = Duration::from_secs(3);
 const LEVEL_POLL: Duration = Duration::from_millis(10);
 
@@ -53,15 +54,15 @@ pub enum Route {
     Local(Arc<Group>),
     /// Another node leads it: its client address, `host:port`.
     Moved(Arc<str>),
-    /// No leader is known at this moment, or the slot changes hands: wait, within bounds.
+    /// No leader is known, or the slot is changing owner. The request waits for a bounded time.
     Park,
-    /// The topology has no place for the slot to go.
+    /// The topology has no node that could serve the slot.
     Down,
 }
 
 pub struct Replication {
     pub(super) node: NodeId,
-    /// Where this node is; the topology may not say so yet.
+    /// The address that this node announces. The topology may still have an older one.
     pub(super) announced: NodeInfo,
     /// `None` on a proxy.
     pub(super) meta_raft: Option<MetaRaft>,
@@ -77,11 +78,11 @@ pub struct Replication {
     pub(super) routes: ArcSwap<RouteTable>,
     /// Groups without a leader, and since when; see `Coordinator::leaderless_now`.
     pub(super) leaderless: ArcSwap<BTreeMap<GroupId, Instant>>,
-    /// Peers whose connection was lost a moment ago.
+    /// Peers whose connection was lost recently.
     pub(super) lost: ArcSwap<BTreeSet<NodeId>>,
     /// Peers that have said that they are about to stop.
     pub(super) leaving: ArcSwap<BTreeSet<NodeId>>,
-    /// This node is.
+    /// Whether this node has announced that it is about to stop.
     pub(super) leaves: AtomicBool,
     pub(super) late: Arc<ArcSwap<Late>>,
     pub(super) page_parts: PageParts,
@@ -97,22 +98,22 @@ pub struct Replication {
     /// The feature level that this node writes with.
     pub(super) level: Arc<AtomicU16>,
     pub(super) observer: ObserverCell,
-    /// The highest feature levels that the nodes know that are connected.
+    /// The highest feature level that each connected node supports.
     pub(super) levels: Mutex<BTreeMap<NodeId, u16>>,
-    /// The connections of those that this node has one to, as they told last.
+    /// For each connected peer, the nodes that it last reported being connected to.
     pub(super) connected: Mutex<BTreeMap<NodeId, BTreeSet<NodeId>>>,
     pub(super) slot_requests: SlotRequests,
     /// Slots that this node has served at some time since it started.
     pub(super) served: Mutex<BTreeSet<Slot>>,
-    /// Of the groups that are led here.
+    /// The replication progress of the groups that this node leads.
     pub(super) progress: ArcSwap<BTreeMap<GroupId, GroupProgress>>,
     pub(super) relays: Relays,
     pub(super) topology_copies: TopologyCopies,
     pub(super) rollback: Rollback,
     pub(super) recovery: Recovery,
-    /// What a group's log may have before there is a snapshot.
+    /// How large a group's log may grow before a snapshot is taken.
     pub(super) log_bytes_max: u64,
-    /// The greatest.
+    /// The maximum election timeout.
     pub(super) election_timeout: Duration,
 }
 
@@ -139,12 +140,12 @@ impl Replication {
         self.topology.load_full()
     }
 
-    /// What the meta group's state machine holds here, which `topology()` follows a moment later.
+    /// The topology in the local meta state machine. `topology()` catches up with it a moment later.
     pub fn newest_topology(&self) -> Arc<Topology> {
         self.meta.topology().borrow().clone().unwrap_or_else(|| self.topology())
     }
 
-    /// Each of them, as the meta group's state machine here gets to know it.
+    /// Watches the topology in the local meta state machine.
     pub fn newest_topologies(&self) -> watch::Receiver<Option<Arc<Topology>>> {
         self.meta.topology()
     }
@@ -162,7 +163,7 @@ impl Replication {
         &self.announced
     }
 
-    /// Where a peer says that it is.
+    /// Records the address that a peer claims for itself.
     pub(super) fn hear_address(&self, node: NodeId, info: &NodeInfo) {
         self.transport.hear_address(node, &info.host, info.peer_port);
     }
@@ -174,7 +175,7 @@ impl Replication {
     }
 
     /// For calls to a node outside this cluster, which an operator has named. § Above the first feature level, the
-    /// password is never sent in clear, so a mistyped address does not get it.
+    /// password is never sent in clear, so a mistyped address cannot leak it.
     pub(super) fn outside_caller(&self) -> Caller {
         let password = self.parameters.tunables().requirepass.clone();
         let may_call_0_1 = password.is_none() || self.newest_topology().level() == cluster::FIRST_LEVEL;
@@ -230,7 +231,8 @@ impl Replication {
         self.transport.retire_channels().await;
     }
 
-    /// Whether `node` shows within an election timeout that it runs and can be reached.
+    /// Whether anything is received from `node` within an election timeout, which shows that it is running and
+    /// reachable.
     pub(crate) async fn is_responsive(&self, node: NodeId) -> bool {
         self.transport.answers_within(node, self.election_timeout).await
     }
@@ -244,7 +246,7 @@ impl Replication {
         self.changes.subscribe()
     }
 
-    /// Bumped with `changes`: two routes given at one version agree.
+    /// The current value of `changes`. Two routes obtained at the same version agree.
     pub fn version(&self) -> u64 {
         *self.changes.borrow()
     }
@@ -259,8 +261,9 @@ impl Replication {
         {
             return Route::Local(group.clone());
         }
-        // § What a group owns is its own state, which may be ahead of the topology known here: a slot that has come is served, and one that
-        // is coming waits. Sent to where it came from, the client would be sent back.
+        // § A group's own record of its slots may be ahead of this node's topology. A slot that has arrived is served,
+        // and requests for an arriving slot wait. If they were redirected to the old owner, it would redirect them
+        // back.
         let named = routes.group_of(key_slot);
         for group in groups.values().filter(|group| Some(group.id()) != named && group.leads()) {
             if group.keyspace().owns(slot) {
@@ -320,7 +323,7 @@ impl Replication {
         self.groups.load().values().filter(|group| group.leads()).cloned().collect()
     }
 
-    /// Has the groups that are led here report to `observer`. Only the first call counts.
+    /// Makes the groups that this node leads report to `observer`. Only the first call has an effect.
     pub fn set_observer(&self, observer: Weak<dyn Observer>) {
         self.observer.get_or_init(|| observer);
     }
@@ -338,13 +341,13 @@ impl Replication {
         self.transport.peers()
     }
 
-    /// From now on nobody is to hand leaderships to this node: it would be gone a moment later.
+    /// Tells the peers that this node is about to stop, so that they transfer no leaderships to it.
     pub fn announce_departure(&self) {
         self.leaves.store(true, Ordering::Release);
         self.announce();
     }
 
-    /// As a candidate does of which no voter hears.
+    /// Announces an election without starting one, like a candidate whose vote requests reach no voter.
     #[cfg(test)]
     pub fn announce_election(&self, group: GroupId) {
         let mut hints = Hints::clone(&self.hints.load());
@@ -371,7 +374,7 @@ impl Replication {
         debug_assert!(fits, "hints of every group fit a frame");
     }
 
-    /// Some replica here is.
+    /// Whether any replica on this node is late, that is, still applying its log.
     pub(super) fn is_late(&self) -> bool {
         self.late.load().iter().any(|(node, _)| *node == self.node)
     }
@@ -388,7 +391,7 @@ impl Replication {
         self.reachable().contains(&node) || self.connected.lock().values().any(|peers| peers.contains(&node))
     }
 
-    /// Pairs of members that this node is connected to, and that both say that they have no connection to each other. The lesser comes first.
+    /// The pairs of connected members that both report having no connection to each other. The smaller id comes first.
     pub fn cuts(&self) -> BTreeSet<(NodeId, NodeId)> {
         let (topology, connected) = (self.topology(), self.connected.lock());
         let members = || connected.iter().filter(|(node, _)| topology.node(**node).is_some());
@@ -398,7 +401,7 @@ impl Replication {
         cut.map(|((one, _), (other, _))| (*one, *other)).collect()
     }
 
-    /// A feature level above the present one that every node knows.
+    /// A feature level above the current one that every node supports, if there is one.
     pub fn next_level(&self) -> Option<u16> {
         let topology = self.newest_topology();
         Some(self.level_known_to_all(&topology)).filter(|level| *level > topology.level())
@@ -421,7 +424,7 @@ impl Replication {
         }
     }
 
-    /// Resolves when the cluster has let go of this node.
+    /// Resolves when this node has been removed from the cluster.
     pub async fn removed(&self) {
         // The sender is in `self`, so waiting cannot fail.
         self.removed.subscribe().wait_for(|removed| *removed).await.ok();
@@ -431,7 +434,8 @@ impl Replication {
         self.removed.send_replace(true);
     }
 
-    /// Who is not there, for clients to see. Nothing is decided by it: a group replaces a silent leader by its own vote.
+    /// The absent nodes and leaderless groups, for display to clients. No decision depends on this: each group replaces
+    /// a silent leader by its own election.
     pub fn absent(&self) -> Absent {
         let leaderless = self.leaderless.load();
         let leaderless = leaderless.iter().map(|(group, since)| {
@@ -442,13 +446,13 @@ impl Replication {
         Absent { lost: BTreeSet::clone(&self.lost.load()), failed: self.failed_nodes(), leaderless }
     }
 
-    /// Without a connection for so long that they are shown as failed.
+    /// The peers that have had no connection for `FAILED_AFTER`.
     pub(super) fn failed_nodes(&self) -> BTreeSet<NodeId> {
         let failed = |peer: &PeerState| peer.lost_for.is_some_and(|lost_for| lost_for > FAILED_AFTER);
         self.peers().iter().filter(|peer| failed(peer)).map(|peer| peer.node).collect()
     }
 
-    /// Now, or at some time since this node started.
+    /// Whether this node serves the slot, or has served it since it started.
     pub fn has_served(&self, slot: Slot) -> bool {
         self.served.lock().contains(&slot)
     }
@@ -463,21 +467,27 @@ impl Replication {
         self.meta_raft.as_ref().is_some_and(|raft| self.meta.leadership(raft).is_some())
     }
 
-    /// The founding plan is committed.
+    /// Whether the founding plan is committed.
     pub fn is_founded(&self) -> bool {
         self.is_proxy() || self.meta.is_founded()
     }
 
-    /// True once the founding plan is committed and every group that is in use has had a leader or an election. Stays true through elections, during which
-    /// requests wait, while a group is made, and when all nodes are started again and a group finds no quorum: the others must be looked after.
+    /// True once the founding plan is committed and every group in use has had a leader or an election. It stays true
+    /// during elections, in which requests wait, and while a group is being created. It is also true if one group finds
+    /// no quorum after a full restart, because the other groups must still be served.
     pub fn is_formed(&self) -> bool {
         let hints = self.hints();
         self.is_founded() && self.topology().groups_in_use().all(|group| hints.has_begun(group))
     }
 
-    /// Err says what is missing: a replica that has not started, a group without a known leader, a replica that has not applied what its log held when it
-    /// was started, or a voter that lacks much of what was written since. Whoever restarts one node after the other waits for it: the next one's leaderships come
-    /// here, and without the next one nothing commits but by this one.
+    /// Ok if this node is ready. Otherwise the error says what is missing, for example:
+    /// * a replica has not started;
+    /// * a group has no known leader;
+    /// * a replica has not applied what its log held at its start;
+    /// * a voter is far behind its leader.
+    ///
+    /// A rolling restart waits for this, because the next node's leaderships move here, and nothing commits without
+    /// this node while the next one is down.
     pub fn readiness(&self) -> Result<(), String> {
         self.check_proxy_links()?;
         let topology = self.topology();
@@ -492,7 +502,7 @@ impl Replication {
         if let Some(group) = self.groups_being_refilled().first() {
             return Err(format!("the new replica of group {group} does not vote yet"));
         }
-        // A group that is short of disk space answers reads, and writes with an error.
+        // A group that is short of disk space is not stuck: it answers reads, and refuses writes with an error.
         let progress = self.progress.load();
         let is_stuck = |group: &&Arc<Group>| {
             !group.refuses_writes() && progress.get(&group.id()).is_some_and(GroupProgress::is_stuck)
@@ -503,8 +513,8 @@ impl Replication {
                 group.id()
             ));
         }
-        // A group serves its first slots only once it has logged them. Replicas that were added later copy a group that
-        // has.
+        // A group serves its first slots only after it has logged them. Only founding replicas are checked, since later
+        // ones copy a group that has done so.
         let lacks_slots = |group: &&Arc<Group>| {
             let is_founder =
                 topology.group(group.id()).is_some_and(|info| info.founding.contains_key(&group.replica()));
@@ -513,14 +523,14 @@ impl Replication {
         if let Some(group) = self.groups().iter().find(lacks_slots) {
             return Err(format!("group {} has not logged its slots yet", group.id()));
         }
-        // A ready node never answers CLUSTER INFO with "fail" for this reason.
+        // This check ensures that a ready node's CLUSTER INFO never says "fail" because the cluster is not formed.
         if !self.is_formed() {
             return Err("the cluster is still being founded".to_owned());
         }
         if self.has_unlogged_flags() {
             return Err("the meta group has not logged this node's cluster-wide settings yet".to_owned());
         }
-        // One that is to leave its group may never hear of what is committed.
+        // Skip departing replicas, which may never learn the commit index.
         let stays =
             |group: &Group| topology.group(group.id()).is_some_and(|info| info.replicas.contains_key(&group.replica()));
         let is_able = |group: &Group| group.state().has_replayed() && group.has_caught_up();
@@ -551,7 +561,7 @@ impl Replication {
         membership::status_with_answers(group.raft(), &group.acks)
     }
 
-    /// `group` of META changes the meta group; the caller leads it.
+    /// Adds a learner to a group that this node leads. `group` may be `GroupId::META`.
     pub async fn add_learner(&self, group: GroupId, replica: ReplicaId, node: NodeId) -> Result<(), ChangeError> {
         match self.group(group) {
             Some(group) => membership::add_learner(group.raft(), replica, node).await,
@@ -559,7 +569,8 @@ impl Replication {
         }
     }
 
-    /// See `add_learner`. Voters that are to be none stay as learners in the meta group, where every node has one; data groups they leave.
+    /// Sets the voters of a group that this node leads. Former voters stay as learners in the meta group, where every
+    /// node has a replica, but are removed from a data group.
     pub async fn change_voters(&self, group: GroupId, voters: &BTreeSet<ReplicaId>) -> Result<(), ChangeError> {
         match self.group(group) {
             Some(group) => membership::change_voters(group.raft(), voters, false).await,
@@ -567,7 +578,7 @@ impl Replication {
         }
     }
 
-    /// See `add_learner`. Changing the voters leaves those alone that were learners before.
+    /// Removes learners from a group that this node leads. `change_voters` does not remove existing learners.
     pub async fn remove_learners(&self, group: GroupId, gone: &BTreeSet<ReplicaId>) -> Result<(), ChangeError> {
         match self.group(group) {
             Some(group) => membership::remove_learners(group.raft(), gone).await,
@@ -575,7 +586,7 @@ impl Replication {
         }
     }
 
-    /// The meta replica, for a change of a group that has no data replica here.
+    /// The meta replica, for a group that has no data replica here. Fails unless `group` is the meta group.
     fn meta_raft_as(&self, group: GroupId) -> Result<&MetaRaft, ChangeError> {
         let raft = self.meta_raft.as_ref().filter(|_| group == GroupId::META);
         raft.ok_or_else(|| ChangeError(format!("group {group} has no replica here")))

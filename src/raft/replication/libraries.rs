@@ -20,15 +20,15 @@ pub enum LibraryFailure {
     Refused(LibraryRefusal),
     /// The cluster is at this feature level, which has no libraries.
     Level(u16),
-    /// Nothing was changed, for this reason.
+    /// Nothing was changed. The text gives the reason.
     NoQuorum(String),
-    /// The change may or may not happen, for this reason.
+    /// The change may or may not happen. The text gives the reason.
     Unknown(String),
 }
 
 impl Replication {
-    /// The libraries. § If a peer has told of a change that is not applied here yet, this waits for it a while, so that
-    /// a node which is slow or has just returned does not answer with the libraries of before.
+    /// The libraries. § If a peer has reported a change that is not yet applied here, this waits a while for it, so
+    /// that a node that is slow or has just returned does not answer with outdated libraries.
     pub async fn libraries(&self) -> Arc<Libraries> {
         wait_until(CHANGE_WAIT_MAX, || !self.awaits_change()).await;
         self.newest_topology().libraries().clone()
@@ -36,7 +36,7 @@ impl Replication {
 
     /// Like [`Self::libraries`], for threads that may block.
     pub fn libraries_blocking(&self) -> Arc<Libraries> {
-        // Counts its rests, because a simulation's time stands still here.
+        // Count the sleeps instead of reading the clock, because simulated time stands still here.
         for _ in (0..CHANGE_WAIT_MAX.as_millis() / POLL.as_millis()).take_while(|_| self.awaits_change()) {
             rest(POLL);
         }

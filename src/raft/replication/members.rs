@@ -1,4 +1,4 @@
-//! Nodes that come and go by an operator's word, asked of any member.
+//! Adding and removing nodes at an operator's request. Any member can take the request.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,15 +13,15 @@ use crate::raft::disk::NodeRecord;
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::peers::check_given_up;
 
-/// Of a node that is asked at its client port.
+/// How long to wait for a node that is asked at its client port.
 pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
-/// How often a node that was told to join asks for it before it gives up.
+/// How many times a node that was told to join tries before it gives up.
 const JOIN_ATTEMPTS: u32 = 20;
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
-/// How long an operator's word waits for members that are not connected before it is refused.
+/// How long an operator's request waits for disconnected members before it is refused.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// Hex digits by which a node may be named.
+/// The fewest hex digits of an id that can name a node.
 const ID_PREFIX_MIN: usize = 4;
 
 impl Replication {
@@ -37,7 +37,7 @@ impl Replication {
         terms.encode()
     }
 
-    /// The member that an operator means by its id, the beginning of it, or its address.
+    /// Finds the member that an operator names by its id, a prefix of its id, or its address.
     pub fn member_named(&self, name: &str) -> Result<NodeId, String> {
         let topology = self.newest_topology();
         if let Some(node) = Address::parse(name).and_then(|address| topology.node_at(&address)) {
@@ -54,12 +54,12 @@ impl Replication {
         }
     }
 
-    /// Proposes that the node leaves, which it then does step by step. `gone`: it is not up and will not come back.
+    /// Proposes that the node leaves, which it then does step by step. `gone` means that it is down for good.
     pub async fn drain(&self, node: NodeId, successor: Option<NodeId>, gone: bool) -> Result<(), String> {
         self.check_not_paused()?;
         let asked = Instant::now();
         while let Err(refusal) = self.check_leaving(node, successor, gone) {
-            // A node that has just joined, or is back, is a member before it is connected.
+            // Wait and retry: a node that has just joined or restarted is a member before it is connected.
             let all_connected = self.newest_topology().nodes().keys().all(|member| self.reachable().contains(member));
             if all_connected || asked.elapsed() >= CONNECT_WAIT_MAX {
                 return Err(refusal);
@@ -89,11 +89,12 @@ impl Replication {
         Ok(())
     }
 
-    /// A group changes its replicas by a quorum of those that it has. Without one, a removal would wait for nodes that are said not to come back.
+    /// Checks that each group on the `dead` node still has a quorum. A group needs a quorum of its current replicas to
+    /// change them, so otherwise the removal would wait for nodes that are not coming back.
     async fn check_groups_go_on(&self, dead: NodeId) -> Result<(), String> {
         let (led, topology, reachable) = (self.led_everywhere().await, self.newest_topology(), self.reachable());
         for (group, _) in topology.replicas_on(dead).filter(|(group, _)| topology.is_in_use(*group)) {
-            // Only a leader knows which of them vote.
+            // Only the leader knows which replicas are voters. Without a leader, assume that all are.
             let voters = led.get(&group).map(|led| &led.voters);
             let replicas =
                 topology.group(group).into_iter().flat_map(|info| info.replicas.iter().chain(&info.departing));
@@ -138,7 +139,7 @@ impl Replication {
         Ok(())
     }
 
-    /// Proposes that a node stays that is to leave. Err if it is not to.
+    /// Cancels a node's removal. Fails if the node is not leaving.
     pub async fn stay(&self, node: NodeId) -> Result<(), String> {
         let topology = self.newest_topology();
         if topology.draining(node).is_none() {
@@ -147,7 +148,7 @@ impl Replication {
         self.propose_anywhere(&MetaOp::Stay { node }).await
     }
 
-    /// A node whose replicas find no place would wait for others to come back without anybody having been told.
+    /// Checks that the other nodes can take this node's replicas. Otherwise the removal would wait for them silently.
     fn check_places_without(
         &self,
         topology: &Topology,
@@ -174,17 +175,17 @@ impl Replication {
         })
     }
 
-    /// Has the node at `address` join this cluster, unless it is a member. It must be alone and empty. Its id, if it has said it: it may be registered by
-    /// another name.
+    /// Asks the node at `address` to join this cluster, unless it is already a member. It must be alone and empty.
+    /// Returns its id if it gave one, since it may be registered under another host name.
     pub async fn take_in(&self, address: &Address) -> Result<Option<NodeId>, String> {
-        // Not the one that is registered there: another may have come in its place.
+        // Ask who answers there, because another node may have replaced the one registered at that address.
         let (found, topology) = (self.node_answering(address).await, self.newest_topology());
         match &found {
             Some((node, _)) if topology.draining(*node).is_some() => {
                 return Err(leaves_already(&topology.name_of(*node)));
             }
             Some((node, _)) if topology.node(*node).is_some() => return Ok(Some(*node)),
-            // It would ask for a few seconds, and then serve as a cluster of its own again.
+            // Refuse now. Otherwise the node would retry for a few seconds and then go back to being its own cluster.
             Some((node, announced)) => check_given_up(&topology, announced, *node).map_err(|error| {
                 format!("{error}. Start the new node with an empty directory and --join: it then waits for that")
             })?,
@@ -209,7 +210,7 @@ impl Replication {
         }
     }
 
-    /// Whether the cluster at `address` would have this node, which was started with these `groups` and `replicas`.
+    /// Whether the cluster at `address` would accept this node, which was started with these `groups` and `replicas`.
     pub async fn check_terms_at(
         &self,
         address: &Address,
@@ -219,7 +220,7 @@ impl Replication {
         self.check_terms_and_storage_at(address, groups, replicas, None).await
     }
 
-    /// The same for a node that may have been started with a `--storage`.
+    /// Like `check_terms_at`, for a node that may also have been started with `--storage`.
     pub async fn check_terms_and_storage_at(
         &self,
         address: &Address,
@@ -228,7 +229,7 @@ impl Replication {
         storage: Option<Storage>,
     ) -> Result<(), String> {
         let wanted = WantedSettings { groups, replicas, hash_check: self.topology().settings().hash_check };
-        // One that does not tell them refuses the join itself, if it has to.
+        // A cluster that does not report its terms checks them itself when the node joins.
         let Ok(terms) = ask_at(address, &self.joining_caller(), &ASK_TERMS).await else { return Ok(()) };
         check_terms(&terms, wanted, storage, self.election_timeout).map(drop)
     }
@@ -238,7 +239,7 @@ impl Replication {
         Caller { may_call_0_1: true, ..self.outside_caller() }
     }
 
-    /// § A node that has others, or a key, has something to lose.
+    /// § Fails if this node has other members or any keys, which it would lose by joining another cluster.
     pub fn check_alone(&self) -> Result<(), String> {
         let topology = self.newest_topology();
         if topology.nodes().len() > 1 {
@@ -269,11 +270,11 @@ async fn ask_at(address: &Address, caller: &Caller, words: &[&[u8]]) -> Result<V
     answer.body.map_err(|text| format!("{address} answers: {}", text.strip_prefix("ERR ").unwrap_or(&text)))
 }
 
-/// Makes this node, which has given up the cluster that it was alone in, a member of the one at `address`. `replicas` as far as they were asked for:
-/// the next start compares them.
+/// Joins the cluster at `address`, after this node has given up its own single-node cluster. `replicas` is the replica
+/// count that the operator set, if any, which the next start compares with the cluster's.
 ///
-/// It keeps its id, as in Redis, where tools count on that. § Not one that the cluster knows: a copy of this directory has joined before, and its votes and
-/// entries are not here.
+/// The node keeps its id, as in Redis, whose tools rely on that. § It takes a new id if the cluster already knows the
+/// old one. A copy of this directory has then joined before, and that copy's votes and entries are not here.
 pub async fn join_other(
     config: &FormationConfig,
     own: NodeId,
@@ -282,7 +283,7 @@ pub async fn join_other(
 ) -> Result<NodeRecord, String> {
     if is_unknown_at(address, &config.caller(KeyState::Missing), own).await {
         let record = join_as(own, config, replicas, address).await?;
-        // Two copies may ask at once.
+        // Two copies may join at once. Keep the id only if it was registered with this node's address.
         if record.info() == Some(&config.info) {
             return Ok(record);
         }
@@ -290,7 +291,7 @@ pub async fn join_other(
     join_as(NodeId::random(), config, replicas, address).await
 }
 
-/// Whether a member there says that its cluster has never had this node.
+/// Whether the member at `address` reports that its cluster has never had this node.
 async fn is_unknown_at(address: &Address, caller: &Caller, node: NodeId) -> bool {
     let probe = ask_at(address, caller, &[b"PROBE"]).await.unwrap_or_default();
     let Ok(Probe::Member { cluster }) = postcard::from_bytes(&probe) else { return false };

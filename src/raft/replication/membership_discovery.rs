@@ -1,10 +1,14 @@
-//! How a node that was away hears what has become of its cluster: that it is no member any more, or who has joined or moved meanwhile.
+//! How a node that was away learns what has changed: that it was removed, or that other nodes have joined or moved.
 //!
-//! The topology comes from the meta group's leader, by a connection that both make only to nodes that they know. So a node that misses a peer, or that leader,
-//! asks one node after the other at its client port: the members that it knows, and nodes of its cluster that it has met where its topology has none
-//! of them (`addresses.rs`).
-//! § What it hears is only whom else to connect to, and where, until its own topology is as new. Who votes, and what clients are told, changes by the logs alone.
-//! § That it was removed it does not believe of one that protected mode serves nothing else: anybody could stop it so.
+//! The topology comes from the meta leader, over a connection that each side makes only to nodes that it knows. So a
+//! node that cannot reach a peer or the meta leader asks other nodes in turn, at their client ports. It asks the
+//! members that it knows, and any nodes of its cluster that it has met at an unexpected address (`addresses.rs`).
+//!
+//! § The answers only add nodes and addresses to connect to, until the node's own topology has caught up. Only the logs
+//! change who votes and what clients are told.
+//!
+//! § A report of this node's removal is not believed if it comes from a caller that protected mode keeps out. Otherwise
+//! anybody could stop the node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +20,9 @@ use crate::raft::replication::discovered_peers::{Members, Witness};
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::members::ANSWER_WAIT_MAX;
 
-/// Between two questions.
+/// The pause between two questions.
 const DOUBT_INTERVAL: Duration = Duration::from_secs(2);
-/// Nodes that are connected to on another's word.
+/// Limit on the nodes that are dialled because another node has reported them.
 const HEARD_NODES_MAX: usize = 1024;
 
 /// Runs until aborted, or until this node is known to have been removed.
@@ -35,7 +39,7 @@ pub async fn watch_membership(replication: Arc<Replication>) {
                 "{address} says that this node was removed, and is not believed in protected mode: if it is a member, name it in --join"
             )),
             Some(Ok(answer)) if answer == b"member" => {
-                // An older version does not tell them.
+                // An older release does not answer `MEMBERS`.
                 if let Some(Ok(answer)) = ask(&replication, &address, &[b"MEMBERS"]).await
                     && let Ok(members) = postcard::from_bytes(&answer)
                 {
@@ -45,7 +49,7 @@ pub async fn watch_membership(replication: Arc<Replication>) {
             Some(Err(text)) => {
                 reporter.note(&format!("{address} does not say whether this node is still a member: {text}"));
             }
-            // No answer says nothing.
+            // Without a definite answer, nothing is concluded.
             Some(Ok(_)) | None => (),
         }
     }
@@ -57,7 +61,7 @@ async fn ask(replication: &Replication, address: &Address, question: &[&[u8]]) -
 }
 
 impl Replication {
-    /// What this node knows of the membership of another, for that node: "member", "removed" or "unknown".
+    /// The answer to a node that asks for its own standing: "member", "removed" or "unknown".
     pub fn standing_of(&self, cluster: &[u8], node: &[u8]) -> &'static str {
         let topology = self.newest_topology();
         match NodeId::parse(node) {
@@ -68,14 +72,14 @@ impl Replication {
         }
     }
 
-    /// The answer to a node that may have missed some of them.
+    /// The encoded list of members, for a node that may have missed changes to it.
     pub fn encoded_members(&self) -> Vec<u8> {
         let topology = self.newest_topology();
         let members = Members { epoch: topology.epoch(), nodes: topology.nodes().clone() };
         postcard::to_stdvec(&members).expect("addresses encode")
     }
 
-    /// `None`: nothing is in doubt.
+    /// The node to ask in this round. `None` if all peers and the meta leader are reachable.
     fn whom_to_ask(&self, round: usize) -> Option<Witness> {
         let stranger = self.hearsay.lock().stranger.take();
         let (topology, peers) = (self.topology(), self.peers());
@@ -104,7 +108,7 @@ impl Replication {
         }
     }
 
-    /// Of those heard of before, only members stay peers.
+    /// Replaces the reported members. Peers that only the previous report listed are dropped, unless they are members.
     fn set_news(&self, news: Option<Members>, is_trusted: bool) {
         let (mut hearsay, topology) = (self.hearsay.lock(), self.newest_topology());
         hearsay.is_trusted = is_trusted;
@@ -115,7 +119,7 @@ impl Replication {
                 self.transport.remove_peer(node);
             }
         }
-        // One that is known says itself where it is, when it is asked there (`addresses.rs`).
+        // Add only unknown nodes. A known node reports its new address itself when it is called there (`addresses.rs`).
         for (node, info) in now.into_iter().flatten().filter(|(node, _)| topology.node(**node).is_none()) {
             self.transport.set_peer(*node, &info.host, info.peer_port);
         }

@@ -6,7 +6,7 @@ use crate::cluster::NodeMemory;
 use crate::raft::replication::handle::Replication;
 
 impl Replication {
-    /// The data of all replicas here, led or not, and its limit.
+    /// The memory used by the data of all local replicas, leaders and followers alike, and the limit on it.
     pub fn memory(&self) -> NodeMemory {
         let used_bytes = self.groups().iter().map(|group| group.keyspace().counters().bytes).sum();
         NodeMemory { used_bytes, max_bytes: self.parameters.tunables().maxmemory_bytes }

@@ -23,19 +23,20 @@ use crate::raft::replication::handle::Replication;
 use crate::raft::transport::Ask;
 
 const INTERVAL: Duration = Duration::from_millis(50);
-/// While a node is pressed, reports follow each other this closely.
+/// The interval between reports while a node is under memory pressure.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// Peers that share no group with this node need only its tick, and get a report this often.
+/// Peers that share no group with this node need only its tick (the clock of the access marks), and get a report this
+/// often.
 const STRANGER_INTERVAL: Duration = Duration::from_secs(1);
 /// Without a memory limit there is nothing to report.
 const UNUSED_INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Per peer.
+/// Limit on the unanswered reports to one peer.
 const UNANSWERED_MAX: usize = 4;
-/// Per message; about 100 KB.
+/// Limit on the hints in one message, which then takes about 100 KB.
 const HINTS_MAX: usize = 8192;
-/// Hints that are applied before others on this thread get a turn.
+/// Hints that are applied before yielding to other tasks.
 const HINTS_AT_ONCE: usize = 512;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -57,7 +58,7 @@ pub async fn report_memory(replication: Arc<Replication>) {
     let memory = &replication.memory;
     let (mut outboxes, mut pickers, mut probed) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
     loop {
-        // A change of the settings takes effect here if no entry is applied.
+        // Pick up changed settings even if no entry is being applied.
         memory.refresh();
         if !memory.is_active() || !memory.may_evict() {
             tokio::time::sleep(until_tick(UNUSED_INTERVAL)).await;

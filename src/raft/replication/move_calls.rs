@@ -1,4 +1,5 @@
-//! What the source's leader of a move asks of the target's: to log one step for a slot, and to say what the slot is then.
+//! The calls from a move's source leader to its target leader. Each asks the target to log one step for a slot and to
+//! report the slot's resulting state.
 //!
 //! ```text
 //! question: postcard (group, slot, step, bytes that came before) | page, or its end
@@ -8,7 +9,8 @@
 //! question: postcard (group, slot, offset) | part of the page
 //! answer:   postcard Result<(), text>
 //! ```
-//! A question that is lost, late or doubled does no harm: see `raft/state_machine/slots.rs`. The asker looks at the answer's state, and at nothing else.
+//! A lost, late or duplicated question does no harm: see `raft/state_machine/slots.rs`. The caller relies only on the
+//! state in the answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,24 +27,24 @@ use crate::raft::state_machine::{Held, MoveOp};
 use crate::raft::transport::{ASK_BYTES_MAX, Ask};
 use crate::slot::{SLOT_COUNT, Slot};
 
-/// A part of a page and what the question says of it fit one message.
+/// The size of a page's parts, chosen so that a part and its question's header fit in one message.
 pub const PART_BYTES: usize = ASK_BYTES_MAX - 256;
 const START_TRIES_MAX: usize = 3;
 const CANCEL_LOOKS_MAX: usize = 5;
-/// A busy node hears of what others have started within this time.
+/// Even a busy node learns within this time of moves that others have started.
 const START_SEEN_WAIT: Duration = Duration::from_secs(1);
-/// Two commits that follow the one by which a slot changes hands.
+/// How long to wait for a move's clean-up, which takes two more commits after the slot has changed owner.
 const CLEAN_UP_WAIT_MAX: Duration = Duration::from_secs(5);
-/// After this a node whose topology does not show a move that was started will not.
+/// If a started move is not in this node's topology after this long, it is assumed never to appear.
 const MOVE_SEEN_WAIT: Duration = Duration::from_secs(5);
-/// For a step that no client waits for.
+/// The timeout of a step that no client waits for.
 pub const STEP_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// A slot in the target's leader, with the step applied if it counted.
+/// A slot's state at the target's leader, after the step was applied or ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveAnswer {
     pub held: Option<Held>,
-    /// The last move that ended for the slot there.
+    /// The slot's last move that has ended in the target group.
     pub ended: MoveId,
     pub keys: u64,
 }
@@ -55,7 +57,7 @@ pub enum CallMoveError {
     Unanswered { group: GroupId, error: String },
     #[error("the leader of group {group} answers: {error}")]
     Refused { group: GroupId, error: String },
-    /// It would be again.
+    /// A retry would be refused too.
     #[error("the leader of group {group} refuses it: {error}")]
     RefusedForGood { group: GroupId, error: String },
     #[error("group {0} is short of disk space")]
@@ -71,20 +73,22 @@ enum Refusal {
 }
 
 impl Replication {
-    /// Starts moves of those of `slots` that `to` does not own, and that no operator has on their way there: whoever was interrupted asks again. Their ids, or
-    /// why none was started. The scheduler's moves of them are given up: an operator who waited for those would find the next ones under way.
+    /// Starts moving `slots` to group `to`, and returns the new moves' ids or the reason why none was started. Slots
+    /// that `to` owns, or that an operator is already moving there, are skipped, so an interrupted command can be
+    /// repeated. The scheduler's moves of these slots are cancelled, because by the time they finished it would have
+    /// started others.
     pub async fn start_moves(&self, to: GroupId, mut slots: BTreeSet<Slot>, why: &str) -> Result<Vec<MoveId>, String> {
         let mut topologies = self.newest_topologies();
         for tries_left in (0..START_TRIES_MAX).rev() {
             let topology = self.newest_topology();
             if topology.leaving_groups().contains(&to) {
-                // What an operator would put there would be taken away again at once.
+                // Slots moved to this group would be moved away again at once.
                 return Err(format!(
                     "group {to} is to be dissolved, as there are more groups than the cluster should have: see kvorum cluster status"
                 ));
             }
             for (_, moved) in topology.moves().filter(|(_, moved)| moved.by_hand && moved.is_open()) {
-                // Also one that `to` still has: it would leave after all.
+                // This includes slots that `to` still owns, since their open move would take them away.
                 if slots.remove(&moved.slot) && moved.to != to {
                     let Move { slot, to, .. } = moved;
                     return Err(format!(
@@ -92,7 +96,7 @@ impl Replication {
                     ));
                 }
             }
-            // If there is no such group, the answer to what is proposed says so, and the scheduler goes on.
+            // If the group does not exist, leave the scheduler's moves alone. The proposal below reports the error.
             if topology.group(to).is_some() {
                 self.cancel_moves(|moved| slots.contains(&moved.slot) && !moved.by_hand).await?;
             }
@@ -106,7 +110,8 @@ impl Replication {
             if proposed.is_ok() && count == 0 {
                 return Ok(ids);
             }
-            // Who asks this node next is to find them under way; after an error too they may be, or others.
+            // Wait until this node sees the moves, so that the next request finds them. Wait after an error too: these
+            // moves, or competing ones, may have started.
             let newer = topologies.wait_for(|now| now.as_ref().is_some_and(|now| now.next_move() > first));
             let is_newer = matches!(tokio::time::timeout(START_SEEN_WAIT, newer).await, Ok(Ok(_)));
             let Err(error) = proposed else { return Ok(ids) };
@@ -122,19 +127,22 @@ impl Replication {
         Err("other moves were started again and again".to_owned())
     }
 
-    /// Until both groups of each move of these slots that is over are done with it, or it takes too long. A slot that has come a moment ago can go on.
+    /// Waits, for a limited time, until both groups have cleaned up after each finished move of these slots. A slot
+    /// that has only just moved can then move again.
     async fn wait_cleaned_up(&self, slots: &BTreeSet<Slot>) {
         let is_over =
             |topology: &Topology| !topology.moves().any(|(_, moved)| slots.contains(&moved.slot) && !moved.is_open());
         let mut topologies = self.newest_topologies();
         let over = topologies.wait_for(|now| now.as_ref().is_some_and(|now| is_over(now)));
-        // Otherwise the answer to what is proposed next says so.
+        // After a timeout, the next proposal reports the problem.
         let _ = tokio::time::timeout(CLEAN_UP_WAIT_MAX, over).await;
     }
 
-    /// Moves `slots` to `to`, and returns when the topology known here has them there. Slots that are there, or on their way, are none the worse for it.
+    /// Moves `slots` to `to`, and returns when this node's topology shows them there. Slots that are already there, or
+    /// on their way, are left as they are.
     ///
-    /// Errors: an operator has one of them on its way elsewhere, it was given up, or takes longer than `wait_max`, and then it goes on.
+    /// Fails if an operator is moving one of the slots elsewhere, if a move is aborted, or if `wait_max` passes. In the
+    /// last case the moves continue.
     pub async fn move_slots(
         &self,
         to: GroupId,
@@ -163,7 +171,7 @@ impl Replication {
                 return Ok(());
             }
             let given_up = left.find(|slot| topology.destination_of(*slot) != to);
-            // A move that was started is seen here a moment later.
+            // A new move takes a moment to appear here, so it counts as aborted only once seen, or after a timeout.
             seen |= given_up.is_none();
             if let Some(slot) = given_up.filter(|_| seen || began.elapsed() > MOVE_SEEN_WAIT) {
                 let owner = topology.group_of(slot);
@@ -178,7 +186,8 @@ impl Replication {
         }
     }
 
-    /// For an operator, who may have begun them at another node a moment ago. A move that is begun anew just as it is cancelled is found by the next look.
+    /// Cancels the open moves of these slots, which an operator may have started on another node a moment ago. If a
+    /// move restarts just as it is cancelled, the next round finds it.
     pub async fn cancel_moves_of(&self, slots: &BTreeSet<Slot>) -> Result<(), String> {
         let unwanted = |moved: &Move| slots.contains(&moved.slot);
         for _ in 0..CANCEL_LOOKS_MAX {
@@ -190,7 +199,8 @@ impl Replication {
         Err("these slots are moved again and again: first run `kvorum cluster pause-rebalance`".to_owned())
     }
 
-    /// A topology that knows of every move begun before this call: the meta group agrees to begin none under the id that it takes for the next.
+    /// Returns a topology that includes every move started before this call. As proof it proposes an empty set of moves
+    /// under the topology's next move id, which the meta group accepts only if that id is still the next.
     pub async fn with_all_moves(&self) -> Result<Arc<Topology>, String> {
         let (deadline, mut topologies) = (Instant::now() + MOVE_SEEN_WAIT, self.newest_topologies());
         loop {
@@ -205,7 +215,8 @@ impl Replication {
         }
     }
 
-    /// Gives up those of these moves that are not committed, and returns when it is known here: what is asked for next must not find them open.
+    /// Aborts the `unwanted` moves that are not yet committed. Returns once this node's topology shows that, so that
+    /// the next request does not find them open.
     pub async fn cancel_moves(&self, unwanted: impl Fn(&Move) -> bool) -> Result<(), String> {
         let topology = self.newest_topology();
         let open = |(_, moved): &(MoveId, &Move)| unwanted(moved) && moved.is_open();
@@ -213,7 +224,7 @@ impl Replication {
         for id in &ids {
             let aborted = self.propose_anywhere(&MetaOp::AbortMove { id: *id, again: false }).await;
             let now = self.newest_topology();
-            // One that was committed, or over, meanwhile is none of the operator's errors.
+            // Ignore the error if the move has been committed or has ended meanwhile.
             if now.slot_move(*id).is_some_and(|kept| kept.state == MoveState::Started) {
                 aborted?;
             }
@@ -225,7 +236,7 @@ impl Replication {
         known.map_or_else(|_| Err("this node has not heard of it yet".to_owned()), |_| Ok(()))
     }
 
-    /// Whether the step counted, the answer's state says.
+    /// Asks the leader of `group` to log a step. The state in the answer shows whether the step took effect.
     pub async fn call_move(
         &self,
         group: GroupId,
@@ -287,9 +298,9 @@ impl Replication {
         if slot.index() >= SLOT_COUNT {
             return Err(Refusal::ForNow(format!("there is no slot {slot}")));
         }
-        // § What is not a page is refused before it is logged: an op that cannot be applied ends the process.
+        // § Refuse an invalid page before logging it, because an op that cannot be applied ends the process.
         group.keyspace().check_page(slot, page).map_err(|error| Refusal::ForNow(error.to_string()))?;
-        // What space is left is for what clients wait for.
+        // The remaining disk space is kept for steps that clients wait for.
         if group.refuses_writes() && !matches!(step, MoveOp::Settle { .. }) {
             return Err(Refusal::NoSpace);
         }
@@ -300,7 +311,8 @@ impl Replication {
         group.log_move(slot, step, page).await.map_err(|error| Refusal::ForNow(error.to_string()))?;
         let (held, ended) = (group.held(slot), group.ended(slot));
         if let (MoveOp::Adopt { stamp, .. }, Some(Held::Adopted { .. })) = (step, held) {
-            // The log has it by now, and until the clock has come as far, the group's time would stand still.
+            // The stamp is in the log now. Raise the clock to it, or the group's time would stand still until it caught
+            // up.
             group.state().clock.raise(*stamp, Boottime::now());
         }
         let (keys, _) = group.keyspace().slot_size(slot);
@@ -314,8 +326,9 @@ fn question<T: Serialize>(head: &T, page: &[u8]) -> Vec<u8> {
     body
 }
 
-/// § A group's time must be past what the source has seen expired, so it follows the source's: as far as it follows a new leader's wall clock, and no
-/// further. Else one wrong clock would spread from group to group.
+/// § The target's time must be later than every expiry that the source has seen, so it follows the source's time. It
+/// follows only as far as it would follow a new leader's wall clock. Otherwise one wrong clock would spread from group
+/// to group.
 fn check_time(step: &MoveOp, clock: Timestamp) -> Result<(), Refusal> {
     let (MoveOp::Begin { stamp, .. } | MoveOp::Adopt { stamp, .. }) = step else { return Ok(()) };
     let lead_ms = stamp.0.saturating_sub(clock.0);

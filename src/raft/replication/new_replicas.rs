@@ -1,8 +1,9 @@
-//! What a leader does before its group gets a new replica: a snapshot, if that spares more than it costs.
+//! Before its group gets a new replica, a leader takes a snapshot if that saves more than it costs.
 //!
-//! openraft sends a new replica the whole log, and a snapshot only if something of the log is purged. Where values are written again and again that is several
-//! times the data, and the new node applies all of it beside the clients that it serves. So the first entry is purged before the replica is added, which then
-//! gets the newest snapshot and what was logged since. Of the other entries as many stay as ever behind a snapshot (`raft/group/maintenance.rs`), for followers that were
+//! openraft sends a new replica the whole log, and sends a snapshot only if part of the log is purged. When values are
+//! overwritten often, the log is several times as large as the data, and the new node must apply all of it while
+//! serving clients. So the leader purges the first entry before adding the replica, which then gets the newest snapshot
+//! and the entries after it. The other entries are kept as usual (`raft/group/maintenance.rs`), for followers that were
 //! away.
 
 use std::time::Duration;
@@ -13,19 +14,20 @@ use tokio::time::Instant;
 use crate::raft::group::Group;
 use crate::raft::replication::handle::Replication;
 
-/// Writing a snapshot costs about this part of what it costs to send and install as many bytes...
+/// Writing a snapshot costs about `1 / WRITING_PART` of sending and installing as many bytes.
 const WRITING_PART: u64 = 2;
-/// ...and beside that as much as this part of a full log: also a snapshot of nothing takes some syncs.
+/// A snapshot also has a fixed cost for its syncs, even if it is empty: about `1 / LOG_PART` of a full log.
 const LOG_PART: u64 = 32;
 
-/// A snapshot of so little data takes seconds, but may wait for its turn behind a large one, or for space on the disk. A group that lacks a replica does not
-/// wait as long: the new one is then sent more.
+/// How long a new replica waits for the snapshot. A snapshot of so little data takes seconds, but it may be queued
+/// behind a large one or wait for disk space. The group should not lack a replica that long, so the new replica is then
+/// sent the longer log.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// What a new replica waits for.
+/// The snapshot that a new replica waits for.
 #[derive(Debug, Clone, Copy)]
 pub struct AwaitedSnapshot {
-    /// The last entry that it is to cover, at least.
+    /// The snapshot must cover at least this entry.
     index: u64,
     asked: Instant,
 }
@@ -37,11 +39,11 @@ impl AwaitedSnapshot {
 }
 
 struct Sizes {
-    /// Of the log that no snapshot covers.
+    /// Bytes of the log that no snapshot covers.
     log_bytes: u64,
     log_bytes_max: u64,
     data_bytes: u64,
-    /// It would be sent with the log, and is taken to be as large as the data.
+    /// An existing snapshot would be sent along with the log. It is assumed to be as large as the data.
     has_snapshot: bool,
 }
 
@@ -53,10 +55,12 @@ impl Sizes {
 }
 
 impl Replication {
-    /// True when the group, which is led here, may get a new replica now. Else this is to be called again soon, with the same `awaited`: openraft forgets that it
-    /// is asked for a snapshot while it writes one, which may have begun too early.
+    /// Returns true when the group, which this node leads, is ready for a new replica. Otherwise call it again soon
+    /// with the same `awaited`: openraft ignores a snapshot request while it is writing a snapshot, which may have
+    /// begun too early.
     pub async fn prepare_for_replica(&self, group: &Group, awaited: &mut Option<AwaitedSnapshot>) -> bool {
-        // As openraft knows it, a moment after our log does: before that it would purge nothing.
+        // Use openraft's view, which lags the log's by a moment. openraft purges nothing until it knows of the
+        // snapshot.
         let covered = group.raft().data_metrics().borrow_watched().snapshot.map(|last| last.index);
         let sizes = Sizes {
             log_bytes: group.log.bytes_since_snapshot(),
@@ -64,12 +68,13 @@ impl Replication {
             data_bytes: group.keyspace().counters().bytes,
             has_snapshot: covered.is_some(),
         };
-        // One that had begun before it was asked for will do, if it leaves little.
+        // A snapshot that began before the request is good enough if it leaves only a short log.
         let is_needed = sizes.are_worth_a_snapshot() || awaited.is_some() && covered < group.log.snapshot_index();
         let is_awaited = is_needed && awaited.is_none_or(|snapshot| snapshot.is_awaited(covered));
-        // What space is left is for what clients wait for.
+        // Write no snapshot when the disk is short: the remaining space is kept for clients' writes.
         if !is_awaited || self.space.is_short() {
-            // Put off while a follower is being sent this entry, but for a new replica it counts at once. Without any snapshot, nothing is purged.
+            // openraft defers the purge while it is sending this entry to a follower, but a new replica gets the
+            // snapshot regardless. If there is no snapshot, nothing is purged.
             let _ = group.raft().trigger().purge_log(0).await;
             return true;
         }
@@ -98,7 +103,7 @@ mod tests {
             (24, 30, true, true),
             (8, 0, false, false),
             (9, 0, false, true),
-            // Written once, with what an entry takes beside its value.
+            // Each value was written once, so the log is only the data plus the entries' overhead.
             (250, 200, false, false),
             (0, 0, false, false),
         ] {

@@ -13,12 +13,13 @@ use crate::raft::replication::handle::Replication;
 const META_LAG_ENTRIES_MAX: u64 = 64;
 
 impl Replication {
-    /// Ok once every replica on this node has caught up with its leader, or has had no leader for `leader_wait`.
-    /// Not while the node is cut off or can serve no key at all. The error gives the reason.
+    /// Ok once every replica on this node has caught up with its leader, or has had no leader for `leader_wait`. Fails
+    /// while the node is cut off or can serve no key at all. The error gives the reason.
     pub fn node_readiness(&self, leader_wait: Duration) -> Result<(), String> {
         self.check_proxy_links()?;
         let topology = self.topology();
-        // § Also if the group has no leader: it may get one again, unless the next restart takes its last quorum.
+        // § This applies to a leaderless group too. It may still elect a leader, unless the next restart takes its
+        // quorum.
         if let Some(group) = self.groups_being_refilled().first() {
             return Err(format!("the new replica of group {group} does not vote yet"));
         }
@@ -51,7 +52,8 @@ impl Replication {
         Ok(())
     }
 
-    /// An election does not fail this check. Nor does one group without a quorum, which no other node could serve either.
+    /// Fails if this node is cut off or reaches no leader at all. An election does not fail this check, and neither
+    /// does one group without a quorum, which no other node could serve either.
     fn check_reaches_leaders(&self, wait: Duration) -> Result<(), String> {
         let topology = self.topology();
         let is_down = |group| self.is_leaderless_for(group, wait);

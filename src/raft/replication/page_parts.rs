@@ -1,7 +1,8 @@
-//! Pages of moves that are longer than a message, since a key in them is: what comes ahead of the step that they belong to.
+//! Reassembles a move's page that is longer than one message because it holds a long key. The leading parts arrive
+//! before the step that the page belongs to.
 //!
-//! Kept in memory by the target's leader alone. Whatever is lost, late or mixed up here is seen by the step's checksum, and then the slot is sent
-//! again.
+//! Only the target's leader keeps the parts, in memory. If a part is lost, late or out of order, the step's checksum
+//! detects it and the slot is sent again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +14,10 @@ use crate::cluster::GroupId;
 use crate::command::op::KEY_BYTES_MAX;
 use crate::slot::Slot;
 
-/// Of all pages together. A key and as much of its value are one change.
+/// Limit on all incomplete pages together. One change in a page holds a key and as many bytes of its value.
 const BYTES_MAX: usize = 64 << 20;
 const _: () = assert!(BYTES_MAX > 2 * KEY_BYTES_MAX);
-/// After this its sender has begun anew, or given up.
+/// A page that gets no part for this long is dropped, since its sender has started over or given up.
 const TIME_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -37,7 +38,7 @@ pub enum PartError {
 }
 
 impl PageParts {
-    /// The part of a page that begins at `offset`; 0 begins a new page.
+    /// Adds the part of a page that begins at `offset`. Offset 0 starts a new page.
     pub fn add(&self, to: (GroupId, Slot), offset: usize, part: &[u8], now: Instant) -> Result<(), PartError> {
         let mut pages = self.0.lock();
         if offset == 0 {
@@ -61,7 +62,7 @@ impl PageParts {
         Ok(())
     }
 
-    /// The first `length` bytes of a page.
+    /// Removes and returns the parts received so far, which must total `length` bytes.
     pub fn take(&self, to: (GroupId, Slot), length: usize) -> Result<Vec<u8>, PartError> {
         let page = self.0.lock().remove(&to).map(|page| page.bytes).unwrap_or_default();
         if page.len() == length { Ok(page) } else { Err(PartError::Missing(length)) }

@@ -1,4 +1,5 @@
-//! What nodes ask of each other beside Raft: to join, to hand leadership over, to tell of the groups they lead (`status.rs`).
+//! Requests between nodes other than Raft's, such as joining, transferring a leadership, and reporting on the groups
+//! that a node leads (`status.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,20 +21,20 @@ use crate::raft::replication::proposal_parts;
 use crate::raft::transport::{ASK_BYTES_MAX, Ask, AskReply, PeerState, Receiver};
 use crate::random;
 
-/// Beyond it questions are dropped, and asked again.
+/// Limit on the questions that are answered concurrently. Further ones are dropped, and their senders retry.
 const ANSWERED_AT_ONCE: usize = 64;
 /// Each follower of each group that is led here asks for one read index at a time.
 const READ_INDEXES_AT_ONCE: usize = 4096;
 /// A command that covers all nodes makes one question for each other proxy.
 const PROXY_QUESTIONS_AT_ONCE: usize = 1024;
-/// Groups that are asked for a commit at a time.
+/// How many groups are asked for a commit at a time.
 const COMMITS_AT_ONCE: usize = 16;
-/// Less than an operator's command waits for its answer, and longer than an election takes.
+/// Shorter than the timeout of an operator's command, and longer than an election.
 const PROPOSE_WAIT_MAX: Duration = Duration::from_secs(6);
 const PROPOSE_PAUSE: Duration = Duration::from_millis(100);
 const HINT_POLL: Duration = Duration::from_millis(20);
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Less than what the joining node allows for the whole of it.
+/// Shorter than the joining node's timeout for the whole join.
 const JOIN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// One question of a peer.
@@ -43,12 +44,12 @@ pub struct Question {
     pub reply: AskReply,
 }
 
-/// Gives what comes in from peers to the coordinator's channels; never blocks.
+/// Forwards events from peers to the coordinator's channels. Never blocks.
 pub struct PeerInbox {
     pub hints: mpsc::Sender<(NodeId, Bytes)>,
     pub questions: mpsc::Sender<Question>,
     pub connections: mpsc::Sender<(NodeId, bool)>,
-    /// Nodes that the topology knows.
+    /// Tells whether a node is in the topology.
     pub known: Arc<dyn Fn(NodeId) -> bool + Send + Sync>,
 }
 
@@ -58,26 +59,26 @@ impl Receiver for PeerInbox {
     }
 
     fn hint(&self, from: NodeId, hint: Bytes) {
-        // Full: a newer one follows within half a second.
+        // If the channel is full, drop the hint: a newer one follows within half a second.
         let _ = self.hints.try_send((from, hint));
     }
 
     fn ask(&self, _from: NodeId, kind: u8, body: Bytes, reply: AskReply) {
-        // Full: dropping the reply tells the asker that there is no answer.
+        // If the channel is full, the dropped reply tells the asker that there is no answer.
         let _ = self.questions.try_send(Question { kind, body, reply });
     }
 
     fn connection_changed(&self, node: NodeId, connected: bool) {
-        // Full: the coordinator sees the link's state at its next tick.
+        // If the channel is full, the event is dropped. The coordinator's periodic check still finds failed nodes.
         let _ = self.connections.try_send((node, connected));
     }
 }
 
-/// Answers peers until the channel closes. Beside each other, since most wait for a commit.
+/// Answers peers' questions until the channel closes. They are answered concurrently, since most wait for a commit.
 pub async fn answer_questions(replication: Arc<Replication>, mut questions: mpsc::Receiver<Question>) {
-    // Moves have places of their own: their many steps must not keep out what decides about them.
+    // Moves have their own limit, so that their many steps cannot crowd out the questions that decide their outcome.
     let (mut steps, mut reads, mut others) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
-    // So have the questions of proxies, whose number grows with the applications.
+    // Proxies' questions also have their own limit, because the number of proxies grows with the applications.
     let mut for_proxies = JoinSet::new();
     while let Some(question) = questions.recv().await {
         let Some(kind) = Ask::of_number(question.kind) else {
@@ -139,16 +140,16 @@ fn encode<T: Serialize>(answer: &T) -> Vec<u8> {
 /// Why an op was not applied.
 #[derive(Debug, Serialize, Deserialize)]
 enum NotProposed {
-    /// For good.
+    /// The refusal is final.
     Refused(String),
-    /// No leader, or not in time: it may be proposed again.
+    /// There was no leader or no timely answer. The op may be proposed again.
     Later(String),
 }
 
 impl From<ProposeError> for NotProposed {
     fn from(error: ProposeError) -> Self {
         match error {
-            // The leader may be about to write with the level that the proposer has seen logged.
+            // Retry: the proposer has seen the level logged, and the leader may be about to start writing with it.
             ProposeError::Refused(later @ MetaError::Level { .. }) => Self::Later(later.to_string()),
             ProposeError::Refused(refusal) => Self::Refused(refusal.to_string()),
             later @ (ProposeError::NotLeader | ProposeError::Unknown) => Self::Later(later.to_string()),
@@ -185,7 +186,8 @@ async fn propose_part_for(replication: &Replication, body: &[u8]) -> Result<(), 
     }
 }
 
-/// What it holds, and that it asked from its own address, was looked at where it asked.
+/// Admits a node on behalf of the member that it contacted. That member has already checked the node's old replicas and
+/// its source address.
 async fn join_for(replication: &Replication, body: &[u8]) -> Result<(), String> {
     let (op, newcomer): (Vec<u8>, Newcomer) = postcard::from_bytes(body).map_err(|error| error.to_string())?;
     let op = replication.check_join(&op, newcomer)?;
@@ -195,7 +197,7 @@ async fn join_for(replication: &Replication, body: &[u8]) -> Result<(), String> 
     }
 }
 
-/// Of the member that is registered at `address`, which is not up.
+/// Fails if `address` belongs to another member, which is down, and the cluster has not given that member up yet.
 pub(super) fn check_given_up(topology: &Topology, address: &Address, joiner: NodeId) -> Result<(), String> {
     let holder = topology.node_at(address).filter(|holder| *holder != joiner);
     match holder.filter(|holder| !topology.is_given_up(*holder)) {
@@ -208,7 +210,8 @@ pub(super) fn check_given_up(topology: &Topology, address: &Address, joiner: Nod
 }
 
 impl Replication {
-    /// Here or at the meta leader, again and again through elections: every op may be proposed twice.
+    /// Proposes `op` here or through the meta leader, retrying across elections. Every op must be safe to propose
+    /// twice.
     pub async fn propose_anywhere(&self, op: &MetaOp) -> Result<(), String> {
         let deadline = tokio::time::Instant::now() + PROPOSE_WAIT_MAX;
         loop {
@@ -226,7 +229,7 @@ impl Replication {
         }
     }
 
-    /// To the meta leader, whose answer says whether it was done.
+    /// Sends `op` to the meta leader, whose answer says whether it was applied.
     async fn propose_elsewhere(&self, op: &MetaOp) -> Result<(), NotProposed> {
         let Some(leader) = self.hints().leader(GroupId::META) else {
             return Err(NotProposed::Later("the meta group has no leader now".to_owned()));
@@ -254,7 +257,8 @@ impl Replication {
         postcard::from_bytes::<Result<(), NotProposed>>(&answer).map_err(|error| unanswered(error.to_string()))?
     }
 
-    /// § A slot may be frozen until the meta group answers: a leader that hangs is not waited for once there is another.
+    /// Resolves when a node other than `from` leads the meta group. § A slot may be frozen until the meta group
+    /// answers, so a hung leader is not waited for once it has a successor.
     async fn meta_leader_changes(&self, from: NodeId) {
         while self.hints().leader(GroupId::META).is_none_or(|leader| leader.node == from) {
             tokio::time::sleep(HINT_POLL).await;
@@ -296,15 +300,16 @@ impl Replication {
         postcard::to_stdvec(&probe).expect("a probe's answer encodes")
     }
 
-    /// Takes a new node in, here or through the meta leader; the topology it starts with, encoded. An error that starts with
-    /// "refused: " is final, after others the node tries again. `held`, encoded, are the groups that the node is about to give up copies of.
+    /// Admits a new node, here or through the meta leader, and returns the encoded topology that it starts with. An
+    /// error that starts with "refused: " is final; after any other the node retries. `held` is the encoded set of
+    /// groups whose replicas the node is about to discard.
     pub async fn join(&self, op: &[u8], newcomer: Newcomer, held: Option<&[u8]>) -> Result<Vec<u8>, String> {
         let decoded = self.check_join(op, newcomer)?;
         if let Some(held) = held {
             let held = postcard::from_bytes(held).map_err(|error| format!("refused: {error}"))?;
             self.check_spared(&held, "this node").await?;
         }
-        // The copies of a node in memory have ended with its process.
+        // Skip the check for a returning node with storage in memory, whose replicas ended with its process.
         if newcomer == Newcomer::Stranger || self.topology().storage() == Storage::Disk {
             self.check_holder_spared(&decoded).await?;
         }
@@ -336,7 +341,7 @@ impl Replication {
         Ok(op)
     }
 
-    /// `None` if this node does not lead the meta group.
+    /// Proposes a join. Returns `None` if this node does not lead the meta group.
     async fn admit(&self, op: &MetaOp) -> Option<Result<(), String>> {
         match self.propose(op).await {
             Ok(_) => Some(Ok(())),
@@ -347,7 +352,8 @@ impl Replication {
         }
     }
 
-    /// By the peers' connection. § At its client port the meta leader would see this node's address, not the one that the newcomer asks from.
+    /// Forwards a join to the meta leader over the peer connection. § At its client port, the leader would see this
+    /// node's address as the source, not the newcomer's.
     async fn admit_elsewhere(&self, op: &[u8], newcomer: Newcomer) -> Result<(), String> {
         let leader = self.hints().leader(GroupId::META).filter(|leader| leader.node != self.node());
         let Some(leader) = leader else { return Err("the meta group has no leader now".to_owned()) };
@@ -359,15 +365,16 @@ impl Replication {
         postcard::from_bytes::<Result<(), String>>(&answer).map_err(|error| unanswered(&error))?
     }
 
-    /// § The copies that a node gives up may be what a group's quorum counted on, or the only ones. They are needed no more once the group
-    /// commits an entry without them: whoever is of the quorum that has it has all that was committed before it.
+    /// § Checks that the groups in `held` can do without a node's replicas, which may be the only ones or part of the
+    /// quorum. A replica is no longer needed once its group commits an entry without it, because every member of that
+    /// entry's quorum also has all earlier committed entries.
     async fn check_spared(&self, held: &BTreeSet<GroupId>, whose: &str) -> Result<(), String> {
         let topology = self.newest_topology();
-        // Whoever asks may name anything.
+        // The caller is not trusted to name only groups that exist.
         if held.iter().any(|group| *group >= topology.next_group()) {
             return Err("it has copies of groups that are not known here".to_owned());
         }
-        // Of a group that was dissolved nobody needs a copy.
+        // The replicas of a dissolved group are not needed.
         let all: Vec<GroupId> = held.iter().copied().filter(|group| topology.group(*group).is_some()).collect();
         let mut stuck = Vec::new();
         for some in all.chunks(COMMITS_AT_ONCE) {
@@ -380,8 +387,8 @@ impl Replication {
         }
     }
 
-    /// § The member that a newcomer takes the place of is forgotten at once, with its votes and whatever it has on its disk: it may have been given up and still be
-    /// the only one that a group has.
+    /// § Checks that the member whose address the newcomer takes can be spared. That member is forgotten at once, with
+    /// its votes and its data, and even a member that was given up may hold a group's only replica.
     async fn check_holder_spared(&self, join: &MetaOp) -> Result<(), String> {
         let MetaOp::Join { node, info, .. } = join else { return Ok(()) };
         let topology = self.newest_topology();
@@ -403,8 +410,8 @@ impl Replication {
         }
     }
 
-    /// § A node that joins at a registered address replaces the node there, so that one must be gone: two nodes may only seem to have one
-    /// address because one of them announces the wrong one.
+    /// The member at `address`, if it is up. § A node that joins at a registered address replaces the member there, so
+    /// that member must be down. Two running nodes can appear to share an address if one announces the wrong one.
     fn holder_that_is_up(&self, address: &Address, joiner: NodeId) -> Option<NodeId> {
         let holder = self.newest_topology().node_at(address).filter(|holder| *holder != joiner)?;
         let is_up = |peer: &PeerState| peer.node == holder && peer.connected_for.is_some();

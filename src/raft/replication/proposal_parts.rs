@@ -19,7 +19,7 @@ const _: () = assert!(LIBRARIES_BYTES_MAX + 1024 <= OP_BYTES_MAX);
 /// Beyond this many incomplete ops, the one that has waited longest for a part is dropped.
 const INCOMPLETE_MAX: usize = 16;
 
-/// The beginnings of ops by their ids.
+/// The incomplete ops, each with its id.
 #[derive(Debug, Default)]
 pub struct ProposalParts(Mutex<VecDeque<(u64, Vec<u8>)>>);
 

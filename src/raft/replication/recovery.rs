@@ -1,4 +1,5 @@
-//! A node's part in recovering from lost memory, with `--storage memory`. `cluster/losses.rs` has the meta group's part.
+//! A node's part in recovering from lost memory, with `--storage memory`. `cluster/losses.rs` has the meta group's
+//! part.
 //!
 //! § A restarted node never takes part as the data replicas that it was, because it has forgotten their votes and the
 //! entries that they acknowledged. It starts no data replica until the meta group has given it new ones.
@@ -31,7 +32,7 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
 pub enum ReplicaReport {
     Running {
         last: Option<LogId>,
-        /// The voters by the newest membership in the log: two sets during a change, and none in an empty log.
+        /// The voters in the log's newest membership: two sets during a change, and none in an empty log.
         voters: Vec<BTreeSet<ReplicaId>>,
     },
     /// The group is fenced, and the replica has stopped for good.
@@ -40,13 +41,13 @@ pub enum ReplicaReport {
 
 #[derive(Debug)]
 pub(super) struct Recovery {
-    /// Replicas with lower ids were lost with an earlier process.
+    /// The lowest replica id that this process may run. Replicas with lower ids were lost with an earlier process.
     pub first_replica: watch::Sender<ReplicaId>,
-    /// Fenced groups of which no replica runs here or will be started. The coordinator keeps this.
+    /// Fenced groups of which no replica runs here or will be started. The coordinator maintains this set.
     pub stopped: ArcSwap<BTreeSet<GroupId>>,
     /// Groups that have ended, although this node's topology may still list them; see `ended_groups.rs`.
     pub ended: ArcSwap<BTreeSet<GroupId>>,
-    /// All replicas that this node was given at its start have come to vote.
+    /// True once all replicas that this node was given at its start have become voters.
     is_complete: AtomicBool,
 }
 
@@ -67,7 +68,7 @@ impl Recovery {
 }
 
 impl Replication {
-    /// Has the meta group replace the replicas that this node has lost, if it has lost any.
+    /// Asks the meta group to replace the replicas that this node has lost, if it has lost any.
     pub async fn replace_lost_replicas(self: Arc<Self>) {
         while self.recovery.awaits_new_ids() {
             let below = self.newest_topology().next_replica_id();

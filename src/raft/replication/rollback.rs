@@ -1,16 +1,17 @@
 //! A node that has lost entries which it acknowledged, as when its directory was restored from an older copy.
 //!
-//! The node cannot tell by itself, but leaders remember what it acknowledged. Before its data replicas start, it asks
-//! the peers that it reaches and compares their answers with its log. If it reached none that knows, a leader finds out
-//! later: the replica denies having an entry that it acknowledged to this same leader (`transport/network.rs`), and the
-//! leader tells the node. § Both are proof and not a guess, so a node that is merely behind is never accused.
+//! The node cannot detect this itself, but leaders remember what it acknowledged. Before its data replicas start, it
+//! asks the reachable peers and compares their answers with its log. If none of them knows, a leader finds out later:
+//! the replica denies having an entry that it acknowledged to that same leader (`transport/network.rs`), and the leader
+//! tells the node. § Both checks are proofs, not guesses, so a node that is merely behind is never reported.
 //!
-//! § Such a replica is not caught up. It may also have forgotten a vote, and the node's other replicas are just as old.
-//! The node joins as a new member with new replica ids, as after a power loss (`bootstrap/power_loss.rs`). Only if the
-//! operator has accepted the loss does it keep its replicas, and the leaders then send the missing entries again.
+//! § Such a replica is not simply sent the missing entries. It may also have forgotten a vote, and the node's other
+//! replicas are just as old. The node rejoins as a new member with new replica ids, as after a power loss
+//! (`bootstrap/power_loss.rs`). It keeps its replicas only if the operator has accepted the loss, and the leaders then
+//! resend the missing entries.
 //!
-//! Acknowledgements are remembered in memory, and count only with `appendfsync always`. Without a running node that
-//! remembers a lost one, the replicas are caught up like any that were away.
+//! Acknowledgements are remembered only in memory, and count only with `appendfsync always`. If no running node
+//! remembers a lost acknowledgement, the replicas catch up like any others that were away.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,10 +35,10 @@ use crate::raft::types::{LeaderId, TypeConfig};
 const TELL_INTERVAL: Duration = Duration::from_millis(100);
 /// A peer that hangs delays a start by this much.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Nodes that do not know this feature level cannot be told. `kvorum cluster status` names their replicas.
+/// Nodes below this feature level cannot be told of a rollback. `kvorum cluster status` names their replicas.
 const LEVEL_MIN: u16 = 2;
 
-/// What this node has heard about itself.
+/// Whether this node has been told that it was rolled back, and whether the operator has accepted that.
 #[derive(Debug, Default)]
 pub(super) struct Rollback {
     told: Notify,
@@ -61,8 +62,8 @@ pub(super) struct Acknowledged {
 }
 
 impl Acknowledged {
-    /// Whether a replica with this stored vote and this last entry has forgotten it. § A later leader may have
-    /// truncated the entry, so the log says nothing once the vote has moved on.
+    /// Whether a replica with this stored vote and this last entry has lost the acknowledged entry. § A later leader
+    /// may have truncated that entry, so a short log proves nothing once the vote is newer.
     fn is_forgotten(&self, voted_for: Option<LeaderId>, last_index: Option<u64>) -> bool {
         (voted_for, last_index) < (Some(self.leader), Some(self.index))
     }
@@ -83,8 +84,8 @@ pub async fn report_rollbacks(replication: Arc<Replication>) {
 }
 
 impl Replication {
-    /// Whether a connected peer remembers an acknowledgement that `log` has lost. § To be asked before the data
-    /// replicas start: with their old logs they could elect a leader that lacks committed entries.
+    /// Whether a connected peer remembers an acknowledgement that `log` has lost. § Call this before the data replicas
+    /// start: with their old logs they could elect a leader that lacks committed entries.
     pub async fn lacks_acknowledged(&self, log: &NodeLog) -> bool {
         let topology = self.topology();
         // Replicas in memory are never started again.
@@ -104,7 +105,7 @@ impl Replication {
         })
     }
 
-    /// The answer to a peer that starts. A replica that no longer leads still remembers.
+    /// Tells a starting peer what its replicas have acknowledged. A former leader still remembers that.
     pub(super) fn acknowledged(&self, body: &[u8]) -> Vec<Acknowledged> {
         let asked: Vec<(GroupId, ReplicaId)> = postcard::from_bytes(body).unwrap_or_default();
         let last = |(group, replica)| {
@@ -119,7 +120,7 @@ impl Replication {
         self.rollback.is_accepted.store(true, Ordering::Release);
     }
 
-    /// Resolves when this node has to give up its replicas. For one waiter.
+    /// Resolves when this node has to give up its replicas. Supports only one waiter.
     pub async fn rolled_back(&self) {
         self.rollback.told.notified().await;
         if self.rollback.is_accepted.load(Ordering::Acquire) {

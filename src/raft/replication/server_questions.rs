@@ -13,7 +13,8 @@ use crate::raft::transport::{Ask, PeerState};
 
 /// Questions that wait for this node's server layer. Further ones get no answer.
 const INBOX_MAX: usize = 1024;
-/// § Questions under way to all peers together. Clients cause them, and must leave a link's places free for Raft.
+/// § Limit on the questions in flight to all peers together. Clients cause these questions, and must not use up a
+/// link's request slots, which Raft needs.
 const ASKED_AT_ONCE: usize = 64;
 /// A live peer answers a ping sooner than this.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -31,7 +32,7 @@ impl Default for ServerQuestions {
 }
 
 impl ServerQuestions {
-    /// A question that is dropped tells its asker that there will be no answer.
+    /// Queues a question for the server layer. If it is dropped instead, the asker is told that there is no answer.
     pub fn offer(&self, question: Question) {
         if let Some(inbox) = self.inbox.get() {
             let _ = inbox.try_send(question);

@@ -1,6 +1,7 @@
-//! What each slot costs: what slots are evened out by.
+//! The load of each slot, which the scheduler balances between groups.
 //!
-//! Requests are sampled: a batch of requests counts as so many for the slot of one of them, which costs one addition and is right on average.
+//! Requests are sampled: a whole batch is credited to the slot of one of its requests. That costs one addition and is
+//! correct on average.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,26 +15,26 @@ use crate::raft::transport::Ask;
 use crate::slot::{SLOT_COUNT, Slot};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Slots, of sixteen buckets each, that are looked at before others on this thread get a turn.
+/// How many slots, of sixteen buckets each, are measured before yielding to other tasks.
 const SLOTS_AT_ONCE: usize = 16;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotLoad {
-    /// Of keys and values.
+    /// The size of the slot's keys and values.
     pub bytes: u64,
-    /// As `counter` counts them.
+    /// The requests counted so far by the process that `counter` identifies.
     pub requests: u64,
-    /// Who has counted: drawn anew at every start of a process.
+    /// A random id of the counting process, drawn anew at every start.
     pub counter: u64,
 }
 
 impl Replication {
-    /// Of all slots; `None` while some leader does not answer, or a slot is on its way.
+    /// The loads of all slots. `None` if a leader does not answer or a slot is changing owner.
     pub async fn slot_loads(&self) -> Option<BTreeMap<Slot, SlotLoad>> {
         self.owned_slot_loads().await.filter(|loads| loads.len() == SLOT_COUNT)
     }
 
-    /// Without slots that change hands just now; `None` while some leader does not answer.
+    /// The loads of all slots except those that are changing owner. `None` if a leader does not answer.
     pub async fn owned_slot_loads(&self) -> Option<BTreeMap<Slot, SlotLoad>> {
         let (topology, hints) = (self.topology(), self.hints());
         let leaders: Option<BTreeSet<NodeId>> =
@@ -50,7 +51,8 @@ impl Replication {
         postcard::to_stdvec(&self.slot_loads_here().await).expect("numbers encode")
     }
 
-    /// Requests per second of each of the slots, as the meta leader has seen them; `None` if it has not yet, or does not answer.
+    /// Each slot's requests per second, as measured by the meta leader. `None` if it has no figures yet or does not
+    /// answer.
     pub async fn slot_rates(&self) -> Option<Vec<f64>> {
         if self.leads_meta() {
             return self.slot_requests().rates.lock().clone();
@@ -62,7 +64,7 @@ impl Replication {
         sound.then_some(rates)
     }
 
-    /// From the meta leader, by those that may come after it.
+    /// Copies the meta leader's rates if this node is a meta voter, and so may be the next leader.
     pub async fn copy_slot_rates(&self) {
         let own = self.topology().meta_replica_on(self.node());
         if own.is_some_and(|own| self.meta_membership().voters.contains(&own))

@@ -12,7 +12,8 @@ use crate::slot::{SLOT_COUNT, Slot};
 pub struct SlotRequests {
     pub counter: u64,
     counts: Box<[AtomicU64]>,
-    /// Of all nodes, per second, as the scheduler has seen them over time, here or where the meta group is led.
+    /// Each slot's requests per second across all nodes, averaged over time by the scheduler. On a node that does not
+    /// lead the meta group, this is a copy of the leader's figures.
     pub rates: Mutex<Option<Vec<f64>>>,
 }
 

@@ -1,8 +1,8 @@
 //! Replicas that make no progress, as the leaders on this node see them.
 //!
-//! A replica is stalled when it lacks entries and has stored none for five seconds. Its node may well answer heartbeats
-//! meanwhile, as one with a hung disk does. Nothing is decided by a stall: it is shown by `kvorum cluster status`, and
-//! a group that applies nothing fails its leader's readiness.
+//! A replica is stalled when it lacks entries and has stored none for five seconds. Its node may still answer
+//! heartbeats, as a node with a hung disk does. A stall triggers no action: `kvorum cluster status` shows it, and a
+//! group that applies nothing fails its leader's readiness check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::raft::group::MembershipStatus;
 use crate::raft::lease::Acks;
 use crate::raft::replication::handle::Replication;
 
-/// Time is counted in looks, so that a pause of this process does not count against its followers.
+/// Time is measured by counting checks, so that a pause of this process does not count against its followers.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const STALLED_SECONDS_MIN: u32 = 5;
 /// A replica stores no entries while it receives and installs a snapshot.
@@ -28,12 +28,12 @@ pub struct Stall {
     pub lost_entries: bool,
 }
 
-/// Of one group that is led here.
+/// The progress of one group that this node leads.
 #[derive(Debug, Clone, Default)]
 pub struct GroupProgress {
-    /// The entries that each member has stored.
+    /// How long each member's stored log has stood still.
     stored: BTreeMap<ReplicaId, Standstill>,
-    /// The entries that the leader has applied.
+    /// How long the leader's applied index has stood still.
     applied: Standstill,
     pub stalls: BTreeMap<ReplicaId, Stall>,
 }
@@ -41,7 +41,7 @@ pub struct GroupProgress {
 /// For how long a log index has been behind without advancing.
 #[derive(Debug, Clone, Copy, Default)]
 struct Standstill {
-    /// `None` if it was not behind at the last look.
+    /// The index at the last check, or `None` if it was not behind then.
     behind_at: Option<u64>,
     seconds: u32,
 }
@@ -55,7 +55,7 @@ impl Standstill {
 }
 
 impl GroupProgress {
-    /// Entries have been waiting to be committed and applied, and none has been.
+    /// True if entries have been waiting for `STALLED_SECONDS_MIN` and none was applied in that time.
     pub fn is_stuck(&self) -> bool {
         self.applied.seconds >= STALLED_SECONDS_MIN
     }

@@ -1,4 +1,5 @@
-//! What `kvorum cluster status` and the status page show: the topology and the hints, and what each group's leader alone knows.
+//! Builds what `kvorum cluster status` and the status page show, from the topology, the hints, and figures that only
+//! each group's leader knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,32 +18,34 @@ use crate::raft::replication::handle::Replication;
 use crate::raft::replication::stalls::Stall;
 use crate::raft::transport::{ASK_BYTES_MAX, Ask};
 
-/// A leader that does not answer by then is shown without its figures.
+/// A leader that does not answer within this time is shown without its figures.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// One group whose leader is cut off must not keep those from being shown that the node leads beside it.
+/// Shorter than `ANSWER_WAIT_MAX`, so that one group without a quorum does not hide the node's other groups.
 const CONFIRMATION_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// What a leader knows of its group. Small, since those of a thousand groups travel in one frame.
+/// A leader's report on its group. It is kept small, because a thousand reports must fit in one frame.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedGroup {
     pub voters: BTreeSet<ReplicaId>,
-    /// Entries that each member lacks.
+    /// How many entries each member lacks.
     lag: BTreeMap<ReplicaId, u64>,
-    /// § The members of the membership that is committed and applied; empty while there are learners or a change is under way. Of the meta
-    /// group all members, as the leader counts them.
+    /// § The members of the committed and applied membership. Empty while there are learners or a change is in
+    /// progress. For the meta group, all members that the leader counts.
     pub members: BTreeSet<ReplicaId>,
-    /// § Those that are to go, as the leader has heard: only then are they not taken in again, and may be deleted.
+    /// § The replicas that the leader knows to be departing. Only once it knows will it not add them again, so only
+    /// then may they be deleted.
     pub departing: BTreeSet<ReplicaId>,
     /// `None` for the meta group.
     pub keys: Option<u64>,
-    /// Keys and bytes.
+    /// The keys and bytes that the leader has sent to other groups since its process started.
     moved: (u64, u64),
-    /// Of a move to another group.
+    /// What is holding up a move to another group, if anything.
     move_trouble: Option<String>,
-    /// By which it refuses writes (`Space::of_group`). The leader says it, since nobody else knows the voters while they change.
+    /// The disk state by which the group refuses writes (`Space::of_group`). The leader reports it, because only the
+    /// leader knows the voters during a membership change.
     pub space: DiskSpace,
-    /// Travels apart from the other fields; see `encode_led`.
+    /// Encoded separately from the other fields; see `encode_led`.
     #[serde(skip)]
     stalls: BTreeMap<ReplicaId, Stall>,
 }
@@ -50,7 +53,7 @@ pub struct LedGroup {
 impl LedGroup {
     fn new(status: &MembershipStatus, keys: Option<u64>) -> Self {
         let lag = status.matched.iter().map(|(replica, at)| (*replica, status.last_log_index.saturating_sub(*at)));
-        // In the middle of a change the old voters still count.
+        // Report no voters during a change, because the old voters still count.
         let voters = if status.joint { BTreeSet::new() } else { status.voters.clone() };
         let (members, departing, space) = (BTreeSet::new(), BTreeSet::new(), DiskSpace::Enough);
         let stalls = BTreeMap::new();
@@ -112,7 +115,7 @@ impl Replication {
         }
     }
 
-    /// What the leaders say of their groups; those that do not answer in time are missing.
+    /// Collects the leaders' reports on their groups. Leaders that do not answer in time are left out.
     pub async fn led_everywhere(&self) -> BTreeMap<GroupId, LedGroup> {
         let (topology, hints) = (self.topology(), self.hints());
         let mut led = self.led_here().await;
@@ -139,13 +142,14 @@ impl Replication {
         join_all(self.reachable().into_iter().map(ask)).await.into_iter().flatten().chain([(self.node, own)]).collect()
     }
 
-    /// The answer to a peer that makes a status.
+    /// The answer to a peer that is building a status.
     pub(super) async fn encoded_led_groups(&self) -> Vec<u8> {
         encode_led(&self.led_here().await)
     }
 
     async fn led_here(&self) -> BTreeMap<GroupId, LedGroup> {
-        // § One that is cut off leads on as it knows; what another has made of the group meanwhile must not be mistaken for what it says.
+        // § Confirm each leadership first. A leader that is cut off still believes that it leads, and its stale report
+        // must not be taken for the group's state under a newer leader.
         let confirmed = async |group: Arc<Group>| {
             let leads = tokio::time::timeout(CONFIRMATION_WAIT_MAX, group.confirms_leadership()).await;
             leads.unwrap_or(false).then(|| (group.id(), LedGroup::of_group(self, &group)))
@@ -167,7 +171,7 @@ impl Replication {
         }
     }
 
-    /// `meta` is what the meta group's leader says; without it nobody is seen to be joining.
+    /// `meta` is the meta leader's report. Without it, no node is shown as joining.
     fn node_statuses(
         &self,
         topology: &Topology,
@@ -207,7 +211,7 @@ impl Replication {
         topology.nodes().iter().map(status).collect()
     }
 
-    /// `led` is what the leader says; without it, what this node's own replica knows.
+    /// `led` is the leader's report. Without it, the figures come from this node's own replica.
     fn group_status(
         &self,
         topology: &Topology,
@@ -215,7 +219,7 @@ impl Replication {
         replicas: &BTreeMap<ReplicaId, NodeId>,
         led: Option<&LedGroup>,
     ) -> GroupStatus {
-        // Who has no replica of a group is not told when its leader has lost its quorum.
+        // A node with no replica of the group is not told when its leader loses the quorum, so it counts connections.
         let reachable = self.reachable();
         let has_quorum = 2 * replicas.values().filter(|node| reachable.contains(node)).count() > replicas.len();
         let is_led =
@@ -224,7 +228,7 @@ impl Replication {
         let own = || match self.group(id) {
             Some(group) => {
                 let led = LedGroup::of_group(self, &group);
-                // After a start what is in the log counts only once a quorum has confirmed it.
+                // After a start, the key count is incomplete until a quorum has confirmed the log and it is replayed.
                 let is_known = group.is_founded() && group.state().has_replayed();
                 LedGroup { keys: led.keys.filter(|_| is_known), ..led }
             }
@@ -244,7 +248,7 @@ impl Replication {
                     node: node.to_string(),
                     voter: known.voters.contains(replica),
                     leaving: topology.group(id).is_some_and(|info| info.departing.contains_key(replica)),
-                    // A leader that is alone counts on as it knew them last.
+                    // A leader without a quorum has only stale figures for its followers, so omit them.
                     lag_entries: led.filter(|_| is_led).and_then(|led| led.lag.get(replica).copied()),
                     stalled_seconds: known.stalls.get(replica).map(|stall| stall.seconds),
                     lost_entries: known.stalls.get(replica).is_some_and(|stall| stall.lost_entries),
@@ -260,8 +264,8 @@ impl Replication {
     }
 }
 
-/// The groups, and behind them (group, replica, stall) for as many stalled replicas as fit into an answer. Release 0.1
-/// reads the groups and ignores the rest.
+/// Encodes the groups, followed by (group, replica, stall) for as many stalled replicas as fit in an answer. Release
+/// 0.1 reads the groups and ignores the rest.
 fn encode_led(led: &BTreeMap<GroupId, LedGroup>) -> Vec<u8> {
     let mut bytes = postcard::to_stdvec(led).expect("numbers encode");
     for (group, led) in led {
@@ -286,7 +290,8 @@ fn decode_led(bytes: &[u8]) -> BTreeMap<GroupId, LedGroup> {
     led
 }
 
-/// What moves from `source` wait for. Told as it is now, and not as the last step failed: that text would stay when there is space again.
+/// Names a group whose lack of disk space holds up a move from `source`. This uses the current state, because the error
+/// of the last failed step would still be shown after space was freed.
 fn lack_of_space(topology: &Topology, led: &BTreeMap<GroupId, LedGroup>, source: GroupId) -> Option<String> {
     let space_of = |group: GroupId| led.get(&group).map_or(DiskSpace::Enough, |led| led.space);
     let mut own = topology.moves().map(|(_, moved)| moved).filter(|moved| moved.from == source);
@@ -304,7 +309,7 @@ fn move_status((id, slot_move): (MoveId, &Move)) -> MoveStatus {
     MoveStatus { id: id.0, slot: slot_move.slot.get(), from: slot_move.from.0, to: slot_move.to.0, state }
 }
 
-/// First and last of each run of neighbours.
+/// The first and last slot of each run of consecutive slots.
 fn runs(slots: impl Iterator<Item = u16>) -> Vec<(u16, u16)> {
     let mut runs: Vec<(u16, u16)> = Vec::new();
     for slot in slots {

@@ -9,7 +9,7 @@ use crate::raft::replication::cluster_config::{CHANGE_WAIT_MAX, wait_until};
 use crate::raft::replication::handle::Replication;
 use crate::random;
 
-/// How often a change is worked out anew because another node's change came first.
+/// How many times a change is planned again because another node's change came first.
 const ATTEMPTS_MAX: usize = 64;
 
 /// Why a change of the users is not known to be in force.
@@ -30,7 +30,7 @@ pub enum UserFailure {
 }
 
 impl Replication {
-    /// The users. If a peer has told of a change that is not applied here yet, this waits for it a while.
+    /// The users. If a peer has reported a change that is not yet applied here, this waits a while for it.
     pub async fn users(&self) -> Arc<StoredUsers> {
         wait_until(CHANGE_WAIT_MAX, || !self.awaits_change()).await;
         self.newest_topology().users().clone()

@@ -1,5 +1,5 @@
-//! What the coordinator knows of leaders: who leads which group, as this node's replicas see it and as peers tell, whose connection was lost, and what
-//! requests are routed by in consequence.
+//! The coordinator's view of the leaders. It combines sightings from local replicas, hints from peers and lost
+//! connections, and builds the route table from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,19 +12,21 @@ use crate::cluster::{Ballot, GroupId, Hints, LeaderHint, News, NodeId, ReplicaId
 use crate::raft::group::{LeaderSighting, Leaderships, Replica, leader_transfer, membership};
 use crate::slot::Slot;
 
-/// How long a leader whose connection was lost is not named. Elections take less, also on a busy machine.
+/// How long requests are not routed to a leader whose connection was lost. Elections take less, even on a busy machine.
 const LOST_LEADER_DOUBT: Duration = Duration::from_secs(5);
 
-/// A peer that still has its connection to a node so long after this one's was lost does not only lack the news that the node is dead.
+/// If a peer is still connected to a node this long after this node lost it, the node is alive and only cut off from
+/// here. Before that, the peer may simply not have noticed its death yet.
 const LOST_HERE_ALONE_AFTER: Duration = Duration::from_secs(1);
 
-/// How long a group may be without a leader before the log tells of it. Elections take less.
+/// How long a group may be leaderless before a warning is logged. Elections take less.
 const LEADERLESS_TOLD_AFTER: Duration = Duration::from_secs(2);
 
 impl Coordinator {
     pub(super) fn learn_sighting(&mut self, sighting: LeaderSighting) {
         if self.own_replica(sighting.group) != Some(sighting.replica) {
-            // It is told once: dropped, it would leave the group without a known leader for as long as that one leads.
+            // The replica is still starting. Keep the sighting: it is sent only once, and without it the group's leader
+            // would stay unknown for the whole term.
             self.early.insert(sighting.group, sighting);
             return;
         }
@@ -35,7 +37,7 @@ impl Coordinator {
             self.leads.remove(&sighting.group);
         }
         let mut changed = was_leading != sighting.leads_here;
-        // A leader hears of itself before its first entry is applied; it is announced when it can serve.
+        // A new leader sees itself before its first entry is applied. It is announced only once it can serve.
         match sighting.leader.filter(|leader| *leader != sighting.replica || sighting.leads_here) {
             Some(replica) => {
                 if let Some(node) = self.node_of(sighting.group, replica) {
@@ -44,7 +46,8 @@ impl Coordinator {
                 }
             }
             None => {
-                // Above the leadership that it lost by its restart, and below that of any greater replica in the same term.
+                // If this replica led before its restart, the ballot must outrank that lost leadership, but not the
+                // leadership of a higher replica id in the same term.
                 let replica = ReplicaId(if sighting.led_before { sighting.replica.0 + 1 } else { 0 });
                 let ballot = Ballot { term: sighting.term, replica };
                 changed |= self.hints.learn_election(sighting.group, ballot);
@@ -58,20 +61,20 @@ impl Coordinator {
 
     pub(super) fn learn_connection(&mut self, node: NodeId, connected: bool) {
         if node.is_proxy() {
-            // No route depends on it. The other proxies need to know which servers reach it.
+            // No route depends on a proxy's link, but the other proxies need to know which servers reach it.
             return self.replication.announce();
         }
         if connected {
             self.lost.remove(&node);
             self.gone.remove(&node);
-            // What it should know before it leads anything: among others how late it is.
+            // Send the news at once. The peer needs it, including the wall clock, before it leads any group.
             self.replication.announce();
         } else {
             self.lost.insert(node, Instant::now());
             self.replication.connected.lock().remove(&node);
             self.replication.space.forget(node);
             self.replication.walls.forget(node);
-            // It may come back with another version.
+            // The peer may come back with another release.
             self.replication.levels.lock().remove(&node);
             self.learn_departure(node, false);
             self.learn_late(node, BTreeSet::new());
@@ -80,7 +83,7 @@ impl Coordinator {
         self.publish();
     }
 
-    /// Elects others in place of a leader whose process has most likely ended.
+    /// Starts early elections in the groups that `lost` led, since its process has most likely ended.
     fn succeed(&mut self, lost: NodeId) {
         let known = (self.leaderships(), self.replication.late.load_full());
         for (group, (own, replica)) in &self.replicas {
@@ -98,7 +101,7 @@ impl Coordinator {
         }
     }
 
-    /// Of data groups.
+    /// How many data groups each reachable node leads.
     fn leaderships(&self) -> Arc<Leaderships> {
         let topology = self.replication.topology.load();
         let is_here = |node: &NodeId| !self.lost.contains_key(node) && !self.gone.contains(node);
@@ -120,9 +123,10 @@ impl Coordinator {
         }
     }
 
-    /// What requests are routed by: a leader whose connection was just lost is most likely dead, and a MOVED to it would only make the client
-    /// give up. Requests wait for its successor instead. If none appears while others still hear it, it is named again; one that nobody hears
-    /// is not, however long its group finds no quorum for a vote.
+    /// The hints that requests are routed by, without the leaders that are unreachable. A leader whose connection was
+    /// just lost is most likely dead, and a MOVED to it would make the client give up, so requests wait for its
+    /// successor. If no successor appears and peers still reach the old leader, it is used again. A leader that nobody
+    /// reaches stays excluded, however long its group lacks a quorum.
     fn hints_for_routing(&self, topology: &Topology) -> Hints {
         let mut hints = self.hints.clone();
         let is_away = |node: &NodeId| self.lost.contains_key(node) || self.gone.contains(node);
@@ -134,7 +138,8 @@ impl Coordinator {
         hints
     }
 
-    /// Called now and then, for what nobody tells: that time goes by without an answer.
+    /// Called periodically to notice timeouts, which no event reports: nodes that stay away, and leaders without a
+    /// quorum.
     pub(super) fn look_for_leaders(&mut self) {
         let mut gone = self.replication.failed_nodes();
         gone.retain(|node| !self.replication.connected.lock().values().any(|connected| connected.contains(node)));
@@ -166,12 +171,13 @@ impl Coordinator {
         }
     }
 
-    /// Groups in an election, or whose leader is away, or is this node and has long heard from no quorum: the one judgement by which clients are sent
-    /// on and readiness and the cluster's state are told.
+    /// The groups that are in an election, whose leader is unreachable, or whose leader is this node and has not heard
+    /// from a quorum for a while. Redirects, readiness and the reported cluster state all use this one definition.
     fn leaderless_now(&self, topology: &Topology, hints: &Hints) -> BTreeSet<GroupId> {
         let is_led = |group: &GroupId| match self.leads.contains(group) {
             true => self.hears_quorum(*group),
-            // § That this node leads it says this node alone: others may name it by what it was before it was restarted.
+            // § Only this node can say that it leads. A peer's hint may name it for a leadership from before its
+            // restart.
             false => {
                 let elsewhere = hints.leader(*group).is_some_and(|leader| leader.node != self.replication.node);
                 elsewhere && hints.is_current(*group)
@@ -200,7 +206,8 @@ impl Coordinator {
                 self.learn_late(from, late);
                 self.replication.connected.lock().insert(from, connected.clone());
                 let lost = self.lost.len();
-                // Alive, and cut off from this node alone: its leaderships go on.
+                // A lost node that the peer still reaches is alive and cut off only from this node, so it keeps
+                // leading.
                 self.lost.retain(|node, since| since.elapsed() < LOST_HERE_ALONE_AFTER || !connected.contains(node));
                 if self.hints.merge(&hints) || self.lost.len() != lost {
                     self.publish();
@@ -210,8 +217,10 @@ impl Coordinator {
         }
     }
 
-    /// § A replica that was away knows the group's time only from an entry that it gets in time, and a quiet group may log its next one 10 s later. If this leader were
-    /// lost before that, the other would lead first and wait for wall clocks, and clients for it. So it gets one as soon as it can lead.
+    /// § Logs a stamp in each group that `peer` has just become able to lead. A replica that was away learns the
+    /// group's time only from an entry that it receives promptly, and a quiet group may not log one for 10 s. If this
+    /// leader failed before then, the peer could be elected without knowing the time. It would have to wait for the
+    /// wall clocks, and its clients with it.
     fn tell_time(&mut self, peer: NodeId, late: &BTreeSet<GroupId>) {
         let (is_back, was_late) =
             (!self.replication.connected.lock().contains_key(&peer), self.replication.late.load_full());
@@ -221,7 +230,7 @@ impl Coordinator {
             let is_member = || membership::status(own.raft()).members.values().any(|node| *node == peer);
             if can_lead_now && own.leads() && !own.refuses_writes() && is_member() {
                 let own = own.clone();
-                // If it comes to nothing, the next one is `upkeep`'s.
+                // If this stamp fails, `upkeep` logs the next one.
                 self.proposals.spawn(async move {
                     own.stamp().await;
                 });
@@ -229,7 +238,8 @@ impl Coordinator {
         }
     }
 
-    /// Which replicas here have yet to apply what their logs held when this was last called, or when they were started. Nobody is to hand them a leadership.
+    /// Finds and announces the *late* replicas on this node: those that have not yet applied what their log held at the
+    /// previous call, or at their start. No leadership should be transferred to them.
     pub(super) fn look_for_late(&mut self) {
         let topology = self.replication.topology.load_full();
         let groups = topology.replicas_on(self.replication.node).map(|(group, _)| group);
@@ -237,7 +247,7 @@ impl Coordinator {
         self.replicas.values_mut().for_each(|(_, replica)| replica.held = replica.group.log.last_log_id());
     }
 
-    /// Which of them are late no more.
+    /// Rechecks only the late replicas, and announces those that have caught up.
     pub(super) fn look_again(&self) {
         let late = self.replication.late.load();
         let own = late.iter().filter(|(node, _)| *node == self.replication.node).map(|(_, group)| *group);
@@ -258,7 +268,7 @@ impl Coordinator {
         }
     }
 
-    /// True if that changed anything.
+    /// Records which replicas on `node` are late. Returns true if that changed anything.
     fn learn_late(&self, node: NodeId, late: BTreeSet<GroupId>) -> bool {
         let known = self.replication.late.load();
         let changed = !known.iter().filter(|(other, _)| *other == node).map(|(_, group)| group).eq(&late);
@@ -283,7 +293,7 @@ impl Coordinator {
         }
     }
 
-    /// The raft membership knows replicas that the topology has let go of already.
+    /// The node of a replica, taken from the Raft membership, which still lists replicas that the topology has dropped.
     fn node_of(&self, group: GroupId, replica: ReplicaId) -> Option<NodeId> {
         let status = match self.replicas.get(&group) {
             Some((_, replica)) => membership::status(replica.group.raft()),
@@ -313,7 +323,8 @@ impl Coordinator {
     }
 }
 
-/// Groups that have been without a leader for long and were not told of, and those told of that have one again. Both are noted in `told`.
+/// Returns the groups that have long been leaderless and are not yet reported, and the reported groups that have a
+/// leader again. Updates `told`, the set of reported groups.
 fn leaderless_news(
     told: &mut BTreeSet<GroupId>,
     leaderless: &BTreeMap<GroupId, Instant>,

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A working path delivers more often than this, because feeds send records when idle.
+/// A working path delivers a record more often than this, because feeds send records even when idle.
 const GAP_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// What has come from one sender.
+/// The delivery state of one sender's records.
 #[derive(Debug)]
 pub(super) struct Arrivals {
     delivered: u64,
     pub delivered_at: Instant,
-    /// The highest number that was left to the other path.
+    /// The highest record number that was skipped, to be delivered by the other path.
     passed_over: u64,
 }
 

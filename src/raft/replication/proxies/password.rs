@@ -1,7 +1,8 @@
 //! Notices that the servers no longer have a proxy's `requirepass`.
 //!
-//! § A proxy stays a member by the cluster key. If its own password admits its clients, it must stop once the servers have
-//! gained or changed theirs, or the old password, or none, would still open all data.
+//! § A proxy stays a member through the cluster key. If it authenticates its clients with its own password, it must
+//! stop once the servers have set or changed theirs. Otherwise the old password, or no password, would still give
+//! access to all data.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::raft::replication::handle::Replication;
 use crate::raft::transport::Ask;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// During a change of password, the only server that has the proxy's may be away for a moment.
+/// Consecutive failed checks before the proxy stops. During a password change, the only server that still has the
+/// proxy's password may be away for a moment.
 const LOOK_COUNT: usize = 3;
 
 impl Replication {

@@ -1,4 +1,5 @@
-//! Brings a proxy back into its cluster: after it was forgotten while paused or cut off, or after the servers have moved.
+//! Brings a proxy back into its cluster: after it was forgotten while paused or cut off, or after the servers have
+//! moved.
 //!
 //! The proxy keeps its id and its tag, so its clients stay connected. It proves the cluster key, not the password.
 
@@ -18,10 +19,10 @@ use crate::raft::replication::handle::Replication;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// After an answer, the proxy has all that this server can give it.
+/// The pause after an answer is longer, because the proxy then has everything that this server can give it.
 const ANSWERED_PAUSE: Duration = Duration::from_secs(2);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
-/// Servers that are asked beside those of `--join`.
+/// How many known servers are asked, in addition to the addresses of `--join`.
 const MEMBERS_ASKED_MAX: usize = 8;
 /// How long an address must reject the cluster key before it counts as part of another cluster.
 const FOREIGN_AFTER: Duration = Duration::from_secs(5);
@@ -64,7 +65,7 @@ impl Replication {
         }
     }
 
-    /// A minority of the servers may not know that the others have forgotten this proxy.
+    /// Whether a majority of the servers is linked. A minority may not know that the others have forgotten this proxy.
     pub(in crate::raft::replication) fn is_joined(&self) -> bool {
         2 * self.linked_server_count() > self.topology().nodes().len()
     }
@@ -104,8 +105,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// § One server that has lost its directory must not lead the proxy away from its cluster. Most addresses of `--join`
-    /// have to be foreign, and no server of the old cluster may be left.
+    /// § One server that has lost its directory must not lead the proxy away from its cluster. Most addresses of
+    /// `--join` have to be foreign, and no server of the old cluster may be left.
     fn is_cluster_replaced(&self, address: &'a Address, rejected_since: Option<Instant>) -> bool {
         let mut foreign = self.foreign.lock();
         if self.listed.contains(address) && rejected_since.is_some_and(|since| since.elapsed() > FOREIGN_AFTER) {

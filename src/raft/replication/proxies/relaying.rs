@@ -1,7 +1,7 @@
 //! Records and questions between two proxies. Hot path.
 //!
-//! § Proxies accept no connections, so servers carry what they have for each other. A record goes through two servers,
-//! so that the failure of one loses no published message, and `arrivals.rs` drops the second copy.
+//! § Proxies accept no connections, so servers relay the traffic between them. Each record goes through two servers, so
+//! that one failure loses no published message, and `arrivals.rs` drops the second copy.
 //!
 //! ```text
 //! record      255 u8 | envelope, in postcard | the record that is carried
@@ -86,7 +86,7 @@ impl Replication {
         for (proxy, info) in topology.proxies().iter().filter(|(proxy, _)| **proxy != self.node) {
             let reaches = |server: &NodeId| connected.get(server).is_some_and(|peers| peers.contains(proxy));
             let path = paths.entry(*proxy).or_insert_with(|| Path { tag: info.tag, ..Path::default() });
-            // § A server that works is kept, so that one of the two always has the stream without a gap.
+            // § Keep a server that works, so that one of the two always carries the stream without a gap.
             path.servers.retain(reaches);
             for server in &servers {
                 if path.servers.len() < SERVERS_PER_PATH && !path.servers.contains(server) && reaches(server) {
@@ -118,8 +118,8 @@ impl Replication {
         is_queued
     }
 
-    /// Every record from a peer goes through here. Returns what it holds for this node, if anything: a server passes a
-    /// record between proxies on, and a proxy unwraps the first copy.
+    /// Every record from a peer passes through here. Returns the contents that are meant for this node, if any. A
+    /// server forwards a relayed record, and a proxy unwraps the first copy that it receives.
     pub(crate) fn open_record<'a>(&self, body: &'a [u8]) -> Option<&'a [u8]> {
         let Some(wrapped) = body.strip_prefix(&[RELAYED]) else { return Some(body) };
         let (Envelope { sender, number, receivers }, record) = postcard::take_from_bytes(wrapped).ok()?;

@@ -12,21 +12,22 @@ use crate::raft::replication::cluster_config::wait_until;
 use crate::raft::replication::handle::Replication;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// A proxy is forgotten when so many looks in a row have found it connected to no server. Looks are counted instead of
-/// time, because a server that was paused has seen nothing.
+/// A proxy is forgotten after this many consecutive checks have found it connected to no server. Checks are counted
+/// instead of time, because a server that was paused has observed nothing meanwhile.
 const ABSENT_LOOKS_MAX: u32 = 10;
 /// How long a server waits to apply the entry that lists a proxy.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Replication {
-    /// Answers a [`ProxyRequest`] from `host` with the encoded topology. An error that starts with "refused: " is final.
+    /// Answers a [`ProxyRequest`] from `host` with the encoded topology. An error that starts with "refused: " is
+    /// final.
     pub(crate) async fn admit_proxy(&self, request: &[u8], host: IpAddr) -> Result<Vec<u8>, String> {
         let request = postcard::from_bytes(request).ok().filter(|request: &ProxyRequest| request.node.is_proxy());
         let ProxyRequest { node, port, tag } = request.ok_or("refused: not the request of a proxy")?;
         let is_listed = || self.newest_topology().proxies().contains_key(&node);
         let topology = self.newest_topology();
         if !topology.proxies().contains_key(&node) {
-            // Checked here too, so that a proxy which waits for a place adds nothing to the log.
+            // Check before proposing, so that a proxy that waits for a free place adds nothing to the log.
             topology.check_new_proxy(tag).map_err(|error| {
                 if error == MetaError::ProxyCount { error.to_string() } else { format!("refused: {error}") }
             })?;

@@ -1,4 +1,4 @@
-//! What the coordinator is to a server, for a proxy: the task that turns the servers' news into routes.
+//! A proxy's counterpart of the coordinator: the task that turns the servers' news into routes.
 //!
 //! § A proxy sends no news itself, so its clock, disk and feature level enter no decision of a server.
 
@@ -26,7 +26,7 @@ use crate::tls::Tls;
 const COPY_PAUSE: Duration = Duration::from_millis(5);
 /// How long a starting proxy waits for servers that may be down.
 const LINKS_WAIT_MAX: Duration = Duration::from_millis(500);
-/// A meta leader that is behind the proxy for so long was restored from an older copy.
+/// A meta leader whose epoch stays behind the proxy's for this long was restored from an older copy.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct ProxyStart {
@@ -126,13 +126,14 @@ impl ProxyRouter {
             return tracing::warn!(%server, "a server's leader hints were dropped");
         };
         if self.epochs.borrow().is_empty() {
-            // A cluster that comes back from older copies has lower terms, which would never replace the known ones.
+            // Start afresh: a cluster restored from older copies has lower terms, which would never replace the old
+            // hints.
             self.hints = Hints::default();
         }
         hints.forget_dissolved(&self.replication.topology());
         self.epochs.send_if_modified(|epochs| epochs.insert(server, epoch) != Some(epoch));
         let has_other_links = self.replication.connected.lock().insert(server, connected.clone()) != Some(connected);
-        // The news may have waited here while its link ended.
+        // The server's link may have closed while its news was queued.
         self.forget_unlinked();
         if self.hints.merge(&hints) || has_other_links {
             self.publish();

@@ -28,7 +28,7 @@ pub(crate) struct TopologyCopies(Mutex<[VecDeque<(Epoch, Bytes)>; 2]>);
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct CopyId {
     epoch: Epoch,
-    /// With the users and the libraries.
+    /// Whether the copy includes the users and the libraries.
     is_whole: bool,
 }
 
