@@ -1,8 +1,8 @@
-//! The replies of a node that does not serve yet: other nodes get an answer to their probes, and clients are told what
+//! The replies of a node that does not serve yet. Other nodes get answers to their probes, and clients are told what
 //! the node is waiting for. `early_port.rs` has the sockets.
 //!
-//! § A probe's answer can hold the founding plan and the cluster key. It goes only to a caller that has the password or,
-//! in protected mode, runs on this host or a listed one. The key goes only into a sealed answer.
+//! § A probe's answer can hold the founding plan and the cluster key. It goes only to a caller that has the password
+//! or, in protected mode, runs on this host or a listed one. The key goes only into a sealed answer.
 
 use parking_lot::Mutex;
 use tokio::net::lookup_host;
@@ -29,11 +29,11 @@ pub struct EarlyAnswers {
 pub struct Visitor {
     origin: Origin,
     callee: Callee,
-    /// It has sent the node's `requirepass`.
+    /// The client has sent the node's `requirepass`.
     pub has_logged_in: bool,
-    /// It has sent credentials that cannot be checked yet.
+    /// The client has sent credentials that cannot be checked yet.
     awaits_login: bool,
-    /// It was refused a command that changes the meaning of later ones.
+    /// The client was refused a command that changes the meaning of later ones.
     has_lost_state: bool,
 }
 
@@ -42,8 +42,8 @@ impl Visitor {
         Self { origin, callee: Callee::default(), has_logged_in: false, awaits_login: false, has_lost_state: false }
     }
 
-    /// Whether the server can go on with this connection. § Not after a refused SELECT or MULTI: the commands that were
-    /// sent behind it would run in another database, or outside their transaction.
+    /// Whether the server can take over this connection. § It cannot after a refused SELECT or MULTI, because the
+    /// commands that follow would run in the wrong database or outside their transaction.
     pub fn can_be_served(&self) -> bool {
         !self.has_lost_state && !self.callee.is_greeted()
     }
@@ -94,8 +94,8 @@ impl EarlyAnswers {
         }
     }
 
-    /// The probe is followed by the highest feature level that this node knows, and by its zone. Older releases ignore
-    /// the bytes behind what they know.
+    /// Encodes the probe's answer, followed by this node's highest feature level and its zone. Older releases ignore
+    /// the trailing fields that they do not know.
     async fn answer_probe(&self, origin: Origin, proof: Proof) -> Answer {
         if proof == Proof::None && self.config.is_protected && !origin.is_same_host() && !self.is_listed(origin).await {
             return Err(NOT_LISTED.to_owned()).into();

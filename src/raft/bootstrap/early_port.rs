@@ -1,7 +1,7 @@
 //! The client port while a node forms or joins its cluster. `early_answers.rs` has the replies.
 //!
-//! The port does not close between then and the moment that the node serves: the server takes over the listeners and
-//! the clients' connections. Requests that arrive in between wait in their sockets.
+//! The port stays open until the node serves: the server takes over the listeners and the clients' connections.
+//! Requests that arrive during the hand-over wait in their sockets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use crate::tls::Stream;
 
 const CONNECTIONS_MAX: usize = 256;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// At the stop, a connection has this long to finish the handshake or the request that it has begun.
+/// When the early port stops, a connection has this long to finish the handshake or request that it has begun.
 const FINISH_TIME_MAX: Duration = Duration::from_millis(500);
 /// One request at a time, since AUTH lifts the limits for the next one.
 const LIMITS: ReadLimits = ReadLimits { word_bytes_max: 1 << 20, request_bytes_max: 2 << 20, requests_max: 1 };
@@ -40,12 +40,12 @@ pub(crate) struct OpenPort {
     pub clients: Vec<EarlyClient>,
 }
 
-/// A connection between two requests.
+/// A client connection that is idle between two requests.
 #[derive(Debug)]
 pub(crate) struct EarlyClient {
-    /// Plain also if the TLS handshake has not begun.
+    /// Still a plain stream if the TLS handshake has not begun.
     pub stream: Stream,
-    /// It has sent the node's `requirepass`.
+    /// The client has sent the node's `requirepass`.
     pub has_logged_in: bool,
 }
 
@@ -85,7 +85,7 @@ async fn accept(
             Some(_) = connections.join_next() => (),
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((socket, _)) => drop(connections.spawn(serve(socket, answers.clone(), stop.clone()))),
-                // File descriptors have probably run out, and the connection still waits.
+                // File descriptors have probably run out. Pause, because the connection is still waiting.
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             }
         }
@@ -97,7 +97,7 @@ async fn accept(
     (listener, clients)
 }
 
-/// Answers until the stop. `None` if the connection has ended, or must.
+/// Answers requests until the early port stops. `None` if the connection has closed or cannot be handed over.
 async fn serve(socket: TcpStream, answers: Arc<EarlyAnswers>, mut stop: watch::Receiver<()>) -> Option<EarlyClient> {
     tokio::select! {
         biased;

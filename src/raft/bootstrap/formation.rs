@@ -1,7 +1,9 @@
-//! How a node without a cluster finds or founds one: it asks every listed peer and does what `cluster::FormingNode` decides.
+//! How a node without a cluster joins or founds one. It probes every listed peer and carries out what
+//! `cluster::FormingNode` decides.
 //!
-//! Everything durable happens here, before it is told to anyone: the incarnation (in `raft/disk/node_file.rs`), the accepted plan, the membership.
-//! Peers pull: a node offers its plan in its answer to a probe, and "accepted" is what its own answer then says.
+//! Each step is made durable before any peer learns of it: the incarnation (in `raft/disk/node_file.rs`), the accepted
+//! plan, and the membership. Nothing is pushed to peers. A node offers its plan in its answer to a probe, and a peer
+//! shows that it has accepted the plan by returning it in its own answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,12 +33,12 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 /// A probe takes up to two connections, each with four round trips.
 const PROBE_WAIT_MAX: Duration = Duration::from_millis(1500);
 const JOIN_WAIT_MAX: Duration = Duration::from_secs(6);
-/// How long a node whose list or settings differ from a peer's goes on answering, before it stops.
+/// How long a node keeps answering probes, before it stops, when its list or settings differ from a peer's.
 const MISMATCH_SHOWN: Duration = Duration::from_secs(2);
-/// How often a wait of unchanged reason is logged.
+/// How often the same reason for waiting is logged again.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What a node becomes.
+/// The result of founding or joining a cluster.
 pub struct Formed {
     pub topology: Topology,
 }
@@ -69,8 +71,8 @@ pub enum FormationError {
     NotKvorum(Address),
 }
 
-/// Forms or joins; returns once this node's membership is durable. Meanwhile it answers probes on `listen`, the client port,
-/// which is free again afterwards.
+/// Founds or joins a cluster, and returns once this node's membership is durable. Meanwhile it answers probes on
+/// `listen`, the client port, which it closes before returning.
 pub async fn form(
     file: &mut NodeFile,
     config: &FormationConfig,
@@ -120,7 +122,7 @@ async fn drive(
             Err(error) => return refused(error).await,
         };
         if let Some(plan) = founded(&node, &probes) {
-            // The founder has initialized: this node is a member by the plan it holds.
+            // The founder has initialized the cluster, so the plan that this node holds makes it a member.
             let topology = plan.topology().clone();
             file.update_topology(&topology)?;
             return Ok(Formed { topology });
@@ -134,10 +136,10 @@ async fn drive(
         }
         match action {
             Action::Wait(reason) => reporter.report(&reason),
-            // Peers see the plan in our answer and take it from there.
+            // Nothing to send: peers read the plan from this node's answer to their probes.
             Action::SendPlan(_) => (),
             Action::Found(plan) | Action::AcceptPlan(plan) => {
-                // § Durable before anyone hears of it.
+                // § The plan must be durable before any peer sees it.
                 let key = keys.remove(&plan.cluster_id());
                 file.replace(NodeRecord { node: node.node, membership: Membership::Planned(plan.clone()), key })?;
                 node.plan = Some(plan);
@@ -146,7 +148,8 @@ async fn drive(
             }
             Action::Initialize => return initialize(file, config, &node),
             Action::JoinThrough(address) => {
-                // § A founding node that is wiped must be able to come back while a quorum of founding nodes is all there is.
+                // § A wiped founding node replaces its old self at once. It must be able to return even when the
+                // cluster has no more than a quorum of the founding nodes.
                 let newcomer = match node.purpose {
                     Purpose::FoundOrJoin => Newcomer::Returning,
                     Purpose::Join => Newcomer::Stranger,
@@ -194,18 +197,20 @@ fn joined(file: &mut NodeFile, node: &FormingNode, (topology, key): Welcome) -> 
     {
         tracing::warn!("--initial-cluster is not the list of the cluster that this node joined: {difference}");
     }
-    // A plan that came to nothing is dropped: this node founds no cluster any more.
+    // This drops any founding plan that the node held, since it will not found a cluster now.
     file.replace(NodeRecord::of_joiner(node.node, topology.clone(), key))?;
     Ok(Formed { topology })
 }
 
-/// Still answering probes: the others must see it too, or the last of them would wait for ever.
+/// Fails with `error` after a pause in which probes are still answered. The other nodes must see the mismatch too, or
+/// the last of them would wait for ever.
 async fn refused(error: FormationError) -> Result<Formed, FormationError> {
     tokio::time::sleep(MISMATCH_SHOWN).await;
     Err(error)
 }
 
-/// What is on one of the two lists alone. The cluster's own may have changed since it was founded, so this is no reason to refuse.
+/// Describes the addresses that are only listed, or only members. The membership may have changed since the cluster was
+/// founded, so a difference is no reason to refuse.
 fn list_difference(listed: &BTreeSet<Address>, topology: &Topology) -> Option<String> {
     let members: BTreeSet<Address> = topology.nodes().values().map(NodeInfo::address).collect();
     let strangers: BTreeSet<Address> = listed.difference(&members).cloned().collect();
@@ -248,9 +253,9 @@ fn decode_probe(bytes: &[u8]) -> (Probe, u16, &str) {
 
 /// What one round of probes has found.
 struct Round {
-    /// A peer that did not answer is missing.
+    /// Each peer's answer. Peers that did not answer are left out.
     probes: BTreeMap<Address, Probe>,
-    /// The highest feature level that this node and all who answered know.
+    /// The highest feature level that this node and all answering peers support.
     level: u16,
     /// The keys of the plans that peers hold.
     keys: BTreeMap<ClusterId, ClusterKey>,
@@ -264,7 +269,8 @@ async fn probe_all(node: &FormingNode, caller: &Caller, refusals: &mut Reporter)
     let peers: Vec<Address> = node.intent.addresses.iter().filter(|address| **address != own).cloned().collect();
     let calls = peers.iter().map(|address| tokio::time::timeout(PROBE_WAIT_MAX, caller.call(address, &[b"PROBE"])));
     let answers = join_all(calls).await;
-    // A founder waits instead: its peers' machines may still run the Redis that they are about to replace.
+    // A joining node fails if all its peers are Redis servers. A founder waits instead, because its peers' machines may
+    // still run the Redis that they are about to replace.
     let is_foreign = |answer: &Result<io::Result<Answer>, _>| matches!(answer, Ok(Ok(Answer { body: Err(text), .. })) if text == NOT_KVORUM);
     if let Some(first) = peers.first().filter(|_| node.purpose == Purpose::Join && answers.iter().all(is_foreign)) {
         return Err(FormationError::NotKvorum(first.clone()));
@@ -282,7 +288,8 @@ async fn probe_all(node: &FormingNode, caller: &Caller, refusals: &mut Reporter)
                 if let Probe::Planned { plan, .. } = &probe
                     && plan.topology().requires_key()
                 {
-                    // § A plan without its key would make a member that demands no proof.
+                    // § Ignore a plan that comes without its key. Accepting it would make a member that demands no
+                    // proof.
                     let Some(key) = key else { continue };
                     round.keys.insert(plan.cluster_id(), key);
                 }
@@ -308,17 +315,17 @@ pub(super) fn is_about_password(text: &str) -> bool {
     ["NOAUTH", "WRONGPASS", "ERR AUTH"].iter().any(|start| text.starts_with(start))
 }
 
-/// What a node that joins is to the member that is registered at its address and does not answer.
+/// How a joining node relates to an unresponsive member that is registered at the same address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Newcomer {
-    /// Its next incarnation: what that one had is gone, so it is replaced at once.
+    /// It is that member's next incarnation. The member's data is gone, so it is replaced at once.
     Returning,
-    /// Nobody knows. § The member may come back with all that it has, so it is replaced only when it is given up.
+    /// The relation is unknown. § The member may return with its data, so it is replaced only once it is given up.
     Stranger,
 }
 
 impl Newcomer {
-    /// The word of a join that says so.
+    /// The last argument of a JOIN request from a `Returning` node.
     pub const RETURNING: &[u8] = b"RETURNING";
 
     pub fn of_word(word: Option<&[u8]>) -> Self {
@@ -330,7 +337,7 @@ impl Newcomer {
 pub(in crate::raft) type Welcome = (Topology, Option<ClusterKey>);
 
 pub(in crate::raft) enum JoinFailure {
-    /// For good: the operator has to change something.
+    /// The refusal is final: the operator has to change something.
     Refused(String),
     Later(String),
 }
@@ -340,7 +347,8 @@ fn join_op(node: &FormingNode, config: &FormationConfig) -> MetaOp {
     MetaOp::Join { node: node.node, info: node.info.clone(), settings }
 }
 
-/// Asks the member at `address` to take in the node that `op` names, which is to give up copies of the groups in `held`.
+/// Asks the member at `address` to admit the node that `op` names. `held` lists the groups whose replicas that node is
+/// about to discard.
 pub(in crate::raft) async fn join(
     op: &MetaOp,
     newcomer: Newcomer,
@@ -375,16 +383,17 @@ pub(in crate::raft) async fn join(
     }
 }
 
-/// Whether the node at this client address answers, and asks for a password. For peers of release 0.1, so without TLS.
+/// Whether the node at this client address answers and asks for a password. This is for peers of release 0.1, so it
+/// does not use TLS.
 pub(crate) async fn demands_password(address: Address) -> bool {
     tokio::time::timeout(PROBE_WAIT_MAX, Caller::default().finds_password_at(&address)).await.unwrap_or(false)
 }
 
-/// Logs what is waited for, once, and again from time to time.
+/// Logs what the node is waiting for: at every change, and otherwise every `REPORT_INTERVAL`.
 #[derive(Debug, Default)]
 pub(in crate::raft) struct Reporter {
     last: Option<(String, tokio::time::Instant)>,
-    /// Hears it as well, for those who ask.
+    /// Also receives each text, so that clients can be told the reason.
     told: Option<watch::Sender<String>>,
 }
 

@@ -1,5 +1,5 @@
-//! What a cluster asks of a node that is to join it. The node looks at that before it asks to be registered: afterwards it would be a member that never
-//! starts, or never connects, and the scheduler would wait for it.
+//! A cluster's requirements for a joining node. The node checks them before it asks to be registered. Otherwise it
+//! could become a member that never starts or never connects, and the scheduler would wait for it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use crate::config::Storage;
 use crate::raft::level::check_level;
 use crate::raft::transport::lease_objection;
 
-/// Asked of any member, at its client port.
+/// The request for the terms, which any member answers at its client port.
 pub const ASK_TERMS: [&[u8]; 1] = [b"TERMS"];
 
-/// A later version may append to it, and changes nothing else: it is those who are too old that have to read it.
+/// Later versions may only append fields, because the nodes that most need to read this are those that are too old.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Terms {
     pub level: u16,
     pub settings: Settings,
-    /// The greatest of each member that is up, in milliseconds.
+    /// The maximum election timeout of each running member, in milliseconds.
     pub election_timeouts: BTreeSet<u32>,
-    /// An operator has set the number of groups, so `--groups` means nothing. Release 0.1 neither sends nor reads this.
+    /// An operator has set the number of groups, so `--groups` is ignored. Release 0.1 neither sends nor reads this.
     #[serde(skip)]
     pub is_group_count_set: bool,
 }
@@ -37,8 +37,8 @@ impl Terms {
     }
 }
 
-/// The settings to ask for in the join. `Err` says why a node of this version, with these settings and this greatest
-/// election timeout, cannot be a member of the cluster that answered `terms`.
+/// Returns the settings to request in the join. `Err` says why a node of this version, with these settings and this
+/// maximum election timeout, cannot be a member of the cluster that sent `terms`.
 pub fn check_terms(
     terms: &[u8],
     wanted: WantedSettings,

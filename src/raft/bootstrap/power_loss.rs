@@ -1,18 +1,25 @@
-//! A start after which entries that this node acknowledged may be gone: the log was not synced before each acknowledgement (`appendfsync` everysec or
-//! no), and either the kernel was restarted and the log had not been stopped cleanly, or a sync of it failed (`log/failed_sync.rs`).
-//! Or a leader has found entries missing here, as after a restore from an older copy (`replication/rollback.rs`).
+//! Handles a start after which entries that this node acknowledged may be missing. There are two causes:
+//! * The log acknowledged entries before syncing them (`appendfsync` everysec or no), and then either the machine
+//!   rebooted without a clean stop or a sync failed (`log/failed_sync.rs`).
+//! * A leader has found entries missing here, as after a restore from an older copy (`replication/rollback.rs`).
 //!
-//! § Such a node must not come back as the replicas it was: a quorum that counted on its copy would be none. It joins anew, with new
-//! replica ids, through a quorum of nodes that are whole; what it had is set aside and brought back by the others. Each group that it has
-//! entries of must have such a quorum, and show it by a commit without this node (`raft/replication/peers.rs`): else what is here may be all there is.
+//! § Such a node must not return as its old replicas, because a quorum that counted on them would be no quorum. It
+//! rejoins with new replica ids, through a quorum of intact nodes. Its old data is set aside, and the other nodes send
+//! it theirs. Each group of which it has entries must prove that it has such a quorum, by committing an entry without
+//! this node (`raft/replication/peers.rs`). Otherwise this node's copy may be the only one.
 //!
-//! If no such quorum is left (with one or two replicas there never is), only the operator can decide that what remains is to count:
-//! `kvorum cluster accept-loss` on as few nodes as make a quorum. What that means for Raft: votes, truncations and memberships are synced in every mode, so no node votes twice in a
-//! term and the election's rule stands: of the nodes that vote, the one with the newest log leads. A log that lost its tail is
-//! like that of a replica that never received it. What can be lost is an entry that was acknowledged on no other node of the new quorum. A node
-//! that is whole never loses an election to one that is not, as long as both are asked; so nodes that did not accept stay
-//! out (they wait, and then join anew) rather than come back with entries that the new leader never saw. A whole node that was away meanwhile may have applied
-//! such entries: it stops when it is back (`transport/inbound.rs`).
+//! If no such quorum is left, which is always so with one or two replicas, only the operator can decide to continue
+//! with what remains, by running `kvorum cluster accept-loss` on just enough nodes to make a quorum. For Raft this
+//! means:
+//! * Votes, truncations and memberships are synced in every mode. So no node votes twice in a term, and the election
+//!   rule still holds: among the nodes that vote, the one with the newest log leads.
+//! * A log that lost its tail looks like the log of a replica that never received those entries. An entry is lost only
+//!   if no other node of the new quorum acknowledged it.
+//! * An intact node never loses an election to a node that lost entries, provided that both take part. Nodes that did
+//!   not accept the loss therefore stay out, wait, and then rejoin as new members, so that they bring back no entries
+//!   that the new leader never saw.
+//! * An intact node that was away meanwhile may have applied such entries. It stops when it returns
+//!   (`transport/inbound.rs`).
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -45,23 +52,23 @@ const ROLLBACK_TEXT: &str = "A leader has found that entries which this node ack
 const POWER_LOSS_TEXT: &str = "This machine was restarted while the node ran with appendfsync everysec or no and had not been stopped, or its disk failed \
     to sync the log in such a mode. Writes that it acknowledged before may be missing here: about the last second's with everysec, about the last half minute's with no.";
 pub const LOG_DIRECTORY: &str = crate::raft::disk::LOG_DIRECTORY;
-/// All that a node has.
+/// The files and folders that are set aside, which are all of a node's data.
 const MOVED: [&str; 3] = ["groups", LOG_DIRECTORY, node_file::FILE_NAME];
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 const WAITING_TEXT: &str = "CLUSTERDOWN this node may have lost acknowledged writes in a power failure, a failed sync or a restore, and waits for the others to take it in; \
      if they cannot, see `kvorum cluster accept-loss --help`";
 
-/// What is to become of the data.
+/// What to do with the node's data.
 #[derive(Debug)]
 pub enum Resolution {
-    /// It is as good as there is.
+    /// Continue with the data, because there is no better copy.
     Keep,
-    /// This node is a new member of its cluster.
+    /// Set the data aside. This node is now a new member of its cluster, with this record.
     Replace(Box<NodeRecord>),
 }
 
-/// Decides by itself where nothing has to be asked, else waits: for the cluster to take this node in, or for the operator. Meanwhile the client
-/// port says what the matter is.
+/// Decides what happens to the data. A node that has no peers decides at once. Any other node waits until the cluster
+/// readmits it or the operator accepts the loss, and meanwhile explains the problem on its client port.
 pub async fn resolve(
     directory: &Path,
     file: &NodeFile,
@@ -70,11 +77,12 @@ pub async fn resolve(
     listen: &[SocketAddr],
 ) -> Result<Resolution, FormationError> {
     let Membership::Member { topology, .. } = &file.record.membership else {
-        // It has acknowledged nothing but votes, which are synced.
+        // A node that is not yet a member has acknowledged nothing but votes, which are synced.
         return Ok(Resolution::Keep);
     };
     if topology.nodes().len() == 1 {
-        // There is no other copy and never was: what is gone was promised to nobody for longer than the mode says, and no snapshot came from elsewhere.
+        // There never was another copy. The loss is within what the fsync mode allows, and no snapshot came from
+        // another node.
         tracing::warn!("{}", report_text(recovered));
         return Ok(Resolution::Keep);
     }
@@ -85,7 +93,7 @@ pub async fn resolve(
     let answers = EarlyAnswers { config: config.clone(), probe, others: Box::new(|| WAITING_TEXT.to_owned()) };
     let port = EarlyPort::open(&Arc::new(answers), listen)?;
     let resolution = wait(directory, &held(recovered), topology, file.record.key_state(), config).await;
-    // Loading the replicas may take long, and clients try another node if this port is closed meanwhile.
+    // Close the port: loading the replicas may take long, and a closed port makes clients try another node.
     drop(port.stop().await);
     resolution
 }
@@ -131,8 +139,9 @@ async fn wait(
     }
 }
 
-/// Data groups that this node may have acknowledged something of. § Not those without an entry: the first one is a membership, which is
-/// synced before anything is acknowledged. The meta group has to commit the node's join anyway.
+/// The data groups in which this node may have acknowledged entries. § A group with no entries here is left out,
+/// because its first entry is a membership, which is synced before anything is acknowledged. The meta group is left out
+/// because it has to commit the node's join anyway.
 pub fn held(recovered: &Recovered) -> BTreeSet<GroupId> {
     let with_entries = recovered.replicas.iter().filter(|(_, last)| last.is_some());
     with_entries.map(|((group, _), _)| *group).filter(|group| *group != GroupId::META).collect()
@@ -150,13 +159,13 @@ fn report_text(recovered: &Recovered) -> String {
     text
 }
 
-/// § Durably, so that no later start takes part as the replicas that `node` was.
+/// Marks `node` as rolled back. § The mark is durable, so that no later start runs its old replicas.
 pub fn mark_rolled_back(directory: &Path, node: NodeId) -> io::Result<()> {
     replace_file(&directory.join(ROLLBACK_FILE), &[node.to_string().as_bytes()])
 }
 
-/// Whether `node` may lack entries that it acknowledged, so that [`resolve`] has to decide. A mark that a crash has
-/// left behind does not count against the new member in the same directory.
+/// Whether `node` may lack entries that it acknowledged, so that [`resolve`] has to decide. A rollback mark that a
+/// crash has left behind does not apply to a new member in the same directory.
 pub fn is_suspected(directory: &Path, node: NodeId, recovered: &Recovered) -> io::Result<bool> {
     match fs::read(directory.join(ROLLBACK_FILE)) {
         Ok(marked) => Ok(recovered.power_loss_suspected || NodeId::parse(&marked) == Some(node)),
@@ -165,7 +174,7 @@ pub fn is_suspected(directory: &Path, node: NodeId, recovered: &Recovered) -> io
     }
 }
 
-/// What a node that waits in this directory says about it; `None` if none does.
+/// The report written by a node that is waiting in this directory. `None` if there is none.
 pub fn report(directory: &Path) -> io::Result<Option<String>> {
     match fs::read_to_string(directory.join(REPORT_FILE)) {
         Ok(text) => Ok(Some(text)),
@@ -174,18 +183,19 @@ pub fn report(directory: &Path) -> io::Result<Option<String>> {
     }
 }
 
-/// The operator's word that the node in this directory is to go on with what it has.
+/// Records the operator's decision that the node in this directory continues with the data it has.
 pub fn accept(directory: &Path) -> io::Result<()> {
     replace_file(&directory.join(MARKER_FILE), &[])
 }
 
-/// Before what a node had is set aside for another reason: a crash in between must not look like a log that was lost.
+/// Writes a report before the node's data is set aside to join another cluster, so that a crash in between does not
+/// look like a lost log.
 pub fn announce_new_member(directory: &Path) -> io::Result<()> {
     let text = b"This node has joined another cluster; what it had is in set-aside.";
     replace_file(&directory.join(REPORT_FILE), &[text])
 }
 
-/// Forgets what was waited for, once a log that is not under suspicion any more is begun.
+/// Removes the report and the markers. Called once the node has opened a log that is no longer suspected of loss.
 pub fn settled(directory: &Path) -> io::Result<()> {
     for name in [ROLLBACK_FILE, REPORT_FILE, MARKER_FILE] {
         match fs::remove_file(directory.join(name)) {
@@ -196,11 +206,11 @@ pub fn settled(directory: &Path) -> io::Result<()> {
     sync_directory(directory).map_err(|error| named(directory, &error))
 }
 
-/// Moves what the node had out of the way and makes it the new member that `record` says. The log is closed. What was set aside at an
-/// earlier time is deleted.
+/// Moves the node's data aside and makes it the new member that `record` describes. The log must be closed. Data that
+/// was set aside earlier is deleted.
 ///
-/// § A crash in between must not leave a new member with its old self's log, nor have a second attempt delete what the first one moved: once
-/// the new record is written down, the next start goes on from there.
+/// § A crash in between must not leave the new member with the old member's log, and a second attempt must not delete
+/// what the first one moved. So once the new record is on disk, the next start resumes from there.
 pub fn set_aside(directory: &Path, record: &NodeRecord) -> io::Result<PathBuf> {
     let aside = directory.join(SET_ASIDE);
     match fs::remove_dir_all(&aside) {
@@ -212,7 +222,7 @@ pub fn set_aside(directory: &Path, record: &NodeRecord) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-/// To be called at a start before anything else is read: brings to its end what a crash may have interrupted.
+/// Completes a `set_aside` that a crash interrupted. Call this at every start, before anything else is read.
 pub fn finish_set_aside(directory: &Path) -> io::Result<()> {
     if !NodeFile::has_next(directory)? {
         return Ok(());
@@ -220,7 +230,7 @@ pub fn finish_set_aside(directory: &Path) -> io::Result<()> {
     let aside = directory.join(SET_ASIDE);
     for name in MOVED {
         match fs::rename(directory.join(name), aside.join(name)) {
-            // It is there already, or never was here.
+            // `NotFound` means that it was moved already, or never existed.
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(&directory.join(name), &error)),
             Ok(()) | Err(_) => (),
         }

@@ -14,9 +14,9 @@ use crate::raft::level::check_level;
 /// Longer than a server tries to log the request, so that its reason for a failure arrives.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// After one server's refusal, the others have this long to admit the proxy. Passwords differ while they are changed.
+/// After one server's refusal, the others have this long to admit the proxy, since passwords differ during a change.
 const OTHERS_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The beginnings of the errors that only an operator can remedy.
+/// The prefixes of the errors that only an operator can fix.
 const REFUSALS: [&str; 3] = ["NOPERM", "DENIED", NOT_KVORUM];
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -24,14 +24,14 @@ pub(crate) struct ProxyRequest {
     pub node: NodeId,
     /// The proxy's client port, or 0 if it has only a Unix socket.
     pub port: u16,
-    /// The tag that the proxy has had so far.
+    /// The proxy's previous tag, if it is rejoining.
     pub tag: Option<ClientTag>,
 }
 
 /// What a proxy starts with.
 pub(crate) struct ProxyWelcome {
     pub node: NodeId,
-    /// Lists the proxy.
+    /// A topology that lists the proxy.
     pub topology: Topology,
     pub key: ClusterKey,
     /// The greatest `election-timeout-max-ms` among the servers.
@@ -48,7 +48,7 @@ impl ProxyRequest {
     }
 }
 
-/// Asks all the given servers side by side, until one admits a new proxy. A refusal counts only if no other does.
+/// Asks all the given servers concurrently, until one admits a new proxy. A refusal counts only if none admits it.
 pub(crate) async fn join_as_proxy(config: &FormationConfig) -> Result<ProxyWelcome, String> {
     let request = ProxyRequest { node: NodeId::random_proxy(), port: config.info.port, tag: None };
     let caller = Caller { may_call_0_1: false, ..config.caller(KeyState::Missing) };
@@ -81,7 +81,7 @@ pub(crate) async fn join_as_proxy(config: &FormationConfig) -> Result<ProxyWelco
 async fn ask(request: ProxyRequest, caller: &Caller, address: &Address) -> Result<ProxyWelcome, JoinFailure> {
     let terms = caller.call(address, &ASK_TERMS).await.map_err(later)?.body.map_err(failure_of)?;
     let terms = Terms::decode(&terms).map_err(later)?;
-    // § The request is new in this level, and is not sent to an older cluster.
+    // § The request is new in this level, and must not be sent to an older cluster.
     if terms.level < PROXY_LEVEL {
         return Err(too_old());
     }

@@ -9,14 +9,14 @@ use crate::config::{Secret, Storage};
 use crate::raft::calls::Caller;
 use crate::tls::Tls;
 
-/// What forming needs to know of the configuration.
+/// The part of the configuration that founding or joining needs.
 #[derive(Debug, Clone)]
 pub struct FormationConfig {
     pub info: NodeInfo,
     pub intent: Intent,
     /// `--groups`, which a cluster that this node joins must agree with. The intent may hold a default for founding.
     pub groups: Option<u32>,
-    /// `--storage`, likewise.
+    /// `--storage`, which a cluster that this node joins must also agree with.
     pub storage: Option<Storage>,
     /// `--availability-zone`; empty for none.
     pub zone: String,
@@ -26,7 +26,7 @@ pub struct FormationConfig {
     pub is_protected: bool,
     /// The upper bound of the election timeout.
     pub election_timeout: Duration,
-    /// Hears what this node waits for.
+    /// Receives a description of what this node is waiting for.
     pub waits: watch::Sender<String>,
     pub tls: Tls,
 }
