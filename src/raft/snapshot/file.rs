@@ -1,4 +1,5 @@
-//! A snapshot as openraft passes it about: a file, never bytes in memory, and the entries that are sent behind it.
+//! The snapshot handle that openraft passes around: a file and the log entries to be sent after it, or, with
+//! `--storage memory`, a snapshot in memory.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,19 +13,20 @@ use crate::raft::snapshot::in_memory::InMemory;
 use crate::raft::snapshot::io::{put_block, put_end};
 use crate::raft::types::{Entry, LogId};
 
-/// More than an entry takes in a block beside its ops.
+/// An upper bound on the bytes that an entry takes in a block, in addition to its ops.
 const ENTRY_HEAD_BYTES_MAX: usize = 128;
 
 /// The `SnapshotData` of both state machines.
 ///
-/// Sent, it is read in pieces by the transport. Received, it names a temporary file that the state machine renames away
-/// while it installs it; what is still at `path` after `install_full_snapshot` returned is deleted by the transport.
+/// On the sender, the transport reads the file in pieces. On the receiver, `path` is a temporary file that the state
+/// machine renames when it installs the snapshot. If the file is still at `path` after `install_full_snapshot` has
+/// returned, the transport deletes it.
 #[derive(Debug, Clone)]
 pub struct SnapshotFile {
     pub path: PathBuf,
-    /// Bytes.
+    /// The file's length in bytes.
     pub len: u64,
-    /// Go with a file that is sent: see `GroupMachine::with_entries`.
+    /// The log entries to send after the file: see `GroupMachine::with_entries`.
     pub behind: Option<EntriesBehind>,
     /// Takes the place of all the other fields, with `--storage memory`.
     pub in_memory: Option<InMemory>,
@@ -40,7 +42,7 @@ impl SnapshotFile {
     }
 }
 
-/// Entries of the sender's log, as another part of the file.
+/// Entries of the sender's log, encoded as an additional part of the snapshot file.
 #[derive(Debug, Clone)]
 pub struct EntriesBehind {
     log: GroupLog,
@@ -50,22 +52,22 @@ pub struct EntriesBehind {
 }
 
 impl EntriesBehind {
-    /// Those behind `after` up to `last`, which are applied.
+    /// The entries from just after `after` through `last`. They must all be applied.
     pub fn new(log: GroupLog, after: Option<LogId>, last: LogId) -> Self {
         Self { log, next: after.map_or(0, |after| after.index + 1), last: last.index, blocks: 0 }
     }
 
-    /// Index of the entry before them.
+    /// The index of the entry before the first unread one.
     pub fn after(&self) -> u64 {
         self.next.saturating_sub(1)
     }
 
-    /// About how many they are.
+    /// The approximate size of the unread entries.
     pub fn bytes(&self) -> u64 {
         self.log.bytes_from(self.next)
     }
 
-    /// The next bytes of that part; `None` at its end. An error if the log has let go of an entry.
+    /// Returns the next bytes of the part, or `None` at its end. Fails if an entry has been purged.
     pub async fn read(&mut self) -> io::Result<Option<BytesMut>> {
         let mut out = BytesMut::new();
         if self.next > self.last {
@@ -77,12 +79,12 @@ impl EntriesBehind {
         if entries.is_empty() {
             return Err(io::Error::other("an applied entry is missing from the log"));
         }
-        // Allocated by this thread: each blocking thread would keep megabytes of such buffers for itself.
+        // Allocate on this thread. Otherwise each blocking thread would retain megabytes of such buffers.
         out.reserve(entries.iter().map(encoded_bytes_max).sum());
         self.next += entries.len() as u64;
         self.blocks += 1;
         let log = self.log.clone();
-        // One may have 512 MB, and this thread has heartbeats to send.
+        // Encode on a blocking thread: an entry may have 512 MB, and this thread has heartbeats to send.
         let encode = move || {
             put_block(&mut out, |out| log.encode(&entries, out));
             out
@@ -91,7 +93,7 @@ impl EntriesBehind {
     }
 }
 
-/// A membership may take more, for which the buffer grows.
+/// An upper bound on an entry's encoded size. A membership may exceed it, and the buffer then grows.
 fn encoded_bytes_max(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(batch) => ENTRY_HEAD_BYTES_MAX + batch.0.len(),

@@ -1,7 +1,8 @@
 //! The snapshots of one replica on disk: one published file, temporary ones beside it.
 //!
-//! Names: `snapshot-<index, 20 digits>.kvs`, `building-<n>.tmp`, and what the transport receives. A file becomes the snapshot by rename,
-//! followed by an fsync of the directory; older ones are deleted then (who still sends one has it open), or once a start has loaded it.
+//! The files are named `snapshot-<index, 20 digits>.kvs` and `building-<n>.tmp`, and the transport adds its own
+//! temporary files. A file is published by a rename, followed by an fsync of the directory. Older snapshots are deleted
+//! then, or after a start has loaded the newest. A transfer that is still sending one keeps it open.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,10 +21,10 @@ use crate::raft::types::{SnapshotMeta, TypeConfig};
 
 /// How often a snapshot that found no space checks for more.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// What a snapshot that found no space needs more than it got, at least, before it is written again.
+/// A snapshot that ran out of space is retried only when at least this much more is free than it managed to write.
 const RETRY_BYTES_MIN: u64 = 64 << 10;
 
-/// Between two tries on a full disk.
+/// The pause between attempts to publish on a full disk.
 const FULL_PAUSE: Duration = Duration::from_millis(200);
 
 pub type GroupSnapshot = SnapshotOf<TypeConfig, SnapshotFile>;
@@ -42,14 +43,14 @@ pub enum PublishError {
     Io(io::Error),
 }
 
-/// More than one if a crash came before the older one was removed.
+/// The published snapshots in a directory. There are several if a crash came before the older one was removed.
 fn published_in(disk: &dyn Disk, directory: &Path) -> impl Iterator<Item = PathBuf> {
     let files = disk.list(directory).unwrap_or_default();
     files.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "kvs"))
 }
 
 impl SnapshotFiles {
-    /// Creates the directory and removes what a crash left half-made.
+    /// Creates the directory and removes temporary files that a crash left behind.
     pub fn open(disk: Arc<dyn Disk>, directory: PathBuf) -> io::Result<Self> {
         let prepare = || {
             disk.create_directory(&directory)?;
@@ -74,14 +75,15 @@ impl SnapshotFiles {
         published_in(&*self.disk, &self.directory).max()
     }
 
-    /// Makes a published file found at start the current one, and removes the others. § It has been loaded: until then they may be all that can be read.
+    /// Makes a published file found at start the current snapshot, and removes the others. § Call this only after the
+    /// file has been loaded, because until then the others may be the only readable ones.
     pub fn adopt(&mut self, meta: SnapshotMeta, path: PathBuf) -> io::Result<()> {
         let opened = self.disk.open(&path).and_then(|file| file.length());
         let len = opened.map_err(|error| named(&path, &error))?;
         let others: Vec<PathBuf> =
             published_in(&*self.disk, &self.directory).filter(|published| *published != path).collect();
         if !others.is_empty() {
-            // § The crash may have come before this one's name was on the disk.
+            // § Sync first: the crash may have come before the new file's directory entry was durable.
             self.disk.sync_directory(&self.directory).map_err(|error| named(&self.directory, &error))?;
         }
         for other in others {
@@ -102,21 +104,22 @@ impl SnapshotFiles {
         self.directory.join(format!("building-{number}.tmp"))
     }
 
-    /// The published snapshot, if it is newer than that of `meta`: who builds that one must give way.
+    /// The published snapshot, if it is newer than `meta`. The build of `meta` must then be abandoned.
     pub fn newer_than(&self, meta: &SnapshotMeta) -> Option<GroupSnapshot> {
         let current = self.current.lock();
         let newer = current.as_ref().filter(|(current, _)| current.last_log_id > meta.last_log_id);
         newer.cloned().map(|(meta, snapshot)| GroupSnapshot { meta, snapshot })
     }
 
-    /// Renames a finished and fsynced file into place, unless a newer snapshot is there. A directory that cannot take it for want of space is waited for:
-    /// an error would stop the node. § That of the directory's sync does, whatever it is: asked again, the kernel may say that all is well.
+    /// Renames a finished and fsynced file into place, unless a newer snapshot is published. If the rename fails for
+    /// lack of space, this waits and retries, because an error would stop the node. § A failed directory sync does stop
+    /// the node, whatever the cause, because a second sync could falsely report success.
     pub async fn publish(&self, meta: SnapshotMeta, temporary: &Path) -> Result<GroupSnapshot, PublishError> {
         let is_renamed = Arc::new(AtomicBool::new(false));
         loop {
             let (files, meta, temporary) = (self.clone(), meta.clone(), temporary.to_owned());
             let is_renamed = is_renamed.clone();
-            // Not on the group's thread, which has others to serve.
+            // Use a blocking thread, because this thread also serves other groups.
             match blocking(move || files.try_publish(&meta, &temporary, &is_renamed))
                 .await
                 .map_err(PublishError::Io)??
@@ -127,7 +130,7 @@ impl SnapshotFiles {
         }
     }
 
-    /// `None`: the directory has no space for it yet, or no file can be opened.
+    /// Returns `None` if the disk is full or file descriptors have run out, so that the caller should retry.
     fn try_publish(
         &self,
         meta: &SnapshotMeta,
@@ -153,7 +156,7 @@ impl SnapshotFiles {
         }
         let synced = self.disk.sync_directory(&self.directory).and_then(|()| self.disk.open(&path)?.length());
         let len = match synced {
-            // No descriptor to sync it by: it was not asked for.
+            // The directory could not be opened, so no sync was attempted and a retry is safe.
             Err(error) if is_crowded(&error) => return Ok(None),
             synced => synced.map_err(PublishError::Io)?,
         };
@@ -168,7 +171,8 @@ impl SnapshotFiles {
     }
 }
 
-/// After a file could not be written for want of space: removes it and waits until there is more than it found, or it is not wanted.
+/// Called when a file could not be written for lack of space. Removes the file, and waits until more space is free than
+/// it had used, or until the snapshot is no longer `wanted`.
 pub async fn wait_for_more(files: &SnapshotFiles, path: &Path, wanted: impl Fn() -> bool) {
     let found = files.disk().open(path).and_then(|file| file.length()).unwrap_or(0);
     let remove = || match files.disk().remove(path) {
@@ -181,7 +185,7 @@ pub async fn wait_for_more(files: &SnapshotFiles, path: &Path, wanted: impl Fn()
     tracing::warn!(path = %path.display(), needed, "a snapshot waits for space on the disk");
     while wanted() {
         tokio::time::sleep(RETRY_INTERVAL).await;
-        // § What is left of it would make the next try fail for good. A full disk may refuse this, too.
+        // § A leftover file would make the next attempt fail permanently. A full disk may refuse the removal too.
         removed = removed || remove();
         let (files, looked) = (files.clone(), directory.clone());
         let free = blocking(move || files.disk().free_bytes(&looked)).await.flatten();

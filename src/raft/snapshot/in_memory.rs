@@ -15,14 +15,14 @@ use crate::raft::types::SnapshotMeta;
 /// Where the bytes of a snapshot without a file are.
 #[derive(Clone)]
 pub enum InMemory {
-    /// They are encoded from a replica's state while they are sent.
+    /// The bytes are encoded from a replica's state while they are sent.
     Live(Arc<dyn Fn(LiveOutput) -> BoxFuture<'static, io::Result<()>> + Send + Sync>),
     Received(Received),
 }
 
 /// Where a live snapshot is written to. It is complete only if its writer returns `Ok`.
 pub struct LiveOutput {
-    /// The entry that the snapshot ends with, which is fixed when writing begins.
+    /// Receives the snapshot's last entry, which is fixed when writing begins.
     pub meta: oneshot::Sender<SnapshotMeta>,
     pub pieces: mpsc::Sender<BytesMut>,
 }

@@ -6,11 +6,13 @@
 //! block: length u32 (not 0) | crc32 of the bytes u32 | bytes
 //! end:   0 u32 | number of blocks u32
 //! ```
-//! Integers are little-endian. The first block is the postcard header of `raft/state_machine/snapshot.rs` or `raft/group/meta.rs`; what the others hold is their
-//! writer's affair. A file has more than one part when it was sent by another node: each further one holds log entries. A damaged or cut file is an error that names it, the offset and what to do, never a panic.
+//! Integers are little-endian. The first block is the postcard header of `raft/state_machine/snapshot.rs` or
+//! `raft/group/meta.rs`, and those files define the other blocks too. A file received from another node may have
+//! further parts, which hold log entries. A damaged or truncated file never causes a panic. It gives an error with the
+//! path, the offset and advice.
 //!
 //! § The version is the cluster's feature level when the file was finished, so release 0.1 can read every snapshot that
-//! is written before the level rises. Both versions have this layout; version 2 may hold data of feature level 2.
+//! is written before the level rises. All versions have this layout; version N may hold data of feature level N.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
@@ -25,26 +27,26 @@ use crate::raft::level::{known_level, newer_format, version_in_magic};
 use crate::raft::log::{Disk, DiskFile};
 
 const NAME: &[u8; 6] = b"KVSNAP";
-/// A file starts so until `SnapshotWriter::finish` sets the version.
+/// The magic that a file starts with until `SnapshotWriter::finish` sets the version.
 const MAGIC: &[u8; 8] = b"KVSNAP01";
-/// A block holds at most one large value beside its key: 512 MB and change.
+/// A block holds at most one large value and its key: 512 MB plus slack.
 const BLOCK_BYTES_MAX: u32 = 600 * 1024 * 1024;
-/// § A record that no snapshot can hold would stop every replica that makes one.
+/// § Every record must fit in a block. Otherwise every replica would stop when it took a snapshot.
 const _: () = assert!(ARGUMENT_BYTES_MAX + KEY_BYTES_MAX + 1024 * 1024 < BLOCK_BYTES_MAX as usize);
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// Bytes of a snapshot that wait in the kernel's memory. The log's next sync, and so every client, waits behind all that is given to the disk at
-/// once: behind 100 MB for half a second.
+/// Limit on a snapshot's unsynced bytes in the page cache. The log's next sync, and so every client, waits for whatever
+/// the disk has been given at once: half a second for 100 MB.
 const UNSYNCED_BYTES_MAX: u64 = 256 * 1024;
 
-/// Writes, and syncs whenever the file has come so much further.
+/// Writes `bytes`, and syncs whenever the file passes a multiple of `UNSYNCED_BYTES_MAX`.
 pub fn write_in_steps(file: &dyn DiskFile, bytes: &[u8], offset: u64) -> io::Result<()> {
     file.write_at(bytes, offset)?;
     let end = offset + bytes.len() as u64;
     if offset / UNSYNCED_BYTES_MAX == end / UNSYNCED_BYTES_MAX { Ok(()) } else { file.sync() }
 }
 
-/// A file from its start to its end.
+/// Reads or writes a file sequentially.
 struct Stream {
     file: Arc<dyn DiskFile>,
     offset: u64,
@@ -84,7 +86,7 @@ impl SnapshotWriter {
         Ok(Self { file, bytes: MAGIC.len() as u64, blocks: 0 })
     }
 
-    /// Empty blocks are skipped: zero is the end mark.
+    /// Writes a block. An empty block is skipped, because a length of zero is the end mark.
     pub fn block(&mut self, bytes: &[u8]) -> io::Result<()> {
         if bytes.is_empty() {
             return Ok(());
@@ -99,8 +101,8 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Writes the end mark and the version, and fsyncs; the length of the file in bytes. § `level` must be read after
-    /// the last block was captured, because the level can rise while a snapshot is being written.
+    /// Writes the end mark and the version, fsyncs, and returns the file's length. § `level` must be read after the
+    /// last block was captured, because the level can rise while a snapshot is being written.
     pub fn finish(mut self, level: u16) -> io::Result<u64> {
         self.file.write_all(&0u32.to_le_bytes())?;
         self.file.write_all(&self.blocks.to_le_bytes())?;
@@ -131,7 +133,7 @@ pub fn put_block(out: &mut BytesMut, content: impl FnOnce(&mut BytesMut)) {
     head[4..].copy_from_slice(&crc32fast::hash(content).to_le_bytes());
 }
 
-/// Ends a part in memory that has so many blocks.
+/// Ends an in-memory part that has `blocks` blocks.
 pub fn put_end(out: &mut BytesMut, blocks: u32) {
     out.put_u32_le(0);
     out.put_u32_le(blocks);
@@ -181,7 +183,7 @@ impl SnapshotReader {
         self.level
     }
 
-    /// The next block in `block`, or false at the end mark.
+    /// Reads the next block into `block`. Returns false at the end mark.
     pub fn next(&mut self, block: &mut Vec<u8>) -> io::Result<bool> {
         let (length, crc) = (u32::from_le_bytes(self.read_array()?), u32::from_le_bytes(self.read_array()?));
         if length == 0 {
@@ -201,7 +203,7 @@ impl SnapshotReader {
         Ok(true)
     }
 
-    /// Behind an end mark: whether another part follows.
+    /// Call this after an end mark. Returns whether another part follows.
     pub fn next_part(&mut self) -> io::Result<bool> {
         self.offset += 8;
         self.blocks = 0;

@@ -1,7 +1,7 @@
-//! Whose turn it is to write a snapshot: one replica of a node at a time, in the order in which they asked.
+//! Lets one replica of a node write a snapshot at a time, in the order in which they asked.
 //!
-//! The groups of a node often come to their limit together. Their snapshots at the same time would take several quarters of a core and
-//! share the disk, and clients would wait behind all of them. Installing a snapshot takes no turn.
+//! A node's groups often reach their log limit together. Concurrent snapshots would each take a quarter of a core and
+//! compete for the disk, and clients would wait for all of them. Installing a snapshot needs no turn.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,29 +10,32 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Cheap to clone; all clones are one node's.
+/// Cheap to clone; all clones share the node's turns.
 #[derive(Debug, Clone)]
 pub struct SnapshotTurns {
     free: Arc<Semaphore>,
-    /// What a group's log may hold: the snapshot of one with so many bytes waits for no turn, and takes no rests if none of them is covered yet.
+    /// The size at which a group's log is full. Its snapshot then does not wait for a turn. If this many bytes are not
+    /// yet covered by any snapshot, it is also written without pauses.
     log_bytes_full: u64,
 }
 
 impl SnapshotTurns {
-    /// `log_bytes_max` is what a group wants a snapshot at.
+    /// `log_bytes_max` is the log size at which a group wants a snapshot.
     pub fn new(log_bytes_max: u64) -> Self {
         Self { free: Arc::new(Semaphore::new(1)), log_bytes_full: log_bytes_max.saturating_mul(2) }
     }
 
-    /// Whether a group's log of so many bytes holds all that it may.
+    /// Whether a group's log of this size is full.
     pub fn is_full(&self, log_bytes: u64) -> bool {
         log_bytes >= self.log_bytes_full
     }
 
-    /// Waits for this replica's turn, which ends when what is returned is dropped.
+    /// Waits for this replica's turn, which lasts until the returned permit is dropped.
     ///
-    /// `None`: goes ahead without one. Where groups fill their logs faster than their snapshots are written one after the other, memory and disk
-    /// are what must stay bounded; and a snapshot that is not wanted any more, because a newer one was installed, is not to be waited for.
+    /// Returns `None` if the replica should proceed without a turn, which happens in two cases:
+    /// * Its log is full. If groups fill their logs faster than their snapshots can be written in turn, bounding memory
+    ///   and disk use comes first.
+    /// * The snapshot is no longer wanted, because a newer one was installed.
     pub async fn take(
         &self,
         log_bytes: impl Fn() -> u64,
@@ -67,7 +70,7 @@ mod tests {
         assert!(first.is_some());
         let (mut second, mut third, mut fourth) = (ask(), ask(), ask());
         assert!(poll!(&mut second).is_pending() && poll!(&mut third).is_pending() && poll!(&mut fourth).is_pending());
-        // Who gives up waiting is passed over.
+        // A waiter that gives up is skipped.
         drop(second);
         drop(first);
         assert!(poll!(&mut fourth).is_pending(), "another asked before");
