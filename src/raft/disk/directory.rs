@@ -1,4 +1,4 @@
-//! Directories and small files that are there after a power loss, and which I/O errors mean a shortage that may pass.
+//! Creating directories and small files durably, and recognizing the I/O errors that mean a temporary shortage.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -39,7 +39,8 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Returns once the file is durable under its name; after a crash before that it is the old one or this one, whole. An error names the path.
+/// Replaces a file atomically, and returns once it is durable. A crash leaves either the whole old file or the whole
+/// new one. An error names the path.
 pub fn replace_file(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     let temporary = path.with_added_extension("new");
     write_synced(&temporary, parts).map_err(|error| named(&temporary, &error))?;
@@ -54,7 +55,7 @@ fn write_synced(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// The operator has to know which path is meant.
+/// Adds the path to an error's message, for the operator.
 pub fn named(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
@@ -64,7 +65,7 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) || is_crowded(error)
 }
 
-/// The process, or the machine, has no file descriptor left: that passes.
+/// True if the process or the machine has run out of file descriptors, which is temporary.
 pub fn is_crowded(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }

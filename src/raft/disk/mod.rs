@@ -1,7 +1,7 @@
 //! The data directory's small files, and how to change files and directories durably.
 //!
-//! `directory` creates, syncs and replaces them; `node_file` stores this node's identity. The Raft log and snapshots
-//! have their own folders.
+//! `directory` creates, syncs and replaces files and directories; `node_file` stores this node's identity. The Raft log
+//! and snapshots have their own folders.
 
 mod directory;
 pub mod node_file;

@@ -1,14 +1,15 @@
-//! `node.kvn`: who this node is, and what it last knew of its cluster. Replaced whole: temporary file, fsync, rename,
-//! directory fsync. `node.kvn.next` takes its place when what the node had is set aside (`raft/bootstrap/power_loss.rs`).
+//! `node.kvn` stores this node's identity and its last known state of the cluster. It is replaced as a whole: temporary
+//! file, fsync, rename, directory fsync. `node.kvn.next` replaces it when the node's data is set aside
+//! (`raft/bootstrap/power_loss.rs`).
 //!
 //! ```text
 //! "KVNODE01" | crc32 of the rest u32 | postcard of NodeRecord |
 //! from feature level 2 on: postcard of the optional cluster key | a member's `Topology::encode_trailer`
 //! ```
 //!
-//! The two digits are the format version. § This file speaks for the whole directory: a start reads it first and changes
-//! nothing if its version or its cluster's feature level is too new. That covers the small files without a version.
-//! The version stays 1 while the layout does, because release 0.1 takes any other version for damage.
+//! The two digits are the format version. § This file stands for the whole directory: a start reads it first, and
+//! changes nothing if its version or its cluster's feature level is too new. That also protects the small files that
+//! have no version. The version stays 1 while the layout is unchanged, because release 0.1 treats any other as damage.
 
 use std::fs;
 use std::io;
@@ -25,22 +26,22 @@ const VERSION: u16 = 1;
 pub(in crate::raft) const FILE_NAME: &str = "node.kvn";
 const NEXT_FILE_NAME: &str = "node.kvn.next";
 
-/// What the node had before it became a new member, in its data directory.
+/// The folder in the data directory that holds the node's data from before it became a new member.
 pub const SET_ASIDE: &str = "set-aside";
-/// What an operator can do whose node has lost something. § Without --join or --initial-cluster an empty directory is a new cluster, at an address
-/// that clients of the old one know.
+/// Advice for the operator of a node that has lost data. § It must mention `--join`. Without that or
+/// `--initial-cluster`, an empty directory founds a new cluster at an address that the old cluster's clients use.
 pub const JOIN_ANEW: &str =
     "if other nodes hold its data, move the data directory away and start with --join HOST:PORT of one of them";
 /// The same advice for a directory that is damaged.
 pub const JOIN_OR_SALVAGE: &str = "if other nodes hold its data, move the data directory away and start with --join \
     HOST:PORT of one of them. If none does, save what can be read with `kvorum backup FILE --data-dir DIR`";
 
-/// What survives a restart beside the log and the snapshots.
+/// The state that survives a restart, apart from the log and the snapshots.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeRecord {
     pub node: NodeId,
     pub membership: Membership,
-    /// The key of the cluster or plan in `membership`. Encoded behind what release 0.1 reads.
+    /// The key of the cluster or plan in `membership`. It is encoded after the fields that release 0.1 reads.
     #[serde(skip)]
     pub key: Option<ClusterKey>,
 }
@@ -53,7 +54,7 @@ pub enum Membership {
     Planned(Box<FoundingPlan>),
     /// Belongs to a cluster.
     Member {
-        /// The last one it saw, so that it finds its peers and replicas without the meta group.
+        /// The last topology that the node saw, by which it finds its peers and replicas without the meta group.
         topology: Box<Topology>,
         /// Kept by founding nodes: a crash may come before the meta group has the plan in its log.
         plan: Option<Box<FoundingPlan>>,
@@ -84,7 +85,7 @@ impl NodeRecord {
         matches!(self.membership, Membership::Member { .. })
     }
 
-    /// What is registered of this node, if it is a member.
+    /// This node's entry in the topology, if it is a member.
     pub fn info(&self) -> Option<&NodeInfo> {
         match &self.membership {
             Membership::Member { topology, .. } => topology.node(self.node),
@@ -100,7 +101,7 @@ pub struct NodeFile {
 }
 
 impl NodeFile {
-    /// Reads the file; in an empty directory draws an incarnation and makes it durable first.
+    /// Reads the file. If there is none, draws a new node id and stores it durably.
     pub fn open(directory: &Path) -> io::Result<Self> {
         create_directory(directory).map_err(|error| named(directory, &error))?;
         let record = match Self::read(directory)? {
@@ -161,7 +162,7 @@ impl NodeFile {
         self.replace(NodeRecord { node: self.record.node, membership, key: self.record.key.or(topology.offered_key()) })
     }
 
-    /// Returns once it is durable that the node is to become what `record` says.
+    /// Durably stores the record that the node will have once its data is set aside.
     pub(in crate::raft) fn write_next(directory: &Path, record: &NodeRecord) -> io::Result<()> {
         write(directory, NEXT_FILE_NAME, record)
     }
@@ -171,7 +172,7 @@ impl NodeFile {
         path.try_exists().map_err(|error| named(directory, &error))
     }
 
-    /// The node is what `write_next` was given from now on.
+    /// Makes the record stored by `write_next` the node's current record.
     pub(in crate::raft) fn take_next(directory: &Path) -> io::Result<()> {
         let next = directory.join(NEXT_FILE_NAME);
         let renamed = fs::rename(&next, Self::path(directory)).and_then(|()| sync_directory(directory));
