@@ -19,7 +19,7 @@ pub(crate) const WRONG_KEY: &str = "WRONGKEY the caller does not hold the key of
 #[derive(Debug, Clone, Copy)]
 pub struct Origin {
     pub remote: IpAddr,
-    /// The address of this node that the caller has connected to.
+    /// The local address that the caller connected to.
     pub local: IpAddr,
     /// TLS is on, and the caller has presented no certificate.
     pub lacks_certificate: bool,
@@ -33,10 +33,10 @@ pub struct Callee {
     agreement: Option<Box<Agreement>>,
 }
 
-/// A question whose proof was right.
+/// A question whose proof has been verified.
 pub struct Call {
     pub proof: Proof,
-    /// What would follow `CLUSTER KVORUM`.
+    /// The question, as the arguments that would follow `CLUSTER KVORUM`.
     pub words: Vec<Vec<u8>>,
     seal: Seal,
 }

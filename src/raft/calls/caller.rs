@@ -13,7 +13,7 @@ use crate::protocol::{Frame, decode_frame, encode_command};
 use crate::raft::level::known_level;
 use crate::tls::{Stream, Tls};
 
-/// How release 0.1 answers `CLUSTER PEER` if it may have a password, and if it certainly has none.
+/// How release 0.1 answers `CLUSTER PEER`: first if it may have a password, then if it certainly has none.
 const REPLIES_OF_0_1: [&str; 2] = ["ERR unknown subcommand", "NOAUTH"];
 const REPLIES_WITHOUT_PASSWORD: [&str; 3] = ["LOADING", "CLUSTERDOWN", "DENIED"];
 /// How Redis and Valkey begin the only reply that they give in protected mode.
@@ -26,7 +26,7 @@ pub const NOT_KVORUM: &str = "that is a Redis or Valkey server, not a Kvorum nod
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
     pub tls: Tls,
-    /// § Once the key is required, the password is not used at all: the address may have passed to a stranger.
+    /// § Once the key is required, the password is never used, because the address may now belong to a stranger.
     pub key: KeyState,
     pub password: Option<Secret>,
     /// Whether the other node may run release 0.1, which takes the question and the password in clear.
@@ -36,7 +36,8 @@ pub struct Caller {
 struct Connection(Stream);
 
 impl Caller {
-    /// Asks the question that `words` would be after `CLUSTER KVORUM`. A refused proof is an error in the answer's body.
+    /// Asks a question. `words` are the arguments that would follow `CLUSTER KVORUM`. A refused proof is returned as an
+    /// error in the answer's body.
     pub async fn call(&self, address: &Address, words: &[&[u8]]) -> io::Result<Answer> {
         if let Some(key) = self.key.key() {
             let answer = self.call_with(Proof::Key, &key.0, address, words).await?;
@@ -121,7 +122,7 @@ impl Connection {
         asked.await.or_else(|error| if would_get_password { Err(error) } else { Ok(false) })
     }
 
-    /// The reply's string, or the text of its error.
+    /// Sends a command. Returns the reply's string, or the text of its error.
     async fn request(&mut self, words: &[&[u8]]) -> io::Result<Result<Vec<u8>, String>> {
         let mut buffer = Vec::new();
         encode_command(words, &mut buffer);

@@ -12,8 +12,8 @@
 //! The secret is the cluster key, the password or nothing. Both public keys are fresh and serve as the challenges, so a
 //! message that opens proves that its sender holds the secret now.
 //!
-//! § The password never crosses the wire, and a recording allows neither a replay nor guessing it offline. The caller
-//! proves first, so a stranger who calls gets nothing that depends on the secret.
+//! § The password never crosses the wire, and a recording allows neither a replay nor offline guessing. The caller
+//! gives its proof first, so a stranger who calls gets nothing that depends on the secret.
 
 use chacha20poly1305::ChaCha20Poly1305;
 use chacha20poly1305::aead::Aead;
@@ -40,7 +40,7 @@ pub enum Proof {
 pub struct Answer {
     /// The answer's bytes, or the text of an error reply.
     pub body: Result<Vec<u8>, String>,
-    /// For a node that founds or joins the cluster.
+    /// The cluster key, sent to a node that founds or joins the cluster.
     pub key: Option<ClusterKey>,
 }
 
