@@ -20,37 +20,38 @@ use crate::keyspace::{MarkSettings, Policy, Ranking, Turnover};
 use crate::raft::memory::shares::{self, Demand, GroupUse, NodeUse};
 use crate::raft::state_machine::{CatchUp, GroupState};
 
-/// A peer that has not reported for so long is left out: it is down or cut off.
+/// A peer that has not reported for this long is left out, since it is down or cut off.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
-/// After the limit has changed here, peers may still report the old one for so long.
+/// After the limit has changed here, peers may still report the old one for this long.
 const LIMIT_SETTLING: Duration = Duration::from_millis(300);
-/// The tick advances whenever this part of the capacity has been replaced.
+/// The tick advances whenever `1 / TICKS_PER_CAPACITY` of the capacity has been replaced.
 const TICKS_PER_CAPACITY: u64 = 16;
 /// Stands in for the capacity of a small node without a limit.
 const CAPACITY_BYTES_MIN: u64 = 1 << 20;
-/// A write must leave this part of the limit free, or it would be evicted for the headroom at once.
+/// A write must leave `1 / SPARE_PART` of the limit free. Otherwise it would be evicted at once to restore the
+/// headroom.
 const SPARE_PART: u64 = 64;
 
 /// What a node tells its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// § Every node adopts the highest tick, so that marks stay comparable when they travel in snapshots, slot moves and
-    /// access hints.
+    /// § Every node adopts the highest tick, so that marks stay comparable when they travel in snapshots, slot moves
+    /// and access hints.
     pub tick: u64,
     pub node: NodeUse,
 }
 
-/// One replica's part in its node's memory.
+/// One replica's share of its node's memory.
 #[derive(Debug)]
 pub struct Account {
     pub state: Arc<GroupState>,
     leads: watch::Receiver<bool>,
-    /// The replica is applying entries whose time has passed, so they do not advance the tick.
+    /// The replica is replaying old entries, which do not advance the tick.
     pub is_replaying: AtomicBool,
     /// See `GroupUse::wanted_bytes`.
     wanted_bytes: AtomicU64,
     pub coldness: Mutex<Option<f32>>,
-    /// Wakes the proposer of a led group when some node is pressed.
+    /// Wakes the proposer of a led group when some node is under memory pressure.
     pub pressed: Notify,
 }
 
@@ -61,9 +62,9 @@ pub struct MemoryAccounts {
     books: Mutex<Books>,
     /// The limit under which the last refresh found no node exhausted; 0 if it found one.
     calm_limit_bytes: AtomicU64,
-    /// The least limit of a peer.
+    /// The lowest limit among the peers.
     peer_limit_bytes: AtomicU64,
-    /// Peers should hear of this node's use before the next periodic report.
+    /// Notified when peers should hear of this node's memory use before the next periodic report.
     pub report_due: Notify,
     pub catch_up: Arc<CatchUp>,
     pub(crate) is_limit_suspended: AtomicBool,
@@ -71,13 +72,13 @@ pub struct MemoryAccounts {
 
 #[derive(Debug, Default)]
 struct Books {
-    /// Each with its keyspace's turnover at the last refresh.
+    /// Each group's account, with its keyspace's turnover at the last refresh.
     accounts: BTreeMap<GroupId, (Arc<Account>, Turnover)>,
     peers: BTreeMap<NodeId, (Instant, NodeUse)>,
     limit_bytes: u64,
     limit_changed: Option<Instant>,
     tick: u64,
-    /// Since the tick began.
+    /// The turnover since the current tick began.
     turnover: Turnover,
 }
 
@@ -97,8 +98,8 @@ impl MemoryAccounts {
 
     /// How victims are picked; `None` if nothing is evicted.
     ///
-    /// § Below the feature level of the eviction ops every policy acts as `noeviction`. Nodes of the older release would
-    /// stop at the ops, and their groups would not give up their share.
+    /// § Below the feature level of the eviction ops every policy acts as `noeviction`. Nodes of the older release
+    /// would stop at the ops, and their groups would not give up their share.
     pub fn policy(&self) -> Option<Policy> {
         let tunables = self.parameters.tunables();
         let (ranking, is_volatile) = match tunables.eviction_policy {
@@ -121,7 +122,7 @@ impl MemoryAccounts {
         self.level.load(Relaxed) >= OpCode::EVICT.level()
     }
 
-    /// Whether the books must follow every applied entry.
+    /// Whether the accounts must be refreshed after every applied entry.
     pub fn is_active(&self) -> bool {
         self.limit_bytes() > 0 || self.policy().is_some_and(|policy| policy.ranking == Ranking::Weighted)
     }
@@ -144,7 +145,7 @@ impl MemoryAccounts {
         self.books.lock().accounts.remove(&group);
     }
 
-    /// Asks the other groups to make room for so many bytes; 0 withdraws the request.
+    /// Asks the other groups to make room for `bytes`; 0 withdraws the request.
     pub fn want(&self, account: &Account, bytes: u64) {
         if account.wanted_bytes.swap(bytes, Relaxed) != bytes {
             self.refresh();
@@ -195,13 +196,14 @@ impl MemoryAccounts {
         if is_calm && fits(limit_bytes.min(self.peer_limit_bytes.load(Relaxed))) {
             return false;
         }
-        // § A refusal rests on the present sizes, so that a write behind an acknowledged delete finds the room.
+        // § Base a refusal on the current sizes, so that a write after an acknowledged delete finds the freed room.
         let nodes = self.books.lock().nodes(limit_bytes, self.policy());
         let mut holders = nodes.iter().filter(|node| node.limit_bytes > 0 && node.find(group).is_some());
         holders.any(|node| !fits(node.limit_bytes) || node.is_exhausted())
     }
 
-    /// § A replica that is catching up is left out: its size is that of the past, and no eviction now would change it.
+    /// The report for this node's peers. § A replica that is catching up is left out, because its size is outdated and
+    /// no eviction now would change it.
     pub fn report(&self) -> Report {
         let mut books = self.books.lock();
         let mut node = books.nodes(self.limit_bytes(), self.policy()).swap_remove(0);
@@ -221,7 +223,8 @@ impl MemoryAccounts {
 }
 
 impl Books {
-    /// This node, then its peers. For a group that has a replica here, the size here replaces the older one in a report.
+    /// The memory use of this node, then of its peers. For a group that has a replica here, the local size replaces the
+    /// older size in a peer's report.
     fn nodes(&mut self, limit_bytes: u64, policy: Option<Policy>) -> Vec<NodeUse> {
         let now = Instant::now();
         if std::mem::replace(&mut self.limit_bytes, limit_bytes) != limit_bytes {
@@ -255,7 +258,8 @@ impl Books {
         GroupUse { group, bytes: counters.bytes, evictable_bytes, coldness, wanted_bytes, is_led }
     }
 
-    /// Evictions count as well as new keys, because a cache of collections is also replaced by keys that grow.
+    /// Advances the tick by the data turned over since the last call. Evicted bytes count as well as new keys, because
+    /// in a cache of collections, data is also displaced by keys that grow.
     fn advance_tick(&mut self, capacity_bytes: u64) {
         for (account, seen) in self.accounts.values_mut() {
             let before = std::mem::replace(seen, account.state.keyspace.turnover());

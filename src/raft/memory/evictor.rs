@@ -27,14 +27,14 @@ pub struct Evictor {
 pub struct Evictions {
     /// `None` if there are no victims.
     pub chunk: Option<Chunk>,
-    /// What the victims take now.
+    /// The victims' current size.
     pub bytes: u64,
     victims: Vec<KeyAddress>,
 }
 
 #[derive(Debug)]
 struct InFlight {
-    /// What the entry's writes may add, less what its victims take.
+    /// The bytes that the entry's writes may add, less the size of its victims.
     growth_bytes: i64,
     victims: Vec<KeyAddress>,
 }
@@ -44,7 +44,7 @@ impl Evictor {
         Self { memory, account, picker: Picker::default(), in_flight: VecDeque::new() }
     }
 
-    /// What the nodes ask of this group if the entries in flight are applied, and `growth_bytes` are added behind them.
+    /// What the nodes demand of this group once the entries in flight are applied and `growth_bytes` more are added.
     /// `entries` is the number of this leadership's entries that are still in flight.
     pub fn demand(&mut self, entries: usize, growth_bytes: u64) -> Demand {
         for ended in self.in_flight.drain(..self.in_flight.len().saturating_sub(entries)) {
@@ -54,7 +54,7 @@ impl Evictor {
         self.memory.demand(self.account.state.id, in_flight.saturating_add_unsigned(growth_bytes))
     }
 
-    /// Victims of about `bytes`, or fewer if one step does not find as many. The result must be passed to `proposed`.
+    /// Picks about `bytes` of victims, or fewer if one step finds no more. The result must be passed to `proposed`.
     pub fn pick(&mut self, bytes: u64) -> Evictions {
         let state = &self.account.state;
         let Some(policy) = self.memory.policy().filter(|_| bytes > 0) else { return Evictions::default() };

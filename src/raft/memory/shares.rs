@@ -2,8 +2,8 @@
 //!
 //! Groups have no fixed shares. Each has a *weight*: the bytes that it could evict, times the square of the coldness of
 //! its coldest keys. The heaviest group starts to evict one headroom (1 %) below the limit, and lighter groups start
-//! closer to the limit. So the heaviest group pays for everyone's writes until another one is heavier, and groups settle
-//! at sizes at which their victims are about equally cold, as they would in one cache.
+//! closer to the limit. So the heaviest group pays for everyone's writes until another one is heavier, and groups
+//! settle at sizes at which their victims are about equally cold, as they would in one cache.
 //!
 //! A group with less than a quarter of the greatest weight is *light* and evicts nothing. When its writes have used up
 //! the headroom, they wait for the other groups.
@@ -13,12 +13,13 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::GroupId;
 
 const HEADROOM_PART: u64 = 100;
-/// Relative to the heaviest group on the node.
+/// A group is light below this fraction of the weight of the node's heaviest group.
 const LIGHT_WEIGHT: f64 = 0.25;
-/// Beyond the room for writes, one entry evicts at most this part of a node's data. Leaders see each other's
-/// evictions late, so larger steps would together evict too much.
+/// Apart from making room for writes, one entry evicts at most `1 / STEP_PART` of a node's data. Leaders see each
+/// other's evictions late, so larger steps would together evict too much.
 const STEP_PART: u64 = 64;
-/// For writes that await room, a group gives up at most this part of its data in one entry. It may be light after that.
+/// To make room for waiting writes, one entry evicts at most `1 / WRITES_PART` of a group's evictable data, since the
+/// group may be light after that.
 const WRITES_PART: u64 = 4;
 
 /// The limit of one node, and its replicas.
@@ -39,7 +40,7 @@ pub struct GroupUse {
     pub coldness: Option<f32>,
     /// The size of the writes for which the group's leader awaits room.
     pub wanted_bytes: u64,
-    /// The node that reports this leads the group.
+    /// Whether the reporting node leads the group.
     pub is_led: bool,
 }
 
@@ -52,7 +53,7 @@ pub struct Demand {
     pub share_bytes: u64,
     /// The most that one entry evicts beyond the room for writes.
     step_bytes: u64,
-    /// What other groups await on the fullest node.
+    /// The bytes for which other groups await room on the fullest node.
     wanted_bytes: u64,
     /// The group should evict even if nothing is written to it.
     pub is_pressed: bool,
@@ -92,12 +93,12 @@ impl NodeUse {
         is_over && self.groups.iter().all(|group| group.evictable_bytes == 0)
     }
 
-    /// A single group has nobody to leave room for.
+    /// The room kept free below the limit for other groups' writes. A node with a single group needs none.
     fn headroom_bytes(&self) -> u64 {
         if self.groups.len() > 1 { self.limit_bytes / HEADROOM_PART } else { 0 }
     }
 
-    /// Between 0 and 1. A group whose coldness is unknown counts as the coldest.
+    /// The group's weight relative to the heaviest, from 0 to 1. A group of unknown coldness counts as the coldest.
     fn relative_weight(&self, own: &GroupUse) -> f64 {
         let coldest = self.groups.iter().filter_map(|group| group.coldness).reduce(f32::max).unwrap_or(1.0);
         let weight = |group: &GroupUse| {
@@ -109,7 +110,8 @@ impl NodeUse {
     }
 }
 
-/// `growth_bytes` is what the group's size will change by through entries that are not applied yet.
+/// Computes what `nodes` demand of the group's leader. `growth_bytes` is the change in the group's size from entries
+/// that are not yet applied.
 pub fn demand(nodes: &[NodeUse], group: GroupId, growth_bytes: i64) -> Demand {
     let mut demand = Demand { excess_bytes: i64::MIN, ..Demand::default() };
     for node in nodes.iter().filter(|node| node.limit_bytes > 0) {
