@@ -1,21 +1,21 @@
 //! Which entries of one replica's log survive its truncations and gaps. Only their ids are kept, as ranges.
 //!
-//! A *chain* is a sequence of entries that are known to follow each other. Damage or an installed snapshot ends it, and
-//! the next chain can be replayed only from a snapshot. By Raft's log matching, an id stands for an entry and for all
-//! entries before it.
+//! A *chain* is a sequence of entries that are known to follow each other. Damage or an installed snapshot ends a
+//! chain, and the next chain can be replayed only from a snapshot. By Raft's log matching property, an id identifies an
+//! entry and all entries before it.
 
 use crate::raft::types::LogId;
 
 #[derive(Debug, Default)]
 pub struct Chains {
     pub all: Vec<Chain>,
-    /// Records may be missing behind the last chain.
+    /// Records may be missing after the last chain.
     is_interrupted: bool,
-    /// The entries that are late stay so.
+    /// The end of the recovery is final, so `move_end_here` no longer changes which entries are late.
     is_end_fixed: bool,
 }
 
-/// Never empty.
+/// A non-empty sequence of runs that follow each other.
 #[derive(Debug)]
 pub struct Chain(Vec<Run>);
 
@@ -25,7 +25,7 @@ struct Run {
     first: u64,
     last: LogId,
     segment: usize,
-    /// They come after the time to be recovered.
+    /// The entries come after the time to be recovered.
     is_late: bool,
 }
 
@@ -76,12 +76,13 @@ impl Chains {
         self.is_interrupted = true;
     }
 
-    /// The log says which entry it ends with at this point.
+    /// Handles a record that names the log's last entry at this point. A mismatch means that records are missing.
     pub fn note_last(&mut self, last: Option<LogId>) {
         self.is_interrupted = self.last() != last;
     }
 
-    /// Purged entries stay usable. A purge at or beyond the end may be that of an installed snapshot.
+    /// Handles a purge record. Purged entries stay usable, but a purge at or past the chain's end may come from an
+    /// installed snapshot, which ends the chain.
     pub fn note_purge(&mut self, purged: LogId) {
         self.is_interrupted |= self.last().is_some_and(|last| last.index <= purged.index && last != purged);
     }
@@ -96,7 +97,7 @@ impl Chain {
         self.0[self.0.len() - 1].last
     }
 
-    /// The index behind the last entry to be recovered.
+    /// The index after the last entry to be recovered.
     pub fn end(&self) -> u64 {
         self.0.iter().find(|run| run.is_late).map_or(self.last().index + 1, |run| run.first)
     }
@@ -111,7 +112,7 @@ impl Chain {
         (self.0[0].first..=self.end()).contains(&next)
     }
 
-    /// Whether the chain has another entry in the place of this one.
+    /// Whether the chain has a different entry at this entry's index.
     pub fn contradicts(&self, log_id: LogId) -> bool {
         self.id_at(log_id.index).is_some_and(|own| own != log_id)
     }

@@ -48,8 +48,8 @@ pub enum Obstacle {
 
 /// Loads the snapshot of the latest copy that can be used.
 ///
-/// § Copies are compared as in an election, by the ballot and then the index of their last entry, even if that is after
-/// `until`. A deposed leader's log may be longer up to that time, but only by entries that were never committed.
+/// § Copies are compared as in an election, by the ballot and then the index of their last entry, even if that entry is
+/// after `until`. A deposed leader's log may be longer up to that time, but only by entries that were never committed.
 pub fn choose(group: GroupId, directories: &[Directory], secret: HashSecret, until: Option<Timestamp>) -> Choice<'_> {
     let (mut ranked, mut obstacle, mut later_stamps) = (Vec::new(), None, Vec::new());
     for source in directories.iter().flat_map(|directory| directory.sources_of(group)) {
@@ -122,7 +122,8 @@ impl<'a> Replay<'a> {
         let replay = Self { source, state, flushed_at: None, left: source.first_index()..source.end() };
         let (state, Some(snapshot)) = (&replay.state, source.snapshot) else { return Ok(replay) };
         restore_offline(snapshot.reader()?, state)?;
-        // § The buckets of a snapshot are of different times. They agree only once the replay has passed the newest.
+        // § A snapshot's buckets were captured at different times. They are consistent only once the replay has passed
+        // the newest.
         let is_ahead = newest_bucket(state) >= source.end();
         match until {
             Some(until) if state.stamp() > until || (is_ahead && replay.passes_time()) => {

@@ -22,12 +22,12 @@ const DAMAGE_COUNT_MAX: usize = 8;
 
 pub struct Directory {
     pub path: PathBuf,
-    /// What the node last wrote down, if that can be read.
+    /// The topology in the node file, if that file can be read.
     pub topology: Option<Topology>,
     pub segments: Vec<StoredSegment>,
     pub snapshots: Vec<StoredSnapshot>,
     pub logs: BTreeMap<LogKey, Chains>,
-    /// They are few, and needed before the second reading.
+    /// The meta group's entries. They are kept because they are few and are needed before the second reading.
     pub meta_entries: BTreeMap<LogId, Entry>,
     pub damage: Vec<String>,
 }
@@ -45,7 +45,7 @@ impl Directory {
     pub fn read(path: &Path, since: Timestamp, until: Option<Timestamp>) -> io::Result<Self> {
         path.read_dir().map_err(|error| named(path, &error))?;
         NodeFile::check_version(path)?;
-        // Before the segments are opened, because a running node raises it.
+        // Read the durable LSN before opening the segments, because a running node keeps raising it.
         let durable_lsn = read_durable_lsn(&RealDisk, &path.join(LOG_DIRECTORY)).unwrap_or(0);
         let (snapshots, segments) = (open_snapshots(path, since)?, open_segments(path, since)?);
         if snapshots.is_empty() && segments.is_empty() {
@@ -93,8 +93,8 @@ impl Directory {
             Salvaged::Entry { key, entry, segment } => {
                 let chains = self.logs.entry(key).or_default();
                 let late_ms = until.and_then(|until| Some(stamp_of(&entry)?.as_ms() - until.as_ms())).unwrap_or(0);
-                // § The millisecond before a flush stands for all entries before the flush. Otherwise no time would bring
-                // back the writes that were acknowledged within the flush's own millisecond.
+                // § If `until` is the millisecond before a flush, recover all entries before the flush. Otherwise no
+                // value of `until` would bring back the writes acknowledged in the flush's own millisecond.
                 if late_ms == 1 && key.0 != GroupId::META && flush_stamp_of(&entry).is_some() {
                     chains.move_end_here();
                 } else if late_ms > 1 {
@@ -112,7 +112,7 @@ impl Directory {
             }
             Salvaged::Record(key, Record::Last(last)) => self.logs.entry(key).or_default().note_last(Some(last)),
             Salvaged::Record(key, Record::Purge(purged)) => self.logs.entry(key).or_default().note_purge(purged),
-            // § A replica that has left the node would pass its old data off as the group's last.
+            // § Drop a removed replica, or its old data would be taken for the group's latest.
             Salvaged::Record(key, Record::Remove) if until.is_none() => {
                 self.logs.remove(&key);
                 self.snapshots.retain(|snapshot| snapshot.key != key);
@@ -134,7 +134,7 @@ impl Source<'_> {
         self.snapshot.map_or(0, |snapshot| snapshot.index.saturating_add(1))
     }
 
-    /// The index behind the last entry to be applied.
+    /// The index after the last entry to be applied.
     pub fn end(&self) -> u64 {
         self.chain.map_or(self.first_index(), Chain::end)
     }

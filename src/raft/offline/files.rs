@@ -1,7 +1,7 @@
 //! Opens the segments and snapshots of a data directory, those of its history included.
 //!
-//! § A running node deletes and retires files, but leaves an open file readable. All files are therefore opened at once:
-//! snapshots before the log that continues them, and current files before the history that they move to.
+//! § A running node deletes and retires files, but leaves an open file readable. All files are therefore opened at
+//! once: snapshots before the log that continues them, and current files before the history that they move to.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,19 +14,19 @@ use crate::raft::group::retention::replica_of;
 use crate::raft::log::{HISTORY_DIRECTORY, LogKey, StoredSegment, first_lsn, mark_open, parse_retired};
 use crate::raft::snapshot::SnapshotReader;
 
-/// How often a folder is listed if its files keep disappearing.
+/// How many times a folder is listed again if its files keep disappearing.
 const LISTINGS_MAX: usize = 8;
 
 pub struct StoredSnapshot {
     pub key: LogKey,
-    /// The last entry that it covers in full.
+    /// The last entry that the snapshot covers in full.
     pub index: u64,
     path: PathBuf,
     file: File,
 }
 
 impl StoredSnapshot {
-    /// Readers of one snapshot share their position, so only the latest can be used.
+    /// Readers of one snapshot share a file position, so only the most recently created reader can be used.
     pub fn reader(&self) -> io::Result<SnapshotReader> {
         let mut file = self.file.try_clone()?;
         file.rewind()?;
@@ -41,7 +41,7 @@ pub fn has_history_before(directory: &Path, since: Timestamp) -> bool {
     files.any(|path| parse_retired(&path).is_some_and(|(retired, _)| retired < since))
 }
 
-/// Leaves out those that were retired before `since`.
+/// Opens the directory's snapshots, except those that were retired before `since`.
 pub fn open_snapshots(directory: &Path, since: Timestamp) -> io::Result<Vec<StoredSnapshot>> {
     let (groups, mut opened) = (directory.join(GROUPS_DIRECTORY), BTreeMap::new());
     let index_of = |name: &str| name.strip_prefix("snapshot-")?.strip_suffix(".kvs")?.parse::<u64>().ok();
@@ -58,7 +58,7 @@ pub fn open_snapshots(directory: &Path, since: Timestamp) -> io::Result<Vec<Stor
     Ok(opened.into_iter().map(|((key, index), (path, file))| StoredSnapshot { key, index, path, file }).collect())
 }
 
-/// Oldest first. Leaves out those that were retired before `since`.
+/// Opens the directory's segments, oldest first, except those that were retired before `since`.
 pub fn open_segments(directory: &Path, since: Timestamp) -> io::Result<Vec<StoredSegment>> {
     let (log, mut opened) = (directory.join(LOG_DIRECTORY), BTreeMap::new());
     open_all(&log, &mut opened, first_lsn)?;

@@ -1,4 +1,5 @@
-//! Decides which group supplies a slot. The copies of the groups and of the topology may end at different points of a move.
+//! Decides which group supplies a slot. The copies of the groups and of the topology may end at different points of a
+//! move.
 //!
 //! § A slot comes from exactly one group: its owner after the latest committed move. Move ids only rise, so the groups'
 //! claims can be put in order without comparing their clocks.
@@ -10,7 +11,7 @@ use crate::slot::Slot;
 pub struct Claimant {
     pub group: GroupId,
     pub slots: SlotTable,
-    /// Its copy lacks nothing up to the time to be recovered.
+    /// The group's copy is complete up to the time to be recovered.
     pub is_exact: bool,
 }
 
@@ -43,7 +44,7 @@ fn choose(
         let (id, phase) = match slots.held(slot)? {
             Held::Owned => (slots.ended(slot), Phase::Settled),
             Held::Frozen { id } => (id, Phase::Frozen),
-            // § Adopted is not owned, because the move may have been aborted.
+            // § An adopted slot counts only if the move is known to be committed, since it may have been aborted.
             Held::Adopted { id } if *group == listed || has_source_let_go(id) => (id, Phase::Committed),
             Held::Adopted { .. } | Held::Staged { .. } => return None,
         };

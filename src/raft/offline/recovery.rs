@@ -22,7 +22,7 @@ use crate::slot::SlotSet;
 const THREAD_COUNT_MAX: usize = 4;
 /// Even an idle group logs an entry more often than this.
 const SILENCE_MAX: Duration = Duration::from_secs(12);
-/// Files are retired by the node's clock, and entries are stamped by their group's.
+/// A margin between two clocks: files are retired by the node's clock, and entries are stamped by their group's.
 const CLOCK_MARGIN_MS: i64 = 1000;
 
 pub(crate) struct Salvage {
@@ -63,7 +63,7 @@ pub enum SalvageError {
     Nothing(Vec<String>),
 }
 
-/// The `wanted` slots as of `until`, or else as of the ends of the logs.
+/// Recovers the `wanted` slots as of `until`, or else as of the ends of the logs.
 ///
 /// § Files that were retired before that time are opened only if the others have gaps. A running node must be able to
 /// free their space meanwhile.

@@ -1,4 +1,5 @@
-//! Replays the meta group. Its topology has the owners of the slots, the function libraries, the users and the settings.
+//! Replays the meta group. Its topology has the owners of the slots, the function libraries, the users and the
+//! settings.
 
 use std::cmp::Reverse;
 
