@@ -5,14 +5,16 @@
 //! op:  code u16 | key slot u16 | body length u32 | body                     (see command/op.rs)
 //! trailer:  markers ... | their length u32                                  (see raft/outcomes/marker.rs)
 //! ```
-//! All integers are little-endian. `kind` is 1 for ops of a data group, 2 for a meta op (one postcard value), and from
-//! feature level 2 on 3 for the ops of transactions and scripts, which readers see all at once.
-//! `flags` bit 0: the log syncs the entry in every mode before it acknowledges it. Bit 1, from level 3 on: the entry
-//! has a trailer. The other bits are zero.
+//! All integers are little-endian.
+//! * `kind` is 1 for ops of a data group and 2 for a meta op (one postcard value). From feature level 2 on, it is 3 for
+//!   the ops of transactions and scripts, which readers see all at once.
+//! * `flags` bit 0 means that the log syncs the entry before acknowledging it, in every mode. Bit 1, from level 3 on,
+//!   means that the entry has a trailer. The other bits are zero.
 //!
-//! § The pending key is (replica, nonce, committed leader id, seq): the first, second and last are here, the leader id is the
-//! entry's own log id, which `write(..).with_leader(L)` ties to the leadership the proposer meant. Without the boot nonce
-//! a restarted node could take an entry of its former life for one of its own proposals.
+//! § The pending key is (replica, nonce, committed leader id, seq). The header holds all but the leader id. That comes
+//! from the entry's own log id, which `write(..).with_leader(L)` ties to the leadership that the proposer meant.
+//! Without the boot nonce, a restarted node could mistake an entry from before the restart for one of its own
+//! proposals.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -22,7 +24,7 @@ use crate::raft::types::Batch;
 
 /// A batch is full when it holds this many bytes; one larger chunk makes a larger entry.
 pub const BATCH_BYTES_MAX: usize = 128 * 1024;
-/// A connection closes its chunks of a turn when they hold this many bytes; one larger command makes a larger chunk.
+/// A connection closes its current chunks when they hold this many bytes; one larger command makes a larger chunk.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 pub const HEADER_BYTES: usize = 40;
@@ -47,12 +49,13 @@ pub struct BatchHeader {
     pub stamp: Timestamp,
     pub origin: Origin,
     pub seq: u64,
-    /// § Synced in every mode: it decides who owns a slot. Each group that takes part in a move goes by what the other and the meta group have told it,
-    /// and one that forgot its part would leave the slot with two owners or with none.
+    /// § The entry is synced in every mode, because it decides who owns a slot. Each group in a move acts on what the
+    /// other group and the meta group have told it. If one of them forgot its step, the slot would have two owners or
+    /// none.
     pub durable: bool,
 }
 
-/// Who proposed an entry: a replica in one life of its process.
+/// The proposer of an entry: a replica, in one run of its process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Origin {
     pub replica: u64,
@@ -87,7 +90,7 @@ pub fn encode_marked(
     encode_in_place(header, bytes, markers)
 }
 
-/// For ops that already lie behind room for the header.
+/// Encodes a batch whose ops are already in `bytes`, after space for the header.
 pub fn encode_in_place(header: &BatchHeader, mut bytes: BytesMut, markers: &[u8]) -> Batch {
     put_header(header, &mut &mut bytes[..HEADER_BYTES]);
     if !markers.is_empty() {
@@ -117,7 +120,7 @@ fn put_header(header: &BatchHeader, bytes: &mut impl BufMut) {
     bytes.put_u64_le(header.seq);
 }
 
-/// The header and the ops.
+/// Splits an entry into its header and its ops.
 pub fn decode(batch: &Batch) -> Result<(BatchHeader, Bytes), BatchError> {
     let mut bytes = batch.0.clone();
     if bytes.len() < HEADER_BYTES {
@@ -160,7 +163,7 @@ pub fn level_of(batch: &Batch) -> Option<u16> {
     batch.0.first_chunk().copied().map(u16::from_le_bytes)
 }
 
-/// Without a look at the rest; false for what is none.
+/// Reads the durable flag without checking the rest of the header. False if the bytes are too short for a header.
 pub fn is_durable(batch: &Batch) -> bool {
     batch.0.len() >= HEADER_BYTES && batch.0[FLAGS_AT] & DURABLE != 0
 }

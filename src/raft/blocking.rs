@@ -1,10 +1,10 @@
-//! Work that blocks: files, long computations.
+//! Running work that blocks, such as file I/O and long computations.
 
 use std::io;
 
 use futures_util::FutureExt;
 
-/// Lets others have the core, in blocking work that is in no hurry.
+/// Sleeps in blocking work that is not urgent, so that other threads get the core. A simulation does not sleep.
 pub fn rest(duration: std::time::Duration) {
     #[cfg(test)]
     if crate::clock::simulated::clocks().is_some() {
@@ -13,9 +13,9 @@ pub fn rest(duration: std::time::Duration) {
     std::thread::sleep(duration);
 }
 
-/// Runs what blocks where it holds up no worker's tasks. Err if it panicked.
+/// Runs blocking work on a thread where it delays no async task. Returns an error if the work panicked.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    // A simulation has no other threads: when they finish would depend on more than its seed. It draws when they begin.
+    // A simulation uses no threads, since their timing would not follow from its seed. It draws a delay instead.
     #[cfg(test)]
     if crate::clock::simulated::clocks().is_some() {
         let late = if crate::random::draw_u64().is_multiple_of(4) { 200 } else { 8 };
@@ -25,10 +25,11 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
-/// Like [`blocking_interleaved`], for work that allocates data which outlives it. The thread has ended when this returns.
+/// Like [`blocking_interleaved`], for work that allocates data which outlives it. The work runs on a new thread, which
+/// has ended when this returns.
 ///
-/// The allocator offers the gaps in a page only to the thread that owns it, until that thread ends. A pooled thread
-/// lives as long as the node is busy, so a worker that replaced such data would need memory for it a second time.
+/// Until a thread ends, the allocator reuses the free space in its pages only for that thread. A pooled thread lives as
+/// long as the node is busy, so a worker that replaced such data would need the same memory a second time.
 pub async fn blocking_on_new_thread<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> io::Result<T> {

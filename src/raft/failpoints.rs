@@ -1,8 +1,8 @@
-//! Where a test has a real process wait, so as to kill nodes between two steps of a change, or to have a step come late (`tests/cluster/crashes.rs`). Only
-//! builds with debug assertions have them.
+//! Points at which a test can make a real process wait, in order to kill nodes between two steps of a change or to
+//! delay a step (`tests/cluster/crashes.rs`). They work only in builds with debug assertions.
 //!
-//! `_KVORUM_HALTS` names a directory. A step is not taken while there is a file `STEP` or `STEP-GROUP` in it; who waits writes the group's number to a file of
-//! that name with `.reached` behind it.
+//! `_KVORUM_HALTS` names a directory. A step waits while that directory has a file `STEP` or `STEP-GROUP`. The waiting
+//! process writes the group's number to a file of the same name with the extension `.reached`.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -19,7 +19,7 @@ pub async fn before(step: &str, group: u32) {
     let Some(directory) = &*DIRECTORY else { return };
     for halt in [directory.join(step), directory.join(format!("{step}-{group}"))] {
         if halt.exists() {
-            // A test that is not told fails.
+            // If this write fails, the test that waits for the file fails.
             let _ = std::fs::write(halt.with_extension("reached"), group.to_string());
         }
         while halt.exists() {

@@ -1,4 +1,4 @@
-//! What `src/fuzzing.rs` cannot reach: files and messages.
+//! Fuzz targets for the files and messages that `src/fuzzing.rs` cannot reach.
 
 use std::path::Path;
 
@@ -15,18 +15,19 @@ pub use super::log::fuzzing::log;
 pub use super::transport::fuzzing::messages;
 
 thread_local! {
-    // A keyspace takes longer to make than an input to run.
+    // Reused, because creating a keyspace takes longer than running an input.
     static LOADED: [Keyspace; 2] = [Keyspace::new(HashSecret([1; 4])), Keyspace::new(HashSecret([1; 4]))];
 }
 
-/// A snapshot file that is the input, and one whose blocks, with checksums that hold, are: loaded or refused; what was loaded, a
-/// snapshot of it holds as well. What is left behind the blocks stands for the entries that a snapshot is sent with.
+/// Checks that a snapshot is loaded or refused without a panic, and that loaded data survives another snapshot. The
+/// input is tried as a raw file, and as blocks with valid checksums. Input left over after the blocks stands for the
+/// log entries that are sent with a snapshot.
 pub fn snapshot(input: &[u8], directory: &Path) {
     let path = directory.join("snapshot");
     std::fs::write(&path, input).expect("writes");
     LOADED.with(|[loaded, _]| load(&path, loaded));
     let (mut header, (mut pieces, entries)) = (empty_head(), blocks(input));
-    // An empty one is none: what comes next would be taken for it.
+    // The header must not be empty: an empty block is skipped, and the next block would be read as the header.
     if let Some([0xff, first @ ..]) = pieces.first().copied().filter(|first| first.len() > 1) {
         header = first.to_vec();
         pieces.remove(0);
@@ -73,7 +74,7 @@ fn load(path: &Path, keyspace: &Keyspace) -> bool {
     load_snapshot(&RealDisk, path, keyspace).and_then(|loaded| loaded.read_entries(|_| Ok(()))).is_ok()
 }
 
-/// The input's blocks: each a length of two bytes, then that many; and what is left behind them.
+/// Splits the input into blocks, each a two-byte length followed by that many bytes. Also returns the leftover bytes.
 pub fn blocks(mut input: &[u8]) -> (Vec<&[u8]>, &[u8]) {
     let mut blocks = Vec::new();
     while let Some((length, rest)) = input.split_first_chunk::<2>()
@@ -85,7 +86,7 @@ pub fn blocks(mut input: &[u8]) -> (Vec<&[u8]>, &[u8]) {
     (blocks, input)
 }
 
-/// A bucket's keys, values and expiries; when a key was last read is each replica's own affair.
+/// A bucket's keys, values and expiries. Access marks are left out, because they are local to each replica.
 pub fn contents(keyspace: &Keyspace, key_slot: KeySlot) -> Vec<(Vec<u8>, Bytes, Option<Timestamp>)> {
     let export = keyspace.export(key_slot);
     let records = export.tables().iter().flat_map(|table| table.records());

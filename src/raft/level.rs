@@ -13,8 +13,9 @@
 //! so does any entry or snapshot of a higher level, because a data group can learn of the rise before this node's
 //! replica of the meta group does.
 //!
-//! § Below a level, nothing of that level is logged, stored or sent, so that every node can go back to the older release.
-//! Everything that another node must understand therefore states its level, and is checked on its only way out:
+//! § Until the cluster reaches a level, nothing of that level is logged, stored or sent, so that every node can go back
+//! to the older release. Everything that another node must understand therefore states its level, which is checked at
+//! the one place where it leaves the node:
 //!
 //! | what | states its level in | is checked by |
 //! |---|---|---|

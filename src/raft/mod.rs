@@ -18,7 +18,7 @@
 //! | `outcomes` | what has become of forwarded writes |
 //! | `lease` | the leader lease |
 //! | `disk` | the data directory's small files |
-//! | `batch` `types` `runtime` `blocking` `failpoints` | the entry format, openraft's types, and tools for all folders |
+//! | `batch` `types` `runtime` `blocking` `failpoints` | the entry format, openraft's types, tools for all folders |
 
 mod batch;
 mod blocking;

@@ -1,4 +1,4 @@
-//! tokio as openraft sees it; its random numbers, which are election time-outs, come from `random.rs`.
+//! The tokio runtime as openraft sees it. Its random numbers, which set the election timeouts, come from `random.rs`.
 
 use std::future::Future;
 use std::time::Duration;

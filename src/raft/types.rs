@@ -25,7 +25,7 @@ impl fmt::Display for Batch {
     }
 }
 
-/// The node a replica lives on. Its address is the transport's to know: addresses change, this does not.
+/// The node that a replica lives on. The transport keeps the node's address, because addresses change and ids do not.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Member {
     pub node: NodeId,
@@ -37,7 +37,7 @@ impl fmt::Display for Member {
     }
 }
 
-/// Called once with what openraft knows of a proposal; replies do not travel through it (see `raft/group/proposer.rs`).
+/// Called once with openraft's result for a proposal. Replies do not travel through it (see `raft/group/proposer.rs`).
 pub struct Completion<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> Completion<T> {
@@ -83,7 +83,7 @@ pub type Entry = openraft::alias::EntryOf<TypeConfig>;
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
-/// Who led when an entry was appended: (term, replica), in the order in which a log holds them.
+/// The leader that appended an entry, as (term, replica). Leader ids never decrease along a log.
 pub type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 
 #[cfg(test)]
