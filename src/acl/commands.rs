@@ -1,7 +1,7 @@
 //! The rules that allow and deny commands, such as `+@read -keys +config|get`. The last rule that matches decides.
 
 use super::error::{Mistake, RuleError};
-use crate::cluster::UserEdits;
+use crate::cluster::{CONFIG_LEVEL, FIRST_LEVEL, LATEST_LEVEL, UserEdits};
 use crate::command::{Category, ClusterCommand, NodeCommand, Row, Run, table};
 use crate::protocol::Args;
 
@@ -113,21 +113,29 @@ pub(crate) fn is_command(name: &[u8]) -> bool {
     table::lookup_full(name).is_some() || REDIS_COMMANDS.split(' ').any(|known| known.as_bytes() == name)
 }
 
-/// § Release 0.2 cannot read a user whose rules name a later command or category, so such rules need feature level 3.
+/// § A release cannot read a user whose rules name a later command or category, so such rules need its feature level.
 pub(crate) fn check_level(edits: UserEdits, level: u16) -> Result<UserEdits, RuleError> {
-    let is_new_row =
-        |row: &&Row| row.docs.since == "0.3.0" && !REDIS_COMMANDS.split(' ').any(|known| known == row.name);
-    let is_new = |word: &&[u8]| match word {
-        [b'+' | b'-', b'@', name @ ..] => matches!(category_named(name), Some(Category::Json | Category::Bloom)),
-        [b'+' | b'-', name @ ..] => {
-            table::rows_and_subcommands().filter(is_new_row).any(|row| includes(row.name.as_bytes(), name))
-        }
-        _ => false,
-    };
-    let rules = edits.values().flatten().flat_map(|rules| &rules.0).take_while(|_| level < 3);
+    // Below `CONFIG_LEVEL` no user is replicated, and the caller says so.
+    let is_new = |word: &&[u8]| level_of_rule(word) > level.max(CONFIG_LEVEL);
+    let rules = edits.values().flatten().flat_map(|rules| &rules.0).take_while(|_| level < LATEST_LEVEL);
     match rules.flat_map(|rule| rule.split(|byte| matches!(byte, b' ' | b')'))).find(is_new) {
         Some(word) => Err(RuleError::Level(String::from_utf8_lossy(word).into_owned())),
         None => Ok(edits),
+    }
+}
+
+/// The feature level of the first release that can read this word of a rule.
+pub(super) fn level_of_rule(word: &[u8]) -> u16 {
+    match word {
+        [b'+' | b'-', b'@', name @ ..] => match category_named(name) {
+            Some(Category::Json | Category::Bloom) => 3,
+            _ => FIRST_LEVEL,
+        },
+        [b'+' | b'-', name @ ..] => table::rows_and_subcommands()
+            .filter(|row| includes(row.name.as_bytes(), name))
+            .filter(|row| !REDIS_COMMANDS.split(' ').any(|known| known == row.name))
+            .fold(FIRST_LEVEL, |level, row| level.max(row.docs.level())),
+        _ => FIRST_LEVEL,
     }
 }
 

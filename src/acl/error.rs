@@ -19,7 +19,10 @@ pub enum RuleError {
     NameLength,
     #[error("A user can have at most {RULE_COUNT_MAX} rules of {RULES_BYTES_MAX} bytes in total")]
     TooLarge,
-    #[error("The rule '{0}' needs feature level 3, which the cluster reaches when all nodes are upgraded")]
+    #[error(
+        "The rule '{0}' needs feature level {level}, which the cluster reaches when all nodes are upgraded",
+        level = super::commands::level_of_rule(.0.as_bytes())
+    )]
     Level(String),
 }
 

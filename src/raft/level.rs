@@ -4,7 +4,8 @@
 //! |---|---|---|---|---|
 //! | 1 | 0.1 | 1 to 30 | `KVSNAP01` | 6 |
 //! | 2 | 0.2 | up to 285 | `KVSNAP02` | 7 |
-//! | 3 | 0.3 | up to 499 | `KVSNAP03` | 8 |
+//! | 3 | 0.3 | up to 400 | `KVSNAP03` | 8 |
+//! | 4 | 0.4 | 500 to 699 | `KVSNAP04` | 9 |
 //!
 //! The topology holds the cluster's level. A cluster is founded at the highest level that all founding nodes know, and
 //! the meta leader raises the level when every member is connected and knows a higher one. It never falls.

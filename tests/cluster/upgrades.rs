@@ -1,6 +1,6 @@
 //! Upgrades from earlier releases, feature levels, and builds whose key hashes differ.
 //!
-//! `KVORUM_RELEASE_0_1` and `KVORUM_RELEASE_0_2` may name binaries of those releases. Without them, this build stands in:
+//! `KVORUM_RELEASE_0_1` to `KVORUM_RELEASE_0_3` may name binaries of those releases. Without them, this build stands in:
 //! it then knows only the release's feature level and speaks only its peer protocol.
 
 use std::collections::BTreeMap;
@@ -12,17 +12,19 @@ use std::time::Duration;
 
 use super::failures::{Written, check_nothing_lost, write_at_ease};
 use super::growing::{AT_EASE, LIMIT, address, operate};
-use super::harness::{Cluster, ClusterClient, Node, Reply, encode, eventually};
+use super::harness::{Cluster, ClusterClient, Connection, Node, Reply, encode, eventually};
 use super::stored_data::{check_keys, read, unpack};
 use super::typed_load::TypedLoad;
 
 /// The feature level of this build.
-const LEVEL: u64 = 3;
+const LEVEL: u64 = 4;
+const RELEASES: [Build; 3] = [Build::Release01, Build::Release02, Build::Release03];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Build {
     Release01,
     Release02,
+    Release03,
     Current,
     /// The current release with other key hashes, as with another ahash or `target-cpu=native`.
     OtherHash,
@@ -35,6 +37,7 @@ impl Build {
         match self {
             Self::Release01 => 1,
             Self::Release02 => 2,
+            Self::Release03 => 3,
             Self::Current | Self::OtherHash => LEVEL,
             Self::Next => LEVEL + 1,
         }
@@ -156,6 +159,11 @@ fn nodes_of_release_0_2_are_upgraded_under_load_and_can_go_back_until_the_last_o
     check_rolling_upgrade(Build::Release02);
 }
 
+#[test]
+fn nodes_of_release_0_3_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
+    check_rolling_upgrade(Build::Release03);
+}
+
 fn check_rolling_upgrade(old: Build) {
     let mut cluster = start_cluster(&[old; 3]);
     let stop = Arc::new(AtomicBool::new(false));
@@ -199,8 +207,17 @@ fn check_rolling_upgrade(old: Build) {
 
 #[test]
 fn nodes_of_release_0_2_and_upgraded_ones_forward_requests_to_each_other() {
+    check_forwarding_during_an_upgrade(Build::Release02);
+}
+
+#[test]
+fn nodes_of_release_0_3_and_upgraded_ones_forward_requests_to_each_other() {
+    check_forwarding_during_an_upgrade(Build::Release03);
+}
+
+fn check_forwarding_during_an_upgrade(old: Build) {
     let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--cluster-enabled", "no", "--groups", "3"]].concat());
-    cluster.nodes.iter_mut().for_each(|node| start_as(node, Build::Release02));
+    cluster.nodes.iter_mut().for_each(|node| start_as(node, old));
     wait_all_ready(&cluster);
     let stop = Arc::new(AtomicBool::new(false));
     let load = TypedLoad::start(&stop, &cluster.ports());
@@ -214,11 +231,37 @@ fn nodes_of_release_0_2_and_upgraded_ones_forward_requests_to_each_other() {
             let requests = [&["MULTI"][..], &["SET", key, &large], &["GET", key], &["EXEC"], &["GET", key]];
             let [.., executed, got] = requests.map(|words| read(&cluster, &mut client, words).text());
             assert!(executed == format!("OK {large}") && got == large, "{key} at {port}: {executed:.80}, {got:.80}");
+            check_mixed_pipeline(port, key);
         }
     }
     wait_for_latest_level(&cluster);
     stop.store(true, Ordering::Relaxed);
     load.check(&cluster);
+}
+
+/// Plain commands, scripts and a transaction in one write. The old release must get only calls that it can decode.
+fn check_mixed_pipeline(port: u16, key: &str) {
+    let pipeline: [(&[&str], &str); 9] = [
+        (&["SET", key, "1"], "OK"),
+        (&["EVAL", "return redis.call('incr', KEYS[1])", "1", key], "2"),
+        (&["GET", key], "2"),
+        (&["MULTI"], "OK"),
+        (&["INCR", key], "QUEUED"),
+        (&["EXEC"], "3"),
+        (&["PUBLISH", "news", "hello"], "0"),
+        (&["INCR", key], "4"),
+        (&["EVAL_RO", "return redis.call('get', KEYS[1])", "1", key], "4"),
+    ];
+    let request: Vec<u8> = pipeline.iter().flat_map(|(words, _)| encode(words)).collect();
+    let (mut connection, mut replies) = (Connection::open(port).expect("the node listens"), Vec::new());
+    // A leadership that is still moving after the restart may fail a request.
+    let is_served = || {
+        connection.send_raw(&request).expect("the node reads");
+        replies = pipeline.iter().map(|_| connection.receive().expect("the node answers").text()).collect();
+        !replies.iter().any(|reply| reply.contains("CLUSTERDOWN") || reply.contains("TRYAGAIN"))
+    };
+    eventually(LIMIT, || format!("a pipeline on {key} is served at {port}"), is_served);
+    assert_eq!(replies, pipeline.map(|(_, expected)| expected), "{key} at {port}");
 }
 
 #[test]
@@ -276,7 +319,7 @@ fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
     assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [LEVEL; 3]);
     let joiner = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &AT_EASE[..]].concat());
     assert_eq!(cluster.nodes[2].stop(), Some(0));
-    for (node, old) in [joiner, 2].into_iter().flat_map(|node| [(node, Build::Release01), (node, Build::Release02)]) {
+    for (node, old) in [joiner, 2].into_iter().flat_map(|node| RELEASES.map(|old| (node, old))) {
         let node = &mut cluster.nodes[node];
         start_as(node, old);
         assert_eq!(node.wait(LIMIT), Some(1));
@@ -292,7 +335,7 @@ fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
 #[test]
 fn a_cluster_founded_with_a_node_of_an_earlier_release_starts_at_its_level() {
     // The first node writes the founding plan.
-    for (old, place) in [(Build::Release01, 0), (Build::Release01, 1), (Build::Release02, 0), (Build::Release02, 1)] {
+    for (old, place) in RELEASES.into_iter().flat_map(|old| [(old, 0), (old, 1)]) {
         let mut builds = [Build::OtherHash; 2];
         builds[place] = old;
         let mut cluster = start_cluster(&builds);
@@ -318,7 +361,7 @@ fn directories_of_release_0_1_rise_to_the_latest_level_and_open_again_whatever_t
         check_keys(&cluster, &keys);
         // The next start loads snapshots that were written at that level, in the order of another hash.
         let mut client = cluster.client();
-        let has_snapshot = |node: &Node| files_in(&node.directory).values().any(|file| file.starts_with(b"KVSNAP03"));
+        let has_snapshot = |node: &Node| files_in(&node.directory).values().any(|file| file.starts_with(b"KVSNAP04"));
         while !cluster.nodes.iter().all(has_snapshot) {
             (0..5).for_each(|_| drop(client.call(&[&b"SET"[..], b"filler", &[b'.'; 200_000]])));
         }
@@ -353,8 +396,8 @@ fn a_file_of_a_newer_format_is_reported_as_such_and_kept() {
     for (name, start, reason) in [
         ("node.kvn", &b"KVNODE02"[..], "format version 2"),
         ("/wal-", &segment, "format version 2"),
-        ("groups/0-", b"KVSNAP04", "format version 4"),
-        ("groups/2-", b"KVSNAP04", "format version 4"),
+        ("groups/0-", b"KVSNAP05", "format version 5"),
+        ("groups/2-", b"KVSNAP05", "format version 5"),
     ] {
         let (mut cluster, _) = unpack("cluster.tar.xz", 3);
         let mut files = files_in(&cluster.nodes[0].directory).into_iter();
@@ -377,12 +420,12 @@ fn a_directory_or_an_entry_of_a_higher_feature_level_is_reported_as_newer() {
     assert_eq!(node.ask(&["SET", "key", "value"]).text(), "OK");
     assert_eq!(node.stop(), Some(0));
     let before = files_in(&node.directory);
-    check_refused_as_newer(node, "feature level 4, this version knows 3");
+    check_refused_as_newer(node, "feature level 5, this version knows 4");
     assert!(files_in(&node.directory) == before, "the directory was changed");
 
     // As after a crash before the node file was written: only the log shows the level.
     fs::write(&node_file, before_the_rise).unwrap();
-    check_refused_as_newer(node, "feature level 4, this version knows 3");
+    check_refused_as_newer(node, "feature level 5, this version knows 4");
     start_as(node, Build::Next);
     wait_all_ready(&cluster);
     assert_eq!(cluster.nodes[0].ask(&["GET", "key"]).text(), "value");

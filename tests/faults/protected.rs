@@ -45,7 +45,7 @@ fn listed_nodes_found_a_cluster_but_no_other_host_joins_in_protected_mode() {
         return;
     };
     let directory = tempfile::tempdir().expect("a directory");
-    let mut nodes = found(&net, 3, "3", directory.path());
+    let mut nodes = found(&net, 3, "", directory.path());
     nodes[2].kill();
     nodes[2].wipe();
     nodes[2].start();
@@ -155,7 +155,7 @@ fn protected_mode_covers_keys_over_http() {
         return;
     };
     let directory = tempfile::tempdir().expect("a directory");
-    let mut node = found(&net, 1, "3", directory.path()).remove(0);
+    let mut node = found(&net, 1, "", directory.path()).remove(0);
     for (flag, expected) in [("--http-keys=yes", "protected mode"), ("--protected-mode=no", "no_such_key")] {
         node.kill();
         node.flags.push(flag.to_owned());

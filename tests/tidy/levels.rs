@@ -1,11 +1,12 @@
-//! The enums that release 0.2 stores or sends keep their variants, and every later variant states its feature level.
+//! The enums that a release stores or sends keep their variants, and every later variant states its feature level.
 //!
 //! postcard encodes a variant as its position, so a variant that moves changes its meaning, and a new one is damage to an
-//! older node. `fixtures/release-0.2/enums.txt` has a line for each enum: its name, and its variants in order.
+//! older node. `fixtures/release-*/enums.txt` has a line for each enum: its name, and its variants in order.
 
 use super::source::{assert_none, identifiers_after, sources};
 
-const RELEASED: &str = include_str!("../fixtures/release-0.2/enums.txt");
+const RELEASED: &str =
+    concat!(include_str!("../fixtures/release-0.2/enums.txt"), include_str!("../fixtures/release-0.3/enums.txt"));
 
 /// The lines from the one that declares `keyword name` to the end of its block.
 fn block<'a>(text: &'a str, keyword: &str, name: &str) -> Vec<&'a str> {

@@ -30,6 +30,18 @@ pub struct Docs {
     pub syntax: &'static str,
 }
 
+impl Docs {
+    /// The feature level of the release that added the command. A node of an earlier release does not know its name.
+    pub(crate) fn level(&self) -> u16 {
+        match self.since {
+            "0.1.0" => 1,
+            "0.2.0" => 2,
+            "0.3.0" => 3,
+            _ => crate::cluster::LATEST_LEVEL,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 pub struct Deprecated {
     pub since: &'static str,

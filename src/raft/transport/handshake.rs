@@ -32,7 +32,7 @@ use crate::cluster::{Address, ClusterId, ClusterKey, FIRST_LEVEL, KeyState, LATE
 
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Raised whenever the handshake, frames or bodies change their form.
-pub const PROTOCOL_VERSION: u16 = 8;
+pub const PROTOCOL_VERSION: u16 = 9;
 /// The protocol of release 0.1.
 pub const PROTOCOL_OLDEST: u16 = 6;
 const _: () = assert!(PROTOCOL_VERSION - PROTOCOL_OLDEST == LATEST_LEVEL - FIRST_LEVEL, "one protocol for each level");
@@ -421,12 +421,17 @@ mod tests {
         let cases = [
             (Hello { cluster: ClusterId([3; 16]), ..hello(1) }, "cluster id", "01".repeat(16), "03".repeat(16)),
             (
-                Hello { version: 10, oldest: 9, ..hello(1) },
+                Hello { version: 100, oldest: 99, ..hello(1) },
                 "protocol version",
-                "6 to 8".to_owned(),
-                "9 to 10".to_owned(),
+                format!("6 to {PROTOCOL_VERSION}"),
+                "99 to 100".to_owned(),
             ),
-            (Hello { version: 2, oldest: 0, ..hello(1) }, "protocol version", "6 to 8".to_owned(), "0 to 2".to_owned()),
+            (
+                Hello { version: 2, oldest: 0, ..hello(1) },
+                "protocol version",
+                format!("6 to {PROTOCOL_VERSION}"),
+                "0 to 2".to_owned(),
+            ),
             (Hello { settings_fingerprint: 80, ..hello(1) }, "settings fingerprint", "8".to_owned(), "80".to_owned()),
             (
                 Hello { election_timeout: 601, ..hello(1) },
