@@ -1,6 +1,6 @@
 //! Kvorum's layers 0 to 3, by their own files: all that the micro benchmarks call, and nothing that takes minutes to build.
 
-#![allow(dead_code, reason = "what only higher layers use is built as well")]
+#![allow(dead_code, unused_imports, reason = "what only higher layers use is built as well")]
 
 #[path = "../../src/clock.rs"]
 pub mod clock;
