@@ -1,17 +1,19 @@
 //! The `redis` table that scripts and functions share. Hot path.
 //!
 //! These are Rust functions, not Lua wrappers, because `return redis.call(...)` to a Lua function would be a tail
-//! call, and an error would lose the script's line. `direct.rs` answers most calls, and passes the others on to here.
+//! call, and an error would lose the script's line. Those that scripts call often work on the stack (`stack.rs`).
 
 use mlua::{Lua, MultiValue, Value};
 
 use crate::protocol::Protocol;
-use crate::script::bridge::{Bridge, CALL_WORK, Question, Word};
+use crate::script::bridge::{Bridge, CALL_WORK, Exchange, Question};
+use crate::script::builder::Builder;
 use crate::script::failure::raise;
 use crate::script::host::Permission;
 use crate::script::program::sha_of;
 use crate::script::sandbox::{Context, Exports};
-use crate::script::to_lua::{self, field_table};
+use crate::script::stack::{self, Stack, Step};
+use crate::script::to_lua;
 
 /// The Redis version whose scripting API this is.
 const VERSION: [u32; 3] = [7, 4, 0];
@@ -35,57 +37,65 @@ pub fn export(redis: &Exports<'_>) -> mlua::Result<()> {
         redis.table.raw_set(name, value)?;
     }
     redis.table.raw_set("REDIS_VERSION", VERSION.map(|part| part.to_string()).join("."))?;
-    add_call(redis, "call", |_, error| Err(raise(error)))?;
-    add_call(redis, "pcall", |lua, error| field_table(lua, "err", &error))?;
-    redis.add("acl_check_cmd", acl_check_cmd)?;
-    redis.add("error_reply", error_reply)?;
-    redis.add("status_reply", |lua, _, args: MultiValue| match only(&args) {
-        Some(Value::String(text)) => field_table(lua, "ok", &text.as_bytes()),
-        _ => field_table(lua, "err", WRONG_ARGUMENTS),
+    redis.add_on_stack("call", |bridge, stack| call(bridge, stack, |_, error| Err(raise(error))))?;
+    redis.add_on_stack("pcall", |bridge, stack| {
+        call(bridge, stack, |builder, error| field_table(builder, "err", error))
     })?;
+    redis.add_on_stack("acl_check_cmd", acl_check_cmd)?;
+    redis.add_on_stack("error_reply", |bridge, stack| {
+        reply_table(bridge, stack, "err", |text| with_code(text.strip_prefix(b"-").unwrap_or(text)))
+    })?;
+    redis.add_on_stack("status_reply", |bridge, stack| reply_table(bridge, stack, "ok", <[u8]>::to_vec))?;
     redis.add("sha1hex", sha1hex)?;
     redis.add("log", log)?;
     redis.add("setresp", setresp)?;
     redis.add("set_repl", set_repl)
 }
 
-const WRONG_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
-
 /// `failed` gets the command's error reply.
-fn add_call(redis: &Exports<'_>, name: &str, failed: fn(&Lua, Vec<u8>) -> mlua::Result<Value>) -> mlua::Result<()> {
-    let finish = move |lua: &Lua, context: &Context, ()| {
-        let mut exchange = context.bridge.answer()?;
-        context.bridge.check_heap(lua, exchange.reply.total_len())?;
-        exchange.reply.fill_in();
-        let reply = exchange.reply.buffer();
+fn call(
+    bridge: &Bridge,
+    stack: Stack<'_>,
+    failed: fn(&mut Builder<'_>, Vec<u8>) -> mlua::Result<()>,
+) -> mlua::Result<()> {
+    let mut exchange = match ask(bridge, Question::Call, &stack)? {
+        Ok(exchange) => exchange,
+        Err(problem) => return failed(&mut Builder::new(stack, bridge), problem.into()),
+    };
+    if !exchange.is_short() {
+        bridge.check_heap(stack.heap_bytes(), exchange.reply.total_len())?;
+    }
+    exchange.reply.fill_in();
+    let outcome = {
+        let (builder, reply) = (&mut Builder::new(stack, bridge), exchange.reply.buffer());
         match reply.strip_prefix(b"-") {
-            Some(error) => failed(lua, with_code(error)),
-            None => to_lua::read(lua, &context.bridge, reply),
+            Some(error) => failed(builder, with_code(error)),
+            None => to_lua::push(builder, reply).and_then(|()| builder.flush()),
         }
     };
-    let run = move |lua: &Lua, context: &Context, words| match ask(&context.bridge, Question::Call, words)? {
-        Ok(()) => finish(lua, context, ()),
-        Err(problem) => failed(lua, problem.into()),
-    };
-    redis.add_call(name, run, finish)
+    exchange.recycle();
+    outcome
 }
 
-/// The inner error says why the words make no command.
-fn ask(bridge: &Bridge, question: Question, words: MultiValue) -> mlua::Result<Result<(), &'static str>> {
-    if words.is_empty() {
+/// Sends the arguments to the host. The inner error says why they make no command.
+fn ask(bridge: &Bridge, question: Question, stack: &Stack<'_>) -> mlua::Result<Result<Box<Exchange>, &'static str>> {
+    if stack.argument_count() == 0 {
         return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
     }
     let mut exchange = bridge.exchange();
-    for word in words {
-        match word {
-            Value::String(text) => bridge.add_word(&mut exchange, Word::Text(&text.as_bytes()))?,
-            Value::Integer(number) => bridge.add_word(&mut exchange, Word::Number(number as f64))?,
-            Value::Number(number) => bridge.add_word(&mut exchange, Word::Number(number))?,
-            _ => return Ok(Err("ERR Lua redis lib command arguments must be strings or integers")),
+    for position in 1..=stack.argument_count() {
+        if !bridge.add_word(&mut exchange, &stack.argument(position)?)? {
+            return Ok(Err("ERR Lua redis lib command arguments must be strings or integers"));
         }
     }
-    bridge.ask(question, exchange);
-    Ok(Ok(()))
+    bridge.ask(question, &mut exchange)?;
+    Ok(Ok(exchange))
+}
+
+/// Leaves the table `{[field] = text}` on the stack.
+fn field_table(builder: &mut Builder<'_>, field: &'static str, text: Vec<u8>) -> mlua::Result<()> {
+    builder.wrapped(field, |builder| builder.push(Step::String(text.into())))?;
+    builder.flush()
 }
 
 /// Trims line breaks, and gives an error of one word the code ERR.
@@ -100,19 +110,26 @@ fn only(args: &MultiValue) -> Option<&Value> {
     args.front().filter(|_| args.len() == 1)
 }
 
-fn acl_check_cmd(_: &Lua, context: &Context, words: MultiValue) -> mlua::Result<bool> {
-    ask(&context.bridge, Question::Permission, words)?.map_err(raise)?;
-    match context.bridge.answer()?.permission {
-        Some(Permission::Granted) => Ok(true),
-        Some(Permission::Denied) => Ok(false),
+fn acl_check_cmd(bridge: &Bridge, mut stack: Stack<'_>) -> mlua::Result<()> {
+    match ask(bridge, Question::Permission, &stack)?.map_err(raise)?.permission {
+        Some(Permission::Granted) => stack.apply(&[Step::Boolean(true)]),
+        Some(Permission::Denied) => stack.apply(&[Step::Boolean(false)]),
         Some(Permission::UnknownCommand) | None => Err(raise("ERR Invalid command passed to redis.acl_check_cmd()")),
     }
 }
 
-fn error_reply(lua: &Lua, _: &Context, args: MultiValue) -> mlua::Result<Value> {
-    let Some(Value::String(text)) = only(&args) else { return field_table(lua, "err", WRONG_ARGUMENTS) };
-    let text = text.as_bytes();
-    field_table(lua, "err", &with_code(text.strip_prefix(b"-").unwrap_or(&text)))
+/// `redis.error_reply` or `redis.status_reply`. `text_of` makes the field's value from the only argument.
+fn reply_table(
+    bridge: &Bridge,
+    stack: Stack<'_>,
+    field: &'static str,
+    text_of: fn(&[u8]) -> Vec<u8>,
+) -> mlua::Result<()> {
+    let (field, text) = match stack.argument(1)? {
+        stack::Value::String(text) if stack.argument_count() == 1 => (field, text_of(text)),
+        _ => ("err", b"ERR wrong number or type of arguments".to_vec()),
+    };
+    field_table(&mut Builder::new(stack, bridge), field, text)
 }
 
 fn sha1hex(lua: &Lua, context: &Context, args: MultiValue) -> mlua::Result<mlua::LuaString> {

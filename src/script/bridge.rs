@@ -1,34 +1,40 @@
 //! How Lua's callbacks reach the host of the current run, and how a run is stopped. Hot path.
 //!
 //! Callbacks are made once per interpreter and must be `'static`, but the host is borrowed for one run. So each run
-//! lends its host to its thread (`direct.rs`), where the callbacks find it.
+//! lends its host to its thread (`lend.rs`), where the callbacks find it.
 //!
 //! § No lock here is held while Lua code runs or allocates, since a Lua error is a `longjmp`.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use mlua::Lua;
 use parking_lot::Mutex;
 
 use crate::protocol::{ArgRange, Args, IntegerText, Protocol, Reply, double_text};
-use crate::script::direct::{lend_host, with_host};
 use crate::script::host::{Host, Limits, Permission, Stop};
+use crate::script::lend::{lend_host, with_host};
+use crate::script::stack::{Stack, Value};
 
 /// Work between two polls. A unit is about one Lua instruction.
 pub const POLL_WORK: usize = 4096;
 /// Bytes that count as one unit of work when they are copied or compared.
 pub const BYTES_PER_WORK: usize = 16;
 /// Lua instructions between two calls of [`Bridge::tick`].
-pub const TICK_INSTRUCTIONS: u32 = 128;
+pub const TICK_INSTRUCTIONS: u16 = 128;
 /// A command's cost to the host is unknown, so the host is polled after every few.
 pub const CALL_WORK: usize = 512;
 /// An exchange's buffers are freed after a command and reply that are larger than this.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
+thread_local! {
+    /// The buffers of this thread's last exchange.
+    static SPARE_EXCHANGE: Cell<Option<Box<Exchange>>> = const { Cell::new(None) };
+}
+
 /// The state that an interpreter's callbacks share. Only one thread uses it at a time.
 #[derive(Default)]
 pub struct Bridge {
-    exchange: Mutex<Option<Box<Exchange>>>,
     /// § A stop is final: every place that catches errors checks it, and the interpreter is not used again.
     stop: Mutex<Option<Stop>>,
     is_stopped: AtomicBool,
@@ -46,13 +52,6 @@ pub struct Exchange {
     pub ranges: Vec<ArgRange>,
     pub reply: Reply,
     pub permission: Option<Permission>,
-}
-
-/// One argument of a script's command.
-#[derive(Clone, Copy)]
-pub enum Word<'a> {
-    Text(&'a [u8]),
-    Number(f64),
 }
 
 /// What to ask the host about the command in an [`Exchange`].
@@ -78,7 +77,7 @@ impl Bridge {
         self.set_protocol(Protocol::Resp2);
         // The script's own errors are values by now. What remains is Lua running out of heap or stack.
         let value = lend_host(host, body).map_err(|_| self.note_stop(Stop::MemoryLimit))?;
-        self.stop.lock().map_or(Ok(value), Err)
+        if self.is_stopped() { Err(self.note_stop(Stop::Abandoned)) } else { Ok(value) }
     }
 
     /// Runs `body` with Lua's allocator enforcing the memory limit. § All of a client's code runs this way. The limit
@@ -90,9 +89,9 @@ impl Bridge {
         outcome
     }
 
-    /// Stops the run unless the heap has room for `bytes` more.
-    pub fn check_heap(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
-        if lua.used_memory().saturating_add(bytes) > self.heap_bytes_max.load(Relaxed) {
+    /// Stops the run unless a heap of `heap_bytes` has room for `bytes` more.
+    pub fn check_heap(&self, heap_bytes: usize, bytes: usize) -> mlua::Result<()> {
+        if heap_bytes.saturating_add(bytes) > self.heap_bytes_max.load(Relaxed) {
             return Err(self.stop(Stop::MemoryLimit));
         }
         Ok(())
@@ -104,17 +103,21 @@ impl Bridge {
     }
 
     /// The instruction hook.
-    pub fn tick(&self, lua: &Lua) -> mlua::Result<()> {
-        let heap_bytes = lua.used_memory();
+    pub(crate) fn tick(&self, stack: &mut Stack<'_>) -> mlua::Result<()> {
+        let heap_bytes = stack.heap_bytes();
         // Lua 5.1 does not collect when an allocation fails, so collect whenever half of the remaining room is used.
         if heap_bytes > self.collect_at_bytes.load(Relaxed) {
-            // Only a finalizer can fail, at the stack's limit. The collector then finishes on its own.
-            let _ = lua.gc_collect();
-            self.check_heap(lua, 0)?;
-            self.collect_at_bytes.store(lua.used_memory().midpoint(self.heap_bytes_max.load(Relaxed)), Relaxed);
+            stack.collect_garbage();
+            self.check_heap(stack.heap_bytes(), 0)?;
+            self.collect_at_bytes.store(stack.heap_bytes().midpoint(self.heap_bytes_max.load(Relaxed)), Relaxed);
         }
-        // One instruction can copy or compare the largest string, so a larger heap is polled more often.
-        self.spend(TICK_INSTRUCTIONS as usize + heap_bytes / 1024)
+        self.spend_ticks(1, heap_bytes)
+    }
+
+    /// Counts as much work as `count` calls of the hook. One instruction can copy or compare the largest string, so a
+    /// larger heap is polled more often.
+    pub(crate) fn spend_ticks(&self, count: usize, heap_bytes: usize) -> mlua::Result<()> {
+        self.spend(count.saturating_mul(usize::from(TICK_INSTRUCTIONS) + heap_bytes / 1024))
     }
 
     /// Counts `work` units and polls the host when enough have added up. Fails if the run is stopped.
@@ -154,36 +157,38 @@ impl Bridge {
 
     /// An empty exchange, with the buffers of the last one if that was short.
     pub fn exchange(&self) -> Box<Exchange> {
-        let mut exchange = self.exchange.lock().take().unwrap_or_default();
+        let mut exchange = SPARE_EXCHANGE.take().unwrap_or_default();
         exchange.bytes.clear();
         exchange.ranges.clear();
+        exchange.permission = None;
         exchange.reply.truncate(0);
         exchange.reply.set_protocol(self.protocol());
         exchange
     }
 
-    /// Fails, and stops the run, if the command would be too large.
-    pub fn add_word(&self, exchange: &mut Exchange, word: Word<'_>) -> mlua::Result<()> {
+    /// False if `word` is neither a string nor a number. Fails, and stops the run, if the command would be too large.
+    pub(crate) fn add_word(&self, exchange: &mut Exchange, word: &Value<'_>) -> mlua::Result<bool> {
         let Exchange { bytes, ranges, .. } = exchange;
-        match word {
-            Word::Text(text) => {
+        match *word {
+            Value::String(text) => {
                 self.check_buffer(bytes.len() + text.len())?;
                 bytes.extend_from_slice(text);
             }
             // This also turns -0 into 0.
-            Word::Number(number) if number.abs() <= (1_u64 << 62) as f64 && number as i64 as f64 == number => {
+            Value::Number(number) if number.abs() <= (1_u64 << 62) as f64 && number as i64 as f64 == number => {
                 bytes.extend_from_slice(IntegerText::new(number as i64).as_bytes());
             }
-            Word::Number(number) => bytes.extend_from_slice(double_text(number).as_bytes()),
+            Value::Number(number) => bytes.extend_from_slice(double_text(number).as_bytes()),
+            Value::Nil | Value::Null | Value::Boolean(_) | Value::Table(_) | Value::Other(_) => return Ok(false),
         }
         let end = u32::try_from(bytes.len()).map_err(|_| self.stop(Stop::MemoryLimit))?;
         ranges.push(ArgRange { start: ranges.last().map_or(0, |range| range.end), end });
-        Ok(())
+        Ok(true)
     }
 
-    /// Hands `exchange` to the host, and keeps it for [`Self::answer`] or [`Self::short_reply`].
-    pub fn ask(&self, question: Question, mut exchange: Box<Exchange>) {
-        let Exchange { bytes, ranges, reply, permission } = &mut *exchange;
+    /// Has the host answer the command in `exchange`. Fails if the run is stopped.
+    pub fn ask(&self, question: Question, exchange: &mut Exchange) -> mlua::Result<()> {
+        let Exchange { bytes, ranges, reply, permission } = exchange;
         let args = Args::new(bytes, ranges);
         self.use_host(|host| match question {
             Question::Call => host.call(&args, reply),
@@ -192,22 +197,8 @@ impl Bridge {
                 Ok(())
             }
         });
-        // Whoever takes the answer checks for a stop.
-        let _ = self.spend(CALL_WORK + (bytes.len() + reply.total_len()) / BYTES_PER_WORK);
-        *self.exchange.lock() = Some(exchange);
-    }
-
-    /// Takes the exchange that the host has just answered. Fails if the run is stopped.
-    pub fn answer(&self) -> mlua::Result<Box<Exchange>> {
-        let exchange = self.exchange.lock().take().expect("`ask` has put it there");
-        self.check().map(|()| exchange)
-    }
-
-    /// The reply that the host has just given, if it is short and whole. It stays in place until the next exchange.
-    pub fn short_reply(&self) -> Option<*const [u8]> {
-        let exchange = self.exchange.lock();
-        let exchange = exchange.as_ref().filter(|exchange| exchange.is_short() && !self.is_stopped())?;
-        exchange.reply.first_large().is_none().then(|| std::ptr::from_ref(&exchange.reply.buffer()[..]))
+        self.spend(CALL_WORK + (bytes.len() + reply.total_len()) / BYTES_PER_WORK)?;
+        self.check()
     }
 
     fn use_host(&self, work: impl FnOnce(&mut dyn Host) -> Result<(), Stop>) {
@@ -226,7 +217,14 @@ impl Bridge {
 }
 
 impl Exchange {
-    fn is_short(&self) -> bool {
-        self.bytes.len() + self.reply.len() <= KEPT_BYTES_MAX
+    pub(crate) fn is_short(&self) -> bool {
+        self.bytes.len() + self.reply.total_len() <= KEPT_BYTES_MAX
+    }
+
+    /// Keeps the buffers for the next exchange if they are short.
+    pub(crate) fn recycle(self: Box<Self>) {
+        if self.is_short() {
+            SPARE_EXCHANGE.set(Some(self));
+        }
     }
 }

@@ -1,18 +1,21 @@
 //! One sandboxed Lua state and the programs that it has compiled. Hot path.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use mlua::{Function, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, Table, Value, VmState};
+use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib};
 
 use crate::protocol::Reply;
 use crate::script::bridge::TICK_INSTRUCTIONS;
+use crate::script::builder::Builder;
 use crate::script::error::ScriptError;
 use crate::script::failure::Failure;
 use crate::script::host::{Host, Limits};
 use crate::script::program::{FunctionInfo, Library, Program, Script};
 use crate::script::sandbox::{Context, Sandbox};
-use crate::script::{libraries, shebang, to_reply};
+use crate::script::stack::{self, Registered, Step, Value};
+use crate::script::to_lua::ELEMENT_BYTES;
+use crate::script::{shebang, to_reply};
 
 /// An interpreter whose live heap is larger after a run is dropped instead of pooled.
 const IDLE_HEAP_BYTES_MAX: usize = 64 << 20;
@@ -27,8 +30,8 @@ pub struct Interpreter {
     sandbox: Sandbox,
     context: Arc<Context>,
     /// Both maps are keyed by a program's address, which the `Weak` keeps from being reused.
-    scripts: HashMap<usize, (Weak<Script>, RegistryKey)>,
-    libraries: HashMap<usize, (Weak<Library>, Vec<RegistryKey>)>,
+    scripts: BTreeMap<usize, (Weak<Script>, RegistryKey)>,
+    libraries: BTreeMap<usize, (Weak<Library>, Vec<RegistryKey>)>,
     sweep_at_count: usize,
     flush_count: u64,
     collected_heap_bytes: usize,
@@ -48,15 +51,13 @@ impl Interpreter {
         let context = Arc::new(Context::default());
         let sandbox = Sandbox::install(&lua, &context)?;
         let hooked = Arc::clone(&context);
-        lua.set_global_hook(HookTriggers::new().every_nth_instruction(TICK_INSTRUCTIONS), move |lua, _| {
-            hooked.bridge.tick(lua).map(|()| VmState::Continue)
-        })?;
+        stack::set_hook(&lua, TICK_INSTRUCTIONS, move |mut stack| hooked.bridge.tick(&mut stack))?;
         lua.gc_collect()?;
         Ok(Self {
             sandbox,
             context,
-            scripts: HashMap::new(),
-            libraries: HashMap::new(),
+            scripts: BTreeMap::new(),
+            libraries: BTreeMap::new(),
             sweep_at_count: SWEEP_COUNT_MIN,
             flush_count: 0,
             collected_heap_bytes: lua.used_memory(),
@@ -139,16 +140,21 @@ impl Interpreter {
         context.bridge.serve(&lua, limits, host, || body(self))?
     }
 
-    fn call(&self, program: &Program, function: Function, words: [&[&[u8]]; 2], reply: &mut Reply) -> mlua::Result<()> {
-        let enter = match program {
+    fn call(
+        &self,
+        program: &Program,
+        function: Registered,
+        words: [&[&[u8]]; 2],
+        reply: &mut Reply,
+    ) -> mlua::Result<()> {
+        let entry = match program {
             Program::Script(_) => &self.sandbox.run_script,
             Program::Function(..) => &self.sandbox.run_function,
         };
-        let (keys, args) = (self.list(words[0])?, self.list(words[1])?);
         self.context.random.lock().start_run();
-        libraries::reset(&self.lua);
-        match self.enter(enter, (function, keys, args))? {
-            Ok(value) => to_reply::write(&self.context.bridge, &value, reply)?,
+        self.sandbox.json_settings.reset();
+        match self.enter(entry, function, &words, |value| to_reply::write(&self.context.bridge, &value, reply))? {
+            Ok(()) => (),
             Err(Failure { text, position: None }) => reply.error(&format!("{text} script: {}.", program.name())),
             Err(Failure { text, position: Some(position) }) => {
                 reply.error(&format!("{text} script: {}, on {position}.", program.name()));
@@ -157,45 +163,45 @@ impl Interpreter {
         Ok(())
     }
 
-    /// Calls one of the sandbox's entry points, each of which returns what `xpcall` does.
-    fn enter(&self, entry: &Function, args: impl mlua::IntoLuaMulti) -> mlua::Result<Result<Value, Failure>> {
+    /// Calls one of the sandbox's entry points with `function` and a table for each of `lists`. `read` gets the result.
+    fn enter(
+        &self,
+        entry: &RegistryKey,
+        function: Registered,
+        lists: &[&[&[u8]]],
+        read: impl FnOnce(Value<'_>) -> mlua::Result<()>,
+    ) -> mlua::Result<Result<(), Failure>> {
         let Context { bridge, failures, failure, .. } = &*self.context;
-        let (is_ok, value): (bool, Value) = bridge.limited(&self.lua, || entry.call(args))?;
-        if is_ok {
-            return Ok(Ok(value));
-        }
+        let functions = [(&self.sandbox.uncaught).into(), entry.into(), function];
+        let outcome = bridge.limited(&self.lua, || {
+            stack::call(&self.lua, |stack| push_call(&mut Builder::new(stack, bridge), functions, lists), read)
+        })?;
+        let Err(error) = outcome else { return Ok(Ok(())) };
         bridge.check()?;
+        self.sandbox.leave.call::<()>(())?;
         // Lua skips the error handler when memory runs out, and the handler itself can fail.
         let described = failure.lock().take();
-        described.map_or_else(|| failures.uncaught(&self.lua, bridge, value), Ok).map(Err)
+        described.map_or_else(|| failures.uncaught(&self.lua, bridge, error), Ok).map(Err)
     }
 
-    fn list(&self, words: &[&[u8]]) -> mlua::Result<Table> {
-        let list = self.lua.create_table_with_capacity(words.len(), 0)?;
-        self.context.bridge.check_heap(&self.lua, words.iter().map(|word| STRING_HEADER_BYTES + word.len()).sum())?;
-        for (index, word) in words.iter().enumerate() {
-            list.raw_seti(index + 1, self.lua.create_string(word)?)?;
-            self.context.bridge.spend(1)?;
-        }
-        Ok(list)
-    }
-
-    fn script_function(&mut self, script: &Arc<Script>) -> Loaded<Function> {
+    fn script_function(&mut self, script: &Arc<Script>) -> Loaded<Registered> {
         let address = Arc::as_ptr(script).addr();
         if let Some((_, key)) = self.scripts.get(&address) {
-            return self.lua.registry_value(key).map(Ok);
+            return Ok(Ok(key.into()));
         }
         if self.scripts.len() >= self.sweep_at_count {
             self.sweep();
         }
-        let function = self.compile(script.source(), "@user_script")?;
-        if let Ok(function) = &function {
-            self.scripts.insert(address, (Arc::downgrade(script), self.lua.create_registry_value(function)?));
-        }
-        Ok(function.map_err(ScriptError::ScriptSyntax))
+        let key = match self.compile(script.source(), "@user_script")? {
+            Ok(function) => self.lua.create_registry_value(function)?,
+            Err(message) => return Ok(Err(ScriptError::ScriptSyntax(message))),
+        };
+        let function = Registered::from(&key);
+        self.scripts.insert(address, (Arc::downgrade(script), key));
+        Ok(Ok(function))
     }
 
-    fn library_function(&mut self, library: &Arc<Library>, index: usize) -> Loaded<Function> {
+    fn library_function(&mut self, library: &Arc<Library>, index: usize) -> Loaded<Registered> {
         let address = Arc::as_ptr(library).addr();
         if !self.libraries.contains_key(&address) {
             let callbacks = match self.register_functions(library.source())? {
@@ -205,22 +211,23 @@ impl Interpreter {
             };
             self.libraries.insert(address, (Arc::downgrade(library), callbacks));
         }
-        self.lua.registry_value(&self.libraries[&address].1[index]).map(Ok)
+        Ok(Ok((&self.libraries[&address].1[index]).into()))
     }
 
     fn register_functions(&mut self, source: &[u8]) -> Loaded<(Vec<FunctionInfo>, Vec<RegistryKey>)> {
         self.sweep();
         let chunk = match self.compile(source, "@user_function")? {
-            Ok(chunk) => chunk,
+            Ok(chunk) => self.lua.create_registry_value(chunk)?,
             Err(message) => return Ok(Err(ScriptError::LibrarySyntax(message))),
         };
         *self.context.registrations.lock() = Some(Default::default());
-        let outcome = self.enter(&self.sandbox.run_library, chunk);
+        let outcome = self.enter(&self.sandbox.run_library, (&chunk).into(), &[], |_| Ok(()));
         let registrations = self.context.registrations.lock().take().expect("it was set above");
+        self.lua.remove_registry_value(chunk)?;
         Ok(match outcome? {
             Err(failure) => Err(ScriptError::Registration(failure.text)),
-            Ok(_) if registrations.functions.is_empty() => Err(ScriptError::NoFunctions),
-            Ok(_) => Ok((registrations.functions, registrations.callbacks)),
+            Ok(()) if registrations.functions.is_empty() => Err(ScriptError::NoFunctions),
+            Ok(()) => Ok((registrations.functions, registrations.callbacks)),
         })
     }
 
@@ -241,4 +248,20 @@ impl Interpreter {
         self.lua.gc_collect().expect("only mlua's own values have finalizers, and no limit applies between runs");
         self.collected_heap_bytes = self.heap_bytes();
     }
+}
+
+/// Pushes `functions`, and a table of strings for each of `lists`.
+fn push_call<'a>(builder: &mut Builder<'a>, functions: [Registered; 3], lists: &[&[&'a [u8]]]) -> mlua::Result<()> {
+    let words = lists.iter().copied().flatten();
+    let bytes = words.map(|word| ELEMENT_BYTES + STRING_HEADER_BYTES + word.len()).sum();
+    builder.bridge.check_heap(builder.stack.heap_bytes(), bytes)?;
+    functions.into_iter().try_for_each(|function| builder.push(Step::Registered(function)))?;
+    for words in lists {
+        builder.push(Step::Table { elements: words.len(), fields: 0 })?;
+        for (word, index) in words.iter().zip(1..) {
+            builder.string(word)?;
+            builder.push(Step::SetElement(index))?;
+        }
+    }
+    builder.flush()
 }

@@ -9,20 +9,22 @@
 //! | `scripts`, `cache` | the entry points, the pool and the script cache |
 //! | `program`, `shebang`, `register` | scripts, libraries and their flags |
 //! | `interpreter`, `compile` | one Lua state and the programs that it has compiled |
-//! | `bridge`, `failure` | how a running script reaches its host, is stopped, and reports errors |
-//! | `api`, `direct`, `to_lua`, `to_reply` | `redis.*` and the conversions between RESP and Lua |
+//! | `bridge`, `lend`, `failure` | how a running script reaches its host, is stopped, and reports errors |
+//! | `stack`, `builder` | reading and making Lua values without mlua, for the hot paths |
+//! | `api`, `to_lua`, `to_reply` | `redis.*` and the conversions between RESP and Lua |
 //! | `sandbox`, `strings`, `pattern`, `random` | the globals, and replacements for parts of Lua's standard library |
 //! | `libraries` | `cjson`, `cmsgpack`, `struct` and `bit` |
 
 mod api;
 mod bridge;
+mod builder;
 mod cache;
 mod compile;
-mod direct;
 mod error;
 mod failure;
 mod host;
 mod interpreter;
+mod lend;
 mod libraries;
 mod pattern;
 mod program;
@@ -31,6 +33,7 @@ mod register;
 mod sandbox;
 mod scripts;
 mod shebang;
+mod stack;
 mod strings;
 #[cfg(test)]
 mod tests;

@@ -16,7 +16,7 @@ local concat, insert, remove, sort = stock.table.concat, stock.table.insert, sto
 local byte, rep, sub = stock.string.byte, stock.string.rep, stock.string.sub
 local lower, upper, reverse = stock.string.lower, stock.string.upper, stock.string.reverse
 local create, resume = stock.coroutine.create, stock.coroutine.resume
-local caught, uncaught, spend, compile = native.caught, native.uncaught, native.spend, native.compile
+local caught, spend, compile = native.caught, native.spend, native.compile
 local check_heap, enclose, search, substitute = native.check_heap, native.enclose, native.search, native.substitute
 
 local READ_ONLY = "Attempt to modify a readonly table"
@@ -455,29 +455,30 @@ local library_globals = globals_with({}, setmetatable(library_api, strict))
 
 -- Entry points --------------------------------------------------------------------------------------------------------
 
-local function run(content, body, keys, args)
-  globals_metatable.__index, contents[globals] = content, content
-  local is_ok, result = xpcall(function()
-    if keys then
-      return (body(keys, args))
-    end
-    return (body())
-  end, uncaught)
-  script_globals.KEYS, script_globals.ARGV = nil, nil
-  return is_ok, result
+-- The engine calls these with `native.uncaught` as the error handler. None ends in a tail call, so that an error's
+-- levels always count the same frames.
+
+-- Scripts never see these values. Unlike nil, they let the fields keep their places in the table.
+local function leave()
+  script_globals.KEYS, script_globals.ARGV = false, false
 end
 
 local function run_script(script, keys, args)
+  globals_metatable.__index, contents[globals] = script_globals, script_globals
   script_globals.KEYS, script_globals.ARGV = keys, args
-  return run(script_globals, script)
+  local result = script()
+  leave()
+  return result
 end
 
 local function run_function(callback, keys, args)
-  return run(function_globals, callback, keys, args)
+  globals_metatable.__index, contents[globals] = function_globals, function_globals
+  return (callback(keys, args))
 end
 
 local function run_library(chunk)
-  return run(library_globals, chunk)
+  globals_metatable.__index, contents[globals] = library_globals, library_globals
+  chunk()
 end
 
-return globals, run_script, run_function, run_library
+return globals, run_script, run_function, run_library, leave

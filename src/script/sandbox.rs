@@ -4,15 +4,17 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
-use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
+use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaString, RegistryKey, Table, Value};
 use parking_lot::Mutex;
 
 use crate::script::bridge::Bridge;
 use crate::script::compile::Compiler;
 use crate::script::failure::{BUILTIN_CHUNK, Failure, Failures};
+use crate::script::libraries::SharedSettings;
 use crate::script::random::Random;
 use crate::script::register::Registrations;
-use crate::script::{api, direct, libraries, random, register, strings};
+use crate::script::stack::{self, Stack};
+use crate::script::{api, libraries, random, register, strings};
 
 /// Bytes of a `loadstring` chunk's name. Lua shows no more than this in messages.
 const CHUNK_NAME_BYTES_MAX: usize = 80;
@@ -31,9 +33,14 @@ pub struct Context {
 
 /// The ways into Lua. Each `run_` function selects its set of globals and calls its first argument.
 pub struct Sandbox {
-    pub run_script: Function,
-    pub run_function: Function,
-    pub run_library: Function,
+    pub run_script: RegistryKey,
+    pub run_function: RegistryKey,
+    pub run_library: RegistryKey,
+    /// The error handler for those three.
+    pub(crate) uncaught: RegistryKey,
+    /// Releases the keys and arguments of a script that has not returned.
+    pub(crate) leave: Function,
+    pub(crate) json_settings: SharedSettings,
     pub compiler: Compiler,
 }
 
@@ -54,31 +61,24 @@ impl<'a> Exports<'a> {
         name: &str,
         function: impl Fn(&Lua, &Context, A) -> mlua::Result<R> + Send + 'static,
     ) -> mlua::Result<()> {
-        self.table.raw_set(name, self.function(function)?)
+        let context = Arc::clone(self.context);
+        self.table.raw_set(name, self.lua.create_function(move |lua, args| function(lua, &context, args))?)
     }
 
-    /// See [`direct::make_call`].
-    pub fn add_call(
+    /// Adds a function that takes its arguments from the stack and leaves its results there.
+    pub(crate) fn add_on_stack(
         &self,
         name: &str,
-        run: impl Fn(&Lua, &Context, MultiValue) -> mlua::Result<Value> + Send + 'static,
-        finish: impl Fn(&Lua, &Context, ()) -> mlua::Result<Value> + Send + 'static,
+        function: impl Fn(&Bridge, Stack<'_>) -> mlua::Result<()> + Send + Sync + 'static,
     ) -> mlua::Result<()> {
-        self.table
-            .raw_set(name, direct::make_call(self.lua, self.context, self.function(run)?, self.function(finish)?)?)
-    }
-
-    fn function<A: FromLuaMulti, R: IntoLuaMulti>(
-        &self,
-        function: impl Fn(&Lua, &Context, A) -> mlua::Result<R> + Send + 'static,
-    ) -> mlua::Result<Function> {
         let context = Arc::clone(self.context);
-        self.lua.create_function(move |lua, args| function(lua, &context, args))
+        self.table.raw_set(name, stack::function(self.lua, move |stack| function(&context.bridge, stack))?)
     }
 }
 
 impl Sandbox {
     pub fn install(lua: &Lua, context: &Arc<Context>) -> mlua::Result<Self> {
+        stack::install(lua)?;
         let stock = lua.globals();
         let compiler = Compiler { load: stock.raw_get("load")? };
         let redis = Exports::new(lua, context)?;
@@ -89,14 +89,15 @@ impl Sandbox {
         random::export(&native)?;
         register::export(&native)?;
         let extensions = lua.create_table()?;
-        libraries::install(lua, &extensions)?;
+        let json_settings = libraries::install(lua, context, &extensions)?;
+        let uncaught = native.table.raw_get("uncaught")?;
 
         let chunk = lua.load(include_str!("sandbox.lua")).set_name(format!("={BUILTIN_CHUNK}"));
-        let (globals, run_script, run_function, run_library) =
+        let (globals, run_script, run_function, run_library, leave) =
             chunk.call((stock, native.table, redis.table, extensions))?;
         // Every chunk that is compiled from now on, and every coroutine, inherits these globals.
         lua.set_globals(globals)?;
-        Ok(Self { run_script, run_function, run_library, compiler })
+        Ok(Self { run_script, run_function, run_library, uncaught, leave, json_settings, compiler })
     }
 }
 
@@ -104,7 +105,8 @@ fn export_builtins(native: &Exports<'_>, compiler: Compiler) -> mlua::Result<()>
     static CLOCK_START: LazyLock<Instant> = LazyLock::new(Instant::now);
     native.add("clock", |_, _, ()| Ok(CLOCK_START.elapsed().as_secs_f64()))?;
     native.add("spend", |_, context, work: f64| context.bridge.spend(work as usize))?;
-    native.add("check_heap", |lua, context, bytes: f64| context.bridge.check_heap(lua, bytes as usize))?;
+    native
+        .add("check_heap", |lua, context, bytes: f64| context.bridge.check_heap(lua.used_memory(), bytes as usize))?;
     // § mlua notes the current coroutine when a callback begins, and restores the note when it ends. At the stack's
     // limit a failing finalizer can jump past that end. A callback around each resume restores the note in any case,
     // so that it never names a coroutine which has been freed.

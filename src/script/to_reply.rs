@@ -1,18 +1,17 @@
 //! A script's result as the reply to its client. Tables are read raw, so none of the script's code runs here. Hot path.
 
-use mlua::{Table, Value};
-
 use crate::protocol::{Protocol, REPLY_BYTES_MAX, Reply};
 use crate::script::bridge::{BYTES_PER_WORK, Bridge};
 use crate::script::failure::bounded_text;
 use crate::script::host::Stop;
+use crate::script::stack::{Table, Value};
 
 /// Nesting of a script's reply. A table that lies deeper becomes an error element, as in Redis.
 pub const DEPTH_MAX: usize = 256;
 /// Walking a table takes time for its empty slots too, which cannot be counted, so each table counts as much work.
 const TABLE_WORK: usize = 256;
 
-pub fn write(bridge: &Bridge, value: &Value, reply: &mut Reply) -> mlua::Result<()> {
+pub fn write(bridge: &Bridge, value: &Value<'_>, reply: &mut Reply) -> mlua::Result<()> {
     Writer { bridge, start: reply.len(), reply }.value(value, 0)
 }
 
@@ -24,15 +23,13 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
+    fn value(&mut self, value: &Value<'_>, depth: usize) -> mlua::Result<()> {
         self.charge(0)?;
         match value {
             Value::String(text) => {
-                let text = text.as_bytes();
                 self.charge(text.len())?;
-                self.reply.bulk(&text);
+                self.reply.bulk(text);
             }
-            Value::Integer(number) => self.reply.integer(*number),
             // Redis on x86-64 gives the least integer for NaN and for every number that is out of range.
             Value::Number(number) if number.abs() < i64::MAX as f64 => self.reply.integer(*number as i64),
             Value::Number(_) => self.reply.integer(i64::MIN),
@@ -40,7 +37,7 @@ impl Writer<'_> {
             Value::Boolean(true) => self.reply.integer(1),
             Value::Table(_) if depth >= DEPTH_MAX => self.reply.error("ERR reached lua stack limit"),
             Value::Table(table) => self.table(table, depth + 1)?,
-            _ => self.reply.null(),
+            Value::Nil | Value::Null | Value::Boolean(false) | Value::Other(_) => self.reply.null(),
         }
         Ok(())
     }
@@ -55,52 +52,54 @@ impl Writer<'_> {
         self.bridge.spend(4 + bytes / BYTES_PER_WORK)
     }
 
-    fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+    fn table(&mut self, table: &Table<'_>, depth: usize) -> mlua::Result<()> {
         self.bridge.spend(TABLE_WORK)?;
         if self.scalar(table)? {
             return Ok(());
         }
-        // `for_each` would not do for the entries: it counts against Lua's limit of 200 nested C calls.
-        if let Value::Table(map) = table.raw_get("map")? {
+        if let Value::Table(map) = table.field("map")? {
             self.reply.map(entry_count(&map)?);
-            return map.pairs().try_for_each(|entry| {
-                let (key, value) = entry?;
+            while let Some((key, value)) = map.next_entry()? {
                 self.value(&key, depth)?;
-                self.value(&value, depth)
-            });
-        }
-        if let Value::Table(set) = table.raw_get("set")? {
+                self.value(&value, depth)?;
+            }
+        } else if let Value::Table(set) = table.field("set")? {
             self.reply.set(entry_count(&set)?);
-            return set.pairs::<Value, Value>().try_for_each(|entry| self.value(&entry?.0, depth));
+            while let Some((member, _)) = set.next_entry()? {
+                self.value(&member, depth)?;
+            }
+        } else {
+            // An array ends at its first nil.
+            let mut count = 0;
+            while !matches!(table.element(count + 1)?, Value::Nil) {
+                count += 1;
+            }
+            self.reply.array(count);
+            (1..=count).try_for_each(|index| self.value(&table.element(index)?, depth))?;
         }
-        // An array ends at its first nil.
-        let count = table.sequence_values::<Value>().count();
-        self.reply.array(count);
-        (1..=count).try_for_each(|index| self.value(&table.raw_get(index)?, depth))
+        Ok(())
     }
 
     /// Writes a table that stands for a single value, such as `{ok = "OK"}`. False if `table` is none of those.
-    fn scalar(&mut self, table: &Table) -> mlua::Result<bool> {
-        if let Value::String(text) = table.raw_get("err")? {
-            self.reply.error(&bounded_text(&text.as_bytes()));
-        } else if let Value::String(text) = table.raw_get("ok")? {
-            self.line(b"+", &text.as_bytes())?;
-        } else if let Some(number) = number(&table.raw_get("double")?) {
+    fn scalar(&mut self, table: &Table<'_>) -> mlua::Result<bool> {
+        if let Value::String(text) = table.field("err")? {
+            self.reply.error(&bounded_text(text));
+        } else if let Value::String(text) = table.field("ok")? {
+            self.line(b"+", text)?;
+        } else if let Value::Number(number) = table.field("double")? {
             self.reply.double(number);
-        } else if let Value::String(digits) = table.raw_get("big_number")? {
-            let digits = digits.as_bytes();
+        } else if let Value::String(digits) = table.field("big_number")? {
             match self.reply.protocol() {
-                Protocol::Resp2 => self.line(format!("${}\r\n", digits.len()).as_bytes(), &digits)?,
-                Protocol::Resp3 => self.line(b"(", &digits)?,
+                Protocol::Resp2 => self.line(format!("${}\r\n", digits.len()).as_bytes(), digits)?,
+                Protocol::Resp3 => self.line(b"(", digits)?,
             }
-        } else if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
-            && let Value::String(format) = verbatim.raw_get("format")?
-            && let Value::String(text) = verbatim.raw_get("string")?
+        } else if let Value::Table(verbatim) = table.field("verbatim_string")?
+            && let Value::String(format) = verbatim.field("format")?
+            && let Value::String(text) = verbatim.field("string")?
         {
-            let (format, text) = (format.as_bytes(), text.as_bytes());
             let letter = |index| format.get(index).copied().filter(u8::is_ascii_graphic).map_or(' ', char::from);
             self.charge(text.len())?;
-            self.reply.verbatim(&(0..3).map(letter).collect::<String>(), &text);
+            self.reply.verbatim(&(0..3).map(letter).collect::<String>(), text);
         } else {
             return Ok(false);
         }
@@ -120,15 +119,10 @@ impl Writer<'_> {
     }
 }
 
-fn number(value: &Value) -> Option<f64> {
-    value.as_number().or_else(|| value.as_integer().map(|integer| integer as f64))
-}
-
-fn entry_count(table: &Table) -> mlua::Result<usize> {
+fn entry_count(table: &Table<'_>) -> mlua::Result<usize> {
     let mut count = 0;
-    table.for_each(|_: Value, _: Value| {
+    while table.next_entry()?.is_some() {
         count += 1;
-        Ok(())
-    })?;
+    }
     Ok(count)
 }

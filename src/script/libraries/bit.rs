@@ -5,6 +5,7 @@ use mlua::{Lua, Table};
 use super::call::Call;
 use super::error::LibraryError;
 use super::export::Exporter;
+use crate::script::stack::Step;
 
 type Unary = fn(i32) -> i32;
 type Binary = fn(i32, i32) -> i32;
@@ -24,28 +25,32 @@ const SHIFTS: [(&str, Shift); 5] = [
 pub fn library(lua: &Lua, exporter: &Exporter) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     for (name, apply) in UNARY {
-        exporter.add(lua, &library, name, move |call| Ok(apply(bits(call, 1)?)))?;
+        exporter.add(lua, &library, name, move |call| call.push(Step::Number(apply(bits(call, 1)?).into())))?;
     }
     for (name, combine) in FOLDS {
         exporter.add(lua, &library, name, move |call| {
             // Backwards, because of several bad arguments Redis reports the last.
-            let mut positions = (2..=call.arguments.len()).rev();
-            positions.try_fold(bits(call, 1)?, |result, position| Ok(combine(result, bits(call, position)?)))
+            let mut positions = (2..=call.argument_count()).rev();
+            let result = positions
+                .try_fold(bits(call, 1)?, |result, position| bits(call, position).map(|bits| combine(result, bits)))?;
+            call.push(Step::Number(result.into()))
         })?;
     }
     for (name, shift) in SHIFTS {
-        exporter.add(lua, &library, name, move |call| Ok(shift(bits(call, 1)?, bits(call, 2)?.cast_unsigned())))?;
+        exporter.add(lua, &library, name, move |call| {
+            call.push(Step::Number(shift(bits(call, 1)?, bits(call, 2)?.cast_unsigned()).into()))
+        })?;
     }
     exporter.add(lua, &library, "tohex", to_hex)?;
     Ok(library)
 }
 
 /// `bit.tohex(x [, n])`: the last `n` of the eight digits, in upper case if `n` is negative.
-fn to_hex(call: &mut Call<'_>) -> Result<String, LibraryError> {
+fn to_hex(call: &mut Call<'_>) -> Result<(), LibraryError> {
     let value = bits(call, 1)?;
-    let width = if call.arguments.len() < 2 { 8 } else { bits(call, 2)? };
+    let width = if call.argument_count() < 2 { 8 } else { bits(call, 2)? };
     let mut digits = if width < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
-    Ok(digits.split_off(8 - width.unsigned_abs().min(8) as usize))
+    call.push(Step::String(digits.split_off(8 - width.unsigned_abs().min(8) as usize).into_bytes().into()))
 }
 
 /// The argument rounded to the nearest integer, modulo 2^32. Adding 2^52 + 2^51 moves that integer into the low bits

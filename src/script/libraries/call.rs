@@ -1,31 +1,32 @@
-//! One call of a library function: its arguments, checked and converted as Lua's C functions do it.
-
-use mlua::{Lua, LuaString, MultiValue, Value};
+//! One call of a library function: its arguments, checked and converted as Lua's C functions do it, and its results.
 
 use super::error::{ArgumentFault, LibraryError};
 use super::limits::Meter;
+use crate::script::builder::Builder;
+use crate::script::stack::{Step, Value};
 
 /// Positions of arguments count from 1, as in Lua's error messages.
 pub struct Call<'a> {
-    pub lua: &'a Lua,
     pub function: &'static str,
-    pub arguments: MultiValue,
+    /// What an error calls an argument that is absent.
+    pub(crate) absent: &'static str,
+    pub(crate) builder: Builder<'a>,
     pub meter: Meter<'a>,
 }
 
-impl Call<'_> {
+impl<'a> Call<'a> {
+    pub(crate) fn argument_count(&self) -> usize {
+        self.builder.stack.argument_count()
+    }
+
     /// The argument, unless it is absent or nil.
-    pub fn optional(&self, position: usize) -> Option<&Value> {
-        self.arguments.get(position - 1).filter(|value| !value.is_nil())
+    pub(crate) fn optional(&self, position: usize) -> Result<Option<Value<'_>>, LibraryError> {
+        Ok(Some(self.builder.stack.argument(position)?).filter(|value| !matches!(value, Value::Nil)))
     }
 
     /// A number, or a string that spells one.
     pub fn number(&self, position: usize) -> Result<f64, LibraryError> {
-        let number = match self.optional(position) {
-            Some(text @ Value::String(_)) => self.lua.coerce_number(text.clone())?,
-            other => other.and_then(as_number),
-        };
-        number.ok_or_else(|| self.wrong_type(position, "number"))
+        self.builder.stack.number(position).ok_or_else(|| self.wrong_type(position, "number"))
     }
 
     /// A number without its fraction.
@@ -34,13 +35,18 @@ impl Call<'_> {
     }
 
     pub fn optional_integer(&self, position: usize) -> Result<Option<i64>, LibraryError> {
-        self.optional(position).map(|_| self.integer(position)).transpose()
+        self.optional(position)?.map(|_| self.integer(position)).transpose()
     }
 
     /// A string, or a number as `tostring` writes it.
-    pub fn string(&self, position: usize) -> Result<LuaString, LibraryError> {
-        let value = self.optional(position).cloned().unwrap_or(Value::Nil);
-        self.lua.coerce_string(value)?.ok_or_else(|| self.wrong_type(position, "string"))
+    pub fn string(&mut self, position: usize) -> Result<&'a [u8], LibraryError> {
+        self.builder.stack.string(position)?.ok_or_else(|| self.wrong_type(position, "string"))
+    }
+
+    /// Adds a step to the results.
+    #[inline]
+    pub(crate) fn push(&mut self, step: Step<'a>) -> Result<(), LibraryError> {
+        Ok(self.builder.push(step)?)
     }
 
     pub fn bad_argument(&self, position: usize, fault: ArgumentFault) -> LibraryError {
@@ -48,31 +54,30 @@ impl Call<'_> {
     }
 
     fn wrong_type(&self, position: usize, expected: &'static str) -> LibraryError {
-        let found = self.arguments.get(position - 1).map_or("no value", type_name);
+        let found = match self.builder.stack.argument(position) {
+            Ok(_) if position > self.argument_count() => self.absent,
+            Ok(value) => type_name(&value),
+            Err(error) => return error.into(),
+        };
         self.bad_argument(position, ArgumentFault::Type { expected, found })
     }
 }
 
-/// Lua 5.1 has only doubles, but mlua presents the whole ones as integers.
-pub fn as_number(value: &Value) -> Option<f64> {
-    match *value {
-        Value::Integer(integer) => Some(integer as f64),
-        Value::Number(number) => Some(number),
-        _ => None,
-    }
-}
-
 /// The key as an index of an array: a whole number from 1 to the largest that Lua's arrays have.
-pub fn as_array_index(key: &Value) -> Option<usize> {
-    let index = i32::try_from(key.as_integer()?).ok()?;
-    usize::try_from(index).ok().filter(|index| *index > 0)
+pub(crate) fn as_array_index(key: &Value<'_>) -> Option<usize> {
+    let Value::Number(number) = *key else { return None };
+    (number >= 1.0 && f64::from(number as i32) == number).then_some(number as usize)
 }
 
 /// The name that Lua's `type` gives.
-pub fn type_name(value: &Value) -> &'static str {
+pub(crate) fn type_name(value: &Value<'_>) -> &'static str {
     match value {
-        Value::Integer(_) => "number",
-        Value::LightUserData(_) | Value::Error(_) | Value::Other(_) => "userdata",
-        other => other.type_name(),
+        Value::Nil => "nil",
+        Value::Null => "userdata",
+        Value::Boolean(_) => "boolean",
+        Value::Number(_) => "number",
+        Value::String(_) => "string",
+        Value::Table(_) => "table",
+        Value::Other(name) => name,
     }
 }

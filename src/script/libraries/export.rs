@@ -1,42 +1,43 @@
 //! Turns Rust functions into functions that scripts call. The engine gives their errors to a script as strings.
 
-use mlua::{Function, IntoLuaMulti, Lua, MultiValue, Table};
+use std::sync::Arc;
+
+use mlua::{Lua, Table};
 
 use super::call::Call;
 use super::error::{ArgumentFault, LibraryError};
 use super::limits::{Meter, VALUES_MAX};
-use crate::script::failure::BUILTIN_CHUNK;
+use crate::script::builder::Builder;
+use crate::script::sandbox::Context;
+use crate::script::stack;
 
 #[derive(Clone)]
-pub struct Exporter {
-    /// Executes [`Meter::BATCH`] instructions.
-    spin: Function,
-    /// Lua's `next`, with which a traversal can be suspended without recursion.
-    pub next: Function,
-}
+pub struct Exporter(pub(crate) Arc<Context>);
 
 impl Exporter {
-    pub fn new(lua: &Lua) -> mlua::Result<Self> {
-        let spin = lua.load(format!("for _ = 1, {} do end", Meter::BATCH)).set_name(format!("={BUILTIN_CHUNK}"));
-        Ok(Self { spin: spin.into_function()?, next: lua.globals().get("next")? })
-    }
-
-    /// Adds `function` to `library`.
-    pub fn add<R: IntoLuaMulti>(
+    /// Adds `function` to `library`. It returns what `body` pushes.
+    pub fn add(
         &self,
         lua: &Lua,
         library: &Table,
         function: &'static str,
-        body: impl Fn(&mut Call<'_>) -> Result<R, LibraryError> + Send + 'static,
+        body: impl Fn(&mut Call<'_>) -> Result<(), LibraryError> + Send + Sync + 'static,
     ) -> mlua::Result<()> {
-        let spin = self.spin.clone();
-        let callback = lua.create_function(move |lua, arguments: MultiValue| {
-            let mut call = Call { lua, function, arguments, meter: Meter::new(&spin) };
-            if call.arguments.len() > VALUES_MAX {
-                return Err(call.bad_argument(VALUES_MAX + 1, ArgumentFault::OverLimit).into());
-            }
-            Ok(body(&mut call)?)
+        let context = Arc::clone(&self.0);
+        let callback = stack::function(lua, move |stack| {
+            check_argument_count(function, stack.argument_count())?;
+            let meter = Meter::new(&context.bridge, stack.heap_bytes());
+            let mut call = Call { function, absent: "no value", builder: Builder::new(stack, &context.bridge), meter };
+            body(&mut call)?;
+            call.builder.flush()
         })?;
         library.raw_set(function, callback)
     }
+}
+
+pub(crate) fn check_argument_count(function: &'static str, count: usize) -> Result<(), LibraryError> {
+    if count > VALUES_MAX {
+        return Err(LibraryError::Argument { function, position: VALUES_MAX + 1, fault: ArgumentFault::OverLimit });
+    }
+    Ok(())
 }

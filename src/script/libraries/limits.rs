@@ -1,8 +1,8 @@
 //! The limits on one call of a library function, and the two types that enforce those on memory and time.
 
-use mlua::Function;
-
 use super::error::LibraryError;
+use crate::script::bridge::{Bridge, TICK_INSTRUCTIONS};
+use crate::script::stack::Step;
 
 /// The longest string that `cjson.encode`, `cmsgpack.pack` or `struct.pack` builds.
 pub const OUTPUT_BYTES_MAX: usize = 128 << 20;
@@ -15,20 +15,21 @@ pub const UNPACK_DEPTH_MAX: usize = 1000;
 /// `cmsgpack.pack` writes nil for a table nested deeper than this, which is how it ends a circular reference.
 pub const PACK_DEPTH_MAX: usize = 16;
 
-/// mlua keeps each string or table that Rust holds in one of 8000 stack slots. The rest of them are the engine's.
-const REFERENCES_MAX: usize = 7000;
+/// A C function has 8000 stack slots. The rest of them are for a batch of steps.
+const SLOTS_MAX: usize = 7000;
 // Each open level of nesting holds a table and a key.
-const _: () = assert!(2 * JSON_DEPTH_MAX <= REFERENCES_MAX && VALUES_MAX + 2 * UNPACK_DEPTH_MAX <= REFERENCES_MAX);
+const _: () = assert!(2 * JSON_DEPTH_MAX <= SLOTS_MAX && VALUES_MAX + 2 * UNPACK_DEPTH_MAX <= SLOTS_MAX);
 
 /// A string under construction. It lies outside Lua's heap, so it has a limit of its own.
 #[derive(Default)]
 pub struct Output(Vec<u8>);
 
-/// Makes work done in Rust count as Lua instructions, so that the hook which enforces the time limit also runs during
-/// a long call. A limit on output is not enough: walking a table that was once large is slow and writes two bytes.
+/// Makes work done in Rust count as Lua instructions, so that the host is also polled during a long call. A limit on
+/// output is not enough: walking a table that was once large is slow and writes two bytes.
 pub struct Meter<'a> {
-    /// A Lua function that executes [`Meter::BATCH`] instructions.
-    spin: &'a Function,
+    bridge: &'a Bridge,
+    /// The size of the heap when the call began.
+    heap_bytes: usize,
     units: usize,
 }
 
@@ -45,6 +46,10 @@ impl Output {
         &self.0
     }
 
+    pub(crate) fn into_step(self) -> Step<'static> {
+        Step::String(self.0.into())
+    }
+
     fn grow(&mut self, additional: usize) -> Result<(), LibraryError> {
         let needed = self.0.len() + additional;
         if needed > OUTPUT_BYTES_MAX {
@@ -58,10 +63,10 @@ impl Output {
 
 impl<'a> Meter<'a> {
     /// The units of work that are reported together. One unit is one value, or 32 bytes of a string.
-    pub const BATCH: usize = 1024;
+    const BATCH: usize = TICK_INSTRUCTIONS as usize;
 
-    pub fn new(spin: &'a Function) -> Self {
-        Self { spin, units: 0 }
+    pub fn new(bridge: &'a Bridge, heap_bytes: usize) -> Self {
+        Self { bridge, heap_bytes, units: 0 }
     }
 
     pub fn count_value(&mut self) -> mlua::Result<()> {
@@ -79,10 +84,11 @@ impl<'a> Meter<'a> {
 
     fn count(&mut self, units: usize) -> mlua::Result<()> {
         self.units += units;
-        while self.units >= Self::BATCH {
-            self.units -= Self::BATCH;
-            self.spin.call::<()>(())?;
+        if self.units < Self::BATCH {
+            return Ok(());
         }
-        Ok(())
+        let ticks = self.units / Self::BATCH;
+        self.units %= Self::BATCH;
+        self.bridge.spend_ticks(ticks, self.heap_bytes)
     }
 }

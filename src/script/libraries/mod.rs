@@ -5,7 +5,7 @@
 //!
 //! * It builds strings in an `Output`, which has a limit, and never allocates by a length that it read from its input.
 //! * It reports its work to a `Meter`, which lets the engine stop the script in the middle of a call.
-//! * It does not recurse to a depth that a script chooses, and holds fewer values than mlua has references for.
+//! * It does not recurse to a depth that a script chooses, and holds fewer values than Lua's stack has slots for.
 //!
 //! `limits.rs` has the numbers, and `export.rs` turns a Rust function into one that a script can call.
 
@@ -23,4 +23,5 @@ mod structs;
 #[cfg(test)]
 mod tests;
 
-pub use install::{install, reset};
+pub use install::install;
+pub(crate) use json::SharedSettings;

@@ -13,12 +13,13 @@
 //!
 //! Sizes and defaults are those of Redis on x86-64, on every platform.
 
-use mlua::{Lua, LuaString, MultiValue, Table, Value};
+use mlua::{Lua, Table};
 
 use super::call::Call;
 use super::error::{ArgumentFault, LibraryError};
 use super::export::Exporter;
 use super::limits::{Output, VALUES_MAX};
+use crate::script::stack::Step;
 
 const INTEGER_BYTES_MAX: usize = 32;
 
@@ -58,12 +59,12 @@ pub fn library(lua: &Lua, exporter: &Exporter) -> mlua::Result<Table> {
 }
 
 /// `struct.pack(format, ...)`
-fn pack(call: &mut Call<'_>) -> Result<LuaString, LibraryError> {
-    let text = call.string(1)?.as_bytes();
-    let mut format = Format::new(&text);
+fn pack(call: &mut Call<'_>) -> Result<(), LibraryError> {
+    let text = call.string(1)?;
+    let mut format = Format::new(text);
     let mut output = Output::default();
     // Redis reports a missing value as nil.
-    call.arguments.push_back(Value::Nil);
+    call.absent = "nil";
     let mut position = 2;
     while let Some(field) = format.next_field()? {
         call.meter.count_value()?;
@@ -79,13 +80,13 @@ fn pack(call: &mut Call<'_>) -> Result<LuaString, LibraryError> {
                 output.push(bytes)?;
             }
             Field::Bytes(size) => {
-                let string = call.string(position)?.as_bytes();
+                let string = call.string(position)?;
                 // Redis blames the next argument.
                 let too_short = || call.bad_argument(position + 1, ArgumentFault::StringTooShort);
                 output.push(string.get(..size).ok_or_else(too_short)?)?;
             }
-            Field::CountedBytes => output.push(&call.string(position)?.as_bytes())?,
-            Field::Terminated => output.push(&call.string(position)?.as_bytes_with_nul())?,
+            Field::CountedBytes => output.push(call.string(position)?)?,
+            Field::Terminated => output.push(call.string(position)?).and_then(|()| output.push(&[0]))?,
             Field::Padding => output.push(&[0])?,
             Field::Nothing => (),
             Field::Unknown(option) => return Err(call.bad_argument(1, ArgumentFault::FormatOption(option))),
@@ -93,37 +94,38 @@ fn pack(call: &mut Call<'_>) -> Result<LuaString, LibraryError> {
         position += usize::from(!matches!(field, Field::Padding | Field::Nothing));
     }
     call.meter.count_bytes(output.bytes().len())?;
-    Ok(call.lua.create_string(output.bytes())?)
+    call.push(output.into_step())
 }
 
 /// `struct.unpack(format, input [, start])`: the values, and then the position of the first byte that was not read.
-fn unpack(call: &mut Call<'_>) -> Result<MultiValue, LibraryError> {
-    // Surplus arguments would hold references that the results need.
-    call.arguments.truncate(3);
-    let (text, input) = (call.string(1)?.as_bytes(), call.string(2)?.as_bytes());
+fn unpack(call: &mut Call<'_>) -> Result<(), LibraryError> {
+    let (text, input) = (call.string(1)?, call.string(2)?);
     let mut offset = match call.optional_integer(3)?.unwrap_or(1) {
         0 => return Err(call.bad_argument(3, ArgumentFault::ZeroOffset)),
         start @ 1.. => usize::try_from(start - 1).unwrap_or(usize::MAX),
         _ => return Err(call.bad_argument(2, ArgumentFault::InputTooShort)),
     };
-    let mut format = Format::new(&text);
-    let mut values: Vec<Value> = Vec::new();
+    let mut format = Format::new(text);
+    let function = call.function;
+    let too_short = || LibraryError::Argument { function, position: 2, fault: ArgumentFault::InputTooShort };
+    let mut values: Vec<Step<'_>> = Vec::new();
     while let Some(field) = format.next_field()? {
         call.meter.count_value()?;
-        let too_short = || call.bad_argument(2, ArgumentFault::InputTooShort);
         let rest = input.get(offset..).ok_or_else(too_short)?;
-        let string = |length| -> Result<Value, LibraryError> {
-            Ok(Value::String(call.lua.create_string(rest.get(..length).ok_or_else(too_short)?)?))
-        };
+        let string = |length| rest.get(..length).map(|bytes| Step::String(bytes.into())).ok_or_else(too_short);
         let (value, length) = match field {
             Field::Number(kind, size) => {
                 let padding = format.padding(offset, size);
                 let bytes = rest.get(padding..padding + size).ok_or_else(too_short)?;
-                (Some(Value::Number(kind.read(format.low_bits(bytes), size))), padding + size)
+                (Some(Step::Number(kind.read(format.low_bits(bytes), size))), padding + size)
             }
             Field::Bytes(size) => (Some(string(size)?), size),
             Field::CountedBytes => {
-                let count = call.lua.coerce_number(values.pop().unwrap_or(Value::Nil))?;
+                let count = match values.pop() {
+                    Some(Step::Number(count)) => Some(count),
+                    Some(Step::String(text)) => call.builder.stack.parse_number(&text)?,
+                    _ => None,
+                };
                 let count = whole_bits(count.ok_or(LibraryError::StructNoPreviousSize)?);
                 let size = usize::try_from(count).unwrap_or(usize::MAX);
                 (Some(string(size)?), size)
@@ -144,14 +146,14 @@ fn unpack(call: &mut Call<'_>) -> Result<MultiValue, LibraryError> {
         }
         call.meter.count_bytes(length)?;
     }
-    values.push(Value::Number(offset as f64 + 1.0));
-    Ok(values.into())
+    values.push(Step::Number(offset as f64 + 1.0));
+    values.into_iter().try_for_each(|value| call.push(value))
 }
 
 /// `struct.size(format)`
-fn size(call: &mut Call<'_>) -> Result<f64, LibraryError> {
-    let text = call.string(1)?.as_bytes();
-    let mut format = Format::new(&text);
+fn size(call: &mut Call<'_>) -> Result<(), LibraryError> {
+    let text = call.string(1)?;
+    let mut format = Format::new(text);
     let mut total: usize = 0;
     while let Some(field) = format.next_field()? {
         call.meter.count_value()?;
@@ -168,7 +170,7 @@ fn size(call: &mut Call<'_>) -> Result<f64, LibraryError> {
         };
         total = total.checked_add(size).ok_or(LibraryError::StructSizeOverflow)?;
     }
-    Ok(total as f64)
+    call.push(Step::Number(total as f64))
 }
 
 impl<'a> Format<'a> {

@@ -58,6 +58,8 @@ fn replies_become_lua_values() {
         ("local v = redis.call('raw', '=6 txt:hi').verbatim_string return v.format .. v.string", "$5 txthi"),
         ("return {redis.call('raw', '#t'), redis.call('raw', '#f')}", "*2 :1 $-1"),
         ("return redis.call('raw', '|1 :1 :2 :3')", ":3"),
+        ("local t = redis.call('raw', '*200' .. (' *1 +a'):rep(200)) return #t .. t[200][1].ok", "$4 200a"),
+        ("return coroutine.wrap(function() return redis.call('raw', '*1 $1 a') end)()", "*1 $1 a"),
         ("redis.call('raw', '*2 :1')", "-ERR The command's reply cannot be converted to a Lua value @1"),
     ]);
 }

@@ -1,100 +1,109 @@
 //! Reads JSON into a Lua value. Tables are filled one key at a time, as in Redis: a table that was sized in advance
 //! would give its keys to `pairs` in another order.
 
-use mlua::{Lua, Table, Value};
+use smallvec::SmallVec;
 
 use super::settings::{ARRAY_MARK, Settings};
 use super::tokens::{Token, Tokens};
+use crate::script::libraries::call::Call;
 use crate::script::libraries::error::LibraryError;
-use crate::script::libraries::limits::{JSON_DEPTH_MAX, Meter};
+use crate::script::libraries::limits::JSON_DEPTH_MAX;
+use crate::script::stack::Step;
 
-/// A table whose elements are being read, and the place of the element that comes next.
+/// A table on the stack whose elements are being read. The key of an object's next element lies above the object.
 enum OpenTable {
-    Array { table: Table, index: usize },
-    Object { table: Table, key: Value },
+    Array { index: usize },
+    Object,
 }
 
-pub fn decode(lua: &Lua, text: &[u8], settings: Settings, meter: &mut Meter<'_>) -> Result<Value, LibraryError> {
+/// Pushes the value that `text` holds.
+pub fn decode<'a>(call: &mut Call<'a>, text: &'a [u8], settings: Settings) -> Result<(), LibraryError> {
     if let [0, _, ..] | [_, 0, ..] = text {
         return Err(LibraryError::JsonWideEncoding);
     }
+    if !settings.marks_arrays {
+        return read_value(&mut Tokens::new(call, text, settings), settings);
+    }
+    // The arrays' metatable is the first result until the value replaces it. A script can change a metatable, so calls
+    // do not share one.
+    call.builder.wrapped(ARRAY_MARK, |builder| builder.push(Step::Boolean(true)))?;
+    read_value(&mut Tokens::new(call, text, settings), settings)?;
+    call.push(Step::ReplaceFirst)
+}
+
+fn read_value(tokens: &mut Tokens<'_, '_>, settings: Settings) -> Result<(), LibraryError> {
     let depth_max = settings.decode_depth_max.min(JSON_DEPTH_MAX);
-    // A script can change a metatable, so calls do not share one.
-    let array_metatable = settings.marks_arrays.then(|| lua.create_table_from([(ARRAY_MARK, true)])).transpose()?;
-    let mut tokens = Tokens::new(lua, text, settings, meter);
-    let mut open = Vec::new();
+    let mut open = SmallVec::<[OpenTable; 8]>::new();
     let mut token = tokens.read()?;
     loop {
-        let mut value = match token {
-            Token::Scalar(value) => value,
+        match token {
+            Token::Scalar(value) => tokens.call.push(value)?,
             Token::ArrayBegin | Token::ObjectBegin if open.len() == depth_max => {
                 return Err(LibraryError::JsonDecodeDepth { depth: depth_max + 1, character: tokens.character() });
             }
             Token::ArrayBegin => {
-                let table = lua.create_table()?;
-                if array_metatable.is_some() {
-                    table.set_metatable(array_metatable.clone())?;
+                tokens.call.push(Step::Table { elements: 0, fields: 0 })?;
+                if settings.marks_arrays {
+                    tokens.call.push(Step::SetMetatable)?;
                 }
                 token = tokens.read()?;
                 if !matches!(token, Token::ArrayEnd) {
-                    open.push(OpenTable::Array { table, index: 1 });
+                    open.push(OpenTable::Array { index: 1 });
                     continue;
                 }
-                Value::Table(table)
             }
             Token::ObjectBegin => {
-                let table = lua.create_table()?;
+                tokens.call.push(Step::Table { elements: 0, fields: 0 })?;
                 token = tokens.read()?;
                 if !matches!(token, Token::ObjectEnd) {
-                    open.push(OpenTable::Object { table, key: read_key(token, &mut tokens)? });
+                    read_key(token, tokens)?;
+                    open.push(OpenTable::Object);
                     token = tokens.read()?;
                     continue;
                 }
-                Value::Table(table)
             }
             _ => return Err(tokens.unexpected(&token, "value")),
-        };
+        }
         // The value may be the last one of its table, and that table the last value of the next.
         loop {
-            let Some(innermost) = open.pop() else {
+            let Some(innermost) = open.last_mut() else {
                 return match tokens.read()? {
-                    Token::End => Ok(value),
+                    Token::End => Ok(()),
                     token => Err(tokens.unexpected(&token, "the end")),
                 };
             };
-            match innermost.add(value, &mut tokens)? {
-                Added::Last(table) => value = Value::Table(table),
-                Added::MoreFollow(innermost) => break open.push(innermost),
-            }
+            match innermost.add(tokens)? {
+                Added::Last => open.pop(),
+                Added::MoreFollow => break,
+            };
         }
         token = tokens.read()?;
     }
 }
 
 enum Added {
-    Last(Table),
-    MoreFollow(OpenTable),
+    Last,
+    MoreFollow,
 }
 
 impl OpenTable {
-    /// Stores an element, and reads up to the next element or to the end of the table.
-    fn add(self, value: Value, tokens: &mut Tokens<'_, '_>) -> Result<Added, LibraryError> {
+    /// Stores the element that was pushed last, and reads up to the next element or to the end of the table.
+    fn add(&mut self, tokens: &mut Tokens<'_, '_>) -> Result<Added, LibraryError> {
         match self {
-            Self::Array { table, index } => {
-                table.raw_seti(index, value)?;
+            Self::Array { index } => {
+                tokens.call.push(Step::SetElement(*index))?;
+                *index += 1;
                 match tokens.read()? {
-                    Token::ArrayEnd => Ok(Added::Last(table)),
-                    Token::Comma => Ok(Added::MoreFollow(Self::Array { table, index: index + 1 })),
+                    Token::ArrayEnd => Ok(Added::Last),
+                    Token::Comma => Ok(Added::MoreFollow),
                     token => Err(tokens.unexpected(&token, "comma or array end")),
                 }
             }
-            Self::Object { table, key } => {
-                table.raw_set(key, value)?;
+            Self::Object => {
+                tokens.call.push(Step::SetField)?;
                 match tokens.read()? {
-                    Token::ObjectEnd => Ok(Added::Last(table)),
-                    Token::Comma => {
-                        Ok(Added::MoreFollow(Self::Object { table, key: read_key(tokens.read()?, tokens)? }))
-                    }
+                    Token::ObjectEnd => Ok(Added::Last),
+                    Token::Comma => read_key(tokens.read()?, tokens).map(|()| Added::MoreFollow),
                     token => Err(tokens.unexpected(&token, "comma or object end")),
                 }
             }
@@ -102,13 +111,14 @@ impl OpenTable {
     }
 }
 
-/// Takes `token` as a key, and reads the colon after it.
-fn read_key(token: Token, tokens: &mut Tokens<'_, '_>) -> Result<Value, LibraryError> {
-    let Token::Scalar(key @ Value::String(_)) = token else {
+/// Pushes `token` as a key, and reads the colon after it.
+fn read_key<'a>(token: Token<'a>, tokens: &mut Tokens<'_, 'a>) -> Result<(), LibraryError> {
+    let Token::Scalar(key @ Step::String(_)) = token else {
         return Err(tokens.unexpected(&token, "object key string"));
     };
+    tokens.call.push(key)?;
     match tokens.read()? {
-        Token::Colon => Ok(key),
+        Token::Colon => Ok(()),
         token => Err(tokens.unexpected(&token, "colon")),
     }
 }

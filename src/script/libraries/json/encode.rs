@@ -1,36 +1,30 @@
 //! Writes a Lua value as JSON. The keys of an object come in the order in which `next` gives them.
 
-use mlua::{Function, Table, Value};
+use smallvec::SmallVec;
 
 use super::number::write_number;
 use super::settings::{ARRAY_MARK, NonFinite, Settings};
-use crate::script::libraries::call::{as_array_index, as_number, type_name};
+use crate::script::libraries::call::{as_array_index, type_name};
 use crate::script::libraries::error::LibraryError;
 use crate::script::libraries::limits::{JSON_DEPTH_MAX, Meter, Output};
+use crate::script::stack::{Table, Value};
 
 struct Encoder<'a, 'call> {
     settings: Settings,
-    next: &'a Function,
     meter: &'a mut Meter<'call>,
     output: Output,
 }
 
 /// A table whose elements are being written.
-enum OpenTable {
-    Array { table: Table, written: usize, length: usize },
-    Object { table: Table, last_key: Value },
+enum OpenTable<'s> {
+    Array { table: Table<'s>, written: usize, length: usize },
+    Object { table: Table<'s>, is_begun: bool },
 }
 
-/// `next` is Lua's function of that name.
-pub fn encode(
-    mut value: Value,
-    settings: Settings,
-    next: &Function,
-    meter: &mut Meter<'_>,
-) -> Result<Output, LibraryError> {
+pub(crate) fn encode(mut value: Value<'_>, settings: Settings, meter: &mut Meter<'_>) -> Result<Output, LibraryError> {
     let depth_max = settings.encode_depth_max.min(JSON_DEPTH_MAX);
-    let mut encoder = Encoder { settings, next, meter, output: Output::default() };
-    let mut open = Vec::new();
+    let mut encoder = Encoder { settings, meter, output: Output::default() };
+    let mut open = SmallVec::<[OpenTable<'_>; 8]>::new();
     loop {
         encoder.meter.count_value()?;
         match value {
@@ -51,19 +45,20 @@ pub fn encode(
 }
 
 impl Encoder<'_, '_> {
-    fn open(&mut self, table: Table) -> Result<OpenTable, LibraryError> {
+    fn open<'s>(&mut self, table: Table<'s>) -> Result<OpenTable<'s>, LibraryError> {
         self.meter.count_table()?;
         if let Some(length) = self.array_length(&table)? {
             self.output.push(b"[")?;
             Ok(OpenTable::Array { table, written: 0, length })
         } else {
             self.output.push(b"{")?;
-            Ok(OpenTable::Object { table, last_key: Value::Nil })
+            table.rewind();
+            Ok(OpenTable::Object { table, is_begun: false })
         }
     }
 
     /// Writes what precedes the table's next element and returns the element, or closes the table.
-    fn advance(&mut self, open: &mut OpenTable) -> Result<Option<Value>, LibraryError> {
+    fn advance<'s>(&mut self, open: &mut OpenTable<'s>) -> Result<Option<Value<'s>>, LibraryError> {
         match open {
             OpenTable::Array { written, length, .. } if written == length => self.output.push(b"]").map(|()| None),
             OpenTable::Array { table, written, .. } => {
@@ -71,33 +66,29 @@ impl Encoder<'_, '_> {
                     self.output.push(b",")?;
                 }
                 *written += 1;
-                Ok(Some(table.raw_get(*written)?))
+                Ok(Some(table.element(*written)?))
             }
-            OpenTable::Object { table, last_key } => {
-                let (key, value): (Value, Value) = self.next.call((&*table, &*last_key))?;
-                if key.is_nil() {
-                    return self.output.push(b"}").map(|()| None);
-                }
-                if !last_key.is_nil() {
+            OpenTable::Object { table, is_begun } => {
+                let Some((key, value)) = table.next_entry()? else { return self.output.push(b"}").map(|()| None) };
+                if std::mem::replace(is_begun, true) {
                     self.output.push(b",")?;
                 }
                 self.key(&key)?;
-                *last_key = key;
                 Ok(Some(value))
             }
         }
     }
 
     /// The last index of a table that has elements and only indexes as keys. `None` if the table is an object.
-    fn array_length(&mut self, table: &Table) -> Result<Option<usize>, LibraryError> {
-        if let Some(metatable) = table.metatable()
-            && metatable.raw_get(ARRAY_MARK)?
+    fn array_length(&mut self, table: &Table<'_>) -> Result<Option<usize>, LibraryError> {
+        if let Value::Table(metatable) = table.metatable()?
+            && !matches!(metatable.field(ARRAY_MARK)?, Value::Nil | Value::Boolean(false))
         {
-            return Ok(Some(table.raw_len()));
+            return Ok(Some(table.length()));
         }
         let (mut count, mut length) = (0_usize, 0);
-        for pair in table.pairs::<Value, Value>() {
-            let Some(index) = as_array_index(&pair?.0) else { return Ok(None) };
+        while let Some((key, _)) = table.next_entry()? {
+            let Some(index) = as_array_index(&key) else { return Ok(None) };
             self.meter.count_value()?;
             count += 1;
             length = length.max(index);
@@ -109,24 +100,25 @@ impl Encoder<'_, '_> {
         Ok((length > 0).then_some(length))
     }
 
-    fn key(&mut self, key: &Value) -> Result<(), LibraryError> {
+    fn key(&mut self, key: &Value<'_>) -> Result<(), LibraryError> {
         if let Value::String(string) = key {
-            self.string(&string.as_bytes())?;
+            self.string(string)?;
             return self.output.push(b":");
         }
-        let number = as_number(key).ok_or_else(|| LibraryError::JsonKeyType(type_name(key)))?;
+        let Value::Number(number) = *key else { return Err(LibraryError::JsonKeyType(type_name(key))) };
         self.output.push(b"\"")?;
         self.number(number)?;
         self.output.push(b"\":")
     }
 
-    fn scalar(&mut self, value: &Value) -> Result<(), LibraryError> {
+    fn scalar(&mut self, value: &Value<'_>) -> Result<(), LibraryError> {
         match value {
-            Value::String(string) => self.string(&string.as_bytes()),
+            Value::String(string) => self.string(string),
             Value::Boolean(true) => self.output.push(b"true"),
             Value::Boolean(false) => self.output.push(b"false"),
-            _ if value.is_nil() || value.is_null() => self.output.push(b"null"),
-            _ => self.number(as_number(value).ok_or_else(|| LibraryError::JsonType(type_name(value)))?),
+            Value::Nil | Value::Null => self.output.push(b"null"),
+            Value::Number(number) => self.number(*number),
+            Value::Table(_) | Value::Other(_) => Err(LibraryError::JsonType(type_name(value))),
         }
     }
 

@@ -7,36 +7,40 @@ use super::encode::encode;
 use super::settings::{ACCESSORS, SharedSettings};
 use crate::script::libraries::call::Call;
 use crate::script::libraries::error::{ArgumentFault, LibraryError};
-use crate::script::libraries::export::Exporter;
+use crate::script::libraries::export::{Exporter, check_argument_count};
 
 pub fn library(lua: &Lua, exporter: &Exporter, settings: &SharedSettings) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    let (shared, next) = (settings.clone(), exporter.next.clone());
+    let shared = settings.clone();
     exporter.add(lua, &library, "encode", move |call| {
         check_one_argument(call)?;
-        let output = encode(call.arguments[0].clone(), shared.get(), &next, &mut call.meter)?;
-        Ok(call.lua.create_string(output.bytes())?)
+        let output = encode(call.builder.stack.argument(1)?, shared.get(), &mut call.meter)?;
+        call.push(output.into_step())
     })?;
     let shared = settings.clone();
     exporter.add(lua, &library, "decode", move |call| {
         check_one_argument(call)?;
-        decode(call.lua, &call.string(1)?.as_bytes(), shared.get(), &mut call.meter)
+        let text = call.string(1)?;
+        decode(call, text, shared.get())
     })?;
     for (name, argument_count_max, access) in ACCESSORS {
         let shared = settings.clone();
         exporter.add(lua, &library, name, move |call| {
-            if call.arguments.len() > argument_count_max {
+            if call.argument_count() > argument_count_max {
                 return Err(call.bad_argument(argument_count_max + 1, ArgumentFault::Surplus));
             }
             let mut settings = shared.get();
-            let values = access(call, &mut settings)?;
+            access(call, &mut settings)?;
             shared.set(settings);
-            Ok(MultiValue::from_vec(values))
+            Ok(())
         })?;
     }
     let for_copies = exporter.clone();
-    exporter
-        .add(lua, &library, "new", move |call| Ok(self::library(call.lua, &for_copies, &SharedSettings::default())?))?;
+    let new = lua.create_function(move |lua, arguments: MultiValue| {
+        check_argument_count("new", arguments.len())?;
+        self::library(lua, &for_copies, &SharedSettings::default())
+    })?;
+    library.raw_set("new", new)?;
     library.raw_set("null", Value::NULL)?;
     library.raw_set("_NAME", "cjson")?;
     // The version whose interface this library has.
@@ -45,5 +49,5 @@ pub fn library(lua: &Lua, exporter: &Exporter, settings: &SharedSettings) -> mlu
 }
 
 fn check_one_argument(call: &Call<'_>) -> Result<(), LibraryError> {
-    if call.arguments.len() == 1 { Ok(()) } else { Err(call.bad_argument(1, ArgumentFault::NotExactlyOne)) }
+    if call.argument_count() == 1 { Ok(()) } else { Err(call.bad_argument(1, ArgumentFault::NotExactlyOne)) }
 }

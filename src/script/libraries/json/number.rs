@@ -2,10 +2,10 @@
 
 use std::io::Write;
 
-use mlua::{Lua, Value};
-
+use crate::protocol::IntegerText;
 use crate::script::libraries::error::LibraryError;
 use crate::script::libraries::limits::Output;
+use crate::script::stack::Stack;
 
 /// Room for the longest number, such as `-1.2345678901234e-308`.
 type Buffer = [u8; 32];
@@ -18,7 +18,7 @@ pub fn write_number(output: &mut Output, number: f64, precision: usize) -> Resul
     }
     let (magnitude, whole) = (number.abs(), number.abs() as u64);
     if whole as f64 == magnitude && whole < 10_u64.pow(precision as u32) {
-        return output.push(format_into(&mut buffer, format_args!("{whole}")).as_bytes());
+        return output.push(IntegerText::new(whole.cast_signed()).as_bytes());
     }
     let scientific = format_into(&mut buffer, format_args!("{magnitude:.*e}", precision - 1));
     let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");
@@ -45,7 +45,7 @@ pub fn write_number(output: &mut Output, number: f64, precision: usize) -> Resul
 }
 
 /// The longest number at the start of `text`, and its length in bytes.
-pub fn read_number(lua: &Lua, text: &[u8]) -> mlua::Result<Option<(f64, usize)>> {
+pub(crate) fn read_number(stack: &mut Stack<'_>, text: &[u8]) -> mlua::Result<Option<(f64, usize)>> {
     let unsigned = without_sign(text);
     let (magnitude, length) = if starts_with_word(unsigned, "inf") {
         (Some(f64::INFINITY), if starts_with_word(unsigned, "infinity") { 8 } else { 3 })
@@ -55,7 +55,7 @@ pub fn read_number(lua: &Lua, text: &[u8]) -> mlua::Result<Option<(f64, usize)>>
         && let Some(length) = numeral_length(&unsigned[2..], u8::is_ascii_hexdigit, "p")
     {
         // Rust does not parse hexadecimal fractions, and Lua does.
-        (lua.coerce_number(Value::String(lua.create_string(&unsigned[..2 + length])?))?, 2 + length)
+        (stack.parse_number(&unsigned[..2 + length])?, 2 + length)
     } else {
         let length = numeral_length(unsigned, u8::is_ascii_digit, "e").unwrap_or(0);
         (str::from_utf8(&unsigned[..length]).ok().and_then(|numeral| numeral.parse().ok()), length)

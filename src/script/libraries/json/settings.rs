@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use mlua::Value;
 use parking_lot::Mutex;
 
 use crate::script::libraries::call::Call;
 use crate::script::libraries::error::{ArgumentFault, LibraryError};
+use crate::script::stack::{Step, Value};
 
 /// A table is encoded as an array, even when it is empty, if this field of its metatable is true.
 pub const ARRAY_MARK: &str = "__is_cjson_array";
@@ -46,26 +46,22 @@ pub enum NonFinite {
     Null,
 }
 
-/// Changes the settings for which the call has arguments other than nil, and returns their current values.
-type Accessor = fn(&Call<'_>, &mut Settings) -> Result<Vec<Value>, LibraryError>;
+/// Changes the settings for which the call has arguments other than nil, and pushes their current values.
+type Accessor = fn(&mut Call<'_>, &mut Settings) -> Result<(), LibraryError>;
 
 /// Each function's name, the most arguments that it takes, and its body.
 pub const ACCESSORS: [(&str, usize, Accessor); 8] = [
-    ("encode_max_depth", 1, |call, settings| Ok(vec![count(call, 1, &mut settings.encode_depth_max, 1..=COUNT_MAX)?])),
-    ("decode_max_depth", 1, |call, settings| Ok(vec![count(call, 1, &mut settings.decode_depth_max, 1..=COUNT_MAX)?])),
-    ("encode_number_precision", 1, |call, settings| {
-        Ok(vec![count(call, 1, &mut settings.precision, 1..=PRECISION_MAX)?])
-    }),
-    ("encode_keep_buffer", 1, |call, settings| Ok(vec![switch(call, &mut settings.keeps_buffer)?])),
-    ("decode_invalid_numbers", 1, |call, settings| Ok(vec![switch(call, &mut settings.decodes_invalid_numbers)?])),
-    ("decode_array_with_array_mt", 1, |call, settings| Ok(vec![switch(call, &mut settings.marks_arrays)?])),
+    ("encode_max_depth", 1, |call, settings| count(call, 1, &mut settings.encode_depth_max, 1..=COUNT_MAX)),
+    ("decode_max_depth", 1, |call, settings| count(call, 1, &mut settings.decode_depth_max, 1..=COUNT_MAX)),
+    ("encode_number_precision", 1, |call, settings| count(call, 1, &mut settings.precision, 1..=PRECISION_MAX)),
+    ("encode_keep_buffer", 1, |call, settings| switch(call, &mut settings.keeps_buffer)),
+    ("decode_invalid_numbers", 1, |call, settings| switch(call, &mut settings.decodes_invalid_numbers)),
+    ("decode_array_with_array_mt", 1, |call, settings| switch(call, &mut settings.marks_arrays)),
     ("encode_invalid_numbers", 1, encode_invalid_numbers),
     ("encode_sparse_array", 3, |call, settings| {
-        Ok(vec![
-            switch(call, &mut settings.converts_sparse)?,
-            count(call, 2, &mut settings.sparse_ratio, 0..=COUNT_MAX)?,
-            count(call, 3, &mut settings.sparse_safe, 0..=COUNT_MAX)?,
-        ])
+        switch(call, &mut settings.converts_sparse)?;
+        count(call, 2, &mut settings.sparse_ratio, 0..=COUNT_MAX)?;
+        count(call, 3, &mut settings.sparse_safe, 0..=COUNT_MAX)
     }),
 ];
 
@@ -100,33 +96,33 @@ impl Default for Settings {
     }
 }
 
-fn encode_invalid_numbers(call: &Call<'_>, settings: &mut Settings) -> Result<Vec<Value>, LibraryError> {
-    match call.optional(1) {
-        None => (),
-        Some(Value::String(word)) if *word == "null" => settings.non_finite = NonFinite::Null,
-        Some(_) => settings.non_finite = if is_on(call)? { NonFinite::Named } else { NonFinite::Refused },
+fn encode_invalid_numbers(call: &mut Call<'_>, settings: &mut Settings) -> Result<(), LibraryError> {
+    if matches!(call.optional(1)?, Some(Value::String(b"null"))) {
+        settings.non_finite = NonFinite::Null;
+    } else if call.optional(1)?.is_some() {
+        settings.non_finite = if is_on(call)? { NonFinite::Named } else { NonFinite::Refused };
     }
-    Ok(vec![match settings.non_finite {
-        NonFinite::Refused => Value::Boolean(false),
-        NonFinite::Named => Value::Boolean(true),
-        NonFinite::Null => Value::String(call.lua.create_string("null")?),
-    }])
+    call.push(match settings.non_finite {
+        NonFinite::Refused => Step::Boolean(false),
+        NonFinite::Named => Step::Boolean(true),
+        NonFinite::Null => Step::String(b"null".into()),
+    })
 }
 
-fn switch(call: &Call<'_>, setting: &mut bool) -> Result<Value, LibraryError> {
-    if call.optional(1).is_some() {
+fn switch(call: &mut Call<'_>, setting: &mut bool) -> Result<(), LibraryError> {
+    if call.optional(1)?.is_some() {
         *setting = is_on(call)?;
     }
-    Ok(Value::Boolean(*setting))
+    call.push(Step::Boolean(*setting))
 }
 
 /// Reads the first argument, which is a boolean, "on" or "off".
-fn is_on(call: &Call<'_>) -> Result<bool, LibraryError> {
+fn is_on(call: &mut Call<'_>) -> Result<bool, LibraryError> {
     const QUOTED_BYTES_MAX: usize = 128;
-    if let Some(Value::Boolean(is_on)) = call.optional(1) {
-        return Ok(*is_on);
+    if let Some(Value::Boolean(is_on)) = call.optional(1)? {
+        return Ok(is_on);
     }
-    match &*call.string(1)?.as_bytes() {
+    match call.string(1)? {
         b"on" => Ok(true),
         b"off" => Ok(false),
         word => {
@@ -137,15 +133,15 @@ fn is_on(call: &Call<'_>) -> Result<bool, LibraryError> {
 }
 
 fn count(
-    call: &Call<'_>,
+    call: &mut Call<'_>,
     position: usize,
     setting: &mut usize,
     range: std::ops::RangeInclusive<usize>,
-) -> Result<Value, LibraryError> {
+) -> Result<(), LibraryError> {
     if let Some(count) = call.optional_integer(position)? {
         // Redis blames the first argument, whichever is out of range.
         let out_of_range = || call.bad_argument(1, ArgumentFault::Range { min: *range.start(), max: *range.end() });
         *setting = usize::try_from(count).ok().filter(|count| range.contains(count)).ok_or_else(out_of_range)?;
     }
-    Ok(Value::Number(*setting as f64))
+    call.push(Step::Number(*setting as f64))
 }

@@ -1,16 +1,16 @@
 //! Splits JSON text into tokens. As in Redis, a zero byte ends the text, and other control characters may stand
 //! unescaped in a string.
 
-use mlua::{Lua, Value};
-
 use super::number::{is_invalid_number, read_number};
 use super::settings::Settings;
+use crate::script::libraries::call::Call;
 use crate::script::libraries::error::LibraryError;
-use crate::script::libraries::limits::{Meter, Output};
+use crate::script::libraries::limits::Output;
+use crate::script::stack::Step;
 
-pub enum Token {
+pub(crate) enum Token<'a> {
     /// A string, a number, a boolean or null.
-    Scalar(Value),
+    Scalar(Step<'a>),
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
@@ -22,9 +22,8 @@ pub enum Token {
     Malformed(&'static str),
 }
 
-pub struct Tokens<'a, 'call> {
-    lua: &'a Lua,
-    meter: &'a mut Meter<'call>,
+pub(crate) struct Tokens<'call, 'a> {
+    pub(crate) call: &'call mut Call<'a>,
     reads_invalid_numbers: bool,
     text: &'a [u8],
     /// Where the next token is looked for.
@@ -33,12 +32,12 @@ pub struct Tokens<'a, 'call> {
     token_offset: usize,
 }
 
-impl<'a, 'call> Tokens<'a, 'call> {
-    pub fn new(lua: &'a Lua, text: &'a [u8], settings: Settings, meter: &'a mut Meter<'call>) -> Self {
-        Self { lua, meter, reads_invalid_numbers: settings.decodes_invalid_numbers, text, offset: 0, token_offset: 0 }
+impl<'call, 'a> Tokens<'call, 'a> {
+    pub fn new(call: &'call mut Call<'a>, text: &'a [u8], settings: Settings) -> Self {
+        Self { call, reads_invalid_numbers: settings.decodes_invalid_numbers, text, offset: 0, token_offset: 0 }
     }
 
-    pub fn read(&mut self) -> Result<Token, LibraryError> {
+    pub fn read(&mut self) -> Result<Token<'a>, LibraryError> {
         let start = self.offset;
         self.offset += self.text[start..].iter().take_while(|byte| b" \t\n\r".contains(byte)).count();
         self.token_offset = self.offset;
@@ -53,9 +52,9 @@ impl<'a, 'call> Tokens<'a, 'call> {
             [b',', ..] => (Token::Comma, 1),
             [b'"', ..] => self.string(rest)?,
             [b'-' | b'0'..=b'9', ..] => self.number(rest)?,
-            _ if rest.starts_with(b"true") => (Token::Scalar(Value::Boolean(true)), 4),
-            _ if rest.starts_with(b"false") => (Token::Scalar(Value::Boolean(false)), 5),
-            _ if rest.starts_with(b"null") => (Token::Scalar(Value::NULL), 4),
+            _ if rest.starts_with(b"true") => (Token::Scalar(Step::Boolean(true)), 4),
+            _ if rest.starts_with(b"false") => (Token::Scalar(Step::Boolean(false)), 5),
+            _ if rest.starts_with(b"null") => (Token::Scalar(Step::Null), 4),
             _ if self.reads_invalid_numbers && is_invalid_number(rest) => self.number(rest)?,
             _ => (Token::Malformed("invalid token"), 0),
         };
@@ -63,8 +62,8 @@ impl<'a, 'call> Tokens<'a, 'call> {
         if let Token::Malformed(_) = token {
             self.token_offset = self.offset;
         }
-        self.meter.count_value()?;
-        self.meter.count_bytes(self.offset - start)?;
+        self.call.meter.count_value()?;
+        self.call.meter.count_bytes(self.offset - start)?;
         Ok(token)
     }
 
@@ -74,11 +73,11 @@ impl<'a, 'call> Tokens<'a, 'call> {
     }
 
     /// The error for `token`, the last one read, where the grammar wants something else.
-    pub fn unexpected(&self, token: &Token, expected: &'static str) -> LibraryError {
+    pub fn unexpected(&self, token: &Token<'_>, expected: &'static str) -> LibraryError {
         let found = match token {
-            Token::Scalar(Value::String(_)) => "T_STRING",
-            Token::Scalar(Value::Number(_)) => "T_NUMBER",
-            Token::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
+            Token::Scalar(Step::String(_)) => "T_STRING",
+            Token::Scalar(Step::Number(_)) => "T_NUMBER",
+            Token::Scalar(Step::Boolean(_)) => "T_BOOLEAN",
             Token::Scalar(_) => "T_NULL",
             Token::ObjectBegin => "T_OBJ_BEGIN",
             Token::ObjectEnd => "T_OBJ_END",
@@ -92,30 +91,30 @@ impl<'a, 'call> Tokens<'a, 'call> {
         LibraryError::JsonSyntax { expected, found, character: self.character() }
     }
 
-    fn number(&self, text: &[u8]) -> Result<(Token, usize), LibraryError> {
+    fn number(&mut self, text: &[u8]) -> Result<(Token<'a>, usize), LibraryError> {
         let is_allowed = self.reads_invalid_numbers || !is_invalid_number(text);
-        Ok(match read_number(self.lua, text)? {
-            Some((number, length)) if is_allowed => (Token::Scalar(Value::Number(number)), length),
+        Ok(match read_number(&mut self.call.builder.stack, text)? {
+            Some((number, length)) if is_allowed => (Token::Scalar(Step::Number(number)), length),
             _ => (Token::Malformed("invalid number"), 0),
         })
     }
 
     /// The string whose opening quote starts `text` and its length, or a fault and its offset.
-    fn string(&mut self, text: &[u8]) -> Result<(Token, usize), LibraryError> {
+    fn string(&mut self, text: &'a [u8]) -> Result<(Token<'a>, usize), LibraryError> {
         // Stays empty, and unallocated, for a string without escapes.
         let mut unescaped = Output::default();
         let mut at = 1;
         loop {
             let length = text[at..].iter().take_while(|byte| !matches!(byte, b'"' | b'\\' | 0)).count();
-            let mut plain = &text[at..at + length];
+            let plain = &text[at..at + length];
             at += length;
             let (character, length) = match &text[at..] {
                 [b'"', ..] => {
-                    if !unescaped.bytes().is_empty() {
-                        unescaped.push(plain)?;
-                        plain = unescaped.bytes();
+                    if unescaped.bytes().is_empty() {
+                        return Ok((Token::Scalar(Step::String(plain.into())), at + 1));
                     }
-                    return Ok((Token::Scalar(Value::String(self.lua.create_string(plain)?)), at + 1));
+                    unescaped.push(plain)?;
+                    return Ok((Token::Scalar(unescaped.into_step()), at + 1));
                 }
                 escape @ [b'\\', b'u', ..] => match unicode_escape(escape) {
                     Some(character_and_length) => character_and_length,
@@ -132,7 +131,7 @@ impl<'a, 'call> Tokens<'a, 'call> {
             };
             unescaped.push(plain)?;
             unescaped.push(character.encode_utf8(&mut [0; 4]).as_bytes())?;
-            self.meter.count_value()?;
+            self.call.meter.count_value()?;
             at += length;
         }
     }

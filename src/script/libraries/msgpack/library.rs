@@ -1,6 +1,6 @@
 //! The functions of `cmsgpack` and their arguments.
 
-use mlua::{Lua, LuaString, MultiValue, Table, Value};
+use mlua::{Lua, Table};
 
 use super::pack::Packer;
 use super::unpack::Unpacker;
@@ -8,6 +8,7 @@ use crate::script::libraries::call::Call;
 use crate::script::libraries::error::{ArgumentFault, LibraryError};
 use crate::script::libraries::export::Exporter;
 use crate::script::libraries::limits::{Output, VALUES_MAX};
+use crate::script::stack::Step;
 
 /// The part of the input to unpack: at most `limit` values, from byte `offset` (counted from 0).
 #[derive(PartialEq)]
@@ -41,37 +42,41 @@ pub fn library(lua: &Lua, exporter: &Exporter) -> mlua::Result<Table> {
 }
 
 /// The arguments, packed one after another.
-fn pack(call: &mut Call<'_>) -> Result<LuaString, LibraryError> {
-    if call.arguments.is_empty() {
+fn pack(call: &mut Call<'_>) -> Result<(), LibraryError> {
+    if call.argument_count() == 0 {
         return Err(call.bad_argument(0, ArgumentFault::NothingToPack));
     }
     let mut packer = Packer { output: Output::default(), meter: &mut call.meter };
-    for value in &call.arguments {
-        packer.value(value, 0)?;
+    for position in 1..=call.builder.stack.argument_count() {
+        packer.value(&call.builder.stack.argument(position)?, 0)?;
     }
-    Ok(call.lua.create_string(packer.output.bytes())?)
+    let packed = packer.output.into_step();
+    call.push(packed)
 }
 
 /// The offset at which to go on (-1 at the end of the input), followed by the values in `window`.
-fn unpack(call: &mut Call<'_>, window: Window) -> Result<MultiValue, LibraryError> {
-    // Surplus arguments would hold references that the results need.
-    call.arguments.truncate(1);
-    let input = call.string(1)?.as_bytes();
+fn unpack(call: &mut Call<'_>, window: Window) -> Result<(), LibraryError> {
+    let input = call.string(1)?;
     let (Ok(offset), Ok(limit)) = (usize::try_from(window.offset), usize::try_from(window.limit)) else {
         return Err(LibraryError::MsgpackNegativeRange { offset: window.offset, limit: window.limit });
     };
     let rest = input.get(offset..).ok_or(LibraryError::MsgpackOffset { offset, length: input.len() })?;
-    let mut unpacker = Unpacker { lua: call.lua, meter: &mut call.meter, rest };
-    let mut values = Vec::new();
-    while !unpacker.rest.is_empty() && (window == Window::WHOLE || values.len() < limit) {
-        if values.len() == VALUES_MAX {
+    if window != Window::WHOLE {
+        call.push(Step::Number(-1.0))?;
+    }
+    let mut unpacker = Unpacker { call, rest };
+    let mut count = 0;
+    while !unpacker.rest.is_empty() && (window == Window::WHOLE || count < limit) {
+        if count == VALUES_MAX {
             return Err(LibraryError::MsgpackTooManyValues);
         }
-        values.push(unpacker.value()?);
+        unpacker.value()?;
+        count += 1;
     }
-    if window != Window::WHOLE {
-        let next = if unpacker.rest.is_empty() { -1.0 } else { (input.len() - unpacker.rest.len()) as f64 };
-        values.insert(0, Value::Number(next));
+    if !unpacker.rest.is_empty() {
+        let next = input.len() - unpacker.rest.len();
+        call.push(Step::Number(next as f64))?;
+        call.push(Step::ReplaceFirst)?;
     }
-    Ok(values.into())
+    Ok(())
 }

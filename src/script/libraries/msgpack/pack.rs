@@ -1,10 +1,9 @@
 //! Writes Lua values as MessagePack, each in its shortest form.
 
-use mlua::{Table, Value};
-
 use crate::script::libraries::call::as_array_index;
 use crate::script::libraries::error::LibraryError;
 use crate::script::libraries::limits::{Meter, Output, PACK_DEPTH_MAX};
+use crate::script::stack::{Table, Value};
 
 pub struct Packer<'a, 'call> {
     pub output: Output,
@@ -13,15 +12,14 @@ pub struct Packer<'a, 'call> {
 
 impl Packer<'_, '_> {
     /// Packs a value that lies inside `depth` tables. A value that MessagePack has no type for becomes nil.
-    pub fn value(&mut self, value: &Value, depth: usize) -> Result<(), LibraryError> {
+    pub(crate) fn value(&mut self, value: &Value<'_>, depth: usize) -> Result<(), LibraryError> {
         self.meter.count_value()?;
         match value {
             Value::Boolean(boolean) => self.output.push(&[0xc2 + u8::from(*boolean)]),
-            Value::Integer(integer) => self.integer(*integer),
             Value::Number(number) => self.number(*number),
-            Value::String(string) => self.string(&string.as_bytes()),
+            Value::String(string) => self.string(string),
             Value::Table(table) if depth < PACK_DEPTH_MAX => self.table(table, depth + 1),
-            _ => self.output.push(&[0xc0]),
+            Value::Nil | Value::Null | Value::Table(_) | Value::Other(_) => self.output.push(&[0xc0]),
         }
     }
 
@@ -40,10 +38,10 @@ impl Packer<'_, '_> {
         self.tagged(tag, &integer.to_be_bytes()[8 - size..])
     }
 
-    /// Packs a number that mlua does not present as an integer. Negative zero is one of those.
     fn number(&mut self, number: f64) -> Result<(), LibraryError> {
-        if number == 0.0 {
-            self.integer(0)
+        // The cast saturates, and the largest integer rounds to 2^63, which does not fit.
+        if number as i64 as f64 == number && number < i64::MAX as f64 {
+            self.integer(number as i64)
         } else if f64::from(number as f32) == number {
             self.tagged(0xca, &(number as f32).to_be_bytes())
         } else {
@@ -62,14 +60,14 @@ impl Packer<'_, '_> {
     }
 
     /// A table whose keys are exactly 1 to n is an array, even if n is 0. Any other table is a map.
-    fn table(&mut self, table: &Table, depth: usize) -> Result<(), LibraryError> {
+    fn table(&mut self, table: &Table<'_>, depth: usize) -> Result<(), LibraryError> {
         self.meter.count_table()?;
         let (mut count, mut index_max) = (0, 0);
-        table.for_each(|key: Value, _: Value| {
+        while let Some((key, _)) = table.next_entry()? {
             count += 1;
             index_max = as_array_index(&key).unwrap_or(usize::MAX).max(index_max);
-            self.meter.count_value()
-        })?;
+            self.meter.count_value()?;
+        }
         let is_array = index_max == count;
         let (short_tag, long_tag) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
         match u8::try_from(count) {
@@ -77,10 +75,9 @@ impl Packer<'_, '_> {
             _ => self.long_header(long_tag, count)?,
         }
         if is_array {
-            return (1..=count).try_for_each(|index| self.value(&table.raw_get(index)?, depth));
+            return (1..=count).try_for_each(|index| self.value(&table.element(index)?, depth));
         }
-        for pair in table.pairs::<Value, Value>() {
-            let (key, value) = pair?;
+        while let Some((key, value)) = table.next_entry()? {
             self.value(&key, depth)?;
             self.value(&value, depth)?;
         }

@@ -1,70 +1,88 @@
 //! Reads MessagePack into Lua values. Tables grow as their elements arrive, so a false length allocates nothing.
 
-use mlua::{Lua, Table, Value};
+use smallvec::SmallVec;
 
+use crate::script::libraries::call::Call;
 use crate::script::libraries::error::LibraryError;
-use crate::script::libraries::limits::{Meter, UNPACK_DEPTH_MAX};
+use crate::script::libraries::limits::UNPACK_DEPTH_MAX;
+use crate::script::stack::Step;
 
-pub struct Unpacker<'a, 'call> {
-    pub lua: &'a Lua,
-    pub meter: &'a mut Meter<'call>,
+const EMPTY_TABLE: Step<'_> = Step::Table { elements: 0, fields: 0 };
+
+pub struct Unpacker<'call, 'a> {
+    pub call: &'call mut Call<'a>,
     /// The input that has not been read.
     pub rest: &'a [u8],
 }
 
-enum Item {
-    Complete(Value),
+enum Item<'a> {
+    Complete(Step<'a>),
     Open(OpenTable),
 }
 
-/// An array or map whose elements are still being read.
+/// An array or map on the stack whose elements are still being read.
 struct OpenTable {
-    table: Table,
     /// Elements of an array, or pairs of a map. Never 0.
     missing: usize,
     next: Expected,
 }
 
+#[derive(Clone, Copy)]
 enum Expected {
-    Element { index: usize },
+    Element {
+        index: usize,
+    },
     Key,
-    Value { key: Value },
+    /// The key lies above the map. `forbidden_key` names it if Lua allows no such key.
+    Value {
+        forbidden_key: Option<&'static str>,
+    },
 }
 
-impl<'a> Unpacker<'a, '_> {
-    pub fn value(&mut self) -> Result<Value, LibraryError> {
-        let mut open = Vec::new();
+impl<'a> Unpacker<'_, 'a> {
+    /// Pushes the next value.
+    pub fn value(&mut self) -> Result<(), LibraryError> {
+        let mut open = SmallVec::<[OpenTable; 8]>::new();
         loop {
-            self.meter.count_value()?;
-            let mut value = match self.item()? {
+            self.call.meter.count_value()?;
+            let value = match self.item()? {
                 Item::Complete(value) => value,
                 Item::Open(_) if open.len() == UNPACK_DEPTH_MAX => return Err(LibraryError::MsgpackDepth),
                 Item::Open(table) => {
+                    self.call.push(EMPTY_TABLE)?;
                     open.push(table);
                     continue;
                 }
             };
+            let mut forbidden_key = match value {
+                Step::Nil => Some("nil"),
+                Step::Number(number) if number.is_nan() => Some("NaN"),
+                _ => None,
+            };
+            self.call.push(value)?;
             // The value may be the last one of its table, and that table the last value of the next.
             loop {
-                let Some(innermost) = open.last_mut() else { return Ok(value) };
-                innermost.add(value)?;
-                let Some(complete) = open.pop_if(|innermost| innermost.missing == 0) else { break };
-                value = Value::Table(complete.table);
+                let Some(innermost) = open.last_mut() else { return Ok(()) };
+                innermost.add(self.call, forbidden_key.take())?;
+                if innermost.missing > 0 {
+                    break;
+                }
+                open.pop();
             }
         }
     }
 
-    fn item(&mut self) -> Result<Item, LibraryError> {
+    fn item(&mut self) -> Result<Item<'a>, LibraryError> {
         let [tag] = self.array()?;
-        let number = |number| Ok(Item::Complete(Value::Number(number)));
+        let number = |number| Ok(Item::Complete(Step::Number(number)));
         let first_element = Expected::Element { index: 1 };
         match tag {
             0x00..=0x7f | 0xe0..=0xff => number(tag.cast_signed().into()),
-            0x80..=0x8f => self.table(usize::from(tag & 0x0f), Expected::Key),
-            0x90..=0x9f => self.table(usize::from(tag & 0x0f), first_element),
+            0x80..=0x8f => Ok(Item::table(usize::from(tag & 0x0f), Expected::Key)),
+            0x90..=0x9f => Ok(Item::table(usize::from(tag & 0x0f), first_element)),
             0xa0..=0xbf => self.string(usize::from(tag & 0x1f)),
-            0xc0 => Ok(Item::Complete(Value::Nil)),
-            0xc2 | 0xc3 => Ok(Item::Complete(Value::Boolean(tag == 0xc3))),
+            0xc0 => Ok(Item::Complete(Step::Nil)),
+            0xc2 | 0xc3 => Ok(Item::Complete(Step::Boolean(tag == 0xc3))),
             0xca => number(f32::from_be_bytes(self.array()?).into()),
             0xcb => number(f64::from_be_bytes(self.array()?)),
             0xcc => number(u8::from_be_bytes(self.array()?).into()),
@@ -76,24 +94,16 @@ impl<'a> Unpacker<'a, '_> {
             // Redis reads unsigned 64-bit integers as signed, too.
             0xcf | 0xd3 => number(i64::from_be_bytes(self.array()?) as f64),
             0xd9..=0xdb => self.length(1 << (tag - 0xd9)).and_then(|length| self.string(length)),
-            0xdc | 0xdd => self.length(2 << (tag - 0xdc)).and_then(|count| self.table(count, first_element)),
-            0xde | 0xdf => self.length(2 << (tag - 0xde)).and_then(|count| self.table(count, Expected::Key)),
+            0xdc | 0xdd => self.length(2 << (tag - 0xdc)).map(|count| Item::table(count, first_element)),
+            0xde | 0xdf => self.length(2 << (tag - 0xde)).map(|count| Item::table(count, Expected::Key)),
             0xc1 | 0xc4..=0xc9 | 0xd4..=0xd8 => Err(LibraryError::MsgpackType),
         }
     }
 
-    fn table(&self, count: usize, next: Expected) -> Result<Item, LibraryError> {
-        let table = self.lua.create_table()?;
-        Ok(match count {
-            0 => Item::Complete(Value::Table(table)),
-            missing => Item::Open(OpenTable { table, missing, next }),
-        })
-    }
-
-    fn string(&mut self, length: usize) -> Result<Item, LibraryError> {
+    fn string(&mut self, length: usize) -> Result<Item<'a>, LibraryError> {
         let bytes = self.bytes(length)?;
-        self.meter.count_bytes(length)?;
-        Ok(Item::Complete(Value::String(self.lua.create_string(bytes)?)))
+        self.call.meter.count_bytes(length)?;
+        Ok(Item::Complete(Step::String(bytes.into())))
     }
 
     /// A big-endian length of `size` bytes.
@@ -110,22 +120,25 @@ impl<'a> Unpacker<'a, '_> {
     }
 }
 
+impl Item<'_> {
+    fn table(count: usize, next: Expected) -> Self {
+        if count == 0 { Self::Complete(EMPTY_TABLE) } else { Self::Open(OpenTable { missing: count, next }) }
+    }
+}
+
 impl OpenTable {
-    fn add(&mut self, value: Value) -> Result<(), LibraryError> {
-        match std::mem::replace(&mut self.next, Expected::Key) {
-            Expected::Element { index } => {
-                self.table.raw_seti(index, value)?;
-                self.next = Expected::Element { index: index + 1 };
-            }
+    /// Takes the value that was pushed last. `forbidden_key` names that value if it could not be a key.
+    fn add(&mut self, call: &mut Call<'_>, forbidden_key: Option<&'static str>) -> Result<(), LibraryError> {
+        let (step, next) = match self.next {
+            Expected::Element { index } => (Step::SetElement(index), Expected::Element { index: index + 1 }),
             Expected::Key => {
-                self.next = Expected::Value { key: value };
+                self.next = Expected::Value { forbidden_key };
                 return Ok(());
             }
-            Expected::Value { key: Value::Nil } => return Err(LibraryError::MsgpackKey("nil")),
-            Expected::Value { key: Value::Number(key) } if key.is_nan() => return Err(LibraryError::MsgpackKey("NaN")),
-            Expected::Value { key } => self.table.raw_set(key, value)?,
-        }
-        self.missing -= 1;
-        Ok(())
+            Expected::Value { forbidden_key: Some(key) } => return Err(LibraryError::MsgpackKey(key)),
+            Expected::Value { forbidden_key: None } => (Step::SetField, Expected::Key),
+        };
+        (self.next, self.missing) = (next, self.missing - 1);
+        call.push(step)
     }
 }

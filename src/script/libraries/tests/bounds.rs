@@ -1,4 +1,4 @@
-//! No call takes stack, references, memory or time without bound.
+//! No call takes stack, memory or time without bound.
 
 use super::harness::{LIMITS, check, run};
 use crate::script::{Limits, Scripts, Stop};
@@ -60,7 +60,7 @@ fn values_are_allowed_up_to_the_limit_and_refused_beyond() {
 }
 
 #[test]
-fn arguments_that_use_up_the_references_are_an_error() {
+fn arguments_that_fill_the_stack_are_an_error() {
     check_all(&[(
         "local refused = 0
          for count = 7950, 7995 do
@@ -72,7 +72,7 @@ fn arguments_that_use_up_the_references_are_an_error() {
 }
 
 #[test]
-fn wide_tables_and_many_copies_of_cjson_hold_no_references() {
+fn wide_tables_and_many_copies_of_cjson_hold_no_stack_slots() {
     check_all(&[
         (
             "local wide = {} for i = 1, 1e4 do wide['k' .. i] = {'v'} end
@@ -81,6 +81,36 @@ fn wide_tables_and_many_copies_of_cjson_hold_no_references() {
         ),
         ("local all = {} for i = 1, 1e4 do all[i] = cjson.new() end return all[1e4].encode(1)", "'1'"),
     ]);
+}
+
+#[test]
+fn tables_as_keys_and_values_release_their_stack_slots() {
+    check_all(&[("local wide = {} for i = 1, 1e4 do wide[{}] = {{}} end return #cmsgpack.pack(wide)", "30003")]);
+}
+
+#[test]
+fn results_are_whole_at_every_boundary_between_batches() {
+    check_all(&[(
+        r"local json = cjson.new() json.decode_array_with_array_mt(true)
+          for count = 1, 140 do
+              local text = '[' .. ('1,'):rep(count) .. '0x10,[],\34\\n\34]'
+              assert(json.encode(json.decode(text)) == text:gsub('0x10', '16'), text)
+              local packed = cmsgpack.pack({copies(count, {k = 'v'})})
+              local offset, list = cmsgpack.unpack_one(packed .. '\1')
+              assert(offset == #packed and #list == count and list[count].k == 'v', count)
+          end
+          return true",
+        "true",
+    )]);
+}
+
+#[test]
+fn garbage_is_collected_during_a_long_call() {
+    let source = "local text = '[' .. ('{},'):rep(3e4) .. '1]'
+                  collectgarbage() local garbage = {} for i = 1, 2e4 do garbage[i] = {} end garbage = nil
+                  return tostring(#cjson.decode(text))";
+    let limits = Limits { memory_bytes: 4 << 20 };
+    assert_eq!(run(&Scripts::default(), source, limits, &mut || Ok(())).as_deref(), Ok("30001"));
 }
 
 #[test]

@@ -1,10 +1,16 @@
 //! Generated values survive each encoding, and damaged encodings keep the properties of the fuzz targets. A failure
 //! names its seed, and the seeds are fixed.
 
-use mlua::{Function, Lua, LuaString, Value};
+use std::sync::Arc;
 
+use mlua::{Function, Lua, Value};
+
+use super::harness::LIMITS;
 use crate::random::simulated::Chance;
+use crate::script::host::PollOnly;
 use crate::script::libraries::{fuzzing, install};
+use crate::script::sandbox::Context;
+use crate::script::stack;
 
 /// A value that JSON and MessagePack both hold exactly.
 fn generate(lua: &Lua, chance: &mut Chance, depth: usize) -> Value {
@@ -36,15 +42,19 @@ fn is_same(a: &Value, b: &Value) -> bool {
 }
 
 fn check_round_trips(encode: &str, decode: &str, fuzz: fn(&[u8])) {
-    let lua = Lua::new();
-    install(&lua, &lua.globals()).unwrap();
+    let (lua, context) = (Lua::new(), Arc::new(Context::default()));
+    stack::install(&lua).unwrap();
+    install(&lua, &context, &lua.globals()).unwrap();
+    let call = |function: &Function, value: &Value| {
+        context.bridge.serve(&lua, LIMITS, &mut PollOnly(&mut || Ok(())), || function.call::<Value>(value)).unwrap()
+    };
     let [encode, decode] = [encode, decode].map(|name| lua.load(name).eval::<Function>().unwrap());
     for seed in 0..300 {
         let chance = &mut Chance(seed);
         let value = generate(&lua, chance, 0);
-        let encoded: LuaString = encode.call(&value).unwrap();
-        assert!(is_same(&value, &decode.call(&encoded).unwrap()), "seed {seed}");
-        let mut bytes = encoded.as_bytes().to_vec();
+        let encoded = call(&encode, &value);
+        assert!(is_same(&value, &call(&decode, &encoded)), "seed {seed}");
+        let mut bytes = encoded.as_string().unwrap().as_bytes().to_vec();
         for _ in 0..3 {
             fuzz(&bytes);
             let at = chance.below(bytes.len() as u64) as usize;
