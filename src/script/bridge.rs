@@ -35,7 +35,7 @@ thread_local! {
 /// The state that an interpreter's callbacks share. Only one thread uses it at a time.
 #[derive(Default)]
 pub struct Bridge {
-    /// § A stop is final: every place that catches errors checks it, and the interpreter is not used again.
+    /// § A stop is final: every place that catches errors checks it until the run has ended.
     stop: Mutex<Option<Stop>>,
     is_stopped: AtomicBool,
     is_resp3: AtomicBool,
@@ -139,6 +139,15 @@ impl Bridge {
 
     pub fn is_stopped(&self) -> bool {
         self.is_stopped.load(Relaxed)
+    }
+
+    /// The stop of the run that has just ended, if any. The next run starts without it.
+    pub(crate) fn take_stop(&self) -> Option<Stop> {
+        if !self.is_stopped() {
+            return None;
+        }
+        self.is_stopped.store(false, Relaxed);
+        self.stop.lock().take()
     }
 
     /// Fails if the run is stopped.

@@ -3,7 +3,7 @@
 //! An error from a Rust callback travels through Lua as an mlua userdata. § Every place that catches errors passes
 //! them through [`Failures::caught`], which raises a stop again and turns the rest into the values that Redis raises.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use mlua::{Lua, Value};
 use thiserror::Error;
@@ -48,17 +48,24 @@ pub struct Failure {
 #[derive(Default)]
 pub struct Failures {
     has_overflowed: AtomicBool,
+    caught_count: AtomicU64,
 }
 
 impl Failures {
-    /// Whether a stack has overflowed. At the stack's limit even a finalizer fails, at a point where mlua does not
+    /// Whether a stack may have overflowed. At the stack's limit even a finalizer fails, at a point where mlua does not
     /// expect an error, so the interpreter is not used again.
     pub fn has_overflowed(&self) -> bool {
         self.has_overflowed.load(Relaxed)
     }
 
+    /// How many errors have been passed to [`Self::caught`].
+    pub(crate) fn caught_count(&self) -> u64 {
+        self.caught_count.load(Relaxed)
+    }
+
     /// The value that a script sees of `error`. Fails if the script may not catch the error.
     pub fn caught(&self, lua: &Lua, bridge: &Bridge, error: Value) -> mlua::Result<Value> {
+        self.caught_count.fetch_add(1, Relaxed);
         self.visible(lua, bridge, error, "")
     }
 
@@ -88,6 +95,10 @@ impl Failures {
 
     /// `prefix` replaces a position inside `sandbox.lua`.
     fn visible(&self, lua: &Lua, bridge: &Bridge, error: Value, prefix: &str) -> mlua::Result<Value> {
+        // § Any error of a stopped run other than the stop itself may be an overflow.
+        if bridge.is_stopped() && !matches!(&error, Value::Error(error) if error.downcast_ref::<Stop>().is_some()) {
+            self.has_overflowed.store(true, Relaxed);
+        }
         bridge.check()?;
         let error = match error {
             Value::Error(error) => from_rust(lua, bridge, &error)?,

@@ -10,7 +10,7 @@ use crate::script::bridge::TICK_INSTRUCTIONS;
 use crate::script::builder::Builder;
 use crate::script::error::ScriptError;
 use crate::script::failure::Failure;
-use crate::script::host::{Host, Limits};
+use crate::script::host::{Host, Limits, Stop};
 use crate::script::program::{FunctionInfo, Library, Program, Script};
 use crate::script::sandbox::{Context, Sandbox};
 use crate::script::stack::{self, Registered, Step, Value};
@@ -78,7 +78,9 @@ impl Interpreter {
 
     /// Tidies up after a run. False if the interpreter must be dropped instead.
     pub fn make_reusable(&mut self) -> bool {
-        if self.context.bridge.is_stopped() || self.context.failures.has_overflowed() {
+        if self.context.failures.has_overflowed()
+            || self.context.bridge.take_stop().is_some_and(|stop| !self.recover(stop))
+        {
             return false;
         }
         if self.heap_bytes() > self.collected_heap_bytes * 2 + IDLE_GARBAGE_BYTES_MAX {
@@ -118,7 +120,7 @@ impl Interpreter {
         host: &mut dyn Host,
         reply: &mut Reply,
     ) -> Result<(), ScriptError> {
-        self.serve(limits, host, |this| {
+        let outcome = self.serve(limits, host, |this| {
             let function = match program {
                 Program::Script(script) => this.script_function(script)?,
                 Program::Function(library, index) => this.library_function(library, *index)?,
@@ -127,7 +129,24 @@ impl Interpreter {
                 Ok(function) => this.call(program, function, words, reply).map(Ok),
                 Err(error) => Ok(Err(error)),
             }
-        })
+        });
+        // § A library's variables outlive its calls, and a stopped call may have changed them. The next call loads the
+        // library again. Scripts have no such state.
+        if let (Err(ScriptError::Stopped(_)), Program::Function(library, _)) = (&outcome, program) {
+            self.libraries.remove(&Arc::as_ptr(library).addr());
+        }
+        outcome
+    }
+
+    /// Clears away a stopped run, which saves compiling every script again. § The next run must see nothing of it.
+    ///
+    /// False if mlua may have met an error where it expects none: if memory ran out, or if the stop overtook an error,
+    /// which may have been an overflow.
+    fn recover(&self, stop: Stop) -> bool {
+        let Context { failures, failure, .. } = &*self.context;
+        *failure.lock() = None;
+        stop != Stop::MemoryLimit
+            && self.sandbox.leave.call::<u64>(()).is_ok_and(|unsuccessful| unsuccessful == failures.caught_count())
     }
 
     fn serve<T>(
@@ -177,7 +196,9 @@ impl Interpreter {
             stack::call(&self.lua, |stack| push_call(&mut Builder::new(stack, bridge), functions, lists), read)
         })?;
         let Err(error) = outcome else { return Ok(Ok(())) };
-        bridge.check()?;
+        if bridge.is_stopped() {
+            return failures.uncaught(&self.lua, bridge, error).map(Err);
+        }
         self.sandbox.leave.call::<()>(())?;
         // Lua skips the error handler when memory runs out, and the handler itself can fail.
         let described = failure.lock().take();

@@ -114,6 +114,10 @@ end
 
 -- Catching errors. `caught` raises a stop again. ----------------------------------------------------------------------
 
+-- Protected calls and resumes that have begun and not succeeded. Each owes `caught` an error, so the engine can tell
+-- whether a stop has overtaken an error on its way there.
+local unsuccessful = 0
+
 local function pack(...)
   return { n = select("#", ...), ... }
 end
@@ -125,8 +129,10 @@ end
 -- Lua's pcall and xpcall push their status without making room for it. After some twenty results that fails an
 -- assertion in debug builds and ends the process, so they never get more than one result here.
 local function protected(...)
+  unsuccessful = unsuccessful + 1
   local is_ok, result = pcall(call_packed, ...)
   if is_ok then
+    unsuccessful = unsuccessful - 1
     return true, unpack(result, 1, result.n)
   end
   return false, result
@@ -177,9 +183,13 @@ end
 local function resume_enclosed(thread, ...)
   expect("thread", thread, 1, "resume")
   local values = pack(...)
+  unsuccessful = unsuccessful + 1
   enclose(function()
     values = pack(resume(thread, unpack(values, 1, values.n)))
   end)
+  if values[1] then
+    unsuccessful = unsuccessful - 1
+  end
   return unpack(values, 1, values.n)
 end
 
@@ -461,6 +471,7 @@ local library_globals = globals_with({}, setmetatable(library_api, strict))
 -- Scripts never see these values. Unlike nil, they let the fields keep their places in the table.
 local function leave()
   script_globals.KEYS, script_globals.ARGV = false, false
+  return unsuccessful
 end
 
 local function run_script(script, keys, args)

@@ -38,7 +38,8 @@ pub struct Sandbox {
     pub run_library: RegistryKey,
     /// The error handler for those three.
     pub(crate) uncaught: RegistryKey,
-    /// Releases the keys and arguments of a script that has not returned.
+    /// Releases the keys and arguments of a script that has not returned. Returns how many protected calls and resumes
+    /// have ever begun without succeeding.
     pub(crate) leave: Function,
     pub(crate) json_settings: SharedSettings,
     pub compiler: Compiler,

@@ -7,3 +7,4 @@ mod functions;
 mod limits;
 mod patterns;
 mod sandbox;
+mod stops;

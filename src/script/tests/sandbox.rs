@@ -4,7 +4,7 @@ use super::fake::{check, eval};
 use crate::script::{Origin, Scripts};
 
 /// Lists everything that is reachable from the globals and the metatables, with the address of each value.
-const SURVEY: &str = "
+pub const SURVEY: &str = "
     local seen, lines = {[KEYS] = true, [ARGV] = true}, {}
     local function visit(path, t)
         if type(t) ~= 'table' or seen[t] then return end
