@@ -14,6 +14,10 @@ use crate::simulation::growth::GROWTH;
 use crate::simulation::load_scripts::HOT_SLOTS;
 use crate::simulation::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
 use crate::simulation::memory_scripts::{MEMORY_RESETS, MEMORY_RESTARTS, PLAIN_MEMORY_RESTARTS};
+use crate::simulation::mixed_scripts::{
+    DEPOSED_READS, MIXED, MOVING_MIXED, PLAIN_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS,
+    UNLEASED_DEPOSED_READS,
+};
 use crate::simulation::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
 use crate::simulation::outcome_scripts::{
     BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, STALE_USERS,
@@ -27,7 +31,7 @@ use crate::simulation::world::{Later, World};
 use crate::slot::KeySlot;
 
 /// All of them; without a planted bug none finds anything.
-pub const SCRIPTS: [Scenario; 58] = [
+pub const SCRIPTS: [Scenario; 66] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -86,6 +90,14 @@ pub const SCRIPTS: [Scenario; 58] = [
     MEMORY_RESTARTS,
     PLAIN_MEMORY_RESTARTS,
     MEMORY_RESETS,
+    DEPOSED_READS,
+    MIXED,
+    MOVING_MIXED,
+    PLAIN_MIXED,
+    RACING_WATCHES,
+    STOPPED_SCRIPTS,
+    UNCOMMITTED_READS,
+    UNLEASED_DEPOSED_READS,
 ];
 
 pub const FIRST: GroupId = GroupId(1);

@@ -11,6 +11,10 @@ use crate::simulation::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTION
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::growth::GROWTH;
 use crate::simulation::memory_scripts::{MEMORY_RESETS, MEMORY_RESTARTS};
+use crate::simulation::mixed_scripts::{
+    DEPOSED_READS, MIXED, MOVING_MIXED, PLAIN_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS,
+    UNLEASED_DEPOSED_READS,
+};
 use crate::simulation::outcome_scripts::{
     BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, STALE_USERS,
 };
@@ -98,6 +102,26 @@ fn transactions_and_scripts_are_atomic_isolated_and_durable() {
 #[test]
 fn forwarded_requests_are_linearizable_and_done_at_most_once() {
     (1..=BANK_SEEDS.get()).for_each(|seed| FORWARDING.iter().for_each(|script| run_seed(seed, script.name)));
+    print();
+}
+
+#[test]
+fn mixed_pipelines_are_linearizable_and_keep_their_order() {
+    for script in [MIXED, PLAIN_MIXED, MOVING_MIXED] {
+        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
+    }
+    print();
+}
+
+#[test]
+fn scripts_and_transactions_that_only_read_see_nothing_stale_or_uncommitted() {
+    [DEPOSED_READS, UNLEASED_DEPOSED_READS, UNCOMMITTED_READS].iter().for_each(|script| run_seed(1, script.name));
+    print();
+}
+
+#[test]
+fn a_watch_misses_no_write_in_flight_and_a_stopped_script_leaves_none() {
+    [RACING_WATCHES, STOPPED_SCRIPTS].iter().for_each(|script| run_seed(1, script.name));
     print();
 }
 

@@ -198,6 +198,11 @@ impl Host for ScriptHost<'_, '_, '_> {
     }
 
     fn poll(&mut self) -> Result<(), Stop> {
+        // No time passes within a step of a simulation, so there a script has time for a hundred polls.
+        #[cfg(test)]
+        if crate::clock::simulated::clocks().is_some() {
+            self.deadline = Boottime(self.deadline.0.saturating_sub(50_000_000));
+        }
         let now = Boottime::now();
         let is_over =
             |place: &mut Place<'_, '_>| place.evaluation.is_abandoned() || place.evaluation.check_time(now).is_err();
