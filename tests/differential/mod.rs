@@ -14,6 +14,7 @@ mod cases;
 mod events;
 mod exchange;
 pub mod load;
+mod mixed;
 pub mod oracle;
 mod reply;
 mod server;
