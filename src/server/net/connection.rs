@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::FutureExt;
 use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast::{self, error::RecvError};
 
@@ -33,6 +34,9 @@ const REQUEST_COUNT_MAX: usize = 1024;
 /// Bytes read at a time; more once a client has filled this.
 const READ_BYTES_MIN: usize = 16 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
+/// While requests of at least `GATHERED_REQUEST_BYTES_MIN` keep coming, up to this much is read before they are run.
+const GATHERED_BYTES_MAX: usize = 1 << 20;
+const GATHERED_REQUEST_BYTES_MIN: usize = 1 << 10;
 const READ_BYTES_UNAUTHENTICATED: usize = 4 << 10;
 /// Replies to requests without AUTH that may wait for a full socket.
 const UNREAD_BYTES_MAX_UNAUTHENTICATED: usize = 4 << 10;
@@ -179,6 +183,7 @@ impl Connection<'_> {
                 // A peer that has shut down its sending side may still read.
                 Event::Read(Ok(0)) => return self.farewell().await,
                 Event::Read(Ok(count)) => {
+                    let count = count + self.gather();
                     self.shared.stats.count_read(count as u64);
                     let account = self.output.account();
                     // Sending more is no progress for a client that leaves its replies unread.
@@ -260,6 +265,27 @@ impl Connection<'_> {
             () = client.signalled() => Event::Signalled,
             push = notified(notifications), if has_room => Event::Notified(push),
         }
+    }
+
+    /// Reads what has arrived behind a large request, so that a pipeline of such requests shares its log entries. Returns
+    /// how many bytes that was. An error or the end of the stream shows again at the next read.
+    fn gather(&mut self) -> usize {
+        let (before, awaited) = (self.buffer.len(), self.reader.wanted());
+        if !(GATHERED_REQUEST_BYTES_MIN..=before).contains(&awaited)
+            || !(READ_BYTES_MIN..GATHERED_BYTES_MAX / 2).contains(&before)
+            || self.reservation.is_some()
+            || self.session.must_authenticate(self.shared)
+            || !self.output.account().has_room()
+            || !self.input.has_unread()
+        {
+            return 0;
+        }
+        self.buffer.reserve(GATHERED_BYTES_MAX - before);
+        while let room @ 1.. = GATHERED_BYTES_MAX - self.buffer.len()
+            && let Some(Ok(1..)) = self.input.read_buf(&mut (&mut self.buffer).limit(room)).now_or_never()
+        {}
+        self.publish_memory();
+        self.buffer.len() - before
     }
 
     /// Answers all requests that are complete.
