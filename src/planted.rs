@@ -56,6 +56,14 @@ pub enum Bug {
     ReadInsideTransaction,
     /// Plain writes get in front of transactions and scripts that were evaluated without them.
     EntryChangedAfterEvaluation,
+    /// An answer that is not logged is sent without a confirmation of the leadership.
+    UnloggedWithoutLease,
+    /// An answer that has seen an uncommitted write is sent without waiting for the log.
+    UnloggedSeesUncommitted,
+    /// A watching transaction is evaluated on top of scripts that were evaluated before its WATCH, and are still in flight.
+    WatchMissesScriptInFlight,
+    /// The writes of a stopped script stay in the scratch keyspace, which is installed.
+    StoppedWritesAreKept,
     /// A watch still counts when its replica leads again after another one has led.
     WatchOutlivesLeadership,
     /// A forwarded write whose link has broken is sent again, like a read.

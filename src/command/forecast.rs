@@ -49,7 +49,7 @@ pub(crate) struct Forecast<'a> {
 }
 
 /// Whether any op with this code amplifies.
-pub(crate) fn amplifies(code: OpCode) -> bool {
+fn amplifies(code: OpCode) -> bool {
     AMPLIFIES.get(usize::from(code.0)) == Some(&true)
 }
 

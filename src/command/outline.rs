@@ -52,6 +52,12 @@ impl<'a> Outline<'a> {
             || matches!(code, OpCode::FLUSH | OpCode::FLUSH_ALL | OpCode::FLUSH_SLOTS)
     }
 
+    /// Whether the op may give a key another access mark than a write does.
+    pub(crate) fn sets_access_marks(self) -> bool {
+        let code = self.header.code;
+        table::moves_values(code) || table::row_of(code).is_some_and(|row| matches!(row.name, "restore" | "copy"))
+    }
+
     pub(crate) fn is_flush_or_swap(self) -> bool {
         let is_swap = || table::row_of(self.header.code).is_some_and(|row| row.name == "swapdb");
         self.concerns_all_keys() && (self.header.code.is_group_wide() || is_swap())

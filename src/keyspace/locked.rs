@@ -48,9 +48,20 @@ impl Keyspace {
         position: Position,
         run: impl FnOnce(&mut LockedBuckets<'_>) -> R,
     ) -> Applied<R> {
+        self.apply_together_at(key_slots, |_| position, run)
+    }
+
+    /// The same for several ops at once. `position_of` returns the position of the last one for each index of `key_slots`.
+    #[inline(always)]
+    pub(super) fn apply_together_at<R>(
+        &self,
+        key_slots: &[KeySlot],
+        position_of: impl Fn(usize) -> Position,
+        run: impl FnOnce(&mut LockedBuckets<'_>) -> R,
+    ) -> Applied<R> {
         let mut locked = LockedBuckets { keyspace: self, key_slots, guards: SmallVec::new() };
         locked.lock();
-        if locked.guards.iter().any(|bucket| bucket.position >= position) {
+        if locked.guards.iter().enumerate().any(|(at, bucket)| bucket.position >= position_of(at)) {
             return Applied::Skipped;
         }
         if locked.guards.iter().any(|bucket| bucket.state == SlotState::Absent) {
@@ -58,8 +69,8 @@ impl Keyspace {
         }
         let result = run(&mut locked);
         let bytes_before = self.bytes.load(Relaxed);
-        for bucket in &mut locked.guards {
-            bucket.position = position;
+        for (at, bucket) in locked.guards.iter_mut().enumerate() {
+            bucket.position = position_of(at);
             self.settle(&self.cells[bucket.key_slot.index()], bucket);
         }
         drop(locked);

@@ -1,23 +1,24 @@
 //! A private copy of the keys that transactions and scripts touch, on which a leader evaluates them.
 //!
 //! The copy is a keyspace of its own, so commands run on it unchanged. A key's record is cloned into it before the first
-//! write, which takes constant time for large values too. The source is only read, and § must not change meanwhile.
+//! write, which takes constant time for large values too. The source is only read. § While a key is loaded, the
+//! source may change it only by the ops that were run on the copy.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 
 use ahash::RandomState;
-use smallvec::SmallVec;
 
 use crate::keyspace::entry::Lookup;
+use crate::keyspace::results::{Key, Results};
 use crate::keyspace::storage::{Bucket, Context, TableRef};
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{HashSecret, SlotState, Time};
 use crate::keyspace::transfer::Restored;
 use crate::slot::{KeySlot, Slot};
 
-/// Short keys take no allocation each.
-type Keys = HashSet<SmallVec<[u8; 40]>, RandomState>;
+/// Each key with the number of the last entry that has loaded it.
+type Keys = HashMap<Key, u64, RandomState>;
 
 #[derive(Debug)]
 pub struct Scratch {
@@ -25,8 +26,10 @@ pub struct Scratch {
     /// The keys that were looked up in the source, found or not. `None` stands for the whole key slot.
     loaded: BTreeMap<KeySlot, Option<Keys>>,
     has_all: bool,
-    /// What the loaded records took.
+    /// What the records took when the entry began, or when it loaded them.
     loaded_bytes: i64,
+    /// The number of the entry that is being evaluated.
+    entry: u64,
 }
 
 /// The source does not own the slot of a key that is needed.
@@ -39,7 +42,17 @@ impl Scratch {
         let (hasher, member_hasher) = (source.context.hasher.clone(), source.context.member_hasher);
         let keyspace = Keyspace::of_context(Context { hasher, member_hasher, ..Context::new(HashSecret([0; 4])) });
         Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
-        Self { keyspace, loaded: BTreeMap::new(), has_all: false, loaded_bytes: 0 }
+        Self { keyspace, loaded: BTreeMap::new(), has_all: false, loaded_bytes: 0, entry: 0 }
+    }
+
+    /// Begins the evaluation of another entry. Its number ascends, and is the index of its ops' positions.
+    pub(crate) fn begin_entry(&mut self, entry: u64) {
+        (self.entry, self.loaded_bytes) = (entry, self.keyspace.bytes().cast_signed());
+        self.keyspace.take_counts();
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.loaded.is_empty() && !self.has_all
     }
 
     /// It answers correctly only for keys that are loaded.
@@ -54,7 +67,7 @@ impl Scratch {
 
     /// Whether the key is available, and so may differ from the source's.
     pub(crate) fn holds(&self, key: &[u8]) -> bool {
-        let in_key_slot = |keys: &Option<Keys>| keys.as_ref().is_none_or(|keys| keys.contains(key));
+        let in_key_slot = |keys: &Option<Keys>| keys.as_ref().is_none_or(|keys| keys.contains_key(key));
         self.has_all || (!self.loaded.is_empty() && self.loaded.get(&KeySlot::of_key(key)).is_some_and(in_key_slot))
     }
 
@@ -62,14 +75,18 @@ impl Scratch {
     pub fn load(&mut self, source: &Keyspace, key: &[u8]) -> Result<(), NotOwned> {
         let key_slot = KeySlot::of_key(key);
         let keys =
-            self.loaded.entry(key_slot).or_insert_with(|| Some(HashSet::with_hasher(source.context.hasher.clone())));
-        let Some(keys) = keys.as_mut().filter(|keys| !self.has_all && !keys.contains(key)) else { return Ok(()) };
+            self.loaded.entry(key_slot).or_insert_with(|| Some(HashMap::with_hasher(source.context.hasher.clone())));
+        let Some(keys) = keys.as_mut().filter(|_| !self.has_all) else { return Ok(()) };
+        if let Some(entry) = keys.get_mut(key) {
+            *entry = self.entry;
+            return Ok(());
+        }
         self.loaded_bytes += copy_bucket(source, &self.keyspace, key_slot, |from, to| {
             if let Ok(index) = from.find(from.hash(key), key) {
                 Restored::Whole(from.record(index).clone()).make(to.database_mut(from.database));
             }
         })?;
-        keys.insert(SmallVec::from_slice(key));
+        keys.insert(Key::from_slice(key), self.entry);
         Ok(())
     }
 
@@ -78,7 +95,7 @@ impl Scratch {
         if self.is_whole(key_slot) {
             return Ok(());
         }
-        let keys = self.loaded.get(&key_slot).and_then(Option::as_ref).into_iter().flatten().map(|key| &**key);
+        let keys = self.loaded.get(&key_slot).and_then(Option::as_ref).into_iter().flatten().map(|(key, _)| &**key);
         self.loaded_bytes += copy_bucket(source, &self.keyspace, key_slot, |from, to| {
             to.database_mut(from.database).share_tables_of(from, keys.clone());
         })?;
@@ -98,6 +115,34 @@ impl Scratch {
         in_use.try_for_each(|key_slot| self.load_key_slot(source, key_slot))?;
         self.has_all = true;
         Ok(())
+    }
+
+    /// What this entry's ops have made of the keys. § Only if all keys were loaded one by one.
+    pub(crate) fn results(&self, has_joint_op: bool) -> Results {
+        let mut results = Results::new(&self.keyspace, has_joint_op);
+        for (key_slot, keys) in &self.loaded {
+            let keys = keys.as_ref().expect("no key slot was loaded whole");
+            self.keyspace.read(*key_slot, |bucket| {
+                if bucket.position().index == self.entry {
+                    results.add(bucket, keys.iter().filter(|(_, entry)| **entry == self.entry).map(|(key, _)| key));
+                }
+            });
+        }
+        results
+    }
+
+    /// Forgets the keys that were last loaded before `entry`. § Only if all keys were loaded one by one.
+    pub(crate) fn forget_before(&mut self, entry: u64) {
+        self.loaded.retain(|key_slot, keys| {
+            let keys = keys.as_mut().expect("no key slot was loaded whole");
+            for (key, _) in keys.extract_if(|_, loaded| *loaded < entry) {
+                self.keyspace.change(*key_slot, |outer| {
+                    outer.for_each_database(|bucket| Restored::Removed(&key).make(bucket));
+                });
+            }
+            !keys.is_empty()
+        });
+        self.keyspace.reclaim(usize::MAX);
     }
 
     /// Forgets all keys, frees what only the copy held, and adds its hits and misses to those of `source`.

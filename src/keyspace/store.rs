@@ -32,7 +32,7 @@ pub struct Keyspace {
     /// The op under way holds its locks for milliseconds; see `locked.rs`.
     pub(super) is_in_bulk_write: AtomicBool,
     pub(super) is_expiry_suspended: AtomicBool,
-    computed_bytes: AtomicU64,
+    pub(super) computed_bytes: AtomicU64,
 }
 
 /// A bucket with what can be asked about it without its lock.

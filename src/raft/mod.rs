@@ -69,8 +69,8 @@ pub use log::{SimulatedLog, SimulatedWriter};
 pub use memory::MemoryAccounts;
 pub(crate) use offline::{GroupCopy, Salvage, SalvageError, salvage_directories};
 pub(crate) use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, TICKET_LEVEL};
-pub(crate) use proposal::FollowFence;
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation};
+pub(crate) use proposal::{FollowFence, Reach};
 pub use replication::{
     AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
     PeerInbox, Question, ReplicaReport, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, UserFailure,

@@ -52,6 +52,7 @@ mod packaged_configs;
 mod passwords;
 mod peer_auth;
 mod persistence_requests;
+mod pipeline_commits;
 mod plain_keyspace;
 mod plain_load;
 mod plain_pushes;

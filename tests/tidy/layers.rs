@@ -80,6 +80,7 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "outline",
             "feed",
             "request",
+            "futile",
             "forecast",
             "op",
             "growth",

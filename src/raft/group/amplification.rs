@@ -54,7 +54,7 @@ impl Proposer {
         (free_bytes / FREE_PART / memory.replica_count().max(1) as u64).max(memory.limit_bytes() / UNANNOUNCED_PART)
     }
 
-    /// What transactions and scripts may add now, with no entry in flight.
+    /// What transactions and scripts may add now. Entries in flight add little, or they were waited for (`room.rs`).
     pub(super) fn allowance(&self) -> Allowance {
         let (memory, limit_bytes) = (&self.evictor.memory, self.evictor.memory.limit_bytes());
         if limit_bytes == 0 {

@@ -2,13 +2,16 @@
 //!
 //! § The entry is applied to exactly the data that its evaluation saw:
 //!
-//! * The evaluation begins when every earlier entry of this leadership has been applied.
+//! * The evaluation begins when every earlier entry of this leadership has been applied, or else sees exactly what those
+//!   entries will leave (`overlay.rs`).
 //! * Only this proposer adds ops to the log, and it proposes nothing meanwhile.
 //! * The entry is proposed under the leadership that evaluated it, or not at all.
 //! * Its stamp is fixed first, and nothing is put in front of the evaluated ops or dropped from them afterwards.
 //!
 //! A transaction that needs no evaluation is only *planned*. Its ops follow the evaluated ones. § The first three rules
 //! hold for it too, so the group still owns all its slots when they are applied, and no part of it is left out.
+//!
+//! A chunk that needs no entry is answered at once. If none needs one, nothing is proposed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,19 +19,23 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::command::growth_bytes;
 use crate::command::op::{self, EntryFacts};
-use crate::keyspace::Scratch;
+use crate::command::{Outline, growth_bytes};
+use crate::keyspace::{Scratch, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::Protocol;
 use crate::raft::batch::{BATCH_BYTES_MAX, BatchKind};
 use crate::raft::blocking::blocking;
+use crate::raft::group::handle::Group;
 use crate::raft::group::proposer::{Leadership, Proposer};
-use crate::raft::proposal::{Allowance, Chunk, Evaluation, Lent, Submission, reroute};
+use crate::raft::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lent, Submission, reroute};
 use crate::raft::state_machine::GroupState;
+use crate::slot::KeySlot;
 
 /// More requests than this go to another thread at once: they share the cost of getting there.
-const BRIEF_BYTES_MAX: usize = 32 << 10;
+const BRIEF_BYTES_MAX: usize = 128 << 10;
+/// A larger chunk of plain writes pays for an entry of its own.
+const SHARED_BYTES_MAX: usize = 4 << 10;
 /// For so long after a brief evaluation has run long, none is tried. This bounds the share of work that is done twice.
 const BRIEF_PAUSE: Duration = Duration::from_millis(100);
 
@@ -41,6 +48,8 @@ struct Evaluated {
     ops: Chunk,
     growth_bytes: u64,
     done: Vec<Submission>,
+    /// Those that need no entry, with their cues.
+    unlogged: Vec<(Submission, Vec<Cue>)>,
     /// Those for which the entry had no room.
     left: Vec<Submission>,
     has_run_long: bool,
@@ -53,11 +62,23 @@ struct Job {
     ops: Chunk,
     requests: Vec<Submission>,
     allowance: Allowance,
+    /// See `overlay.rs`.
+    blocked: Vec<KeySlot>,
+}
+
+impl Group {
+    /// Whether the answers of an `Unlogged` chunk are true. § They are if the leadership that evaluated them is confirmed
+    /// afterwards, by its lease or a ReadIndex, since no other leader can have acknowledged a write before that.
+    pub(crate) async fn confirms_unlogged(&self, leadership: (u64, u64)) -> bool {
+        let is_leased = self.lease().is_some_and(|lease| lease.confirm());
+        planted::is(Bug::UnloggedWithoutLease)
+            || ((is_leased || Box::pin(self.read_past_lease()).await.is_ok()) && self.leadership() == Some(leadership))
+    }
 }
 
 impl Proposer {
-    /// Takes the transactions and scripts out of `submissions` and proposes an entry for them. The plain writes that
-    /// remain are to follow in an entry of their own. False if the leadership has ended or is being handed over.
+    /// Takes the transactions and scripts out of `submissions` and proposes an entry for them, which small plain
+    /// writes share. The chunks that remain are to follow in an entry of their own. False if the leadership has ended or is being handed over.
     pub(super) async fn propose_evaluated(
         &mut self,
         leadership: &Leadership,
@@ -71,20 +92,41 @@ impl Proposer {
             return false;
         };
         let formed = self.form_isolated(leadership, evictions.chunk.take(), requests).await;
+        let Some((entry, Evaluated { ops, growth_bytes, done: mut parts, unlogged, left, .. })) = formed else {
+            return false;
+        };
+        left.into_iter().for_each(|submission| self.put_back(submission));
+        self.answer_unlogged(leadership, entry, unlogged);
+        self.overlay.end_entry(&leadership.window, entry.seq, ops.op_bytes().len());
+        if parts.is_empty() && ops.is_empty() {
+            return true;
+        }
         if self.evictor.memory.limit_bytes() > 0 || evictions.bytes > 0 {
-            let growth_bytes = formed.as_ref().map_or(0, |(_, evaluated)| evaluated.growth_bytes);
             self.evictor.proposed(evictions, growth_bytes);
             self.room.note_unannounced(growth_bytes);
         }
-        let Some((entry, Evaluated { ops, done: mut parts, left, .. })) = formed else { return false };
-        left.into_iter().for_each(|submission| self.put_back(submission));
         parts.insert(0, Submission::unanswered(ops));
+        // With a memory limit, plain writes need room of their own.
+        if !self.keeps_memory_limit() && !planted::is(Bug::EntryChangedAfterEvaluation) {
+            parts.extend(submissions.extract_if(.., |submission| may_follow_evaluated(&submission.chunk)));
+        }
         self.add_attempts(leadership, &mut parts);
         if planted::is(Bug::EntryChangedAfterEvaluation) {
             parts.splice(..0, submissions.drain(..));
         }
         self.propose_as(leadership, (BatchKind::Isolated, entry), parts, in_vain).await;
         true
+    }
+
+    /// § The cues are reported before another entry is applied, so a tracking client hears of every later change.
+    fn answer_unlogged(&self, leadership: &Leadership, entry: EntryFacts, unlogged: Vec<(Submission, Vec<Cue>)>) {
+        let (state, time) = (&self.state, Time::new(entry.stamp, entry.stamp));
+        let leadership = (leadership.leader.term, leadership.leader.node_id);
+        for (submission, cues) in unlogged {
+            cues.into_iter().for_each(|cue| state.reporter.report_cue(cue, &state.keyspace, time));
+            // The connection may be gone.
+            let _ = submission.outcome.send(ChunkOutcome::Unlogged { leadership });
+        }
     }
 
     /// False if the leadership has ended or is being handed over.
@@ -108,19 +150,25 @@ impl Proposer {
         evictions: Option<Chunk>,
         mut requests: Vec<Submission>,
     ) -> Option<(EntryFacts, Evaluated)> {
-        if !self.await_applied(leadership).await {
+        let (state, is_brief) = (self.state.clone(), self.may_be_brief(&requests));
+        // Long entries are applied on another thread, which holds the turn.
+        let turn = state.apply_turn.try_acquire().ok().filter(|_| is_brief && evictions.is_none());
+        let overlap =
+            turn.and_then(|turn| Some((turn, self.overlay.blocked_key_slots(&leadership.window, &requests)?)));
+        if overlap.is_none() && !self.await_applied(leadership).await {
             reroute(requests);
             return None;
         }
+        let (_turn, blocked) = overlap.unzip();
+        self.overlay.begin_entry(&leadership.window, &state.keyspace);
         let entry = self.next_entry();
         let ops = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
         let planned: Vec<_> = requests.extract_if(.., |submission| !submission.chunk.is_evaluated()).collect();
-        let job = Job { entry, ops, requests, allowance: self.allowance() };
+        let job = Job { entry, ops, requests, allowance: self.allowance(), blocked: blocked.unwrap_or_default() };
         let evaluated = if job.requests.is_empty() {
-            Some(Evaluated { ops: job.ops, growth_bytes: 0, done: job.requests, left: Vec::new(), has_run_long: false })
-        } else if self.may_be_brief(&job.requests)
-            && let Some(scratch) = &mut self.scratch
-        {
+            let (done, unlogged, left) = Default::default();
+            Some(Evaluated { ops: job.ops, growth_bytes: 0, done, unlogged, left, has_run_long: false })
+        } else if is_brief && let Some(scratch) = &mut self.overlay.scratch {
             let evaluated = job.run(&self.state, scratch, None);
             self.brief_from = evaluated.has_run_long.then(|| Instant::now() + BRIEF_PAUSE);
             Some(evaluated)
@@ -141,15 +189,18 @@ impl Proposer {
         if crate::clock::simulated::clocks().is_some() && crate::random::draw_u64().is_multiple_of(2) {
             return false;
         }
-        self.brief_from.is_none_or(|from| from <= Instant::now())
-            && requests.iter().all(|submission| submission.chunk.may_be_brief())
-            && requests.iter().map(|submission| submission.chunk.bytes()).sum::<usize>() <= BRIEF_BYTES_MAX
+        let mut evaluated = requests.iter().filter(|submission| submission.chunk.is_evaluated()).peekable();
+        evaluated.peek().is_none()
+            || (self.overlay.scratch.is_some()
+                && self.brief_from.is_none_or(|from| from <= Instant::now())
+                && evaluated.clone().all(|submission| submission.chunk.may_be_brief())
+                && evaluated.map(|submission| submission.chunk.bytes()).sum::<usize>() <= BRIEF_BYTES_MAX)
     }
 
     /// § Long work runs on another thread, since this one answers heartbeats. If the leadership ends or is handed over, a
     /// running script is stopped, the requests are routed again, and the result is `None`.
     async fn evaluate_elsewhere(&mut self, job: Job) -> Option<Evaluated> {
-        let (state, scratch, abandon) = (self.state.clone(), self.scratch.take(), Abandon::default());
+        let (state, scratch, abandon) = (self.state.clone(), self.overlay.scratch.take(), Abandon::default());
         let is_abandoned = abandon.0.clone();
         let mut work = std::pin::pin!(blocking(move || {
             let mut scratch = scratch.unwrap_or_else(|| Box::new(Scratch::new(&state.keyspace)));
@@ -166,11 +217,12 @@ impl Proposer {
         };
         // Blocking work fails only when the process is ending.
         let (scratch, evaluated) = result.ok()?;
-        self.scratch = Some(scratch);
+        self.overlay.scratch = Some(scratch);
         if is_wanted {
             return Some(evaluated);
         }
-        reroute(evaluated.done.into_iter().chain(evaluated.left));
+        let unlogged = evaluated.unlogged.into_iter().map(|(submission, _)| submission);
+        reroute(evaluated.done.into_iter().chain(unlogged).chain(evaluated.left));
         None
     }
 
@@ -194,25 +246,36 @@ impl Proposer {
     }
 }
 
+/// Whether a plain chunk may share the entry. § A read would find its bucket busy, and a flush or a step of a slot move
+/// would make all buckets so.
+fn may_follow_evaluated(chunk: &Chunk) -> bool {
+    chunk.bytes() <= SHARED_BYTES_MAX
+        && !chunk.items.iter().any(|item| matches!(item, Item::Read { .. }))
+        && Outline::all(chunk.op_bytes()).all(|op| !op.concerns_all_keys() && !op.header.code.is_group_wide())
+}
+
 impl Job {
     /// Without `is_abandoned` the evaluation is a brief one, which nothing can interrupt.
     fn run(self, state: &GroupState, scratch: &mut Scratch, is_abandoned: Option<&AtomicBool>) -> Evaluated {
         let (GroupState { keyspace: source, watches, .. }, never) = (state, AtomicBool::new(false));
         let (is_brief, is_abandoned) = (is_abandoned.is_none(), is_abandoned.unwrap_or(&never));
-        let lent = Lent { source, watches, scratch, is_abandoned, allowance: self.allowance, is_brief };
+        let (applied, blocked) = (state.stamp(), &self.blocked[..]);
+        let lent =
+            Lent { source, watches, scratch, applied, blocked, is_abandoned, allowance: self.allowance, is_brief };
         let mut evaluation = Evaluation::new(lent, self.entry, self.ops);
-        let (mut done, mut left) = (Vec::with_capacity(self.requests.len() + 1), Vec::new());
+        let (mut done, mut unlogged, mut left) = (Vec::with_capacity(self.requests.len() + 1), Vec::new(), Vec::new());
         for mut submission in self.requests.into_iter().filter(|submission| !submission.is_abandoned()) {
-            if !done.is_empty() && evaluation.is_full() {
+            if done.len() + unlogged.len() > 0 && evaluation.is_full() {
                 left.push(submission);
+            } else if let Some(cues) = submission.chunk.evaluate(&mut evaluation) {
+                unlogged.push((submission, cues));
             } else {
-                submission.chunk.evaluate(&mut evaluation);
                 done.push(submission);
             }
         }
         let has_run_long = evaluation.has_run_long();
         let (ops, growth_bytes) = evaluation.finish();
-        Evaluated { ops, growth_bytes, done, left, has_run_long }
+        Evaluated { ops, growth_bytes, done, unlogged, left, has_run_long }
     }
 }
 

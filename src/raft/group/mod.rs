@@ -5,7 +5,7 @@
 //! closes the lease and the proposer's intake) and `maintenance` (expiry, snapshots, log purging). `election` reports
 //! who leads, `leader_transfer` picks the next leader, `membership` changes voters and learners, and `retention` frees
 //! log segments and directories. `room` keeps the proposer's entries within the memory limit, and `evaluating`
-//! forms those of transactions and scripts. `waiting` and `watching` serve blocking commands and WATCH. `meta` is the
+//! forms those of transactions and scripts, with `overlay` on top of entries in flight. `waiting` and `watching` serve blocking commands and WATCH. `meta` is the
 //! group that holds the topology. `replica_reads` and `read_rounds` let a follower answer reads. `trimming` purges a
 //! log that is kept in memory. `liveness` decides whether the deadlines of requests run. `inquiry` tells what has
 //! become of a forwarded call.
@@ -38,6 +38,7 @@ mod maintenance;
 pub mod membership;
 pub mod meta;
 mod moves;
+mod overlay;
 mod proposer;
 mod read_rounds;
 mod replica;

@@ -82,7 +82,10 @@ impl Group {
         chunk.push_move(slot, op, page);
         match self.submit(chunk).await {
             ChunkOutcome::Replied { .. } => Ok(()),
-            ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Reroute | ChunkOutcome::Unknown => Err(NoLeader),
+            ChunkOutcome::FoundNothing { .. }
+            | ChunkOutcome::Unlogged { .. }
+            | ChunkOutcome::Reroute
+            | ChunkOutcome::Unknown => Err(NoLeader),
         }
     }
 }

@@ -1,9 +1,9 @@
-//! The proposer: packs whatever chunks wait into one entry. Hot path.
+//! The proposer: packs the chunks that wait into one entry. Hot path.
 //!
-//! While an entry is in flight the next one forms; only a full one follows at once. Smaller entries in flight beside each other would cost
-//! each of them its own message, fsync and round through three nodes (Nagle's rule, RFC 896, for entries). After an entry, the next
-//! waits a moment for the clients it answered, if they are of the kind that comes back: see `raft/proposal/group_commit.rs`. A chunk is never split
-//! over two entries, so its outcome is one.
+//! While an entry is in flight the next one forms, because each entry costs a message and a sync on every replica. A full
+//! entry follows at once, and a smaller one only while the worker has time to spare (`raft/proposal/cadence.rs`). After
+//! an entry, the next waits a moment for the clients that it answered, if they usually come back
+//! (`raft/proposal/group_commit.rs`). A chunk is never split over two entries, so it has one outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,18 +15,19 @@ use tokio::time::Instant;
 
 use crate::clock::{Boottime, Timestamp};
 use crate::command::op::EntryFacts;
-use crate::keyspace::{Scratch, Time};
+use crate::keyspace::Time;
 use crate::planted::{self, Bug};
 use crate::raft::batch::{self, BATCH_BYTES_MAX, BatchHeader, BatchKind};
+use crate::raft::group::overlay::Overlay;
 use crate::raft::group::room::RoomState;
-use crate::raft::log::Space;
+use crate::raft::log::{GroupLog, Space};
 use crate::raft::memory::Evictor;
 use crate::raft::outcomes::{TICKET_LEVEL, ballot_of};
-use crate::raft::proposal::{Cohorts, Cycle, PendingEntry, Submission, Window, reroute};
+use crate::raft::proposal::{Cadence, Cohorts, Cycle, InFlight, PendingEntry, Submission, Window, reroute};
 use crate::raft::state_machine::{GroupRaft, GroupState};
 use crate::raft::types::{Batch, Completion, LeaderId};
 
-/// Full entries in flight per leadership. More would only make batches smaller.
+/// Entries in flight per leadership. More would only make batches smaller.
 const WINDOW_ENTRIES: usize = 4;
 /// Bytes in flight beyond which no other entry follows. A follower of release 0.2 answers a heartbeat only when the
 /// entries before it are on the disk, so more would end leases during an upgrade.
@@ -70,8 +71,7 @@ pub struct Proposer {
     pub intake: watch::Receiver<Intake>,
     pub(super) evictor: Evictor,
     pub(super) room: RoomState,
-    /// Made for the first transaction or script.
-    pub(super) scratch: Option<Box<Scratch>>,
+    pub(super) overlay: Overlay,
     /// No evaluation is brief before this time, since one has run long.
     pub(super) brief_from: Option<Instant>,
     /// An entry with a FOLLOW op may be in flight.
@@ -83,6 +83,7 @@ pub struct Proposer {
     stamp: Timestamp,
     forming: Forming,
     cohorts: Cohorts,
+    cadence: Cadence,
 }
 
 /// The next entry.
@@ -118,8 +119,8 @@ enum Verdict {
         leadership: Arc<Leadership>,
         in_vain: bool,
     },
-    /// When a place of the window is freed.
-    Freed(Arc<Leadership>),
+    /// When a place of the window is freed, or else at this time.
+    Freed(Arc<Leadership>, Option<Instant>),
     At(Instant),
     /// When a transfer has ended.
     Resumed,
@@ -148,7 +149,7 @@ async fn await_alarm(state: &GroupState) {
 impl Proposer {
     pub fn new(
         state: Arc<GroupState>,
-        raft: GroupRaft,
+        (raft, log): (GroupRaft, GroupLog),
         queue: mpsc::Receiver<Submission>,
         intake: watch::Receiver<Intake>,
         space: Arc<Space>,
@@ -156,7 +157,7 @@ impl Proposer {
         evictor: Evictor,
     ) -> Self {
         let (forming, cohorts, room) = (Forming::default(), Cohorts::default(), RoomState::default());
-        let (stamp, scratch, brief_from) = (Timestamp(i64::MIN), None, None);
+        let (stamp, overlay, brief_from) = (Timestamp(i64::MIN), Overlay::new(log), None);
         Self {
             state,
             raft,
@@ -164,7 +165,7 @@ impl Proposer {
             intake,
             evictor,
             room,
-            scratch,
+            overlay,
             brief_from,
             space,
             cycle,
@@ -173,12 +174,14 @@ impl Proposer {
             stamp,
             forming,
             cohorts,
+            cadence: Cadence::default(),
         }
     }
 
     /// Runs until the group's handle is dropped or the intake's owner is.
     pub async fn run(mut self) {
         loop {
+            self.overlay.forget_applied(&self.state.keyspace);
             tokio::select! {
                 biased;
                 // The last entry has left requests for this one.
@@ -192,6 +195,7 @@ impl Proposer {
                 () = await_alarm(&self.state) => (),
                 // The next entry may hold evictions alone.
                 () = self.evictor.account.pressed.notified() => (),
+                () = self.overlay.shrinks() => continue,
             }
             self.take_waiting();
             if !self.forming.is_full() {
@@ -281,13 +285,20 @@ impl Proposer {
             match &verdict {
                 Verdict::Now { leadership, in_vain } => return Some((leadership.clone(), *in_vain)),
                 Verdict::Never => return None,
-                Verdict::At(deadline) if timer.deadline() != *deadline => timer.as_mut().reset(*deadline),
-                Verdict::At(_) | Verdict::Freed(_) | Verdict::Resumed => (),
+                Verdict::At(deadline) | Verdict::Freed(_, Some(deadline)) if timer.deadline() != *deadline => {
+                    timer.as_mut().reset(*deadline);
+                }
+                Verdict::At(_) | Verdict::Freed(..) | Verdict::Resumed => (),
             }
             let allowed = async {
                 match &verdict {
                     Verdict::At(_) => timer.as_mut().await,
-                    Verdict::Freed(leadership) => leadership.window.freed().await,
+                    Verdict::Freed(leadership, None) => leadership.window.freed().await,
+                    Verdict::Freed(leadership, Some(_)) => tokio::select! {
+                        biased;
+                        () = leadership.window.freed() => (),
+                        () = timer.as_mut() => (),
+                    },
                     Verdict::Resumed | Verdict::Now { .. } | Verdict::Never => std::future::pending().await,
                 }
             };
@@ -308,11 +319,16 @@ impl Proposer {
             Intake::Open(leadership) => leadership.clone(),
         };
         let (in_flight, bytes) = leadership.window.in_flight();
-        if self.forming.is_full() && in_flight < WINDOW_ENTRIES && bytes < WINDOW_BYTES {
+        let has_room = in_flight < WINDOW_ENTRIES && bytes < WINDOW_BYTES;
+        if self.forming.is_full() && has_room {
             return Verdict::Now { leadership, in_vain: false };
         }
         if in_flight > 0 {
-            return Verdict::Freed(leadership);
+            let may_follow = has_room && !self.forming.submissions.is_empty();
+            return match may_follow.then(|| self.cadence.next_entry_at(&leadership.window)).flatten() {
+                Some(at) if at <= Instant::now() => Verdict::Now { leadership, in_vain: false },
+                at => Verdict::Freed(leadership, at),
+            };
         }
         let Some(answered) = leadership.window.empty_since().filter(|_| self.cohorts.is_awaited()) else {
             return Verdict::Now { leadership, in_vain: false };
@@ -349,9 +365,14 @@ impl Proposer {
         self.state.metrics.ops.increment(u64::from(count));
         let durable = submissions.iter().any(|submission| submission.chunk.durable);
         let header = BatchHeader { level, kind, count, stamp, origin, seq, durable };
+        let evaluated_bytes = self.overlay.note_proposal(&leadership.window);
+        let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());
         let batch = encode(&header, &mut submissions);
+        let (_, ops) = batch::decode(&batch).expect("it was just encoded");
+        self.state.progress.set_eager(self.cadence.has_time_to_spare());
         self.state.metrics.batch_bytes.record(batch.0.len() as f64);
-        let place = (leadership.window.enter(batch.0.len()), self.cycle.enter(self.state.id));
+        let in_flight = InFlight { seq, bytes: batch.0.len(), ops, evaluated_bytes, has_attempts };
+        let place = (leadership.window.enter(in_flight), self.cycle.enter(self.state.id));
         let proposed = std::time::Instant::now();
         self.state.pending.push(PendingEntry { leader, seq, submissions, _place: place, proposed });
         let state = self.state.clone();

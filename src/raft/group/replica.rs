@@ -203,7 +203,7 @@ impl Replica {
         let handle = Arc::new(Group {
             state: state.clone(),
             raft: raft.clone(),
-            log,
+            log: log.clone(),
             queue,
             transfers,
             leads: leads_seen,
@@ -219,7 +219,7 @@ impl Replica {
         let mut tasks = JoinSet::new();
         let evictor = Evictor::new(seed.memory.clone(), account);
         let (space, cycle) = (seed.space.clone(), seed.cycle.clone());
-        let proposer = Proposer::new(state.clone(), raft.clone(), queued, intake_seen, space, cycle, evictor);
+        let proposer = Proposer::new(state.clone(), (raft.clone(), log), queued, intake_seen, space, cycle, evictor);
         tasks.spawn_on(proposer.run(), runtime);
         let leadership = LeadershipTask {
             state,

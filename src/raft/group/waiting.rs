@@ -28,6 +28,14 @@ impl Group {
         self.state.waiters.awaited_keys()
     }
 
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.state.waiters.is_in_use()
+    }
+
+    pub(crate) fn is_awaited(&self, key: &[u8]) -> bool {
+        self.state.waiters.is_awaited(key)
+    }
+
     /// Makes the first attempt, and returns when it has an outcome or has registered the waiter.
     pub async fn begin_waiting(&self, request: BlockingRequest) -> Result<Waiting<'_>, WireError> {
         self.begin_waiting_for(request, None).await

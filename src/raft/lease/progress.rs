@@ -6,7 +6,7 @@
 //! [`Progress::begun`] of the leader, which covers that value too.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -24,6 +24,8 @@ pub struct Progress {
     /// On a leader: the last entry that reads at each follower wait for.
     awaited: Mutex<BTreeMap<ReplicaId, u64>>,
     awaited_changed: Notify,
+    /// On a leader with time to spare: every follower is sent each entry at once.
+    is_eager: AtomicBool,
     #[cfg(test)]
     pub delay_ms: AtomicU64,
 }
@@ -51,6 +53,14 @@ impl Progress {
     /// read, and are acknowledged, before its last op has run.
     pub fn begun(&self) -> Option<LogId> {
         self.entries.lock().begun
+    }
+
+    pub fn set_eager(&self, is_eager: bool) {
+        self.is_eager.store(is_eager, Ordering::Relaxed);
+    }
+
+    pub fn is_eager(&self) -> bool {
+        self.is_eager.load(Ordering::Relaxed)
     }
 
     pub fn applied(&self) -> Option<LogId> {

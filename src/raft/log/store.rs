@@ -65,6 +65,11 @@ impl Debug for GroupLog {
 }
 
 impl GroupLog {
+    /// How many entries with a batch have been appended since the log was opened.
+    pub(in crate::raft) fn batch_count(&self) -> u64 {
+        self.tail.lock().batch_count
+    }
+
     pub fn vote(&self) -> Option<Vote> {
         self.tail.lock().vote
     }

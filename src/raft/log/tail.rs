@@ -46,6 +46,8 @@ pub struct Tail {
     is_active: bool,
     /// A rewrite of all entries (`GroupLog::write_again`) is queued.
     pub is_written_again: bool,
+    /// How many entries with a batch have been pushed.
+    pub batch_count: u64,
 }
 
 /// An entry, with the running total of bytes through it, so that the size of any range is one subtraction.
@@ -156,6 +158,7 @@ impl Tail {
             Some(_) | None => (),
         }
         let end = self.end() + KEPT_OVERHEAD_BYTES + payload(&entry).len() as u64;
+        self.batch_count += u64::from(matches!(entry.payload, openraft::EntryPayload::Normal(_)));
         let kept = Kept { held: Held::queued(entry), end };
         self.memory_bytes += kept.held.memory_bytes();
         self.is_active = true;

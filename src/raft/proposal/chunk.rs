@@ -1,12 +1,14 @@
 //! A chunk: a run of one connection's commands for one group, proposed together and answered together. Hot path.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 
 use crate::clock::Timestamp;
 use crate::cluster::FIRST_LEVEL;
 use crate::command::op::{self, OpWriter};
 use crate::command::{Job, OpCode, Outline, Row, Target, WireError};
-use crate::keyspace::Marking;
+use crate::keyspace::{Marking, Results};
 use crate::protocol::{Args, OwnedArgs, Protocol, Replies};
 use crate::raft::batch;
 use crate::raft::outcomes::{Awaited, CallTicket};
@@ -62,6 +64,8 @@ pub struct Chunk {
     pub(in crate::raft) awaited: Option<Box<Awaited>>,
     pub(in crate::raft) mark: Option<Box<Mark>>,
     pub(in crate::raft) fence: Option<Box<FollowFence>>,
+    /// What its ops have made of the keys in their evaluation, if that may be installed.
+    pub(in crate::raft) results: Option<Box<Results>>,
     pub(in crate::raft) op_count: u32,
     pub(in crate::raft) items: Vec<Item>,
     /// Its entry is synced in every mode.
@@ -96,9 +100,21 @@ pub(crate) enum FollowFence {
 /// What the proposer does for a chunk of transactions and scripts.
 enum Requests {
     /// Runs them, and sends their replies back by a way of its own.
-    Evaluate { run: Box<dyn FnOnce(&mut Evaluation<'_>) + Send + Sync>, may_be_brief: bool },
+    Evaluate {
+        run: Box<dyn FnOnce(&mut Evaluation<'_>) + Send + Sync>,
+        may_be_brief: bool,
+        reach: Option<Arc<dyn Reach>>,
+    },
     /// Adds their ops to the chunk, as of the entry's stamp. False if they have to be evaluated after all.
     Plan(Plan),
+}
+
+/// What the requests of a chunk name, which the proposer asks before it evaluates them on top of entries in flight.
+pub(crate) trait Reach: Send + Sync {
+    fn has_watches(&self) -> bool;
+
+    /// Whether a key that they declare has one of these key slots, which are in ascending order.
+    fn names_any(&self, key_slots: &[KeySlot]) -> bool;
 }
 
 type Plan = Box<dyn FnOnce(&mut Chunk, Timestamp) -> bool + Send + Sync>;
@@ -121,6 +137,9 @@ pub enum ChunkOutcome {
     Unknown,
     /// Only for a waiter that has withdrawn: its attempts have found nothing.
     FoundNothing { timeout_reply: BytesMut },
+    /// Only for the server's own scripts and transactions: they have changed nothing, and were evaluated without an entry
+    /// under this term and replica. § Their answers are true only once that leadership is confirmed.
+    Unlogged { leadership: (u64, u64) },
 }
 
 /// A read that rode along and took its values at its turn, but is long to compute: the connection does it.
@@ -149,6 +168,7 @@ impl Chunk {
             awaited: None,
             mark: None,
             fence: None,
+            results: None,
             op_count: 0,
             items: Vec::new(),
             durable: false,
@@ -170,13 +190,14 @@ impl Chunk {
         bytes: usize,
         evaluate: impl FnOnce(&mut Evaluation<'_>) + Send + Sync + 'static,
     ) -> Result<Self, WireError> {
-        self.with_requests(bytes, Requests::Evaluate { run: Box::new(evaluate), may_be_brief: false })
+        self.with_requests(bytes, Requests::Evaluate { run: Box::new(evaluate), may_be_brief: false, reach: None })
     }
 
-    /// Lets the proposer try the evaluation on its own thread. The requests then have to keep to that evaluation's budget.
-    pub(crate) fn allow_brief_evaluation(&mut self) {
-        if let Some(Requests::Evaluate { may_be_brief, .. }) = &mut self.requests {
-            *may_be_brief = true;
+    /// Says what the requests to be evaluated name, and allows the outcome `Unlogged`. With `is_brief` the proposer may try
+    /// the evaluation on its own thread, and the requests then have to keep to that evaluation's budget.
+    pub(crate) fn describe_requests(&mut self, named: Arc<dyn Reach>, is_brief: bool) {
+        if let Some(Requests::Evaluate { may_be_brief, reach, .. }) = &mut self.requests {
+            (*may_be_brief, *reach) = (is_brief, Some(named));
         }
     }
 
@@ -211,16 +232,22 @@ impl Chunk {
         matches!(self.requests, Some(Requests::Evaluate { may_be_brief: true, .. }))
     }
 
-    pub(in crate::raft) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) {
-        if let Some(Requests::Evaluate { run, .. }) = self.requests.take() {
-            run(evaluation);
-            // Requests that have changed nothing leave no note. They need no marker, since they can be run again.
-            self.mark = self.mark.take().zip(evaluation.take_note()).map(|(mut mark, note)| {
-                mark.note = note;
-                mark
-            });
-            self.read_bytes = 0;
-        }
+    pub(in crate::raft) fn reach(&self) -> Option<&dyn Reach> {
+        if let Some(Requests::Evaluate { reach, .. }) = &self.requests { reach.as_deref() } else { None }
+    }
+
+    /// Returns the chunk's cues if it needs no entry.
+    pub(in crate::raft) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) -> Option<Vec<Cue>> {
+        let Some(Requests::Evaluate { run, reach, .. }) = self.requests.take() else { return None };
+        evaluation.begin_chunk();
+        run(evaluation);
+        // Requests that have changed nothing leave no note. They need no marker, since they can be run again.
+        self.mark = self.mark.take().zip(evaluation.take_note()).map(|(mut mark, note)| {
+            mark.note = note;
+            mark
+        });
+        self.read_bytes = 0;
+        reach.and_then(|_| evaluation.take_unlogged())
     }
 
     /// See [`Self::planned_by`].

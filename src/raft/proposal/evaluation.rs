@@ -7,6 +7,12 @@
 //!
 //! Most evaluations are *brief*: they run on the group's worker, under a budget. § A request that would exceed the budget
 //! *overruns* before it does the long work. It is discarded, and evaluated again on another thread.
+//! The same happens to a request that comes to a key slot which an entry in flight changes behind the scratch copy's back
+//! (`raft/group/overlay.rs`).
+//!
+//! A chunk needs no entry if its answers are true of the applied data, like those of a plain read. § It needs one if it
+//! has written or published, has seen a write that is not applied yet, or has met a key or field that expires between the
+//! applied stamp and its own.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -15,8 +21,9 @@ use bytes::Bytes;
 
 use crate::clock::{Boottime, Timestamp};
 use crate::command::op::{self, EntryFacts, Op};
-use crate::command::{self, OpCode, Outline, ReadOutcome, Target, WireError};
+use crate::command::{self, Futile, OpCode, Outline, ReadOutcome, Target, WireError};
 use crate::keyspace::{Change, Keyspace, Listening, Lookup, Marking, NotOwned, Position, Scratch, Time};
+use crate::planted::{self, Bug};
 use crate::protocol::{Args, Protocol, Reply};
 use crate::raft::proposal::chunk::{Chunk, Item};
 use crate::raft::proposal::cue::{Action, Cue};
@@ -41,6 +48,8 @@ pub struct Evaluation<'a> {
     watches: &'a Watches,
     scratch: &'a mut Scratch,
     entry: EntryFacts,
+    applied: Timestamp,
+    blocked: &'a [KeySlot],
     is_abandoned: &'a AtomicBool,
     allowance: Allowance,
     /// The writes so far.
@@ -54,12 +63,20 @@ pub struct Evaluation<'a> {
     cue_bytes: usize,
     /// Like `kept`, for the cues.
     kept_cues: (usize, usize),
+    /// The numbers of ops and of cues ahead of the chunk under way.
+    chunk_start: (u32, usize),
+    /// The chunk under way needs an entry even if it writes nothing.
+    needs_entry: bool,
+    /// The scratch copy came with writes of entries in flight.
+    has_overlay: bool,
+    has_evictions: bool,
     /// What [`Self::leave_note`] was given for the chunk under way.
     note: Option<Option<Bytes>>,
     note_bytes: usize,
     began: Boottime,
     is_brief: bool,
     has_overrun: bool,
+    is_blocked: bool,
     _listening: Option<Listening>,
 }
 
@@ -69,6 +86,10 @@ pub struct Lent<'a> {
     pub source: &'a Keyspace,
     pub watches: &'a Watches,
     pub scratch: &'a mut Scratch,
+    /// The stamp of the last entry that `source` has applied.
+    pub applied: Timestamp,
+    /// The key slots that must not be touched, in ascending order.
+    pub blocked: &'a [KeySlot],
     /// Set when the result is no longer wanted.
     pub is_abandoned: &'a AtomicBool,
     pub allowance: Allowance,
@@ -85,19 +106,31 @@ pub struct Allowance {
     pub request_bytes: u64,
 }
 
+/// Where a read finds its keys.
+#[derive(Debug, Clone, Copy)]
+enum Keys {
+    Applied,
+    Copies,
+}
+
 impl<'a> Evaluation<'a> {
     /// `chunk` may hold evictions, which then go ahead of all else.
     pub(in crate::raft) fn new(lent: Lent<'a>, entry: EntryFacts, mut chunk: Chunk) -> Self {
         // A chunk of evictions comes with the level of its own ops only.
         chunk.level = entry.level;
-        let Lent { source, watches, scratch, is_abandoned, allowance, is_brief } = lent;
+        let Lent { source, watches, scratch, applied, blocked, is_abandoned, allowance, is_brief } = lent;
+        scratch.begin_entry(entry.seq);
         let mut evictions = Bytes::copy_from_slice(chunk.op_bytes());
         let mut evaluation = Self {
             _listening: watches.is_in_use().then(|| scratch.keyspace().listen()),
+            has_overlay: !scratch.is_empty(),
+            has_evictions: chunk.op_count > 0,
             source,
             watches,
             scratch,
             entry,
+            applied,
+            blocked,
             is_abandoned,
             allowance,
             kept: (chunk.op_count, chunk.ops.len()),
@@ -106,11 +139,14 @@ impl<'a> Evaluation<'a> {
             cues: Vec::new(),
             cue_bytes: 0,
             kept_cues: (0, 0),
+            chunk_start: (0, 0),
+            needs_entry: false,
             note: None,
             note_bytes: 0,
             began: Boottime::now(),
             is_brief,
             has_overrun: false,
+            is_blocked: false,
         };
         for number in 0..evaluation.chunk.op_count {
             let op = op::decode(&mut evictions).ok().flatten().expect("the chunk holds as many ops as it counts");
@@ -132,6 +168,7 @@ impl<'a> Evaluation<'a> {
     /// Whether further requests have to wait for another entry.
     pub fn is_full(&self) -> bool {
         self.is_spoiled
+            || self.is_blocked
             || self.is_abandoned()
             || self.kept.0 >= OPS_MAX
             || self.kept.1 + self.note_bytes >= BYTES_MAX
@@ -150,8 +187,9 @@ impl<'a> Evaluation<'a> {
         self.is_brief
     }
 
+    /// Whether a request was discarded that has to be evaluated on another thread, with no entry in flight.
     pub(crate) fn has_overrun(&self) -> bool {
-        self.has_overrun
+        self.has_overrun || self.is_blocked
     }
 
     /// To be called before work that may take long. An error means that the request has overrun, and must be discarded.
@@ -186,21 +224,36 @@ impl<'a> Evaluation<'a> {
         self.growth_bytes() > self.allowance.request_bytes
     }
 
+    /// Whether the chunk under way has written, and perhaps to this key.
+    pub(crate) fn may_have_written(&self, key: &[u8]) -> bool {
+        self.chunk_has_written() && self.scratch.holds(key)
+    }
+
     /// Whether the key exists now.
     pub fn exists(&mut self, key: &[u8], database: u8) -> Result<bool, NotOwned> {
-        self.scratch.load(self.source, key)?;
-        let time = Time::new(self.stamp(), self.stamp());
-        let exists = self
-            .scratch
-            .keyspace()
-            .read_owned(KeySlot::of_key(key), database, |bucket| matches!(bucket.peek(key, time), Lookup::Hit(_)));
-        exists.ok_or(NotOwned)
+        self.check_not_blocked(|| [KeySlot::of_key(key)])?;
+        let keyspace = if self.reads_copy_of(key) { self.scratch.keyspace() } else { self.source };
+        let time = Time::new(self.applied, self.stamp());
+        let found = keyspace.read_owned(KeySlot::of_key(key), database, |bucket| match bucket.peek(key, time) {
+            Lookup::Hit(_) => (true, false),
+            Lookup::Miss => (false, false),
+            Lookup::Due => (false, true),
+        });
+        let (exists, is_due) = found.ok_or(NotOwned)?;
+        self.needs_entry |= is_due;
+        Ok(exists)
     }
 
     /// All keys as they are now, for a command that reads the whole keyspace.
     pub fn whole(&mut self) -> Result<&Keyspace, NotOwned> {
         self.begin_long_work()?;
         self.scratch.load_all(self.source)?;
+        self.note_read_of_copies();
+        if !self.needs_entry {
+            let mut due = Vec::new();
+            self.source.collect_due_keys(self.stamp(), 1, &mut KeySlot::of_key(b""), &mut due);
+            self.needs_entry = !due.is_empty();
+        }
         Ok(self.scratch.keyspace())
     }
 
@@ -212,19 +265,30 @@ impl<'a> Evaluation<'a> {
         (database, marking): (u8, Marking),
         reply: &mut Reply,
     ) -> Result<(), NotOwned> {
+        let keys = || command::keys_of(target.row, args);
+        self.check_not_blocked(|| keys().map(KeySlot::of_key))?;
         if target.row.check_reach.is_some() {
             self.load_reach(target, args)?;
-        } else if target.code().is_none() && !command::keys_of(target.row, args).any(|key| self.scratch.holds(key)) {
-            // Nothing in this entry has changed these keys, so they need no copy.
-            let time = Time { marking, ..Time::new(self.stamp(), self.stamp()) };
-            let outcome = target.read(args, self.source, database, time, reply);
-            return self.finish_read(outcome, reply);
+        } else if target.code().is_none() && !keys().any(|key| self.scratch.holds(key)) {
+            // No evaluated write has changed these keys, so they need no copy.
+            return self.read(Keys::Applied, target, args, (database, marking), reply);
         }
-        command::keys_of(target.row, args).try_for_each(|key| self.scratch.load(self.source, key))?;
-        match target.code() {
-            Some(code) => self.write(code, target, args, database, reply),
-            None => self.read_copies(target, args, (database, marking), reply),
+        let time = Time { marking, ..Time::new(self.applied, self.stamp()) };
+        if let Some(futile) = Futile::of(target, args, time)
+            && !self.scratch.holds(&args[1])
+            && futile.answer(target, &args[1], self.source, database, time, reply)
+        {
+            return Ok(());
         }
+        keys().try_for_each(|key| self.scratch.load(self.source, key))?;
+        if let Some(code) = target.code() {
+            return self.write(code, target, args, database, reply);
+        }
+        self.note_read_of_copies();
+        self.read(Keys::Copies, target, args, (database, marking), reply)?;
+        let time = Time { marking, ..Time::new(self.stamp(), self.stamp()) };
+        keys().for_each(|key| self.source.note_read(key, database, time));
+        Ok(())
     }
 
     /// Adds a cue for the command that has just run, and that has logged the ops from `first_op` on. § It is reported
@@ -239,6 +303,7 @@ impl<'a> Evaluation<'a> {
 
     /// Has `action` run on this node when the ops so far are applied. § Only for a request that is kept. It must not wait.
     pub fn at_apply(&mut self, action: impl FnOnce() + Send + Sync + 'static) {
+        self.needs_entry = true;
         self.cues.push((self.op_count(), Cue::Action(Action(Box::new(action)))));
     }
 
@@ -250,6 +315,24 @@ impl<'a> Evaluation<'a> {
 
     pub(super) fn take_note(&mut self) -> Option<Option<Bytes>> {
         self.note.take()
+    }
+
+    pub(super) fn begin_chunk(&mut self) {
+        (self.chunk_start, self.needs_entry) = ((self.op_count(), self.cues.len()), false);
+    }
+
+    pub(crate) fn chunk_has_written(&self) -> bool {
+        self.op_count() > self.chunk_start.0
+    }
+
+    /// If the chunk that has just been evaluated needs no entry, takes its cues out of this one. § That is decided for
+    /// the chunk as a whole, since its requests are answered together.
+    pub(super) fn take_unlogged(&mut self) -> Option<Vec<Cue>> {
+        if self.needs_entry || self.chunk_has_written() || self.cue_bytes > CUE_BYTES_MAX {
+            return None;
+        }
+        self.kept_cues.0 = self.chunk_start.1;
+        Some(self.cues.drain(self.chunk_start.1..).map(|(_, cue)| cue).collect())
     }
 
     pub fn op_count(&self) -> u32 {
@@ -287,22 +370,34 @@ impl<'a> Evaluation<'a> {
     /// Ends a request that is to leave nothing behind. § Its writes cannot be taken out of the scratch copy, so if it
     /// has made any, the entry is full.
     pub fn discard(&mut self) {
-        self.is_spoiled |= self.chunk.op_count > self.kept.0;
+        self.is_spoiled |= self.chunk.op_count > self.kept.0 && !planted::is(Bug::StoppedWritesAreKept);
         self.chunk.op_count = self.kept.0;
         self.chunk.ops.truncate(self.kept.1);
         self.cues.truncate(self.kept_cues.0);
         self.cue_bytes = self.kept_cues.1;
         self.take_changes();
-        if self.has_overrun {
+        if self.has_overrun() {
             self.scratch.take_lookups();
         }
     }
 
     /// The kept writes, as ops that answer nobody, and what they add to the data.
+    ///
+    /// After a brief evaluation the scratch copy keeps its keys for the next one, and the chunk brings their records for
+    /// apply to install. § Neither happens if the copy is spoiled.
     pub(in crate::raft) fn finish(mut self) -> (Chunk, u64) {
         self.discard();
         let growth_bytes = if self.is_spoiled { self.kept.1 as u64 } else { self.growth_bytes() };
-        self.scratch.clear(self.source);
+        if self.is_brief && !self.is_spoiled {
+            let ops = || Outline::all(self.chunk.op_bytes());
+            // Access marks and the memory of evicted keys are kept by the source alone.
+            if self.kept.0 > 0 && !self.has_evictions && !ops().any(Outline::sets_access_marks) {
+                let has_joint_op = ops().any(|op| op.header.is_joint);
+                self.chunk.results = Some(Box::new(self.scratch.results(has_joint_op)));
+            }
+        } else {
+            self.scratch.clear(self.source);
+        }
         self.chunk.items.clear();
         let mut placed = 0;
         for (first_op, cue) in self.cues.drain(..) {
@@ -375,28 +470,56 @@ impl<'a> Evaluation<'a> {
         })
     }
 
-    fn read_copies(
+    fn check_not_blocked<I>(&mut self, key_slots: impl FnOnce() -> I) -> Result<(), NotOwned>
+    where
+        I: IntoIterator<Item = KeySlot>,
+    {
+        let blocked = self.blocked;
+        if blocked.is_empty() || key_slots().into_iter().all(|key_slot| blocked.binary_search(&key_slot).is_err()) {
+            return Ok(());
+        }
+        self.is_blocked = true;
+        Err(NotOwned)
+    }
+
+    fn reads_copy_of(&mut self, key: &[u8]) -> bool {
+        let is_held = self.scratch.holds(key);
+        if is_held {
+            self.note_read_of_copies();
+        }
+        is_held
+    }
+
+    fn note_read_of_copies(&mut self) {
+        self.needs_entry |= (self.has_overlay || self.op_count() > 0) && !planted::is(Bug::UnloggedSeesUncommitted);
+    }
+
+    fn read(
         &mut self,
+        keys: Keys,
         target: Target,
         args: &Args<'_>,
         (database, marking): (u8, Marking),
         reply: &mut Reply,
     ) -> Result<(), NotOwned> {
-        let time = Time { marking, ..Time::new(self.stamp(), self.stamp()) };
-        let outcome = target.read(args, self.scratch.keyspace(), database, time, reply);
-        self.finish_read(outcome, reply)?;
-        command::keys_of(target.row, args).for_each(|key| self.source.note_read(key, database, time));
-        Ok(())
-    }
-
-    fn finish_read(&mut self, outcome: Option<ReadOutcome>, reply: &mut Reply) -> Result<(), NotOwned> {
-        match outcome.ok_or(NotOwned)? {
+        let keyspace = match keys {
+            Keys::Applied => self.source,
+            Keys::Copies => self.scratch.keyspace(),
+        };
+        let stamp = if self.needs_entry || self.chunk_has_written() { self.stamp() } else { self.applied };
+        let (mark, time) = (reply.len(), Time { marking, ..Time::new(stamp, self.stamp()) });
+        match target.read(args, keyspace, database, time, reply).ok_or(NotOwned)? {
             ReadOutcome::Done => (),
             ReadOutcome::Compute(job) => {
                 self.begin_long_work()?;
                 job.run(reply);
             }
-            ReadOutcome::Due => unreachable!("nothing is due at the stamp"),
+            // § Only the log may say that a key has expired.
+            ReadOutcome::Due => {
+                assert!(!std::mem::replace(&mut self.needs_entry, true), "nothing is due at the entry's own stamp");
+                reply.truncate(mark);
+                return self.read(keys, target, args, (database, marking), reply);
+            }
         }
         Ok(())
     }

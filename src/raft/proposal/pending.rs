@@ -128,7 +128,8 @@ mod tests {
 
     fn push(pending: &Pending, term: u64, seq: u64) -> oneshot::Receiver<ChunkOutcome> {
         let (outcome, receiver) = oneshot::channel();
-        let place = (Arc::new(Window::default()).enter(0), Arc::new(Cycle::default()).enter(GroupId(1)));
+        let place =
+            (Arc::new(Window::default()).enter(Default::default()), Arc::new(Cycle::default()).enter(GroupId(1)));
         let submissions = vec![Submission::new(Chunk::new(Protocol::Resp2), outcome)];
         pending.push(PendingEntry {
             leader: leader(term),

@@ -150,6 +150,10 @@ impl Waiters {
         AwaitedKeys { all: keys.count(), needed }
     }
 
+    pub fn is_awaited(&self, key: &[u8]) -> bool {
+        self.is_in_use() && self.registry.lock().queues_of(key).is_some()
+    }
+
     #[inline]
     pub fn is_in_use(&self) -> bool {
         self.is_in_use.load(Ordering::Acquire)

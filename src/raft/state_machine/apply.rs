@@ -3,6 +3,7 @@
 //! Runs on every replica, reads no clock and is deterministic: everything it needs is in the entry. A panic here ends the process (see `node.rs`): a
 //! replica that may have diverged must stop.
 
+mod installed;
 mod marked;
 
 use std::io;
@@ -127,7 +128,8 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
     match own {
         Some(entry) => {
             state.metrics.commit_seconds.record(entry.proposed.elapsed().as_secs_f64());
-            for submission in entry.submissions {
+            for mut submission in entry.submissions {
+                entry_run.install(&mut submission.chunk).map_err(|error| corrupt(log_id, &error))?;
                 // The attempts of blocked clients come behind all transactions, and may be reads.
                 drop(isolation.take_if(|_| submission.chunk.waiter.is_some()));
                 entry_run.answer(submission).map_err(|error| corrupt(log_id, &error))?;

@@ -1,13 +1,15 @@
-//! Hot path. When appends to one replica go: what can wait goes with what comes next, so that it takes one message, one sync and one answer together.
+//! Decides when appends go to one follower. Hot path.
 //!
-//! A commit index waits for entries. And entries wait on the way to a follower whom nobody waits for: the leader and the *front*
-//! (`raft/lease/acks.rs`) commit without it. What an entry costs a node is little for its bytes and much for being one.
+//! Most of an append's cost is fixed (a message, a sync, an answer), so sending several things together is cheaper. A
+//! commit index waits for entries to travel with. Entries wait on their way to a follower that is not needed for a
+//! commit, because the leader and the *front* (`raft/lease/acks.rs`) are a quorum.
 //!
-//! § Such a follower is some milliseconds behind and no more: it is sent everything, and at once as soon as the front does not acknowledge
-//! entries that this follower has itself. A front that dies or waits for its disk delays one entry by at most `ENTRIES_HOLD_STEPS` steps, and one more
-//! by a step; those after it go as they come.
+//! § Such a follower is only some milliseconds behind. It is sent everything, and without delay as soon as the front
+//! stops acknowledging entries that this follower has. A front that dies or waits for its disk delays one entry by at
+//! most `ENTRIES_HOLD_STEPS` steps, and the next by one step.
 //!
-//! Nothing is held back from a follower whose reads wait for it (`lease/progress.rs`).
+//! Nothing is held back from a follower whose reads wait for it (`lease/progress.rs`), and no entry is held back while
+//! the leader has time to spare (`raft/proposal/cadence.rs`).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -122,7 +124,8 @@ impl Pace {
 
     /// Returns when the next request may be asked for.
     async fn hold(&mut self) {
-        let Some((leader, sent)) = self.held.take() else { return };
+        let is_eager = self.progress.as_ref().is_some_and(|progress| progress.is_eager());
+        let Some((leader, sent)) = self.held.take().filter(|_| !is_eager) else { return };
         // A front that is ahead of all that this follower was sent says that it has to catch up.
         let acked = self.acks.acked_without(self.target, leader).filter(|acked| sent.contains(acked));
         let Some(mut acked) = acked else { return };

@@ -11,7 +11,7 @@ use crate::cluster::GroupId;
 use crate::command::Target;
 use crate::protocol::Replies;
 use crate::raft::{self, ChunkJob, ChunkOutcome, Group};
-use crate::server::batch::request_batch::{Job, Load, Pass, RequestBatch, Step, Task, Trust, is_of_load};
+use crate::server::batch::request_batch::{Job, Load, Pass, RequestBatch, Task, Trust, is_of_load};
 use crate::server::client::{ReplyLocation, Session};
 use crate::server::leader::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
 use crate::server::per_group::Merge;
@@ -149,7 +149,7 @@ impl RequestBatch {
                 self.jobs.extend(jobs.into_iter().map(|ChunkJob { item, job }| Job { step: items[item], job }));
             }
             // § None of it happened: all of the chunk stays pending and is routed again, in order, and planned again.
-            ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => (),
+            ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => (),
             ChunkOutcome::Unknown => items.iter().for_each(|step| self.steps[*step].location = ReplyLocation::Unknown),
         }
         items.iter().any(|step| matches!(self.steps[*step].location, ReplyLocation::Foreign { .. }))
@@ -188,13 +188,7 @@ impl RequestBatch {
     /// § It is not cut if a later write has happened, which the split command would overtake. The step gets CROSSSLOT then.
     fn cut_for_split(&mut self, step: usize, target: Target, shared: &Shared) -> bool {
         let is_joint = target.is_joint && !shared.config.cluster_enabled && Merge::of(target.row).is_some();
-        // PUBLISH never follows a command with keys in one batch, and other commands that run inline change nothing.
-        let can_be_repeated = |step: &Step| {
-            step.location == ReplyLocation::Pending
-                || step.changes_nothing()
-                || matches!(step.task, Task::Inline { .. })
-        };
-        let cuts = is_joint && !shared.has_single_group() && self.steps[step..].iter().all(can_be_repeated);
+        let cuts = is_joint && !shared.has_single_group() && self.can_be_repeated_from(step);
         if cuts {
             self.steps.truncate(step);
         }

@@ -9,12 +9,12 @@ use smallvec::SmallVec;
 use crate::cluster::{GroupId, NodeId};
 use crate::protocol::Replies;
 use crate::server::batch::marking::recovered_response;
-use crate::server::batch::request_batch::{Pass, RequestBatch, Step, Task};
+use crate::server::batch::request_batch::{Pass, RequestBatch, Task};
 use crate::server::client::ReplyLocation;
 use crate::server::leader::{Call, CallWriter, Exchange, Purpose, Remainder, Response, Subject, note_written};
 
 /// The most calls, and so the most channels, that one client has to one node. Further groups wait for the next round.
-const CALLS_PER_NODE_MAX: usize = 8;
+pub const CALLS_PER_NODE_MAX: usize = 8;
 
 /// A call that is under way, and the steps that it is for.
 #[derive(Debug)]
@@ -115,12 +115,15 @@ impl RequestBatch {
     /// Ends the batch ahead of a pending step, if no step from there on has had an effect. The replies so far can then be
     /// sent, instead of piling up while a leader answers large reads a few at a time.
     pub fn cut_at(&mut self, pending: usize) -> bool {
-        let can_be_repeated = |step: &Step| step.location == ReplyLocation::Pending || step.changes_nothing();
-        let can_cut = pending > 0 && self.steps[pending..].iter().all(can_be_repeated);
+        let can_cut = pending > 0 && self.can_be_repeated_from(pending);
         if can_cut {
             self.steps.truncate(pending);
         }
         can_cut
+    }
+
+    pub fn can_be_repeated_from(&self, first: usize) -> bool {
+        self.steps[first..].iter().all(|step| step.location == ReplyLocation::Pending || step.changes_nothing())
     }
 }
 

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use crate::clock::Boottime;
 use crate::cluster::NodeId;
 use crate::command::op::OpWriter;
-use crate::command::{self, NodeCommand, ReadOutcome, Row, Run, Target, WireError};
+use crate::command::{self, Futile, NodeCommand, ReadOutcome, Row, Run, Target, WireError};
 use crate::config::ReadMode;
 use crate::keyspace::{Keyspace, Marking, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
@@ -44,6 +44,12 @@ pub enum Task {
         error: WireError,
     },
     Inline {
+        row: &'static Row,
+        command: NodeCommand,
+    },
+    /// An inline command behind a command with keys. § It runs only when the batch is settled, so a message goes out
+    /// after the writes ahead of it have committed, and the batch can still be cut ahead of it.
+    Trailing {
         row: &'static Row,
         command: NodeCommand,
     },
@@ -122,6 +128,7 @@ pub struct RequestBatch {
     pub places: Vec<ReplyLocation>,
     /// Some step is, or was, for another node.
     pub has_forwarded: bool,
+    pub has_trailing: bool,
     /// Loads before this one are history: their steps were answered or have moved on to a later load.
     first_open_load: usize,
 }
@@ -163,7 +170,7 @@ impl RequestBatch {
         self.loads.clear();
         self.jobs.clear();
         self.buffers.clear();
-        (self.first_open_load, self.has_forwarded) = (0, false);
+        (self.first_open_load, self.has_forwarded, self.has_trailing) = (0, false, false);
         if self.steps.capacity() > 128 {
             self.steps = Vec::new();
             self.places = Vec::new();
@@ -172,6 +179,7 @@ impl RequestBatch {
 
     pub fn push(&mut self, request: usize, task: Task) {
         self.has_forwarded |= matches!(task, Task::Forwarded { .. });
+        self.has_trailing |= matches!(task, Task::Trailing { .. });
         self.steps.push(Step { request, task, location: ReplyLocation::Pending });
     }
 
@@ -241,6 +249,8 @@ impl RequestBatch {
                     // It may have been CONFIG SET or CLIENT NO-TOUCH.
                     marking = pass.session.marking(pass.shared);
                 }
+                // An empty reply holds its place.
+                Task::Trailing { .. } => (),
                 Task::AtReplica { .. } => unreachable!("replica reads form batches of their own"),
                 Task::Forwarded { .. } => {
                     chunk_bytes += pass.requests.get(step.request, pass.bytes).span();
@@ -306,6 +316,29 @@ impl RequestBatch {
         }
     }
 
+    /// Runs the trailing commands of a settled batch. § Those behind a step whose outcome is unknown do not run.
+    pub fn run_trailing(&mut self, pass: &mut Pass<'_>) {
+        for step in self.steps.iter_mut().take_while(|step| step.location != ReplyLocation::Unknown) {
+            let Task::Trailing { command, .. } = step.task else { continue };
+            let (args, start) = (pass.requests.get(step.request, pass.bytes), pass.reply.len());
+            let mut context =
+                CommandContext { shared: pass.shared, session: &mut *pass.session, reply: &mut *pass.reply };
+            commands::run(command, &args, &mut context);
+            step.location = ReplyLocation::Own { start, end: pass.reply.len() };
+        }
+    }
+
+    /// Whether a step so far has keys.
+    pub fn has_keys(&self) -> bool {
+        self.has_forwarded || !self.loads.is_empty()
+    }
+
+    /// Whether a step so far is a write, or is for another node.
+    pub fn would_wait(&self) -> bool {
+        self.has_forwarded
+            || self.steps.iter().filter_map(|step| step.task.target()).any(|target| target.code().is_some())
+    }
+
     /// Tells the session which groups it has written to.
     pub fn note_writes(&self, session: &mut Session) {
         self.loads.iter().filter(|load| load.wrote).for_each(|load| session.note_write(load.group.id()));
@@ -344,7 +377,7 @@ impl Task {
             Self::Keyed { target, .. } | Self::Forwarded { target, .. } | Self::AtReplica { target, .. } => {
                 Some(*target)
             }
-            Self::Refused { .. } | Self::Inline { .. } => None,
+            Self::Refused { .. } | Self::Inline { .. } | Self::Trailing { .. } => None,
         }
     }
 
@@ -353,6 +386,7 @@ impl Task {
         match self {
             Self::Refused { .. } => None,
             Self::Inline { row, .. }
+            | Self::Trailing { row, .. }
             | Self::Keyed { target: Target { row, .. }, .. }
             | Self::Forwarded { target: Target { row, .. }, .. }
             | Self::AtReplica { target: Target { row, .. }, .. } => Some(row),
@@ -361,9 +395,9 @@ impl Task {
 }
 
 impl Step {
-    /// Whether running it twice does no harm.
+    /// Whether it may be run again after what the batch has done for it until it is settled.
     pub fn changes_nothing(&self) -> bool {
-        self.task.row().is_none_or(|row| matches!(row.run, Run::Read(_)))
+        matches!(self.task, Task::Trailing { .. }) || self.task.row().is_none_or(|row| matches!(row.run, Run::Read(_)))
     }
 }
 
@@ -389,10 +423,7 @@ impl Load {
 }
 
 pub fn is_of_load(step: &Step, index: usize) -> bool {
-    match &step.task {
-        Task::Keyed { load, .. } => *load == index,
-        Task::Refused { .. } | Task::Inline { .. } | Task::Forwarded { .. } | Task::AtReplica { .. } => false,
-    }
+    matches!(step.task, Task::Keyed { load, .. } if load == index)
 }
 
 impl<'g> Lease<'g> {
@@ -410,6 +441,16 @@ impl<'g> Lease<'g> {
             Self::Untaken => *self = group.lease().map_or(Self::Missing, Self::Held),
             Self::Unwanted => *self = Self::Missing,
             Self::Held(_) | Self::Covered | Self::Missing => (),
+        }
+        matches!(self, Self::Held(_) | Self::Covered)
+    }
+
+    /// Like [`Self::take`], for a request that can do without a lease.
+    fn take_if_there(&mut self, group: &'g Group) -> bool {
+        if let Self::Untaken = self
+            && let Some(guard) = group.lease()
+        {
+            *self = Self::Held(guard);
         }
         matches!(self, Self::Held(_) | Self::Covered)
     }
@@ -453,11 +494,19 @@ fn run_keyed<'g>(
 ) -> KeyedOutcome {
     match keyed.target.row.run {
         Run::Write { .. } | Run::Logged { .. } => {
+            let time = Time { marking: keyed.marking, ..group.time_at(keyed.now) };
             if load.chunk.is_empty() {
+                // Without a lease, the log is no slower than a ReadIndex.
+                if let Some(futile) = Futile::of(keyed.target, &keyed.args, time)
+                    && lease.take_if_there(group)
+                    && futile.answer(keyed.target, &keyed.args[1], group.keyspace(), load.database, time, reply)
+                {
+                    return KeyedOutcome::Answered;
+                }
                 load.chunk.reserve(keyed.steps_left, keyed.args.span());
                 load.items.reserve(keyed.steps_left.min(64));
             }
-            match load.chunk.push_write(keyed.target, &keyed.args, group.time_at(keyed.now).clock) {
+            match load.chunk.push_write(keyed.target, &keyed.args, time.clock) {
                 Ok(()) => {
                     load.wrote = true;
                     load.items.push(keyed.index);

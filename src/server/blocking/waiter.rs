@@ -170,7 +170,7 @@ async fn attempt_of_outcome(
             Attempt::Done(Waited::Served(bytes))
         }
         ChunkOutcome::FoundNothing { timeout_reply } => Attempt::Done(Waited::InVain(timeout_reply)),
-        ChunkOutcome::Replied { .. } | ChunkOutcome::Reroute => Attempt::NotDone,
+        ChunkOutcome::Replied { .. } | ChunkOutcome::Reroute | ChunkOutcome::Unlogged { .. } => Attempt::NotDone,
         ChunkOutcome::Unknown => Attempt::Unknown,
     }
 }

@@ -273,7 +273,7 @@ async fn empty(group: &Group, database: Option<u8>, protocol: Protocol) -> (Grou
         // § The empty reply: a slot waited for a move's outcome, and nothing was emptied.
         ChunkOutcome::Replied { ends, .. } if ends.last() == Some(&0) => Emptied::Not,
         ChunkOutcome::Replied { .. } => Emptied::Now { departures: group.departures() },
-        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Emptied::Not,
+        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => Emptied::Not,
         ChunkOutcome::Unknown => Emptied::Unknown,
     };
     (group.id(), outcome)

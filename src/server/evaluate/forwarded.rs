@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::command::table;
+use crate::command::{Run, table};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, Requests};
 use crate::server::client::{Queued, QueuedList, Watched};
-use crate::server::evaluate::request::{Answer, Request, Work};
+use crate::server::evaluate::request::{Answer, Request, Routable, Series, Work};
 use crate::server::leader::{Call, CallWriter, read_commands};
 use crate::slot::KeySlot;
 
@@ -15,7 +15,7 @@ use crate::slot::KeySlot;
 #[derive(Debug, Serialize, Deserialize)]
 struct Outline {
     key_slot: u16,
-    /// `None` for a script.
+    /// `None` for a script or a plain command.
     command_count: Option<usize>,
     /// How many WATCH commands the leader must still hold for it.
     watch_count: usize,
@@ -25,16 +25,19 @@ struct Outline {
 #[derive(Debug)]
 pub struct WatchLost;
 
-/// Each request comes with the key slot that it is routed by. § Only the first may have watched keys.
-pub fn encode_requests<'r>(requests: impl Iterator<Item = (&'r Request, KeySlot)> + Clone) -> (Call, CallWriter) {
-    let outline = |(request, key_slot): (&Request, KeySlot)| Outline {
+/// § Only the first request may have watched keys.
+pub fn encode_requests(series: &Series) -> (Call, CallWriter) {
+    let outline = |(request, key_slot): &Routable| Outline {
         key_slot: key_slot.get(),
         command_count: matches!(request.work, Work::Transaction { .. }).then(|| request.commands().len()),
         watch_count: request.watched().map_or(0, Watched::count),
     };
-    let outlines: Vec<Outline> = requests.clone().map(outline).collect();
-    let commands = requests.flat_map(|(request, _)| request.commands()).map(|command| command.args.args());
-    (Call::Evaluate(postcard::to_stdvec(&outlines).expect("numbers can be encoded").into()), CallWriter::of(commands))
+    let outlines: Vec<Outline> = series.requests.iter().map(outline).collect();
+    let (outlines, publishing_count) =
+        (postcard::to_stdvec(&outlines).expect("numbers can be encoded").into(), series.publishing_count);
+    let is_mixed = publishing_count < series.requests.len() || series.all().any(Request::is_plain);
+    let call = if is_mixed { Call::EvaluateMixed { outlines, publishing_count } } else { Call::Evaluate(outlines) };
+    (call, CallWriter::of(series.all().flat_map(Request::commands).map(|command| command.args.args())))
 }
 
 /// Takes `watched` if the first request needs it. `None` if the call is damaged, or names a command that is unknown here.
@@ -63,7 +66,11 @@ pub fn decode_requests(
                 }
                 (table::lookup(b"exec")?, Work::Transaction { commands: list, watched })
             }
-            None => commands.next()?.filter(|call| call.is_script()).map(|call| (call.row, Work::Script(call)))?,
+            None => match commands.next()?? {
+                call if call.is_script() => (call.row, Work::Script(call)),
+                call if matches!(call.row.run, Run::Node(_) | Run::Container) => return None,
+                call => (call.row, Work::Command(call)),
+            },
         };
         let mut request = Request { row, work, key_slot: Some(KeySlot::new(key_slot)?), bytes: 0 };
         request.bytes = request.commands().iter().map(|command| Queued::bytes_of(&command.args.args())).sum();

@@ -1,12 +1,19 @@
 //! Running transactions and scripts on an evaluation (`raft/proposal/evaluation.rs`).
 //!
-//! `request` has what a connection hands over and what it gets back. `run` runs one request and its commands, `script`
-//! is the host of a Lua script, `whole_keyspace` answers the commands that concern all keys, and `messages` PUBLISH.
-//! `tally` counts the commands that have run, and `forwarded` carries requests and answers between nodes.
-//! `planned` proposes the transactions that need no evaluation, and `note` is what the log keeps of forwarded answers.
-//! `server/pipeline/transaction.rs` is the connection's side.
+//! | file | holds |
+//! |---|---|
+//! | `request` | what a connection hands over, and what it gets back |
+//! | `proposal`, `planned` | proposing requests on this node, with an evaluation or without one |
+//! | `forwarding`, `forwarded` | sending requests to another node, and their encoding |
+//! | `note` | what the log keeps of forwarded answers |
+//! | `run`, `script` | running one request and its commands; the host of a Lua script |
+//! | `whole_keyspace`, `messages` | the commands that concern all keys; PUBLISH |
+//! | `tally` | the counts of the commands that have run |
+//!
+//! `server/pipeline/mixed_run.rs` is the connection's side.
 
 mod forwarded;
+mod forwarding;
 mod messages;
 mod note;
 mod planned;
@@ -18,6 +25,7 @@ mod tally;
 mod whole_keyspace;
 
 pub use forwarded::{WatchLost, decode_requests, encode_answers};
-pub use proposal::{answer_with, caller, forward, propose};
-pub use request::{Answer, Piece, Request, Work};
+pub use forwarding::Forwarded;
+pub use proposal::{answer_with, caller, propose};
+pub use request::{Answer, Piece, Request, Series, Work};
 pub use run::answer_without_keys;

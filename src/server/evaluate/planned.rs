@@ -3,6 +3,9 @@
 //! A transaction of writes with short replies, and without WATCH, logs the same ops whatever the data is. So its ops are
 //! proposed as they are, and its replies are built when they are applied, like those of a pipeline. If anything stands
 //! in the way, such as a syntax error or a lack of memory, it is evaluated after all, which finds the right error.
+//!
+//! The same goes for such writes beside the transactions. If any request of a series needs an evaluation, all are
+//! evaluated, so that they share one entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +17,7 @@ use crate::protocol::{Protocol, Replies, Reply};
 use crate::raft::{Chunk, ChunkOutcome, Group};
 use crate::server::client::{Queued, Session};
 use crate::server::evaluate::note::Note;
-use crate::server::evaluate::proposal::Routable;
-use crate::server::evaluate::request::{Answer, Piece, Request, Work};
+use crate::server::evaluate::request::{Answer, Piece, Request, Routable, Series, Work};
 use crate::server::evaluate::tally::Tally;
 use crate::server::leader::{Attempt, refusal_at, target_of};
 use crate::server::state::Shared;
@@ -23,30 +25,35 @@ use crate::server::state::Shared;
 /// Of one connection's transactions in one entry. The proposer plans them on its worker.
 const BYTES_MAX: usize = 128 << 10;
 
-/// Proposes those of the first requests that need no evaluation. `NotDone` also if there are none.
+/// Proposes the first requests if the series needs no evaluation, and is `NotDone` if it does. Sets `logged` if an entry
+/// has answered.
 pub async fn propose_planned(
     group: &Arc<Group>,
-    requests: &Arc<[Routable]>,
+    series: &Arc<Series>,
+    logged: &mut Option<u64>,
     shared: &Arc<Shared>,
-    session: &mut Session,
+    session: &Session,
 ) -> Attempt<Vec<Answer>> {
     let mut bytes = 0;
-    let fits = |(request, _): &&Routable| {
-        let fits = bytes + request.bytes <= BYTES_MAX && needs_no_evaluation(request);
+    let fits = |request: &&Request| {
+        let fits = bytes + request.bytes <= BYTES_MAX;
         bytes += if fits { request.bytes } else { 0 };
         fits
     };
-    let count = requests.iter().take_while(fits).count();
+    // Only an evaluation ends a mixed series where blocked clients have to be served.
+    let is_planned =
+        series.all().all(needs_no_evaluation) && !(group.has_waiters() && series.first_change_of_kind().is_some());
+    let count = if is_planned { series.all().take_while(fits).count() } else { 0 };
     // Tracking and MONITOR follow a transaction's commands as they are evaluated.
     if count == 0 || session.cueing(shared).is_some() || shared.monitors.is_in_use() {
         return Attempt::NotDone;
     }
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
-    let (planned, weak_group, planner) = (requests.clone(), Arc::downgrade(group), shared.clone());
+    let (planned, weak_group, planner) = (series.clone(), Arc::downgrade(group), shared.clone());
     let (sender, mut took) = oneshot::channel();
     let plan_all = move |chunk: &mut Chunk, stamp| {
         let (began, Some(group)) = (Boottime::now(), weak_group.upgrade()) else { return false };
-        planned[..count].iter().all(|one| plan(one, &group, &planner, chunk, stamp))
+        planned.requests[..count].iter().all(|one| plan(one, &group, &planner, chunk, stamp))
             && sender.send(Boottime::now().saturating_since(began)).is_ok()
     };
     let chunk = group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, plan_all);
@@ -55,20 +62,19 @@ pub async fn propose_planned(
     chunk.mark(session.ticket, || Note::of_planned(count));
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, replies, ends, .. } => {
-            session.note_answer(group.id(), entry);
+            *logged = Some(entry);
             // As for the writes of a pipeline, the time of planning is shared out evenly.
             let each = took.try_recv().unwrap_or_default() / count as u32;
-            Attempt::Done(answers(&requests[..count], &replies, &ends, session.protocol, each))
+            Attempt::Done(answers(&series.requests[..count], &replies, &ends, session.protocol, each))
         }
-        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Attempt::NotDone,
+        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => Attempt::NotDone,
         ChunkOutcome::Unknown => Attempt::Unknown,
     }
 }
 
 fn needs_no_evaluation(request: &Request) -> bool {
-    matches!(request.work, Work::Transaction { .. })
-        && request.watched().is_none()
-        && request.commands().iter().all(is_plain_write)
+    // An empty transaction has nothing to log.
+    !request.commands().is_empty() && request.watched().is_none() && request.commands().iter().all(is_plain_write)
 }
 
 /// § Such a write adds about its own size to the data and has a short reply, so nothing can be found at apply for which
@@ -113,7 +119,9 @@ pub fn answers(
             tally.count_reply(command.row, &replies.bytes()[std::mem::replace(&mut start, end)..end]);
         }
         reply.reserve(start - first);
-        reply.array(request.commands().len());
+        if matches!(request.work, Work::Transaction { .. }) {
+            reply.array(request.commands().len());
+        }
         replies.append_to(reply.buffer_mut(), first..start);
         let pieces = vec![Piece::Reply(reply.into_bytes())];
         Answer { pieces, tally, took, ..Answer::default() }

@@ -1,4 +1,4 @@
-//! A transaction or a script on its way to be evaluated, and the answer that comes back.
+//! A transaction, a script or a plain command beside them on its way to be evaluated, and the answer that comes back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Permissions;
-use crate::command::{ChannelKind, Flag, NodeCommand, Row, Run};
+use crate::command::{ChannelKind, Flag, NodeCommand, Row, Run, keys_of};
 use crate::keyspace::Marking;
 use crate::protocol::Protocol;
 use crate::raft::CallId;
@@ -18,7 +18,7 @@ use crate::slot::KeySlot;
 
 #[derive(Debug)]
 pub struct Request {
-    /// EXEC, or the command that runs the script.
+    /// EXEC, the command that runs the script, or the plain command.
     pub row: &'static Row,
     pub work: Work,
     /// The slot of its first key, by which it is routed; `None` if it names no key.
@@ -28,8 +28,24 @@ pub struct Request {
 
 #[derive(Debug)]
 pub enum Work {
-    Transaction { commands: QueuedList, watched: Option<Box<Watched>> },
+    Transaction {
+        commands: QueuedList,
+        watched: Option<Box<Watched>>,
+    },
     Script(Queued),
+    /// A plain command with keys, which does not block.
+    Command(Queued),
+}
+
+/// A request, and the key slot that it is routed by.
+pub type Routable = (Arc<Request>, KeySlot);
+
+/// The requests of one connection that one group evaluates in order. The answers are those of a prefix.
+#[derive(Debug, Default)]
+pub struct Series {
+    pub requests: Vec<Routable>,
+    /// § Only the first so many may publish. A later request that tries ends the series, and does not happen.
+    pub publishing_count: usize,
 }
 
 /// The connection that the requests come from, as it was when they came.
@@ -80,6 +96,25 @@ pub struct Message {
     pub id: Option<MessageId>,
 }
 
+impl Series {
+    pub fn all(&self) -> impl Iterator<Item = &Request> + Clone {
+        self.requests.iter().map(|(request, _)| &**request)
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.all().map(|request| request.bytes).sum()
+    }
+
+    /// The index of the first plain command behind a script or transaction, or the other way round.
+    pub fn first_change_of_kind(&self) -> Option<usize> {
+        self.requests.windows(2).position(|pair| pair[0].0.is_plain() != pair[1].0.is_plain()).map(|at| at + 1)
+    }
+
+    pub fn may_publish(&self) -> bool {
+        self.all().take(self.publishing_count).any(Request::may_publish)
+    }
+}
+
 impl Piece {
     pub fn bytes(&self) -> usize {
         match self {
@@ -110,15 +145,24 @@ impl Request {
     pub fn commands(&self) -> &[Queued] {
         match &self.work {
             Work::Transaction { commands, .. } => commands,
-            Work::Script(call) => std::slice::from_ref(call),
+            Work::Script(call) | Work::Command(call) => std::slice::from_ref(call),
         }
+    }
+
+    pub fn is_plain(&self) -> bool {
+        matches!(self.work, Work::Command(_))
+    }
+
+    /// Whether `test` holds for any key that its commands declare.
+    pub fn names_any(&self, mut test: impl FnMut(&[u8]) -> bool) -> bool {
+        self.commands().iter().any(|Queued { row, args }| keys_of(row, &args.args()).any(&mut test))
     }
 
     /// The rows of its commands, each once.
     fn rows(&self) -> &[&'static Row] {
         match &self.work {
             Work::Transaction { commands, .. } => commands.rows(),
-            Work::Script(call) => std::slice::from_ref(&call.row),
+            Work::Script(call) | Work::Command(call) => std::slice::from_ref(&call.row),
         }
     }
 
@@ -129,7 +173,7 @@ impl Request {
     pub fn watched(&self) -> Option<&Watched> {
         match &self.work {
             Work::Transaction { watched, .. } => watched.as_deref().filter(|watched| watched.count() > 0),
-            Work::Script(_) => None,
+            Work::Script(_) | Work::Command(_) => None,
         }
     }
 

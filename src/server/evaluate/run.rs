@@ -1,4 +1,4 @@
-//! Runs one transaction or script, and each command with keys that it holds.
+//! Runs one transaction, script or plain command, and each command with keys that it holds.
 //!
 //! § A request is evaluated whole or not at all. Whatever interrupts it discards its writes and its messages.
 
@@ -12,7 +12,7 @@ use crate::raft::{Evaluation, Group};
 use crate::script::{Origin, Stop};
 use crate::server::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
 use crate::server::evaluate::note::Note;
-use crate::server::evaluate::request::{Answer, Caller, Message, Piece, Request, Work};
+use crate::server::evaluate::request::{Answer, Caller, Message, Piece, Request, Series, Work};
 use crate::server::evaluate::tally::Tally;
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::server::leader::{refusal_at, target_of};
@@ -44,6 +44,8 @@ pub struct Place<'a, 'e> {
     pub group: &'a Group,
     pub key_slot: KeySlot,
     pub evaluation: &'a mut Evaluation<'e>,
+    /// See [`Series::publishing_count`].
+    pub may_publish: bool,
 }
 
 /// How one command of a transaction runs.
@@ -63,24 +65,31 @@ enum Step {
 pub enum Interruption {
     /// A script without keys has come to a command with this key slot, and is to be routed by it.
     NeedsKeys(KeySlot),
-    /// A slot has left the group, the leadership is ending, the reply has to wait for room, or the request has overrun.
+    /// A slot has left the group, the leadership is ending, the reply has to wait for room, or the request has overrun
+    /// or would publish too early.
     Reroute,
     Stopped(Stop),
     Refused(WireError),
 }
 
 /// Answers the first requests, as many as the entry has room for. The others have not run.
-pub fn answer_all<'r>(
-    requests: impl Iterator<Item = (&'r Request, KeySlot)>,
-    caller: &Caller,
-    group: &Group,
-    evaluation: &mut Evaluation<'_>,
-) -> Vec<Answer> {
-    let (mut answers, mut reply_bytes) = (Vec::new(), 0);
-    let (first_op, mut places) = (evaluation.op_count(), 0..);
-    for (request, key_slot) in requests {
-        let Ok(mut answer) = answer(request, caller, Some(Place { group, key_slot, evaluation })) else { break };
+pub fn answer_all(series: &Series, caller: &Caller, group: &Group, evaluation: &mut Evaluation<'_>) -> Vec<Answer> {
+    let (mut answers, mut reply_bytes) = (Vec::with_capacity(series.requests.len()), 0);
+    // Up to the last request that has written or published.
+    let (mut noted_count, mut places) = (0, 0..);
+    let mixed_from = group.has_waiters().then(|| series.first_change_of_kind()).flatten().unwrap_or(usize::MAX);
+    for (index, (request, key_slot)) in series.requests.iter().enumerate() {
+        // § Blocked clients are served between a plain command and a script or transaction that use their key.
+        if index >= mixed_from && request.names_any(|key| evaluation.may_have_written(key) && group.is_awaited(key)) {
+            break;
+        }
+        let (first_op, may_publish) = (evaluation.op_count(), index < series.publishing_count);
+        let place = Place { group, key_slot: *key_slot, evaluation, may_publish };
+        let Ok(mut answer) = answer(request, caller, Some(place)) else { break };
         answer.hand_over_messages(&mut places, caller, evaluation);
+        if evaluation.op_count() > first_op || answer.has_published {
+            noted_count = index + 1;
+        }
         let bytes_of = |piece: &Piece| if let Piece::Reply(bytes) = piece { bytes.len() } else { 0 };
         reply_bytes += answer.pieces.iter().map(bytes_of).sum::<usize>();
         // § The messages of later requests must not overtake those that are left to the connection.
@@ -90,8 +99,9 @@ pub fn answer_all<'r>(
             break;
         }
     }
-    if caller.call.is_some() && (evaluation.op_count() > first_op || places.start > 0) {
-        evaluation.leave_note(Note::of_evaluated(&answers));
+    // The origin can run the requests behind those again, so their replies stay out of the log.
+    if caller.call.is_some() && noted_count > 0 {
+        evaluation.leave_note(Note::of_evaluated(&answers[..noted_count]));
     }
     answers
 }
@@ -117,6 +127,7 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
     let result = match &request.work {
         Work::Transaction { commands, .. } => running.transaction(commands, request.watched(), &mut reply),
         Work::Script(call) => running.script(call.row, &call.args.args(), &mut reply),
+        Work::Command(command) => running.plain(command, &mut reply),
     };
     let reply_bytes = running.pieces.iter().map(Piece::bytes).sum::<usize>() + reply.total_len();
     let result =
@@ -185,6 +196,31 @@ impl Running<'_, '_> {
         Ok(())
     }
 
+    /// Runs a plain command as a request batch would.
+    fn plain(&mut self, Queued { row, args }: &Queued, reply: &mut Reply) -> Result<(), Interruption> {
+        let (args, shared) = (args.args(), &self.caller.shared);
+        let Place { group, evaluation, .. } = self.place.as_ref().expect("a plain command is routed by its key");
+        let checked = target_of(row, &args, shared)
+            .and_then(|target| refusal_at(group, target, &args, shared).map_or(Ok(target), Err));
+        match checked {
+            Ok(target) => self.keyed(target, &args, reply)?,
+            // The cluster has got a second group. The connection splits the command, or refuses it.
+            Err(error) if error.is_cross_slot() => return Err(Interruption::Reroute),
+            // A delete ahead of it may make the room.
+            Err(WireError::OutOfMemory) if evaluation.chunk_has_written() => return Err(Interruption::Reroute),
+            Err(error) => return Err(Interruption::Refused(error)),
+        }
+        if reply.total_len() > REPLY_BYTES_MAX {
+            return Err(Interruption::Refused(WireError::ReplyTooLarge));
+        }
+        if reply.total_len() > BRIEF_BYTES_MAX { self.begin_long_work() } else { Ok(()) }
+    }
+
+    /// § To be called before a command that publishes; see [`Series::publishing_count`].
+    pub fn check_turn_to_publish(&self) -> Result<(), Interruption> {
+        if self.place.as_ref().is_none_or(|place| place.may_publish) { Ok(()) } else { Err(Interruption::Reroute) }
+    }
+
     pub fn is_brief(&self) -> bool {
         self.place.as_ref().is_some_and(|place| place.evaluation.is_brief())
     }
@@ -203,7 +239,9 @@ impl Running<'_, '_> {
                 return self.check_whole(row).map(|()| Step::Whole(command)).map_err(abort);
             }
             Run::Node(NodeCommand::Eval(_)) => true,
-            Run::Node(NodeCommand::Publish(kind)) if self.place.is_some() => return Ok(Step::Publish(kind)),
+            Run::Node(NodeCommand::Publish(kind)) if self.place.is_some() => {
+                return self.check_turn_to_publish().map(|()| Step::Publish(kind));
+            }
             Run::Node(_) | Run::Container => return Ok(Step::AfterCommit),
             Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => false,
         };
@@ -229,7 +267,8 @@ impl Running<'_, '_> {
     }
 
     fn holds(&mut self, watched: &Watched) -> Result<bool, Interruption> {
-        let Place { group, key_slot, evaluation } = self.place.as_mut().expect("a watched key routes the transaction");
+        let Place { group, key_slot, evaluation, .. } =
+            self.place.as_mut().expect("a watched key routes the transaction");
         let is_own = !watched.has_several_slots && watched.key_slot == Some(*key_slot);
         if !is_own && !self.caller.shared.has_single_group() {
             return Err(Interruption::Refused(self.caller.shared.advise(WireError::CrossSlot)));

@@ -271,6 +271,7 @@ impl ScriptHost<'_, '_, '_> {
             let key_slot = self.target_of(table::resolve(args)?, args)?.key_slot;
             self.running.place.as_ref().ok_or(Interruption::NeedsKeys(key_slot))?;
         }
+        self.running.check_turn_to_publish()?;
         self.message_bytes += MESSAGE_OVERHEAD_BYTES + args.span() as u64;
         self.running.publish_later(kind, args, reply);
         Ok(())

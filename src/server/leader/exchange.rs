@@ -221,7 +221,7 @@ async fn ask_successor(
 
 fn head(call: Call, session: &Session) -> CallHead {
     CallHead {
-        permissions: matches!(call, Call::Evaluate(_)).then(|| session.permissions.encoded().clone()),
+        permissions: call.is_evaluated().then(|| session.permissions.encoded().clone()),
         call,
         database: session.database,
         is_resp3: session.protocol == Protocol::Resp3,

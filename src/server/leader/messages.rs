@@ -27,6 +27,8 @@ use crate::server::client::SessionTracking;
 
 /// The feature level of `Response::Long`, `Response::LongBatch` and `Call::Pull`. Older origins get whole responses.
 pub const LONG_LEVEL: u16 = 3;
+/// The feature level of `Call::EvaluateMixed`.
+pub const MIXED_LEVEL: u16 = 4;
 /// Replies beyond this size stay at the leader until the origin pulls them.
 pub const WHOLE_BYTES_MAX: usize = 512 << 10;
 /// Pieces are longer than a frame, so that the link lets small messages pass them.
@@ -87,6 +89,8 @@ pub enum Call {
     Floor(GroupId),
     /// Asks any replica what has become of a call. The data of the response is a `Finding`, encoded by postcard.
     Inquire(Box<CallTicket>),
+    /// Like `Evaluate`, and there may be plain commands among the requests. Only the first so many may publish.
+    EvaluateMixed { outlines: Bytes, publishing_count: usize },
 }
 
 /// What an origin says about the rest of a long response. Only `Next` is answered.
@@ -165,7 +169,12 @@ impl Call {
             Self::Withdraw | Self::Unwatch | Self::Backup => 2,
             Self::Pull(_) => LONG_LEVEL,
             Self::Floor(_) | Self::Inquire(_) => TICKET_LEVEL,
+            Self::EvaluateMixed { .. } => MIXED_LEVEL,
         }
+    }
+
+    pub fn is_evaluated(&self) -> bool {
+        matches!(self, Self::Evaluate(_) | Self::EvaluateMixed { .. })
     }
 }
 

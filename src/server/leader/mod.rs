@@ -44,9 +44,9 @@ pub use incoming::Incoming;
 pub use inquiry::inquire_here;
 pub use line::Received;
 pub use messages::{
-    Call, CallHead, CallWriter, LONG_LEVEL, Opening, Remainder, Response, Tail, Terms, WHOLE_BYTES_MAX, read_commands,
-    seal, seal_extended, unseal, unseal_extended,
+    Call, CallHead, CallWriter, LONG_LEVEL, MIXED_LEVEL, Opening, Remainder, Response, Tail, Terms, WHOLE_BYTES_MAX,
+    read_commands, seal, seal_extended, unseal, unseal_extended,
 };
 pub use outgoing::Outgoing;
 pub use retry::{Backoff, Retry};
-pub use route::{Detour, Leader, Subject, find_leader, moved};
+pub use route::{Detour, Leader, Subject, find_leader, leader_now, moved};

@@ -62,6 +62,7 @@ impl Outgoing {
                 Call::Unwatch => session.watched = None,
                 Call::Batch
                 | Call::Evaluate(_)
+                | Call::EvaluateMixed { .. }
                 | Call::Watch
                 | Call::Block
                 | Call::Group(_)

@@ -33,6 +33,16 @@ pub enum Detour {
     Forward,
 }
 
+impl PartialEq for Leader {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Local(group), Self::Local(other)) => Arc::ptr_eq(group, other),
+            (Self::Remote(node), Self::Remote(other)) => node == other,
+            (Self::Local(_), Self::Remote(_)) | (Self::Remote(_), Self::Local(_)) => false,
+        }
+    }
+}
+
 impl Subject {
     /// Whether a node other than `leader` is known to lead by now.
     pub fn has_left(self, leader: NodeId, shared: &Shared) -> bool {
@@ -104,7 +114,7 @@ pub async fn find_leader(
 }
 
 /// `None` if the request has to wait.
-fn leader_now(subject: Subject, detour: Detour, replication: &Replication) -> Option<Result<Leader, WireError>> {
+pub fn leader_now(subject: Subject, detour: Detour, replication: &Replication) -> Option<Result<Leader, WireError>> {
     let route = match subject {
         Subject::KeySlot(key_slot) => replication.route(key_slot),
         Subject::Group(group) => replication.route_group(group),

@@ -207,7 +207,9 @@ async fn submit(session: &mut Session, group: &Group, mut chunk: Chunk) -> Resul
             replies.append_to(&mut reply, 0..replies.bytes().len());
             Ok(reply)
         }
-        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => Err(Failure::NotDone),
+        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => {
+            Err(Failure::NotDone)
+        }
         ChunkOutcome::Unknown => Err(Failure::Unknown),
     }
 }

@@ -1,10 +1,18 @@
 //! Answers the requests that one socket read completed, in order. Hot path.
 //!
-//! `request_pipeline` walks the requests and forms batches (`server/batch/`). `transaction` serves transactions and
-//! scripts, `replica_reads` the reads at followers, and `splitting` the commands that are divided among several groups.
+//! | file | holds |
+//! |---|---|
+//! | `request_pipeline` | walking the requests, and forming batches of plain commands (`server/batch/`) |
+//! | `mixed_run` | collecting scripts and transactions with the commands around them, and sending their answers |
+//! | `round` | one attempt to have a run's requests evaluated, with one call for each group |
+//! | `transaction` | MULTI, queueing, and EXEC |
+//! | `replica_reads` | reads at followers |
+//! | `splitting` | commands that are divided among several groups |
 
+mod mixed_run;
 mod replica_reads;
 mod request_pipeline;
+mod round;
 mod splitting;
 mod transaction;
 

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::clock::Boottime;
-use crate::command::{NodeCommand, Row, Target, WireError, amplifies};
+use crate::command::{NodeCommand, Row, Target, WireError};
 use crate::protocol::{Args, Reply, Requests};
 use crate::server::backup;
 use crate::server::batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
@@ -51,7 +51,8 @@ pub(super) enum Stop {
     Blocking(Target),
     Parked(KeySlot),
     Paused(&'static Row),
-    Transactional(&'static Row),
+    /// A script or a request of a transaction; see `mixed_run.rs`.
+    Transactional,
     CrossProtocol,
 }
 
@@ -66,6 +67,12 @@ impl Pipeline<'_, '_> {
             let (mut stop, mut collected) = self.collect(next);
             if collected == 0 && matches!(stop, Stop::AtReplica) {
                 (stop, collected) = Box::pin(self.collect_replica_reads(next)).await;
+            }
+            // The batch would wait for a leader or a commit, and the script behind it for a second one.
+            if matches!(stop, Stop::Transactional) && self.batch.would_wait() && self.may_mix() && self.begins_run(next)
+            {
+                self.batch.clear();
+                collected = 0;
             }
             // § Pushes that have arrived go ahead of the replies. Those that arrive meanwhile may invalidate what the
             // batch reads, and so follow its replies.
@@ -106,7 +113,7 @@ impl Pipeline<'_, '_> {
                         self.wait_for_unpause(row).await;
                         deadline = Deadline::default();
                     }
-                    Stop::Transactional(row) => match Box::pin(self.run_transactions(next, row)).await? {
+                    Stop::Transactional => match Box::pin(self.answer_run(next)).await? {
                         (_, Flow::Close) => return Ok(Flow::Close),
                         (count, Flow::Continue) => (next, deadline) = (next + count, Deadline::default()),
                     },
@@ -162,18 +169,13 @@ impl Pipeline<'_, '_> {
                     self.batch.push(request, Task::Refused { row, error });
                     continue;
                 }
-                // § A message goes out only after the writes ahead of it have committed, and the reads have been answered.
-                Dispatch::Inline { command: NodeCommand::Publish(_), .. } if !self.batch.loads.is_empty() => {
-                    Stop::Bound
-                }
-                // A command that has run would keep the batch from being cut; see `RequestBatch::cut_at`.
-                Dispatch::Inline { .. } if self.batch.has_forwarded || (has_write && self.may_be_deferred()) => {
-                    Stop::Bound
-                }
                 Dispatch::Inline { row, command } => {
-                    self.batch.push(request, Task::Inline { row, command });
-                    if matches!(command, NodeCommand::Publish(_))
-                        && request - from >= self.shared.pubsub.burst_max(args[1].len())
+                    let is_trailing = self.batch.has_keys();
+                    let task =
+                        if is_trailing { Task::Trailing { row, command } } else { Task::Inline { row, command } };
+                    self.batch.push(request, task);
+                    if self.must_yield_after(command, &args, request - from)
+                        || (is_trailing && self.holds_up_writes(command))
                     {
                         return (Stop::Yield, request + 1 - from);
                     }
@@ -198,7 +200,7 @@ impl Pipeline<'_, '_> {
                 Dispatch::Blocking(target) => Stop::Blocking(target),
                 Dispatch::Park(key_slot) => Stop::Parked(key_slot),
                 Dispatch::Paused(row) => Stop::Paused(row),
-                Dispatch::Transactional(row) => Stop::Transactional(row),
+                Dispatch::Transactional(_) => Stop::Transactional,
                 Dispatch::CrossProtocol => Stop::CrossProtocol,
             };
             return (stop, request - from);
@@ -218,14 +220,18 @@ impl Pipeline<'_, '_> {
         matches!(self.batch.steps[..], [Step { request, location: ReplyLocation::Foreign { .. }, .. }] if self.is_swap(request))
     }
 
-    fn is_swap(&self, request: usize) -> bool {
+    pub(super) fn is_swap(&self, request: usize) -> bool {
         self.requests.get(request, self.bytes).get(0).is_some_and(|name| name.eq_ignore_ascii_case(b"swapdb"))
     }
 
-    /// Whether a leader may take only a part of the writes that were collected last; see `raft/group/amplification.rs`.
-    fn may_be_deferred(&self) -> bool {
-        let last = self.batch.steps.iter().rev().map_while(|step| step.task.target());
-        self.shared.parameters.tunables().maxmemory_bytes > 0 && last.filter_map(|target| target.code()).any(amplifies)
+    /// Whether a message, with `count` requests ahead of it, may be the last that is delivered before other tasks run.
+    pub(super) fn must_yield_after(&self, command: NodeCommand, args: &Args<'_>, count: usize) -> bool {
+        matches!(command, NodeCommand::Publish(_)) && count >= self.shared.pubsub.burst_max(args[1].len())
+    }
+
+    /// § A message that waits for a commit must not be overtaken by the keyspace notifications of later writes.
+    pub(super) fn holds_up_writes(&self, command: NodeCommand) -> bool {
+        matches!(command, NodeCommand::Publish(_)) && self.shared.parameters.keyspace_events().is_on()
     }
 
     /// Runs the batch and puts its replies in order. Returns how many requests it answered.
@@ -252,6 +258,10 @@ impl Pipeline<'_, '_> {
             self.batch.settle(&mut pass, deadline).await;
             self.batch.note_writes(self.session);
             self.note_commit(began);
+        }
+        if self.batch.has_trailing {
+            let Self { shared, session, output, requests, bytes, batch } = self;
+            batch.run_trailing(&mut Pass { shared, session, reply: &mut output.reply, requests, bytes });
         }
         // Settling may have left the last steps for the next batch.
         let answered = self.batch.steps.len();
@@ -390,7 +400,7 @@ impl Pipeline<'_, '_> {
         }
     }
 
-    async fn run_barrier(&mut self, request: usize, row: &'static Row, command: NodeCommand) -> Flow {
+    pub(super) async fn run_barrier(&mut self, request: usize, row: &'static Row, command: NodeCommand) -> Flow {
         let args = self.requests.get(request, self.bytes);
         let began = Boottime::now();
         self.session.client.mark_active(began, self.shared.stats.number(row));
@@ -527,8 +537,10 @@ fn verdict(step: &Step, failed: bool) -> Option<(&'static Row, Verdict)> {
     let ran = if failed { Verdict::Failed } else { Verdict::Done };
     match &step.task {
         Task::Refused { row, .. } => row.map(|row| (row, Verdict::Rejected)),
-        Task::Inline { .. } | Task::Keyed { .. } | Task::Forwarded { .. } | Task::AtReplica { .. } => {
-            Some((step.task.row()?, ran))
-        }
+        Task::Inline { .. }
+        | Task::Trailing { .. }
+        | Task::Keyed { .. }
+        | Task::Forwarded { .. }
+        | Task::AtReplica { .. } => Some((step.task.row()?, ran)),
     }
 }

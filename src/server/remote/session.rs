@@ -20,7 +20,9 @@ use crate::server::batch::{BatchReplies, Pass, RequestBatch};
 use crate::server::blocking::{QUORUM_CHECK_INTERVAL, Waited, Waiter};
 use crate::server::client::{Session, offload_if_long};
 use crate::server::commands;
-use crate::server::evaluate::{Answer, Request, WatchLost, answer_with, decode_requests, encode_answers, propose};
+use crate::server::evaluate::{
+    Answer, Request, Series, WatchLost, answer_with, decode_requests, encode_answers, propose,
+};
 use crate::server::leader::{
     Attempt, Call, CallHead, CallWriter, LONG_LEVEL, Opening, Outgoing, Remainder, Response, Terms, WHOLE_BYTES_MAX,
     inquire_here, read_commands, route_after_long_work, route_group_after_long_work, seal, seal_extended, target_of,
@@ -106,7 +108,7 @@ impl RemoteSession<'_> {
             self.session.client.account.set(Buffer::Requests, data.len());
         }
         // A transaction may have too many commands to be read on a worker.
-        read_commands(if matches!(head.call, Call::Evaluate(_)) { &[] } else { &data }, commands)?;
+        read_commands(if head.call.is_evaluated() { &[] } else { &data }, commands)?;
         let only = (commands.len() == 1).then(|| commands.get(0, &data));
         // The rare calls are boxed, because their state would make every session's task larger.
         let responded = match head.call {
@@ -116,7 +118,10 @@ impl RemoteSession<'_> {
                 self.batch(commands, &data).await;
                 return Some(());
             }
-            Call::Evaluate(outlines) => Box::pin(self.evaluate(outlines, data)).await?,
+            Call::Evaluate(outlines) => Box::pin(self.evaluate(outlines, usize::MAX, data)).await?,
+            Call::EvaluateMixed { outlines, publishing_count } => {
+                Box::pin(self.evaluate(outlines, publishing_count, data)).await?
+            }
             Call::Watch => Box::pin(self.watch(&only?)).await,
             Call::Block => Box::pin(self.block(&only?)).await,
             Call::Group(group) => Box::pin(self.ask_group(group, &only?)).await,
@@ -183,7 +188,7 @@ impl RemoteSession<'_> {
         self.outgoing = Some(Box::new(outgoing));
     }
 
-    async fn evaluate(&mut self, outlines: Bytes, data: Bytes) -> Option<Responded> {
+    async fn evaluate(&mut self, outlines: Bytes, publishing_count: usize, data: Bytes) -> Option<Responded> {
         let (shared, session) = (self.shared, &mut self.session);
         let mut watched = session.watched.take();
         let decoding = offload_if_long(data.len(), move || (decode_requests(&outlines, &data, &mut watched), watched));
@@ -198,7 +203,11 @@ impl RemoteSession<'_> {
             Ok(requests) => match route_after_long_work(requests.first()?.key_slot?, shared).await {
                 Route::Local(group) => {
                     let routable = |request: Request| request.key_slot.map(|slot| (Arc::new(request), slot));
-                    propose(&group, requests.into_iter().filter_map(routable), shared, session).await
+                    let is_here = |(_, key_slot): &(_, KeySlot)| matches!(shared.replication.route(*key_slot), Route::Local(own) if Arc::ptr_eq(&own, &group));
+                    let mut requests = requests.into_iter().filter_map(routable);
+                    let requests = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
+                    let series = Arc::new(Series { requests, publishing_count });
+                    propose(&group, &series, shared, session).await.take_in(session)
                 }
                 Route::Moved(_) | Route::Park | Route::Down => Attempt::NotDone,
             },

@@ -1,0 +1,118 @@
+//! Evaluating transactions and scripts while earlier entries are still in flight. Hot path.
+//!
+//! The scratch keyspace keeps the keys that evaluated entries have written, until those entries are applied. This
+//! *overlay* and the applied data together are what the next entry will find, except where an op in flight was not run on
+//! the scratch keyspace: a plain write, a planned transaction, an attempt of a blocked client, an expiry or an eviction.
+//!
+//! * § The key slots of such ops are *blocked*. A request that names one waits until all entries are applied, and a
+//!   request that comes to one is evaluated again after that. A flush or a step of a slot move blocks all key slots.
+//! * § When the scratch keyspace is emptied, as after a discarded write, all ops in flight count as not run on it.
+//! * § A watch is broken only when a write is evaluated or applied, so it may have begun in between. A watching
+//!   transaction therefore waits until all entries are applied.
+//! * § openraft may refuse one entry and accept the next. So the overlay is used only if every entry that was proposed
+//!   since none was in flight has been appended. It ends with its leadership.
+
+use std::sync::Arc;
+
+use crate::command::Outline;
+use crate::keyspace::{Keyspace, Scratch};
+use crate::planted::{self, Bug};
+use crate::raft::log::GroupLog;
+use crate::raft::proposal::{Submission, Window};
+use crate::slot::KeySlot;
+
+/// Behind more bytes in flight, an evaluation waits instead of looking through their ops.
+const IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Debug)]
+pub struct Overlay {
+    /// Made for the first transaction or script, and away while another thread evaluates.
+    pub scratch: Option<Box<Scratch>>,
+    /// While the scratch keyspace holds keys: the window of the leadership that they belong to.
+    window: Option<Arc<Window>>,
+    /// The scratch keyspace lacks the writes of all entries before this one.
+    first_seq: u64,
+    /// How many bytes at the start of the next entry's ops were run on the scratch keyspace.
+    evaluated_bytes: usize,
+    log: GroupLog,
+    /// What the log's count of batches is once all proposed entries are appended.
+    batch_count: u64,
+}
+
+impl Overlay {
+    pub fn new(log: GroupLog) -> Self {
+        Self { scratch: None, window: None, first_seq: 0, evaluated_bytes: 0, log, batch_count: 0 }
+    }
+
+    /// The blocked key slots in ascending order, if `requests` may be evaluated on top of the entries in `window`.
+    /// § No entry may be applied from this call until the evaluation has ended.
+    pub fn blocked_key_slots(&self, window: &Arc<Window>, requests: &[Submission]) -> Option<Vec<KeySlot>> {
+        let is_own = self.window.as_ref().is_none_or(|own| Arc::ptr_eq(own, window));
+        if !is_own || self.log.batch_count() != self.batch_count || window.in_flight().1 > IN_FLIGHT_BYTES_MAX {
+            return None;
+        }
+        let mut blocked = Vec::new();
+        let has_only_keyed_ops = window.all(|entry| {
+            let evaluated_bytes = if entry.seq >= self.first_seq { entry.evaluated_bytes } else { 0 };
+            Outline::all(&entry.ops[evaluated_bytes..]).all(|op| {
+                blocked.extend(op.named_key_slots().chain([op.header.key_slot]));
+                !op.concerns_all_keys() && !op.header.code.is_group_wide()
+            })
+        });
+        blocked.sort_unstable();
+        let must_wait = |submission: &Submission| {
+            submission.chunk.reach().is_some_and(|reach| {
+                (reach.has_watches() && !planted::is(Bug::WatchMissesScriptInFlight))
+                    || (!blocked.is_empty() && reach.names_any(&blocked))
+            })
+        };
+        (has_only_keyed_ops && !requests.iter().any(must_wait)).then_some(blocked)
+    }
+
+    /// To be called before the evaluation of an entry for `window`. Drops the keys that it must not see.
+    pub fn begin_entry(&mut self, window: &Arc<Window>, source: &Keyspace) {
+        self.window = Some(window.clone());
+        self.forget_applied(source);
+    }
+
+    /// To be called after the evaluation of entry `seq`, which has made ops of so many bytes.
+    pub fn end_entry(&mut self, window: &Arc<Window>, seq: u64, op_bytes: usize) {
+        if self.scratch.as_ref().is_none_or(|scratch| scratch.is_empty()) {
+            (self.window, self.first_seq) = (None, seq + 1);
+        } else {
+            self.window = Some(window.clone());
+        }
+        self.evaluated_bytes = op_bytes;
+    }
+
+    /// To be called for every entry, before it enters `window`. Returns [`InFlight::evaluated_bytes`].
+    ///
+    /// [`InFlight::evaluated_bytes`]: crate::raft::proposal::InFlight::evaluated_bytes
+    pub fn note_proposal(&mut self, window: &Window) -> usize {
+        if window.in_flight().0 == 0 {
+            self.batch_count = self.log.batch_count();
+        }
+        self.batch_count += 1;
+        std::mem::take(&mut self.evaluated_bytes)
+    }
+
+    /// Drops the keys whose entries are no longer in flight, since their copies keep memory that nothing counts.
+    pub fn forget_applied(&mut self, source: &Keyspace) {
+        let (Some(window), Some(scratch)) = (&self.window, &mut self.scratch) else { return };
+        match window.oldest_seq() {
+            Some(seq) => scratch.forget_before(seq),
+            None => scratch.clear(source),
+        }
+        if scratch.is_empty() {
+            self.window = None;
+        }
+    }
+
+    /// Returns when [`Self::forget_applied`] may find something to drop. Cancel-safe.
+    pub async fn shrinks(&self) {
+        match &self.window {
+            Some(window) => window.freed().await,
+            None => std::future::pending().await,
+        }
+    }
+}

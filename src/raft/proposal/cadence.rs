@@ -1,0 +1,60 @@
+//! When a small entry may follow others that are still in flight. Hot path.
+//!
+//! If only one entry is in flight, a write waits for the rest of that entry's commit and then for its own. More entries
+//! shorten the first wait, but each costs a message and a sync on every replica. So they are sent only while the group's
+//! worker has time to spare. A busy worker keeps to one entry, which then carries all the more writes.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::raft::proposal::inflights::Window;
+
+/// So many entries are proposed in the time of one commit.
+const ENTRIES_PER_COMMIT: u32 = 4;
+/// Timers are no finer than this.
+const INTERVAL_MIN: Duration = Duration::from_millis(1);
+/// A worker has time to spare if it was busy for less than one part in so many of the last period.
+const BUSY_PART: u32 = 4;
+const PERIOD: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Default)]
+pub struct Cadence {
+    /// The start of this period, and for how long the worker had been busy until then.
+    period: Option<(Instant, Duration)>,
+    has_time_to_spare: bool,
+}
+
+impl Cadence {
+    /// To be called on the group's worker.
+    pub fn has_time_to_spare(&mut self) -> bool {
+        let now = Instant::now();
+        if self.period.is_none_or(|(began, _)| now >= began + PERIOD) {
+            let busy = busy_time();
+            let before = self.period.replace((now, busy));
+            self.has_time_to_spare =
+                before.is_none_or(|(began, earlier)| busy.saturating_sub(earlier) * BUSY_PART < now - began);
+            // Work takes no time in a simulation, which would otherwise never have a busy worker.
+            #[cfg(test)]
+            if crate::clock::simulated::clocks().is_some() {
+                self.has_time_to_spare = crate::random::draw_u64().is_multiple_of(2);
+            }
+        }
+        self.has_time_to_spare
+    }
+
+    /// When an entry that is not full may follow those in `window`. `None` if it has to wait for one of them.
+    ///
+    /// § Nothing follows an attempt of a blocked client early. The proposer could not tell what the attempt leaves for
+    /// the next waiter, whom a later command would then overtake.
+    pub fn next_entry_at(&mut self, window: &Window) -> Option<Instant> {
+        let may_follow = self.has_time_to_spare() && window.all(|entry| !entry.has_attempts);
+        let (last, commit_time) = window.timing().filter(|_| may_follow)?;
+        Some(last + INTERVAL_MIN.max(commit_time / ENTRIES_PER_COMMIT))
+    }
+}
+
+/// For how long this thread's runtime has not been waiting. Time that other processes took from it counts too.
+fn busy_time() -> Duration {
+    tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0)
+}

@@ -1,0 +1,96 @@
+//! Has a series of requests evaluated by a group that another node leads. Hot path.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use crate::cluster::{GroupId, NodeId};
+use crate::planted::{self, Bug};
+use crate::protocol::Reply;
+use crate::raft::{CallId, CallOutcome};
+use crate::server::client::{Session, offload_if_long};
+use crate::server::evaluate::forwarded::{decode_answers, encode_requests};
+use crate::server::evaluate::note::{Note, answers_of};
+use crate::server::evaluate::planned;
+use crate::server::evaluate::proposal::answer_with;
+use crate::server::evaluate::request::{Answer, Request, Routable, Series};
+use crate::server::leader::{Attempt, Exchange, Purpose, Response, Subject};
+use crate::server::state::Shared;
+
+/// A series whose call is under way.
+pub struct Forwarded {
+    exchange: Exchange,
+    group: GroupId,
+}
+
+impl Forwarded {
+    /// The error is the outcome of a series that was not sent.
+    pub async fn send(
+        node: NodeId,
+        group: GroupId,
+        series: &Arc<Series>,
+        shared: &Shared,
+        session: &mut Session,
+    ) -> Result<Self, Attempt<Vec<Answer>>> {
+        let purpose = if series.all().any(Request::may_write) { Purpose::Write(group) } else { Purpose::Read };
+        let exchange = Exchange::begin(node, purpose, shared, session).await.ok_or(Attempt::NotDone)?;
+        // § The watched keys may have changed unseen, unless the leader has kept this very remote session.
+        if series.requests[0].0.watched().is_some_and(|watched| !watched.is_kept_by(exchange.sender()))
+            && !planted::is(Bug::WatchOutlivesRemoteSession)
+        {
+            exchange.keep(session);
+            return Err(Attempt::Done(vec![answer_with(session, Reply::null_array)]));
+        }
+        let sent = series.clone();
+        let encoded = offload_if_long(series.bytes(), move || encode_requests(&sent)).await;
+        let exchange = encoded.and_then(|(call, commands)| exchange.send(call, commands, session));
+        Ok(Self { exchange: exchange.ok_or(Attempt::NotDone)?, group })
+    }
+
+    /// There may be fewer answers than requests. The other requests have not run.
+    pub async fn complete(self, series: &Arc<Series>, shared: &Shared, session: &mut Session) -> Attempt<Vec<Answer>> {
+        let (Self { exchange, group }, subject) = (self, Subject::KeySlot(series.requests[0].1));
+        let ticket = exchange.ticket();
+        match exchange.complete([subject].into_iter(), shared, session).await {
+            (_, Response::NotDone) => Attempt::NotDone,
+            (data, Response::Evaluated { .. }) => {
+                let (sent, bytes) = (series.clone(), data.len());
+                let answers = offload_if_long(bytes, move || decode_answers(&data, sent.all())).await.flatten();
+                shared.stats.node.forwarded_requests.increment(answers.as_ref().map_or(0, Vec::len) as u64);
+                if answers.iter().flatten().any(|answer| answer.has_published) && !session.publishers.contains(&group) {
+                    session.publishers.push(group);
+                }
+                answers.map_or(Attempt::Unknown, Attempt::Done)
+            }
+            (_, Response::Recovered(outcome)) if let Some(ticket) = ticket => {
+                recovered_answers(*outcome, ticket.id, &series.requests, session)
+                    .map_or(Attempt::Unknown, Attempt::Done)
+            }
+            (_, _) => Attempt::Unknown,
+        }
+    }
+}
+
+/// `None` if the outcome is incomplete, or does not fit the requests.
+fn recovered_answers(
+    outcome: CallOutcome,
+    call: CallId,
+    requests: &[Routable],
+    session: &Session,
+) -> Option<Vec<Answer>> {
+    let CallOutcome { note, replies, ends, is_complete } = outcome;
+    let answers = match postcard::from_bytes(&note).ok().filter(|_| is_complete)? {
+        Note::Planned(count) => {
+            let replies = BytesMut::from(replies).into();
+            planned::answers(requests.get(..count)?, &replies, &ends, session.protocol, Duration::ZERO)
+        }
+        Note::Evaluated(logged) => answers_of(logged, call),
+    };
+    requests
+        .get(..answers.len())?
+        .iter()
+        .zip(&answers)
+        .all(|((request, _), answer)| answer.fits(request))
+        .then_some(answers)
+}

@@ -1,0 +1,316 @@
+//! A run: consecutive scripts and transactions of a pipeline, and the plain commands among them. Hot path.
+//!
+//! A client library that shares one connection mixes all of these freely. They are evaluated together
+//! (`server/evaluate/`), so the run takes one commit in each group. It stands between two request batches, and ends at a
+//! barrier, a blocking command or a command that is split among groups.
+//!
+//! * § A plain command stays a plain command. It has its own permission check, reply and error, and its failure does
+//!   not affect its neighbours.
+//! * § Replies are sent in order. A command without keys, such as PUBLISH, runs on this node when its turn comes, and so
+//!   after everything ahead of it has committed in all groups.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use crate::acl::Permissions;
+use crate::clock::Boottime;
+use crate::command::{NodeCommand, Row, Run, Target, WireError};
+use crate::protocol::{OwnedArgs, Reply};
+use crate::raft::CHUNK_BYTES_MAX;
+use crate::server::batch::STEP_COUNT_MAX;
+use crate::server::client::{Flow, Queued, ReplyMode, offload_if_long};
+use crate::server::commands::{self, CommandContext};
+use crate::server::dispatch::{Dispatch, Keyed, dispatch, dispatch_keyed};
+use crate::server::evaluate::{Answer, Piece, Request, Work};
+use crate::server::leader::MIXED_LEVEL;
+use crate::server::per_group::{await_earlier_messages, is_full_elsewhere};
+use crate::server::pipeline::request_pipeline::Pipeline;
+use crate::server::pipeline::round::Rounds;
+use crate::server::stats::Verdict;
+use crate::slot::KeySlot;
+
+/// After queueing so many commands a connection lets other tasks run, since queueing waits for nothing.
+const QUEUED_COUNT_MAX: usize = 256;
+
+/// A request of a run whose reply has not been sent.
+pub(super) struct Waiting {
+    /// The replies to the requests in front of it that were answered at once, such as MULTI's.
+    before: BytesMut,
+    /// Its index in the pipeline.
+    index: usize,
+    pub state: State,
+}
+
+pub(super) enum State {
+    Open(Open),
+    Answered(Arc<Request>, Answer),
+    /// A command without keys.
+    Inline(&'static Row, NodeCommand),
+    /// A plain command that has to be split, because the cluster has got a second group since the run began.
+    Split(&'static Row),
+}
+
+/// A request that its leader has yet to answer.
+pub(super) struct Open {
+    pub request: Arc<Request>,
+    /// A script without keys gets one at its first command with keys.
+    pub key_slot: Option<KeySlot>,
+    /// What its commands were checked against.
+    pub permissions: Arc<Permissions>,
+    /// It is a plain command with keys of several key slots.
+    pub is_joint: bool,
+}
+
+/// How a request becomes part of a run.
+enum Member {
+    Transactional(&'static Row),
+    Plain(Target),
+    Inline(&'static Row, NodeCommand),
+    Refused(Option<&'static Row>, WireError),
+}
+
+impl Pipeline<'_, '_> {
+    /// Whether a run may hold plain commands, and may go to several groups at once.
+    ///
+    /// A monitor sees a script when it is evaluated and a plain command when it is answered, which would show a mixed
+    /// run out of order.
+    pub(super) fn may_mix(&self) -> bool {
+        self.may_share_a_run()
+            && !self.shared.monitors.is_in_use()
+            && self.shared.replication.topology().level() >= MIXED_LEVEL
+    }
+
+    /// CLIENT REPLY applies to each request, and CLIENT CACHING to one.
+    fn may_share_a_run(&self) -> bool {
+        self.session.reply_mode == ReplyMode::On && !self.session.has_caching_exception()
+    }
+
+    /// Whether the batch that was collected from `first` on can be the start of the run that follows it.
+    pub(super) fn begins_run(&self, first: usize) -> bool {
+        let last = first + self.batch.steps.len() - 1;
+        let bytes = self.requests.end(last) - first.checked_sub(1).map_or(0, |before| self.requests.end(before));
+        bytes <= CHUNK_BYTES_MAX / 2 && self.member(first, true).is_some()
+    }
+
+    /// Answers the run that begins at request `first`. Returns how many requests it had.
+    pub(super) async fn answer_run(&mut self, first: usize) -> io::Result<(usize, Flow)> {
+        let (may_mix, mut replies) = (self.may_mix(), Reply::new(self.session.protocol));
+        let (waiting, count) = self.collect_run(first, may_mix, &mut replies).await;
+        let (mark, was_muted) = (self.output.reply.len(), self.session.reply_mode != ReplyMode::On);
+        let flow = self.answer_waiting(waiting, may_mix).await?;
+        if flow == Flow::Continue {
+            self.output.reply.append_raw(replies.buffer());
+        }
+        if was_muted && count > 0 {
+            self.mute(mark);
+        }
+        if count >= QUEUED_COUNT_MAX {
+            tokio::task::yield_now().await;
+        }
+        Ok((count, flow))
+    }
+
+    /// Returns the requests that wait, and the number of all that were taken. `replies` is left with the replies behind
+    /// the last request that waits.
+    async fn collect_run(&mut self, first: usize, may_mix: bool, replies: &mut Reply) -> (VecDeque<Waiting>, usize) {
+        let end = self.requests.len().min(first + if self.may_share_a_run() { STEP_COUNT_MAX } else { 1 });
+        let (mut waiting, mut bytes, mut is_last) = (VecDeque::with_capacity(end - first), 0, false);
+        let mut next = first;
+        while next < end
+            && !is_last
+            && let Some(member) = self.member(next, may_mix)
+        {
+            let (index, args) = (next, self.requests.get(next, self.bytes));
+            next += 1;
+            let (request, is_joint) = match member {
+                Member::Transactional(row) => {
+                    let is_full = self.session.transaction.is_some()
+                        && is_full_elsewhere(row, &args, self.shared, self.session).await;
+                    let admitted = self.admit(index, row, is_full.then_some(WireError::OutOfMemory), replies);
+                    let Some(request) = admitted else { continue };
+                    (request, false)
+                }
+                Member::Plain(Target { row, key_slot, is_joint }) => {
+                    let (work, bytes) = (Work::Command(Queued::new(row, &args)), Queued::bytes_of(&args));
+                    (Request { row, work, key_slot: Some(key_slot), bytes }, is_joint)
+                }
+                Member::Inline(row, command) => {
+                    is_last = self.holds_up_writes(command) || self.must_yield_after(command, &args, index - first);
+                    waiting.push_back(Waiting { before: replies.take(), index, state: State::Inline(row, command) });
+                    continue;
+                }
+                Member::Refused(row, error) => {
+                    self.refuse(row, &error, replies);
+                    continue;
+                }
+            };
+            bytes += request.bytes;
+            is_last = request.is_barrier() || bytes >= CHUNK_BYTES_MAX;
+            let (key_slot, permissions) = (request.key_slot, self.session.permissions.clone());
+            let state = State::Open(Open { request: Arc::new(request), key_slot, permissions, is_joint });
+            waiting.push_back(Waiting { before: replies.take(), index, state });
+        }
+        (waiting, next - first)
+    }
+
+    /// `None` if the request ends the run ahead of itself.
+    fn member(&self, index: usize, may_mix: bool) -> Option<Member> {
+        let args = self.requests.get(index, self.bytes);
+        let dispatched = match dispatch(&args, self.shared, self.session, self.shared.pause.paused()) {
+            Dispatch::Transactional(row) => return Some(Member::Transactional(row)),
+            _ if !may_mix => return None,
+            // The read must follow the run's writes, so it travels with them.
+            Dispatch::AtReplica(read) => dispatch_keyed(read.target.row, &args, self.shared, self.session),
+            dispatched => dispatched,
+        };
+        match dispatched {
+            // An evaluation would copy a large value several times. See also `end_of_batch`.
+            Dispatch::Keyed(Keyed { target, .. }) | Dispatch::Forwarded { target, .. } => {
+                let stands_alone =
+                    args.span() >= CHUNK_BYTES_MAX / 2 || (self.session.tracking.is_some() && self.is_swap(index));
+                (!stands_alone).then_some(Member::Plain(target))
+            }
+            Dispatch::Inline { row, command } => Some(Member::Inline(row, command)),
+            // It waits for the connection's earlier messages, as it will in the run.
+            Dispatch::Barrier { row, command: command @ NodeCommand::Publish(_) }
+                if !self.session.client.is_listener() =>
+            {
+                Some(Member::Inline(row, command))
+            }
+            // A delete in the run may make the room.
+            Dispatch::Refused { error: WireError::OutOfMemory, .. } => None,
+            Dispatch::Refused { row, error } => Some(Member::Refused(row, error)),
+            Dispatch::Barrier { .. }
+            | Dispatch::AtReplica(_)
+            | Dispatch::Split(_)
+            | Dispatch::Blocking(_)
+            | Dispatch::Park(_)
+            | Dispatch::Paused(_)
+            | Dispatch::Transactional(_)
+            | Dispatch::CrossProtocol => None,
+        }
+    }
+
+    #[cold]
+    fn refuse(&mut self, row: Option<&'static Row>, error: &WireError, replies: &mut Reply) {
+        let mark = replies.len();
+        error.reply(replies);
+        self.session.abort_transaction();
+        self.shared.stats.count_error(&replies.buffer()[mark..]);
+        row.into_iter().for_each(|row| self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO));
+        if let WireError::Acl(error) = error {
+            self.session.note_refusal(error, self.shared);
+        }
+    }
+
+    async fn answer_waiting(&mut self, mut waiting: VecDeque<Waiting>, may_mix: bool) -> io::Result<Flow> {
+        if !self.shared.config.cluster_enabled {
+            for waiting in &waiting {
+                if let State::Open(Open { request, .. }) = &waiting.state
+                    && request.has_script()
+                {
+                    commands::fetch_scripts(self.shared, request.commands()).await;
+                }
+            }
+        }
+        let mut rounds = Rounds::new(self.shared, may_mix);
+        while let Some(first) = waiting.front() {
+            let is_known =
+                !matches!(first.state, State::Open(_)) || rounds.attempt(&mut waiting, self.session).await.is_ok();
+            let count = waiting.len();
+            while let Some(ready) = waiting.pop_front_if(|waiting| !matches!(waiting.state, State::Open(_))) {
+                if self.deliver(ready).await == Flow::Close {
+                    return Ok(Flow::Close);
+                }
+            }
+            if !is_known {
+                self.shared.stats.node.unknown_outcomes.increment(1);
+                return Ok(Flow::Close);
+            }
+            if (1..count).contains(&waiting.len()) {
+                // § An invalidation must follow the reply of the read that it concerns.
+                if self.session.tracking.is_none() {
+                    self.output.take_pushes(&self.session.client.mailbox);
+                }
+                self.output.account().release_replies();
+                self.output.make_room(self.shared.parameters.tunables().client_output_limit).await?;
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    async fn deliver(&mut self, Waiting { before, index, state }: Waiting) -> Flow {
+        self.output.reply.append_raw(&before);
+        match state {
+            State::Answered(request, answer) => self.send_answer(index, &request, answer).await,
+            State::Inline(row, command) => self.run_barrier(index, row, command).await,
+            State::Split(row) => self.run_split(index, row).await,
+            State::Open(_) => unreachable!("only requests with an answer are delivered"),
+        }
+    }
+
+    /// Sends an answer that is known to be true, and does what had to wait for that.
+    async fn send_answer(&mut self, index: usize, request: &Request, answer: Answer) -> Flow {
+        let mark = self.output.reply.len();
+        if !request.is_plain() {
+            answer.tally.done().for_each(|row| self.session.audit(row));
+            answer.tally.note_denials(self.shared, &self.session.client);
+            let (tally, shared) = (answer.tally, self.shared.clone());
+            offload_if_long(request.bytes, move || tally.add_to(&shared.stats)).await;
+        }
+        if !answer.messages.is_empty() {
+            await_earlier_messages(self.shared.replication.node(), self.shared, self.session).await;
+            self.session.has_published_here = true;
+        }
+        answer.messages.iter().for_each(|message| message.publish(self.shared));
+        for piece in answer.pieces {
+            match piece {
+                Piece::Reply(bytes) => self.output.append_long(&bytes).await,
+                Piece::Command(number) => {
+                    tokio::task::consume_budget().await;
+                    if self.run_queued(&request.commands()[number]).await == Flow::Close {
+                        return Flow::Close;
+                    }
+                }
+            }
+        }
+        let reply = self.output.reply.buffer().get(mark..).unwrap_or_default();
+        self.shared.stats.count_reply(request.row, reply, answer.took);
+        if request.is_plain() && reply.first() != Some(&b'-') {
+            self.session.audit(request.row);
+        }
+        if index + 1 == self.requests.len() {
+            self.session.client.mark_active(Boottime::now(), self.shared.stats.number(request.row));
+        }
+        self.show_to_monitors(index);
+        let usec = i64::try_from(answer.took.as_micros()).unwrap_or(i64::MAX);
+        self.note_slow(usec, std::iter::once((index, request.row)));
+        Flow::Continue
+    }
+
+    /// Runs a transaction's command that touches no keys.
+    async fn run_queued(&mut self, Queued { row, args }: &Queued) -> Flow {
+        let Run::Node(command) = row.run else { unreachable!("commands with keys are evaluated") };
+        // Nothing waits inside a transaction.
+        let brief = (command == NodeCommand::Wait).then(|| {
+            let mut words: Vec<&[u8]> = args.args().iter().collect();
+            *words.last_mut().expect("the timeout is the last word") = b"1";
+            OwnedArgs::from_words(&words)
+        });
+        let (args, mark) = (brief.as_ref().unwrap_or(args).args(), self.output.reply.len());
+        let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
+        let began = Boottime::now();
+        let flow = Box::pin(commands::run_barrier(command, &args, &mut context)).await;
+        let took = Boottime::now().saturating_since(began);
+        if let NodeCommand::Client(command) = command {
+            self.session.settle_queued(command, self.shared);
+        }
+        self.shared.stats.count_reply(row, self.output.reply.buffer().get(mark..).unwrap_or_default(), took);
+        self.note_slow_commands(i64::try_from(took.as_micros()).unwrap_or(i64::MAX), std::iter::once((args, *row)));
+        flow
+    }
+}

@@ -1,0 +1,266 @@
+//! A round: one attempt to have the open requests of a run (`mixed_run.rs`) evaluated by their leaders. Hot path.
+//!
+//! Each group gets one call, and all calls are under way at the same time. A leader answers a prefix of its call, and
+//! the rest stays open for the next round.
+//!
+//! * § All calls of a round are formed by the same routes, so the requests for one key are in one call and keep their
+//!   order.
+//! * § A leader publishes the messages of a script or transaction when it applies the writes. So a request may publish
+//!   only if nothing ahead of it is still to be done outside its own call. Any other that tries is left for a later round.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+
+use crate::cluster::GroupId;
+use crate::command::{NodeCommand, Run, ScriptSource, TransactionError, WireError};
+use crate::protocol::Reply;
+use crate::server::batch::{CALLS_PER_NODE_MAX, compute};
+use crate::server::client::{Queued, Session};
+use crate::server::dispatch::is_splittable;
+use crate::server::evaluate::{
+    Answer, Forwarded, Request, Series, Work, answer_with, answer_without_keys, caller, propose,
+};
+use crate::server::leader::{Attempt, Leader, Retry, Subject, leader_now};
+use crate::server::per_group::await_earlier_messages;
+use crate::server::pipeline::mixed_run::{Open, State, Waiting};
+use crate::server::state::Shared;
+
+/// A round takes no request from behind so many bytes of answers that wait for their turn.
+const HELD_BYTES_MAX: usize = 1 << 20;
+
+/// What the rounds of one run share.
+pub(super) struct Rounds<'a> {
+    shared: &'a Arc<Shared>,
+    retry: Retry<'a>,
+    has_several_calls: bool,
+    /// A request may have been left over because it published too early. Those that might do so now wait for their turn,
+    /// instead of being evaluated in vain.
+    is_publishing: bool,
+}
+
+/// § A write may or may not have happened, so the connection must be closed.
+pub(super) struct UnknownOutcome;
+
+/// The requests of a round for one group.
+struct Call {
+    leader: Leader,
+    group: GroupId,
+    /// Where each request stands among those that wait.
+    places: Vec<usize>,
+    series: Series,
+}
+
+impl<'a> Rounds<'a> {
+    pub fn new(shared: &'a Arc<Shared>, has_several_calls: bool) -> Self {
+        Self { shared, retry: Retry::new(shared), has_several_calls, is_publishing: false }
+    }
+
+    /// Makes one round. The first of the requests must be open.
+    pub async fn attempt(
+        &mut self,
+        waiting: &mut VecDeque<Waiting>,
+        session: &mut Session,
+    ) -> Result<(), UnknownOutcome> {
+        let first = &mut waiting[0].state;
+        let State::Open(Open { request, key_slot, is_joint, .. }) = first else {
+            unreachable!("the caller has checked")
+        };
+        let (request, shared) = (request.clone(), self.shared);
+        let Some(key_slot) = *key_slot else { return self.attempt_without_keys(first, request, session).await };
+        if *is_joint && !shared.has_single_group() {
+            let error = shared.advise(WireError::CrossSlot);
+            let is_split = !shared.config.cluster_enabled && is_splittable(request.row, &error);
+            *first = if is_split { State::Split(request.row) } else { refused(request, &error, session) };
+            return Ok(());
+        }
+        let detour = session.detour(request.row, key_slot, shared);
+        match self.retry.next_leader(key_slot, detour, request.bytes).await {
+            Ok(_) => (),
+            // The watched keys may have changed at their new leader. The client tries again, and is redirected then.
+            Err(WireError::Moved { .. }) if request.watched().is_some() => {
+                *first = State::Answered(request, answer_with(session, Reply::null_array));
+                return Ok(());
+            }
+            Err(error) => {
+                session.note_redirect();
+                *first = refused(request, &error, session);
+                return Ok(());
+            }
+        }
+        session.refresh_permissions(shared);
+        waiting.iter_mut().for_each(|waiting| check_again(&mut waiting.state, shared, session));
+        let calls = loop {
+            let version = shared.replication.version();
+            let calls = self.divide(waiting, session);
+            if version == shared.replication.version() {
+                break calls;
+            }
+        };
+        let outcome = self.make_calls(calls, waiting, session).await;
+        if !matches!(waiting[0].state, State::Open(_)) {
+            self.retry = Retry::new(shared);
+        }
+        outcome
+    }
+
+    /// Runs the request on this node, until it ends or comes to a command with keys.
+    async fn attempt_without_keys(
+        &self,
+        state: &mut State,
+        request: Arc<Request>,
+        session: &Session,
+    ) -> Result<(), UnknownOutcome> {
+        let (caller, running) = (caller(self.shared, session), request.clone());
+        let answered = compute(&self.shared.scripting, move || answer_without_keys(&running, &caller)).await;
+        match (answered.map_err(|_| UnknownOutcome)?, &mut *state) {
+            (Ok(answer), _) => *state = State::Answered(request, answer),
+            (Err(key_slot), State::Open(open)) => {
+                open.key_slot = key_slot;
+                session.client.account.reserve_deferred().await;
+            }
+            (Err(_), _) => unreachable!("the request was open"),
+        }
+        Ok(())
+    }
+
+    /// Divides the open requests into calls, up to the first that cannot be sent now.
+    fn divide(&self, waiting: &VecDeque<Waiting>, session: &Session) -> Vec<Call> {
+        let (shared, topology) = (self.shared, self.shared.replication.topology());
+        let (mut calls, mut held_bytes) = (Vec::<Call>::new(), 0);
+        let has_single_group = shared.has_single_group();
+        // Nothing so far is to be done outside the first call.
+        let mut is_in_turn = true;
+        // The call with an EVAL whose script is not cached yet. An EVALSHA in another call might not find it.
+        let mut compiling = None;
+        for (place, Waiting { state, .. }) in waiting.iter().enumerate() {
+            let Open { request, key_slot, is_joint, .. } = match state {
+                State::Open(open) if held_bytes < HELD_BYTES_MAX => open,
+                State::Open(_) | State::Split(_) => break,
+                State::Answered(_, answer) => {
+                    held_bytes += answer.bytes();
+                    continue;
+                }
+                State::Inline(_, command) => {
+                    is_in_turn &= !matches!(command, NodeCommand::Publish(_));
+                    continue;
+                }
+            };
+            // With one group, whichever keys a script without declared keys may use are in that group.
+            let beside = calls.first().filter(|_| has_single_group).map(|call| call.series.requests[0].1);
+            let Some(key_slot) = key_slot.or(beside) else { break };
+            // § Only a node's oldest channel reaches the remote session that holds the watches, and the first call gets it.
+            if (request.watched().is_some() && !calls.is_empty()) || (*is_joint && !has_single_group) {
+                break;
+            }
+            let detour = session.detour(request.row, key_slot, shared);
+            let Some(Ok(leader)) = leader_now(Subject::KeySlot(key_slot), detour, &shared.replication) else { break };
+            let group = match &leader {
+                Leader::Local(group) => group.id(),
+                Leader::Remote(_) => topology.group_of(key_slot.slot()),
+            };
+            let at = calls.iter().position(|call| call.group == group && call.leader == leader).unwrap_or(calls.len());
+            is_in_turn &= at == 0;
+            if (at > 0 && !self.has_several_calls)
+                || (!is_in_turn && self.is_publishing && request.may_publish())
+                || compiling.is_some_and(|call| call != at)
+            {
+                break;
+            }
+            if at == calls.len() {
+                // The group waits for the next round with all its requests.
+                if calls.iter().filter(|call| call.leader == leader).count() == CALLS_PER_NODE_MAX {
+                    continue;
+                }
+                calls.push(Call { leader, group, places: Vec::new(), series: Series::default() });
+            }
+            calls[at].places.push(place);
+            calls[at].series.requests.push((request.clone(), key_slot));
+            calls[at].series.publishing_count += usize::from(is_in_turn);
+            if !has_single_group && compiles(request, shared) {
+                compiling = Some(at);
+            }
+        }
+        calls
+    }
+
+    async fn make_calls(
+        &mut self,
+        calls: Vec<Call>,
+        waiting: &mut VecDeque<Waiting>,
+        session: &mut Session,
+    ) -> Result<(), UnknownOutcome> {
+        let shared = self.shared;
+        if let Some(Call { leader, .. }) = calls.first().filter(|call| call.series.may_publish()) {
+            let publisher = if let Leader::Remote(node) = leader { *node } else { shared.replication.node() };
+            await_earlier_messages(publisher, shared, session).await;
+        }
+        let (mut local, mut forwarded, mut outcomes) = (Vec::new(), Vec::new(), Vec::with_capacity(calls.len()));
+        for Call { leader, group, places, series } in calls {
+            let series = Arc::new(series);
+            match leader {
+                Leader::Local(group) => local.push((places, series, group)),
+                Leader::Remote(node) => match Forwarded::send(node, group, &series, shared, session).await {
+                    Ok(sent) => forwarded.push((places, series, sent)),
+                    Err(attempt) => outcomes.push((places, series, attempt)),
+                },
+            }
+        }
+        let proposed = join_all(local.iter().map(|(_, series, group)| propose(group, series, shared, session))).await;
+        for ((places, series, _), proposed) in local.into_iter().zip(proposed) {
+            outcomes.push((places, series, proposed.take_in(session)));
+        }
+        for (places, series, sent) in forwarded {
+            outcomes.push((places, series.clone(), sent.complete(&series, shared, session).await));
+        }
+        let mut result = Ok(());
+        for (places, series, attempt) in outcomes {
+            match attempt {
+                Attempt::Done(answers) => self.place(answers, &places, &series, waiting),
+                Attempt::NotDone => self.place(Vec::new(), &places, &series, waiting),
+                Attempt::Unknown => result = Err(UnknownOutcome),
+            }
+        }
+        result
+    }
+
+    fn place(&mut self, answers: Vec<Answer>, places: &[usize], series: &Series, waiting: &mut VecDeque<Waiting>) {
+        let left = series.requests.get(answers.len()).filter(|_| answers.len() >= series.publishing_count);
+        self.is_publishing |= left.is_some_and(|(request, _)| request.may_publish());
+        for ((answer, place), (request, _)) in answers.into_iter().zip(places).zip(&series.requests) {
+            waiting[*place].state = State::Answered(request.clone(), answer);
+        }
+    }
+}
+
+fn refused(request: Arc<Request>, error: &WireError, session: &Session) -> State {
+    State::Answered(request, answer_with(session, |reply| error.reply(reply)))
+}
+
+/// § A leader takes no call that was checked against older users than its own, so a request is checked again if the
+/// user's permissions have changed while it waited.
+fn check_again(state: &mut State, shared: &Shared, session: &Session) {
+    let State::Open(Open { request, permissions, .. }) = state else { return };
+    if Arc::ptr_eq(permissions, &session.permissions) {
+        return;
+    }
+    *permissions = session.permissions.clone();
+    let checked = request.commands().iter().try_for_each(|Queued { row, args }| permissions.check(row, &args.args()));
+    let Err(denial) = checked else { return };
+    session.note_refusal(&denial, shared);
+    let error = match request.work {
+        Work::Transaction { .. } => TransactionError::AbortedBy(Box::new(denial.into())).into(),
+        Work::Script(_) | Work::Command(_) => denial.into(),
+    };
+    *state = refused(request.clone(), &error, session);
+}
+
+/// Whether the request brings a script that this node has not cached.
+fn compiles(request: &Request, shared: &Shared) -> bool {
+    request.has_script()
+        && request.commands().iter().any(|Queued { row, args }| {
+            matches!(row.run, Run::Node(NodeCommand::Eval(ScriptSource::Text)))
+                && !shared.scripts.holds(&args.args()[1])
+        })
+}
