@@ -242,7 +242,8 @@ impl<'a> Plan<'a> {
         let (mut rest, mut count) = (self.shared, self.loads.len() as f64);
         let of_closed = self.loads.iter().filter(|(group, _)| self.closed.contains(*group));
         let mut kept: Vec<f64> = of_closed.map(|(_, load)| *load).collect();
-        // Each closed group that keeps less than a share raises the share of the others.
+        // A closed group takes no slots, so it stays below its share if it is there now. Leave such groups out,
+        // lightest first, and divide the remaining load among the other groups.
         kept.sort_by(f64::total_cmp);
         for load in kept {
             if load * count < rest {
