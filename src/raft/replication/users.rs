@@ -36,8 +36,9 @@ impl Replication {
         self.newest_topology().users().clone()
     }
 
-    /// Logs the edits that `plan` makes for the current users, together with this node's `file`. On success every
-    /// reachable node has stored them, and the result is the users as they were before.
+    /// Logs the edits that `plan` makes for the current users, together with `file`, the record of the users file that
+    /// this node has loaded or saved. On success every reachable node has stored the edits, and the result is the users
+    /// as they were before.
     pub async fn change_users<E: From<UserFailure>>(
         &self,
         file: Option<FileRecord>,
