@@ -1,23 +1,25 @@
 //! How the proposer admits ops whose results are larger than their requests, while there is a memory limit.
 //!
-//! § Growth is admitted before it is logged, because apply must not decide by a node's memory. As in Redis, a command
-//! runs if there is room before it, whatever it then adds. So an entry ends with the op that may take its unannounced
-//! growth beyond a small part of the limit, and the next writes are judged by what that entry has really added.
+//! § Growth is admitted before it is logged, because apply must not depend on a node's memory. As in Redis, a command
+//! runs if there is room before it, whatever it then adds. An op's *unannounced* growth is what it adds beyond the size
+//! of its request. An entry ends with the op that may take the entry's unannounced growth beyond a small fraction of
+//! the limit, and later writes are admitted by what that entry really added.
 
 use crate::command::{Forecast, Outline, is_amplifying};
 use crate::raft::group::proposer::{Leadership, Proposer};
 use crate::raft::proposal::{Allowance, Submission};
 
-/// Ahead of its last op, an entry may add this part of the limit beyond the size of its requests.
+/// The ops before an entry's last op may add the memory limit divided by this, beyond the size of their requests.
 const UNANNOUNCED_PART: u64 = 64;
-/// Or this part of the free memory, if that is more. The rest allows for a sorted set that is made of a smaller set.
+/// Those ops may instead add the free memory divided by this, if that is more. The remainder is a margin for a sorted
+/// set that is built from a smaller set.
 const FREE_PART: u64 = 3;
-/// Redis lets a transaction or script that has begun write on beyond the limit. Here it may pass the limit by so much.
+/// How far a running transaction or script may exceed the memory limit. Redis lets it write on without any bound.
 const OVERSHOOT_BYTES_MAX: u64 = 16 << 20;
 
 impl Proposer {
-    /// Leaves in `submissions` what may share an entry, and returns what that may add beyond its own size. `None` if the
-    /// leadership has ended or is being handed over.
+    /// Leaves in `submissions` the ops that may share an entry, and returns how much they may add beyond their own
+    /// size. `None` if the leadership has ended or is being handed over.
     pub(super) async fn limit_amplification(
         &mut self,
         leadership: &Leadership,
@@ -27,7 +29,7 @@ impl Proposer {
         if !submissions.iter().map(|submission| submission.chunk.op_bytes()).any(has_amplifier) {
             return Some(0);
         }
-        // The entries in flight may change the sources.
+        // Wait for the entries in flight, because they may change the source keys that the forecast reads.
         if !self.await_applied(leadership).await {
             return None;
         }
@@ -47,14 +49,16 @@ impl Proposer {
         Some(bytes)
     }
 
-    /// The groups of a node decide at the same time, so each counts on its share of the free memory only.
+    /// Limit on an entry's unannounced growth. A node's groups decide at the same time, so each uses only its share of
+    /// the free memory.
     fn unannounced_bytes_max(&self) -> u64 {
         let memory = &self.evictor.memory;
         let free_bytes = memory.demand(self.state.id, 0).excess_bytes.min(0).unsigned_abs().min(memory.limit_bytes());
         (free_bytes / FREE_PART / memory.replica_count().max(1) as u64).max(memory.limit_bytes() / UNANNOUNCED_PART)
     }
 
-    /// What transactions and scripts may add now. Entries in flight add little, or they were waited for (`room.rs`).
+    /// How much memory transactions and scripts may add now. Entries in flight are ignored: they add little, or the
+    /// proposer has waited for them (`room.rs`).
     pub(super) fn allowance(&self) -> Allowance {
         let (memory, limit_bytes) = (&self.evictor.memory, self.evictor.memory.limit_bytes());
         if limit_bytes == 0 {

@@ -11,21 +11,24 @@ use crate::raft::types::{LeaderId, TypeConfig};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderSighting {
     pub group: GroupId,
-    /// Who saw it.
+    /// The replica that made this sighting.
     pub replica: ReplicaId,
     pub term: u64,
-    /// `None` while an election is on.
+    /// `None` during an election.
     pub leader: Option<ReplicaId>,
-    /// The vote that the log had at the start is this replica's own: whoever still names it as the leader of that term is wrong.
+    /// This replica led `term` before its process restarted. A node that still names it as that term's leader is out of
+    /// date.
     pub led_before: bool,
     /// This replica leads, with its first entry applied.
     pub leads_here: bool,
 }
 
-/// The leadership that this replica has won since its process started. `found_term`: of the vote that the log had then, 0 if none.
+/// Returns the leadership that this replica has won since its process started. `found_term` is the term of the vote
+/// that the log held at the start, or 0 if there was no vote.
 ///
-/// § openraft's `as_leader` looks at the stored vote alone, and after a restart that is the one of a leadership before: of a term whose entries the snapshot
-/// may well end with, and of a time when this replica may have been the only voter. It must win an election, in a term above, before it leads.
+/// § openraft's `as_leader` looks only at the stored vote, which after a restart belongs to an earlier leadership. The
+/// snapshot may end with entries of that term, and this replica may have been the only voter then. So the replica must
+/// win an election in a higher term before it leads.
 pub fn won<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     found_term: u64,
@@ -34,8 +37,9 @@ pub fn won<SM: RaftStateMachine<TypeConfig>>(
     (leader.term > found_term || planted::is(Bug::FormerLeadershipOpens)).then_some(leader)
 }
 
-/// The term, and who leads in it as far as this replica has seen. Leaderships that were before it was started are none: when all nodes are started at once
-/// there is no leader, and commands over all keys must not take groups for led elsewhere. Of one that lives its node tells (`News`).
+/// Returns the current term and its leader, as far as this replica knows. Leaders elected before this replica started
+/// are ignored: when all nodes restart together there is no leader, and commands over all keys must not assume that a
+/// group is led elsewhere. If such a leader is still alive, its node announces it (`News`).
 pub fn sighted<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     found_term: u64,

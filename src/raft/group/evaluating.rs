@@ -2,14 +2,15 @@
 //!
 //! § The entry is applied to exactly the data that its evaluation saw:
 //!
-//! * The evaluation begins when every earlier entry of this leadership has been applied, or else sees exactly what those
-//!   entries will leave (`overlay.rs`).
+//! * The evaluation begins when every earlier entry of this leadership has been applied, or else sees exactly what
+//!   those entries will leave (`overlay.rs`).
 //! * Only this proposer adds ops to the log, and it proposes nothing meanwhile.
 //! * The entry is proposed under the leadership that evaluated it, or not at all.
 //! * Its stamp is fixed first, and nothing is put in front of the evaluated ops or dropped from them afterwards.
 //!
-//! A transaction that needs no evaluation is only *planned*. Its ops follow the evaluated ones. § The first three rules
-//! hold for it too, so the group still owns all its slots when they are applied, and no part of it is left out.
+//! A transaction that needs no evaluation is only *planned*. Its ops follow the evaluated ops. § The first three rules
+//! hold for a planned transaction too, so the group still owns all of its slots when its ops are applied, and none of
+//! its ops is skipped.
 //!
 //! A chunk that needs no entry is answered at once. If none needs one, nothing is proposed.
 
@@ -32,43 +33,46 @@ use crate::raft::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Ite
 use crate::raft::state_machine::GroupState;
 use crate::slot::KeySlot;
 
-/// More requests than this go to another thread at once: they share the cost of getting there.
+/// Requests with more bytes than this in total go straight to another thread, since they share the cost of the
+/// hand-off.
 const BRIEF_BYTES_MAX: usize = 128 << 10;
-/// A larger chunk of plain writes pays for an entry of its own.
+/// The largest chunk of plain writes that may share an evaluated entry. A larger chunk is worth an entry of its own.
 const SHARED_BYTES_MAX: usize = 4 << 10;
-/// For so long after a brief evaluation has run long, none is tried. This bounds the share of work that is done twice.
+/// After a brief evaluation has run long, no brief evaluation is tried for this long. This bounds the share of work
+/// that is done twice.
 const BRIEF_PAUSE: Duration = Duration::from_millis(100);
 
 /// Stops the evaluation when it is dropped, as when the node shuts down.
 #[derive(Default)]
 struct Abandon(Arc<AtomicBool>);
 
-/// What an evaluation has made of the submissions.
+/// The result of evaluating a list of submissions.
 struct Evaluated {
     ops: Chunk,
     growth_bytes: u64,
     done: Vec<Submission>,
-    /// Those that need no entry, with their cues.
+    /// The submissions that need no entry, with their cues.
     unlogged: Vec<(Submission, Vec<Cue>)>,
-    /// Those for which the entry had no room.
+    /// The submissions that did not fit in the entry.
     left: Vec<Submission>,
     has_run_long: bool,
 }
 
-/// What an evaluation is given, on whichever thread it runs.
+/// The input of an evaluation, on whichever thread it runs.
 struct Job {
     entry: EntryFacts,
     /// The evictions, if there are any.
     ops: Chunk,
     requests: Vec<Submission>,
     allowance: Allowance,
-    /// See `overlay.rs`.
+    /// The key slots that entries in flight may change; see `overlay.rs`.
     blocked: Vec<KeySlot>,
 }
 
 impl Group {
-    /// Whether the answers of an `Unlogged` chunk are true. § They are if the leadership that evaluated them is confirmed
-    /// afterwards, by its lease or a ReadIndex, since no other leader can have acknowledged a write before that.
+    /// Whether the answers of an `Unlogged` chunk are true. § They are if the leadership that evaluated them is
+    /// confirmed afterwards, by its lease or a ReadIndex, since no other leader can have acknowledged a write before
+    /// that.
     pub(crate) async fn confirms_unlogged(&self, leadership: (u64, u64)) -> bool {
         let is_leased = self.lease().is_some_and(|lease| lease.confirm());
         planted::is(Bug::UnloggedWithoutLease)
@@ -77,8 +81,9 @@ impl Group {
 }
 
 impl Proposer {
-    /// Takes the transactions and scripts out of `submissions` and proposes an entry for them, which small plain
-    /// writes share. The chunks that remain are to follow in an entry of their own. False if the leadership has ended or is being handed over.
+    /// Takes the transactions and scripts out of `submissions` and proposes an entry for them, which small plain writes
+    /// share. The caller proposes the remaining chunks in another entry. False if the leadership has ended or is being
+    /// handed over.
     pub(super) async fn propose_evaluated(
         &mut self,
         leadership: &Leadership,
@@ -129,7 +134,7 @@ impl Proposer {
         }
     }
 
-    /// False if the leadership has ended or is being handed over.
+    /// Waits until no entry is in flight. False if the leadership has ended or is being handed over.
     pub(super) async fn await_applied(&mut self, leadership: &Leadership) -> bool {
         let applied = async {
             while leadership.window.in_flight().0 > 0 {
@@ -143,7 +148,8 @@ impl Proposer {
         }
     }
 
-    /// If the leadership ends or is handed over, all requests are routed again, and the result is `None`.
+    /// Evaluates or plans `requests` for the next entry. If the leadership ends or is handed over, all requests are
+    /// routed again, and the result is `None`.
     async fn form_isolated(
         &mut self,
         leadership: &Leadership,
@@ -151,7 +157,7 @@ impl Proposer {
         mut requests: Vec<Submission>,
     ) -> Option<(EntryFacts, Evaluated)> {
         let (state, is_brief) = (self.state.clone(), self.may_be_brief(&requests));
-        // Long entries are applied on another thread, which holds the turn.
+        // The apply turn may be taken: another thread holds it while it applies a long entry.
         let turn = state.apply_turn.try_acquire().ok().filter(|_| is_brief && evictions.is_none());
         let overlap =
             turn.and_then(|turn| Some((turn, self.overlay.blocked_key_slots(&leadership.window, &requests)?)));
@@ -184,7 +190,8 @@ impl Proposer {
     }
 
     fn may_be_brief(&self, requests: &[Submission]) -> bool {
-        // No time passes within a step of a simulation, which would otherwise never take the other way.
+        // No time passes within a simulation step, so choose at random, or evaluation on another thread would never be
+        // tested.
         #[cfg(test)]
         if crate::clock::simulated::clocks().is_some() && crate::random::draw_u64().is_multiple_of(2) {
             return false;
@@ -197,8 +204,8 @@ impl Proposer {
                 && evaluated.map(|submission| submission.chunk.bytes()).sum::<usize>() <= BRIEF_BYTES_MAX)
     }
 
-    /// § Long work runs on another thread, since this one answers heartbeats. If the leadership ends or is handed over, a
-    /// running script is stopped, the requests are routed again, and the result is `None`.
+    /// § Long work runs on another thread, since the group's worker answers heartbeats. If the leadership ends or is
+    /// handed over, a running script is stopped, the requests are routed again, and the result is `None`.
     async fn evaluate_elsewhere(&mut self, job: Job) -> Option<Evaluated> {
         let (state, scratch, abandon) = (self.state.clone(), self.overlay.scratch.take(), Abandon::default());
         let is_abandoned = abandon.0.clone();
@@ -246,8 +253,8 @@ impl Proposer {
     }
 }
 
-/// Whether a plain chunk may share the entry. § A read would find its bucket busy, and a flush or a step of a slot move
-/// would make all buckets so.
+/// Whether a plain chunk may share an evaluated entry. § Reads, flushes and steps of slot moves may not: a read would
+/// find its bucket busy, and the other two would make all buckets busy.
 fn may_follow_evaluated(chunk: &Chunk) -> bool {
     chunk.bytes() <= SHARED_BYTES_MAX
         && !chunk.items.iter().any(|item| matches!(item, Item::Read { .. }))

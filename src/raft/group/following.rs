@@ -1,8 +1,9 @@
 //! How the writes of a followed Redis get into the log, and how all other writes are kept out of it.
 //!
-//! § A chunk with a FOLLOW op is an entry of its own, proposed when all earlier entries are applied, and nothing follows it
-//! until it is applied too. So the proposer always knows whether the group follows: no client's write lands behind
-//! REPLICAOF, and no write of the source behind REPLICAOF NO ONE, twice, or out of order.
+//! § A chunk with a FOLLOW op gets an entry of its own. It is proposed when all earlier entries are applied, and
+//! nothing else is proposed until it is applied too. So the proposer always knows whether the group follows. No
+//! client's write is logged after REPLICAOF, and no write of the source is logged after REPLICAOF NO ONE, twice, or out
+//! of order.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -37,7 +38,7 @@ impl Group {
         report(&mut self.state.link.lock());
     }
 
-    /// As far as this replica knows. Only a leader sees the link up.
+    /// The status of the following, as far as this replica knows. Only a leader reports the link as up.
     pub(crate) fn follow_status(&self) -> Option<FollowStatus> {
         let FollowState { source, point, failure, .. } = self.read_following(Clone::clone);
         let source = source?;
@@ -51,7 +52,8 @@ impl Group {
         Some(FollowStatus { host: source.host, port: source.port, replication_id, offset, key_count, link })
     }
 
-    /// Logs the time if a key is due. KEYS, SCAN and RANDOMKEY go by the log's time, which a quiet source does not advance.
+    /// Logs the current time if a key is due. KEYS, SCAN and RANDOMKEY use the log's time, which does not advance while
+    /// the source is idle.
     pub(crate) async fn hide_due_keys(&self) {
         let mut due = Vec::new();
         self.keyspace().collect_due_keys(self.time().clock, 1, &mut KeySlot::of_key(b""), &mut due);
@@ -60,8 +62,8 @@ impl Group {
         }
     }
 
-    /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied. The caller has
-    /// checked the feature level.
+    /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied. The caller
+    /// has checked the feature level.
     pub(crate) async fn submit_following(&self, ops: BytesMut, last: FollowOp, fence: FollowFence) -> bool {
         let mut chunk = self.new_chunk(Protocol::Resp2);
         chunk.items.extend(Outline::all(&ops).map(|_| Item::Silent));
@@ -78,8 +80,8 @@ impl Proposer {
         self.awaits_fenced || self.state.is_following() || submissions.iter().any(|one| one.chunk.fence.is_some())
     }
 
-    /// Proposes the fenced chunks, and sends back the writes that may not follow them. False if the leadership has ended or
-    /// is being handed over.
+    /// Proposes the fenced chunks, and re-routes the writes that are not allowed after them. False if the leadership
+    /// has ended or is being handed over.
     pub(super) async fn propose_fenced(&mut self, leadership: &Leadership, submissions: &mut Vec<Submission>) -> bool {
         while self.await_applied(leadership).await {
             self.awaits_fenced = false;
@@ -101,7 +103,8 @@ impl Proposer {
         false
     }
 
-    /// Routed again, a client's write gets READONLY. A slot's move waits.
+    /// Whether the chunk must be re-routed because the group follows a Redis. A client's write then gets READONLY, and
+    /// a slot move waits.
     pub(super) fn is_shut_out(&self, chunk: &Chunk) -> bool {
         self.state.is_following() && !Outline::all(chunk.op_bytes()).all(|op| op.header.code.is_expiry())
     }

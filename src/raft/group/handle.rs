@@ -28,17 +28,17 @@ use crate::raft::types::LogId;
 use crate::slot::KeySlot;
 
 const STAMP_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Between looks for answers to heartbeats, which are on their way.
+/// How often to check whether the heartbeats of a ReadIndex have been answered.
 const CONFIRMATION_POLL: Duration = Duration::from_millis(1);
-/// A replica this close to its leader's log catches up in no time.
+/// A replica that is at most this many entries behind its leader counts as caught up.
 pub const LAG_ENTRIES_MAX: u64 = 64;
 
-/// The group cannot answer here: it has no leader, or leads elsewhere.
+/// This replica cannot answer for the group: there is no leader, or the leader is on another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this replica does not lead its group")]
 pub struct NoLeader;
 
-/// What a transfer of leadership came to.
+/// Why a transfer of leadership failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     #[error("this replica does not lead its group")]
@@ -51,7 +51,7 @@ pub enum TransferError {
     TimedOut,
 }
 
-/// Asks the lease task for a transfer.
+/// Asks the leadership task for a transfer.
 #[derive(Debug)]
 pub struct TransferRequest {
     pub target: ReplicaId,
@@ -74,7 +74,7 @@ pub struct Group {
     pub(super) read_rounds: ReadRounds,
     /// See `has_caught_up`.
     pub(super) caught_up: AtomicBool,
-    /// The worker that applies its entries.
+    /// The worker that applies this replica's entries.
     pub runtime: tokio::runtime::Handle,
 }
 
@@ -103,13 +103,13 @@ impl Group {
         vote.committed.then_some((vote.leader_id.term, vote.leader_id.node_id))
     }
 
-    /// What openraft says of itself.
+    /// openraft's metrics, as text.
     #[cfg(test)]
     pub fn metrics(&self) -> String {
         self.raft.metrics().borrow_watched().to_string()
     }
 
-    /// Whom a leader sends entries to first.
+    /// The followers to which this leader sends entries first.
     #[cfg(test)]
     pub fn front(&self) -> Vec<ReplicaId> {
         self.acks.front()
@@ -121,7 +121,7 @@ impl Group {
         self.log.snapshot().map_or(0, |log_id| log_id.index)
     }
 
-    /// What was applied since the last call.
+    /// Returns the entries that were applied since the last call.
     #[cfg(test)]
     pub fn take_witnessed(&self) -> Vec<Witnessed> {
         std::mem::take(&mut *self.state.witnessed.lock())
@@ -136,8 +136,8 @@ impl Group {
         *self.leads.borrow()
     }
 
-    /// Changes with every slot that begins or ends to be served; `None` while one waits for a move's outcome, and whoever reads all
-    /// slots has to wait too.
+    /// A number that changes whenever the group starts or stops serving a slot. `None` while a slot waits for a move's
+    /// outcome; a caller that reads all slots must then wait too.
     pub fn slot_version(&self) -> Option<u64> {
         self.state.slot_version()
     }
@@ -150,13 +150,15 @@ impl Group {
         voter_sets.iter().map(|voters| voters.len() / 2).max().unwrap_or(0)
     }
 
-    /// Too many of the group's nodes are short of disk space; see `raft/log/space.rs`. Meant for a leader.
+    /// Whether writes are refused because too many of the group's nodes are short of disk space; see
+    /// `raft/log/space.rs`. Meaningful only on a leader.
     pub fn refuses_writes(&self) -> bool {
         self.state.is_short_of_space()
     }
 
     /// Whether a command must be answered with OOM before anything is logged. `bytes` returns how much the command may
-    /// add, or `None` if it is allowed when memory is full. It is not called without a limit. Meant for a leader.
+    /// add, or `None` if it is allowed when memory is full. `bytes` is not called if there is no memory limit.
+    /// Meaningful only on a leader.
     pub fn lacks_memory(&self, bytes: impl FnOnce() -> Option<u64>) -> bool {
         let limit_bytes = self.memory.limit_bytes();
         limit_bytes > 0 && bytes().is_some_and(|bytes| self.memory.refuses(self.id(), bytes, limit_bytes))
@@ -168,12 +170,13 @@ impl Group {
         self.state.progress.read_outside_installs(|| ()).is_none()
     }
 
-    /// So many cannot write that nothing is proposed for reads either that find a key past due. Meant for a leader.
+    /// Whether so many nodes are out of disk space that even a read that finds an expired key proposes no deletion.
+    /// Meaningful only on a leader.
     pub fn refuses_expiry(&self) -> bool {
         self.state.has_no_space()
     }
 
-    /// What both come to, for whoever plans around the group. Meant for a leader.
+    /// Combines `refuses_writes` and `refuses_expiry` into one value for the scheduler. Meaningful only on a leader.
     pub fn space(&self) -> DiskSpace {
         match (self.refuses_writes(), self.refuses_expiry()) {
             (false, false) => DiskSpace::Enough,
@@ -182,8 +185,10 @@ impl Group {
         }
     }
 
-    /// § Whether the group can do without another voter, as far as this one goes: since its process started, what is applied here has once come close to what a quorum
-    /// has committed. How far that is, a voter hears with each heartbeat, and not before the first one. A learner counts in no quorum.
+    /// § Whether this replica is far enough along for the group to spare another voter. That is so if, at some time
+    /// since the process started, its applied index came close to the quorum's commit index. A voter learns the commit
+    /// index from heartbeats, so the answer is false before the first heartbeat. It is always true for a learner, which
+    /// counts in no quorum.
     pub(in crate::raft) fn has_caught_up(&self) -> bool {
         let applied = self.state.applied();
         let is_close = || {
@@ -192,7 +197,8 @@ impl Group {
             committed.is_some_and(|committed| committed.index <= index + LAG_ENTRIES_MAX)
         };
         let is_voter = applied.membership.voter_ids().any(|voter| voter == self.state.replica.0);
-        // One that others commit without may be behind now and then under load.
+        // The result is remembered, because under load a voter that is not needed for commits falls behind now and
+        // then.
         if is_voter && !self.caught_up.load(Ordering::Relaxed) && is_close() {
             self.caught_up.store(true, Ordering::Relaxed);
         }
@@ -209,13 +215,14 @@ impl Group {
         self.raft.server_metrics().borrow_watched().vote.leader_id.term
     }
 
-    /// (term, replica) of this replica's own leadership, if it has one. § Not its vote's: it may have voted for a successor that it knows nothing of yet.
+    /// The term and replica id of this replica's own leadership, if it leads. § They are not taken from its vote, which
+    /// may be for a successor that it does not know of yet.
     pub fn leadership(&self) -> Option<(u64, u64)> {
         let leader = won(&self.raft, self.state.found_term)?;
         Some((leader.term, leader.node_id))
     }
 
-    /// It has its founding slots, as far as this replica has applied.
+    /// Whether the group has its founding slots, as far as this replica has applied.
     pub fn is_founded(&self) -> bool {
         self.state.is_founded()
     }
@@ -225,17 +232,17 @@ impl Group {
         self.log.bytes()
     }
 
-    /// Those of them that the newest snapshot covers.
+    /// The part of `log_bytes` that the newest snapshot covers.
     pub fn covered_log_bytes(&self) -> u64 {
         self.log.bytes().saturating_sub(self.log.bytes_since_snapshot())
     }
 
-    /// Some if reads may be answered here now, subject to `LeaseGuard::confirm` afterwards.
+    /// Returns a guard if the lease allows reads here now. The caller must call `LeaseGuard::confirm` after reading.
     pub fn lease(&self) -> Option<LeaseGuard<'_>> {
         self.state.lease.get()
     }
 
-    /// The times a read is answered at: what the log has passed, and the group clock.
+    /// The times that a read uses: the last applied stamp, and the group clock.
     pub fn time(&self) -> Time {
         self.time_at(Boottime::now())
     }
@@ -250,7 +257,7 @@ impl Group {
         Time::new(stamp, self.state.clock.now(now).max(stamp))
     }
 
-    /// § For a node whose observer has just become interested: every change from now on is reported.
+    /// § Reports every change from now on. Call this when the node's observer has just become interested.
     pub fn observe_at_once(&self) {
         self.state.reporter.listen(self.keyspace());
     }
@@ -266,7 +273,7 @@ impl Group {
         Chunk::at_level(protocol, self.state.level.load(Ordering::Relaxed))
     }
 
-    /// Afterwards the local state covers everything acknowledged before the call (Raft section 6.4, ReadIndex).
+    /// Waits until the local state includes everything acknowledged before the call (Raft section 6.4, ReadIndex).
     pub async fn read_index(&self) -> Result<(), NoLeader> {
         let begun = self.confirm_by_quorum().await?;
         self.liveness.in_time(Instant::now(), self.state.progress.reach(begun)).await.ok_or(NoLeader)
@@ -274,11 +281,13 @@ impl Group {
 
     /// Confirms the leadership by a round of heartbeats, and returns the last entry that a client may know of.
     ///
-    /// § Reads may follow at once, as under a lease. The leader has applied an entry of its own, and no client learns of
-    /// a later op before the leader has applied it (`raft/lease/progress.rs`).
+    /// § Reads may follow at once, as under a lease. The leader has applied an entry of its own, and no client learns
+    /// of a later op before the leader has applied it (`raft/lease/progress.rs`).
     ///
-    /// § openraft counts an answer as of the newest request that ends at the same entry, also of one that was not answered, or not even sent, yet: two answers
-    /// that sat in sockets while this leader stood still would confirm it after another was elected. What counts is what `raft/lease/acks.rs` has heard.
+    /// § openraft's confirmation is not enough. It credits an answer to the newest request that ends at the same entry,
+    /// even if that request is unanswered or not yet sent. Two answers that sat in sockets while this leader was
+    /// suspended could then confirm it after another leader was elected. So only the answers recorded in
+    /// `raft/lease/acks.rs` count.
     pub(in crate::raft) async fn confirm_by_quorum(&self) -> Result<Option<LogId>, NoLeader> {
         let asked = Boottime::now();
         let read = async {
@@ -307,7 +316,8 @@ impl Group {
         Ok(self.state.progress.begun())
     }
 
-    /// For a client's read that the lease did not cover: confirms the leadership, and counts the miss unless this node has no leases.
+    /// Confirms the leadership for a client's read that the lease did not cover. Counts a lease miss, unless this node
+    /// uses no leases.
     pub async fn read_past_lease(&self) -> Result<(), NoLeader> {
         self.confirm_by_quorum().await?;
         if self.state.lease.is_given() {
@@ -316,13 +326,14 @@ impl Group {
         Ok(())
     }
 
-    /// True if this replica led at some time during the call, by its lease or, where it has none, by a ReadIndex: one that is cut off does not know.
+    /// True if this replica led at some time during the call. The proof is its lease or else a ReadIndex, because a
+    /// leader that is cut off does not know that it was replaced.
     pub async fn confirms_leadership(&self) -> bool {
         let is_leased = self.lease().is_some_and(|lease| lease.confirm());
         is_leased || self.confirm_by_quorum().await.is_ok()
     }
 
-    /// Sets the gauges of this replica. `is_led`: the group has a leader that hears from its quorum.
+    /// Sets this replica's gauges. `is_led` says that the group has a leader that hears from a quorum.
     pub fn sample_metrics(&self, term: u64, is_led: bool) {
         let (metrics, counters) = (&self.state.metrics, self.state.keyspace.counters());
         metrics.is_leader.set(f64::from(u8::from(self.leads() && is_led)));
@@ -338,15 +349,16 @@ impl Group {
     }
 
     /// Proposes the chunk and waits for its outcome, which is unknown only after an outage (`liveness.rs`). Dropping
-    /// the future abandons the reply, and of the ops those that were not proposed yet.
+    /// the future abandons the reply, and any ops that have not been proposed yet.
     pub async fn submit(&self, chunk: Chunk) -> ChunkOutcome {
         let since = Instant::now();
         let enqueued = match self.queue.try_enqueue(chunk) {
             Ok(outcome) => Some(outcome),
-            // Boxed, because its state holds the chunk several times and would be copied with every caller's.
+            // Boxed, because this future holds the chunk several times and would be copied as part of every caller's
+            // future.
             Err(chunk) => Box::pin(self.liveness.in_time(since, self.queue.enqueue(*chunk))).await.flatten(),
         };
-        // What found no room, or no proposer, did not happen.
+        // The chunk was never queued (the queue stayed full, or the proposer has ended), so it had no effect.
         let Some(outcome) = enqueued else { return ChunkOutcome::Reroute };
         self.liveness.in_time(since, outcome).await.and_then(Result::ok).unwrap_or(ChunkOutcome::Unknown)
     }
@@ -356,14 +368,15 @@ impl Group {
         self.liveness.is_at_long_work()
     }
 
-    /// Logs the group's time: an op without effect. Whatever becomes of it, it does not take long. Whether it was committed for certain.
+    /// Logs the group's time with an op that has no effect. Waits at most `STAMP_WAIT_MAX`, and returns true if the op
+    /// is known to be committed.
     pub(in crate::raft) async fn stamp(&self) -> bool {
         let outcome = tokio::time::timeout(STAMP_WAIT_MAX, self.submit(chunk_without_effect())).await;
         matches!(outcome, Ok(ChunkOutcome::Replied { .. }))
     }
 
-    /// Commits an entry that is synced in every fsync mode. A replica that has acknowledged it has all earlier entries on
-    /// its disk.
+    /// Commits an entry that is synced in every fsync mode. A replica that has acknowledged it has all earlier entries
+    /// on its disk.
     pub async fn sync_log(&self) -> Result<(), NoLeader> {
         let mut chunk = chunk_without_effect();
         chunk.durable = true;
@@ -372,7 +385,8 @@ impl Group {
 
     /// Hands leadership to `target`; returns when the target leads or the transfer has failed.
     pub async fn transfer(&self, target: ReplicaId) -> Result<(), TransferError> {
-        // A target that was away knows the group's time only from an entry that it gets in time.
+        // Log the time first: a target that was away learns the group's time only from an entry that reaches it
+        // promptly.
         self.stamp().await;
         let (done, receiver) = oneshot::channel();
         self.transfers.send(TransferRequest { target, done }).await.map_err(|_| TransferError::NotLeader)?;

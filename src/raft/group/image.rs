@@ -9,9 +9,9 @@ impl Group {
     /// An image of those `wanted` slots that the group serves, or of all slots if it serves them all. `None` unless
     /// this replica leads, and has all of the snapshot of a Redis that it follows.
     ///
-    /// § The image holds every write to its slots that was acknowledged before the call, because leadership is confirmed
-    /// first. It is taken between two entries, so it holds all of a transaction or none of it. Applying pauses while one
-    /// pointer per sub-table is copied; reads and heartbeats go on.
+    /// § The image holds every write to its slots that was acknowledged before the call, because leadership is
+    /// confirmed first. It is taken between two entries, so it holds all of a transaction or none of it. Applying
+    /// pauses while one pointer per sub-table is copied; reads and heartbeats go on.
     pub async fn take_image(&self, wanted: SlotSet) -> Option<Image> {
         self.read_index().await.ok()?;
         let (_turn, state) = (self.state.apply_turn.acquire().await.ok()?, self.state.clone());

@@ -1,4 +1,5 @@
-//! A replica's answers to an origin: the floor for its next calls, and what has become of a call (`raft/outcomes/`).
+//! !A replica's answers to a node that forwards calls (an origin): the floor for its next calls, and the outcome of an
+//! earlier call (`raft/outcomes/`).
 
 use std::sync::atomic::Ordering;
 
@@ -13,16 +14,16 @@ impl Group {
         self.state.level.load(Ordering::Relaxed) >= TICKET_LEVEL
     }
 
-    /// The floor for calls that are sent from now on. `None` unless this replica takes tickets, and has proposed the last
-    /// entry that it has applied.
+    /// The floor for calls that are sent from now on. `None` unless this replica takes tickets, and has proposed the
+    /// last entry that it has applied.
     pub(crate) fn floor(&self) -> Option<Floor> {
         let applied = self.state.applied_id().filter(|_| self.takes_tickets())?;
         let ballot = ballot_of(applied.leader_id);
         (ballot.replica == self.replica()).then_some(Floor { ballot, index: applied.index })
     }
 
-    /// § The floor of a call that was sent rises only to an index through which the call certainly has no outcome.
-    /// Returns whether it has risen.
+    /// Raises the floor of a call that was already sent, and returns whether it rose. § The floor rises only to an
+    /// index up to which the call certainly has no outcome.
     pub(crate) fn raise_floor(&self, ticket: &mut CallTicket) -> bool {
         let index = self.applied_index();
         let rises = index > ticket.floor.index && self.state.outcomes.find(ticket) == Finding::NotDone;
@@ -32,8 +33,9 @@ impl Group {
         rises
     }
 
-    /// § A missing outcome is final only once the call can no longer be applied. That holds on any replica that has
-    /// applied an entry of a later ballot, and on the call's own leader once it has shut the call out.
+    /// Looks up the outcome of a call. § A missing outcome is final only once the call can no longer be applied. That
+    /// holds on any replica that has applied an entry of a later ballot, and on the call's own leader once it has shut
+    /// the call out.
     pub(crate) async fn inquire(&self, ticket: &CallTicket) -> Finding {
         let is_over = self.state.applied_id().is_some_and(|applied| ballot_of(applied.leader_id) > ticket.floor.ballot);
         match self.state.outcomes.find(ticket) {
@@ -43,8 +45,8 @@ impl Group {
         }
     }
 
-    /// Fences the call off, and commits an entry behind everything that has passed the proposer's check before. False
-    /// if this replica does not lead under the call's ballot.
+    /// Fences the call off, then commits an entry after all chunks that have already passed the proposer's fence check.
+    /// False if this replica does not lead under the call's ballot.
     async fn shut_out(&self, ticket: &CallTicket) -> bool {
         if self.floor().is_none_or(|own| own.ballot != ticket.floor.ballot) || !self.confirms_leadership().await {
             return false;

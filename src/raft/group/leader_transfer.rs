@@ -1,11 +1,12 @@
-//! Who leads after a leader: to whom one that stops hands over, and elections that begin when a leader's connection ends, not only when it
-//! has been silent for long.
+//! !Chooses a group's next leader, both when a stopping leader hands over and when a leader's connection closes.
 //!
-//! A killed process's connections end at once. openraft waits for the lease of the leader and then for a random time, so that
-//! replicas do not stand against each other; here they know of the loss at the same moment, and take turns instead.
+//! A killed process's connections close at once, so an election need not wait for a long silence. openraft waits for
+//! the leader's lease and then for a random time, to keep candidates from competing. Here all replicas learn of the
+//! loss at the same moment, and take turns instead.
 //!
-//! § Nothing is cut short that a lease depends on: it is a pre-vote, which openraft refuses for as long as this replica, or any it
-//! asks, has heard of a leader within the election timeout. A leader that is alive and has only lost this connection keeps its term.
+//! § The early election cannot break a lease. It begins with a pre-vote, which openraft refuses as long as this
+//! replica, or any voter that it asks, has heard from a leader within the election timeout. A live leader that has only
+//! lost this connection keeps its term.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,19 +27,22 @@ use crate::raft::state_machine::GroupRaft;
 pub struct Heir {
     pub replica: ReplicaId,
     pub node: NodeId,
-    /// Entries of the leader's log that it is not known to have.
+    /// How many entries of the leader's log the voter is not known to have.
     pub lag: u64,
-    /// The topology wants it to lead.
+    /// The topology names this voter as the preferred leader.
     pub preferred: bool,
-    /// Its node is connected and has space on its disk, and it has applied its log.
+    /// The voter has applied its log, and its node is connected and has disk space.
     pub able: bool,
-    /// It has just answered this leader. § Nothing is handed to another without need: in a quiet group one whose disk hangs lacks few entries. Writes would wait
-    /// for it at each try; in the meta group an election would follow, whose winner knows nothing of that silence and tries the same.
+    /// The voter has recently answered this leader. § Leadership goes to a silent voter only if there is no other
+    /// choice. Lag does not reveal a hung disk, since in a quiet group such a voter lacks few entries. Writes would
+    /// wait during every attempt. In the meta group an election would follow, and its winner, unaware of the silence,
+    /// would try the same voter.
     pub answers: bool,
 }
 
-/// The best first: one that could serve at once, then the one that would be given the leadership anyway, then on the node that leads the fewest
-/// groups. Leaders on one node alone are to be avoided: some clients know only of nodes that lead, and have nobody to ask when it dies.
+/// Sorts the best heir first: a voter that can serve at once, then the preferred leader, then the voter whose node
+/// leads the fewest groups. All leaders should not end up on one node, because some clients know only the nodes that
+/// lead, and would have no node to ask if it died.
 pub fn rank(heirs: &mut [Heir], leaderships: &Leaderships) {
     let led_by = |node: &NodeId| leaderships.get(node).copied().unwrap_or(0);
     heirs.sort_by_key(|heir| {
@@ -46,13 +50,15 @@ pub fn rank(heirs: &mut [Heir], leaderships: &Leaderships) {
     });
 }
 
-/// How many groups each node leads, of the nodes that are there.
+/// How many groups each live node leads.
 pub type Leaderships = BTreeMap<NodeId, usize>;
 
-/// Replicas that have yet to apply what their logs held a moment ago: clients of a group that one of them leads wait for as long.
+/// The replicas that have not yet applied what their logs held a moment ago. If one of them were elected, clients would
+/// wait until it had caught up.
 pub type Late = BTreeSet<(NodeId, GroupId)>;
 
-/// Stands for election once every voter's lease for `lost` has run out, unless somebody was elected meanwhile.
+/// Starts an election once every voter's lease for the `lost` leader has run out, unless a new leader was elected
+/// meanwhile.
 pub async fn succeed(
     raft: GroupRaft,
     group: GroupId,
@@ -69,13 +75,14 @@ pub async fn succeed(
     tokio::time::sleep(wait_of(turn, timers)).await;
     let leader = raft.server_metrics().borrow_watched().current_leader;
     if leader.is_none_or(|leader| leader == lost.0) {
-        // A core that has stopped elects nobody.
+        // This fails only if openraft's core has stopped, and then there is no election to hold.
         let _ = raft.trigger().elect(true).await;
     }
 }
 
-/// Stands for election at once in a group that has had no leader since this node was started, as often as others may need to start too. Of nodes
-/// that are started together the replica that should lead is elected first: another would hand over to it later, while clients are at work.
+/// Starts an election at once in a group that has had no leader since this node started, and retries while the other
+/// nodes may still be starting. When nodes start together, the preferred leader thus wins first. Any other winner would
+/// have to hand over to it later, while clients are active.
 pub async fn stand_first(group: Arc<Group>, timers: Timers) {
     let (raft, found_term) = (group.raft(), group.state().found_term);
     let began = Instant::now();
@@ -85,11 +92,13 @@ pub async fn stand_first(group: Arc<Group>, timers: Timers) {
     }
 }
 
-/// Who stands first when the leader is lost, of its other voters in the order of their ids and their nodes: by the groups that their nodes lead, the
-/// fewest first, as in `rank`; those that are late or whose node is away last. Among equals another is the first in each group, or one node would lead all
-/// groups of the lost one.
+/// The order in which `heirs` stand for election if the leader is lost. `heirs` are the other voters, sorted by id,
+/// with their nodes. As in `rank`, voters on the nodes that lead the fewest groups come first. Voters that are late or
+/// whose node is away come last. Ties are broken differently in each group, or one node would take over all groups of
+/// the lost node.
 ///
-/// The leader itself sends entries in this order (`raft/lease/acks.rs`): an heir that lacked the last of them would stand in vain, for as long as a turn.
+/// The leader sends entries in the same order (`raft/lease/acks.rs`), because an heir that lacked the last entries
+/// would lose its election and waste a turn.
 pub fn turns(
     group: GroupId,
     heirs: &[(ReplicaId, Option<NodeId>)],
@@ -107,8 +116,8 @@ pub fn turns(
     order.into_iter().map(|(heir, _)| heir).collect()
 }
 
-/// What the leader sent last may be read only after its connection has ended, so there is a little on top of the lease. The next in turn
-/// waits for longer than an election takes: two that stand at a time may both lose.
+/// How long the heir with this turn waits. The leader's last messages may be read after its connection has closed, so a
+/// margin is added to the lease. A turn is longer than an election, because two simultaneous candidates may both lose.
 fn wait_of(turn: u32, timers: Timers) -> Duration {
     let turns = (timers.heartbeat * 2).saturating_mul(turn);
     timers.election_max.saturating_add(timers.heartbeat / 2).saturating_add(turns)

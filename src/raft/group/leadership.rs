@@ -1,7 +1,8 @@
 //! The task that turns openraft's view of leadership into the lease, the proposer's intake, the group clock and hints.
 //!
-//! § A leadership opens only when an entry of its own term has been applied: every earlier entry is applied then, so reads see
-//! all that was ever acknowledged, and the group clock starts at or past the last stamp of the log.
+//! § A leader starts serving (its leadership *opens*) only when an entry of its own term has been applied. All earlier
+//! entries are applied by then, so reads see all that was ever acknowledged, and the group clock starts at or past the
+//! last stamp of the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,12 +28,12 @@ use crate::raft::types::{LeaderId, StoredMembership};
 
 /// How often the lease is prolonged and the group clock slewed. A fraction of the lease (200 ms by default).
 const TICK: Duration = Duration::from_millis(20);
-/// How often a replica looks that has no lease to prolong, and no entries under way.
+/// Replaces `TICK` on a replica that has no lease to prolong and no unapplied entries.
 const IDLE_TICK: Duration = Duration::from_millis(100);
 /// How long a transfer waits for the target to catch up, with the intake paused.
 const CATCH_UP_WAIT_MAX: Duration = Duration::from_millis(500);
 const CLOCK_WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a leadership waits for the wall clocks of all voters' nodes once those of a quorum are known.
+/// How long a new leader waits to learn the wall clocks of all voters. After that, the clocks of a quorum are enough.
 const WALLS_WAIT_MAX: Duration = Duration::from_secs(1);
 const CATCH_UP_POLL: Duration = Duration::from_millis(1);
 
@@ -147,7 +148,7 @@ impl LeadershipTask {
         }
     }
 
-    /// In which order the others would stand for election if this node were lost.
+    /// The order in which the other voters would stand for election if this node were lost.
     fn turns(&self, membership: &StoredMembership) -> Vec<ReplicaId> {
         let others = membership.voter_ids().filter(|voter| *voter != self.state.replica.0);
         let node_of = |voter: &u64| membership.membership().get_node(voter).map(|member| member.node);
@@ -155,9 +156,12 @@ impl LeadershipTask {
         leader_transfer::turns(self.state.id, &heirs, &self.leaderships.load(), &self.late.load())
     }
 
-    /// § Without a stamp that was seen in time, one clock must not decide, be it this node's, or, of two, the earlier: what is written by one that is behind
-    /// expires early once it is put right. A leadership waits for all, so that the middle one of three is right; not for ever, for a node may be down, but
-    /// then for those of a quorum. The nodes that have voted are connected, and tell it with their hints.
+    /// Whether the new leader knows enough to start the group clock.
+    ///
+    /// § If it has seen no stamp promptly, it must not rely on a single wall clock, whether its own or the earlier of
+    /// two. Keys written under a slow clock would expire early once that clock is corrected. So the leader waits for
+    /// the clocks of all voters, because the median of three is right. A node may be down, so after `WALLS_WAIT_MAX`
+    /// the clocks of a quorum suffice. The nodes that voted are connected, and send their clocks with their hints.
     fn knows_the_time(&mut self, own: LeaderId, membership: &StoredMembership) -> bool {
         let is_open = self.current.as_ref().is_some_and(|current| current.leader == own);
         if is_open || self.state.last_stamp().seen.is_some() || self.state.clock.has_led() {
@@ -194,10 +198,11 @@ impl LeadershipTask {
         tracing::info!(group = %self.state.id, term = own.term, "this node leads the group");
     }
 
-    /// § The applied membership is the one to ask: openraft proposes the last part of a change only when its joint part is
-    /// applied here, so whoever may elect another leader shares a voter with this quorum.
+    /// Extends the lease from the last quorum ack. § The quorum is that of the applied membership. openraft proposes
+    /// the final step of a membership change only after the joint step is applied here, so any quorum that can elect
+    /// another leader shares a voter with this quorum.
     fn prolong(&mut self, own: LeaderId, membership: &StoredMembership) {
-        // No part of the planted bug: reads wait for the log.
+        // Reads still wait for the replay, because the planted bug is not meant to break them.
         if planted::leadership_goes_on() && !self.state.has_replayed() {
             return;
         }
@@ -212,7 +217,7 @@ impl LeadershipTask {
     }
 
     /// § A leader that is cut off does not hear of its successor, so clients must drop their caches when its lease runs
-    /// out. This goes by the acks, so that it also holds where reads use no lease.
+    /// out. The lapse is computed from the acks, so that it is also reported when reads use no lease.
     fn report_lapse(&mut self, own: LeaderId, membership: &StoredMembership) {
         let acked = self.acks.quorum(own, self.state.replica, membership);
         let has_lapsed = |acked: Boottime| acked.saturating_add(lease_of(self.election_timeout_max)) <= Boottime::now();
@@ -253,14 +258,15 @@ impl LeadershipTask {
         }
     }
 
-    /// § Pause the intake, wait until the target has caught up, revoke our lease, transfer. openraft has no time-out for
-    /// a transfer, so the waits here have ours.
+    /// § Transfers leadership in this order: pause the intake, wait until the target has caught up, revoke the lease,
+    /// then tell openraft. openraft has no timeout for a transfer, so each wait here has its own.
     async fn serve_transfer(&mut self, request: TransferRequest) {
         let result = self.transfer(request.target).await;
         if let Err(error) = result {
             tracing::info!(group = %self.state.id, target = %request.target, %error, "leadership was not handed over");
         }
-        // Before the asker hears of it: nobody who knows that it was handed over may find that this replica leads.
+        // Update the state before answering, so that a caller who learns of the hand-over never finds this replica
+        // still leading.
         self.evaluate().await;
         // The asker may have given up; the transfer stands either way.
         let _ = request.done.send(result);

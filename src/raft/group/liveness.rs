@@ -1,7 +1,9 @@
-//! Tells a replica that is slow from one that is in an outage. The leadership task looks, and requests' deadlines ask.
+//! Distinguishes a slow replica from a replica in an outage. The leadership task records its observations here, and
+//! requests' deadlines consult them.
 //!
-//! § Slow is not unknown. A deadline runs only during an outage: while the replica has nothing committed to apply, and
-//! either does not lead with a quorum or has waited too long for the disks. A request behind long work is answered.
+//! § Slowness alone never makes an outcome unknown. A deadline runs only during an outage: while the replica has
+//! nothing committed to apply, and either does not lead with a quorum or has waited too long for the disks. A request
+//! that waits behind long work is answered.
 
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ pub const OUTCOME_WAIT_MAX: Duration = Duration::from_secs(5);
 /// An entry that takes this long to apply is long work.
 const LONG_WORK_MIN: Duration = Duration::from_millis(200);
 
-/// The verdict of the last look. It stands while the replica's worker is too busy to look again.
+/// The verdict from the last [`Look`]. It stays in force while the replica's worker is too busy to look again.
 #[derive(Debug, Default)]
 pub struct Liveness(Mutex<State>);
 
@@ -47,7 +49,7 @@ struct Standstill(Option<(Option<u64>, Instant)>);
 impl Liveness {
     pub fn note(&self, look: Look) {
         let (mut state, now) = (self.0.lock(), Instant::now());
-        // § A quorum answers heartbeats also when its disks hang or are full, which must not hold writes for ever.
+        // § A quorum still answers heartbeats when its disks hang or are full. Writes must not wait for ever then.
         let commit_wait_max = if look.is_short_of_space { Duration::ZERO } else { DISK_WAIT_MAX };
         let commits = state.committed.update(look.committed, look.committed < look.logged, now) <= commit_wait_max;
         let applies = look.applied < look.committed;
@@ -64,7 +66,8 @@ impl Liveness {
         self.0.lock().is_at_long_work
     }
 
-    /// Waits for `step`. `None` once an outage has lasted for [`OUTCOME_WAIT_MAX`], counted from `since` at the earliest.
+    /// Waits for `step`. `None` once an outage has lasted for [`OUTCOME_WAIT_MAX`], counted from `since` at the
+    /// earliest.
     pub async fn in_time<T>(&self, mut since: Instant, step: impl Future<Output = T>) -> Option<T> {
         let mut step = std::pin::pin!(step);
         loop {
@@ -78,7 +81,7 @@ impl Liveness {
         }
     }
 
-    /// The replica has stopped, so no further look follows.
+    /// Records that the replica has stopped, which begins an outage that never ends.
     pub fn end(&self) {
         *self.0.lock() = State { outage_since: Some(Instant::now()), ..State::default() };
     }
@@ -106,7 +109,8 @@ mod tests {
         applied: Some(7),
     };
 
-    /// After how many seconds a request is given up, if that is within 100, and whether parked requests still wait then.
+    /// Returns the seconds until a request is given up (`None` if over 100), and whether parked requests still wait
+    /// then.
     async fn outcome(look_at: impl Fn(u64) -> Look) -> (Option<u64>, bool) {
         let (liveness, began) = (Liveness::default(), Instant::now());
         let looks = async {

@@ -1,5 +1,5 @@
-//! What a group's replica does by itself: founding, expiry of due keys, freeing what was flushed, and the snapshots that let the log be
-//! purged.
+//! !A replica's background work: founding the group, expiring keys, freeing flushed keys, and taking the snapshots that
+//! let the log be purged.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,24 +21,24 @@ use crate::slot::{KeySlot, Slot};
 
 const TICK: Duration = Duration::from_millis(100);
 const REPLAY_POLL: Duration = Duration::from_millis(20);
-/// A group that has logged nothing for so long logs its time.
+/// A group that has logged nothing for this long logs its time.
 const STAMP_INTERVAL_MS: i64 = 10_000;
-/// Due keys proposed per tick and group; while a tick finds this many, the next comes at once.
+/// Limit on the due keys that a group proposes per tick. If a tick reaches the limit, the next tick follows at once.
 const DUE_KEYS_MAX: usize = 1024;
-/// The same for the fields of hashes.
+/// Limit on the due hash fields that a group proposes per tick.
 const DUE_FIELDS_MAX: usize = 8 * FIELDS_PER_STEP;
-/// Sub-tables, of at most 1,000 keys each, freed before others on this thread get a turn.
+/// Sub-tables (of at most 1,000 keys each) that are freed before yielding to other tasks.
 const TABLES_FREED_AT_ONCE: usize = 4;
 /// Entries purged at a time: openraft's core frees them, and must not be held up for long.
 pub const ENTRIES_PURGED_AT_ONCE: usize = 16 * 1024;
 
-/// A snapshot comes this part of the log's bytes earlier on each voter than on the one before, so that a group's replicas do not go on writing
-/// theirs at the same time. A few such steps are enough.
+/// Each voter takes its snapshot earlier than the previous voter, by `log_bytes_max` divided by this, so that a group's
+/// replicas do not keep writing snapshots at the same time. A few such steps are enough.
 const EARLIER_PART: u64 = 8;
 const EARLIER_STEPS: u64 = 4;
 
-/// An op such as BITOP logs a few bytes and reads megabytes, also when it is replayed. So many bytes of that work count
-/// as one byte of log towards the next snapshot, because they take about as long to replay.
+/// An op such as BITOP logs a few bytes and reads megabytes, also when it is replayed. This many bytes of that work
+/// count as one byte of log towards the next snapshot, because they take about as long to replay.
 const COMPUTED_BYTES_PER_LOG_BYTE: u64 = 16;
 
 /// The slots a group was founded with.
@@ -48,11 +48,12 @@ pub struct Upkeep {
     pub group: Arc<Group>,
     pub log: GroupLog,
     pub founding_slots: FoundingSlots,
-    /// A snapshot is made when the log holds this many bytes that the last one does not cover, or somewhat fewer. Half as many stay behind a snapshot, for
-    /// followers that were away for a moment; one that is further behind is sent the snapshot.
+    /// A snapshot is taken when the log has grown by this many bytes since the last snapshot, or slightly earlier. Half
+    /// as many bytes of covered entries are kept for followers that were briefly away. A follower that is further
+    /// behind is sent the snapshot.
     pub log_bytes_max: u64,
     pub space: Arc<Space>,
-    /// Index before which no follower is to be sent entries any more.
+    /// Entries below this index are no longer sent to followers.
     pub floor: watch::Sender<u64>,
     /// A log in memory is purged by `trimming.rs` instead.
     pub storage: Storage,
@@ -71,11 +72,12 @@ impl Upkeep {
         let mut resume = KeySlot::new(0).expect("0 is a key slot");
         let mut covered = Covered::default();
         loop {
-            // § Also on a disk that is short of space: a group without its slots cannot even answer reads.
+            // § Found the group even when disk space is short, because a group without its slots cannot even answer
+            // reads.
             if self.group.leads() {
                 self.found().await;
             }
-            // What space is left is for what clients wait for.
+            // When disk space is short, keep the rest of it for requests that clients wait for.
             let more_due = if self.group.leads() && !self.group.refuses_writes() {
                 self.stamp().await;
                 !self.group.is_following() && self.expire(&mut resume).await
@@ -93,7 +95,7 @@ impl Upkeep {
         }
     }
 
-    /// The first leader of a new group gives it its slots, as a logged op like everything else.
+    /// Gives a new group its slots. The first leader does this with an ordinary logged op.
     async fn found(&self) {
         if self.group.state().applied().founded {
             return;
@@ -105,7 +107,8 @@ impl Upkeep {
         let _ = self.group.submit(chunk).await;
     }
 
-    /// § A replica that was away, and would lead next, must know the group's time from an entry that it got in time; a quiet group has few.
+    /// Logs the time if the group has been quiet. § A replica that was away and may lead next must learn the group's
+    /// time from an entry that reaches it promptly, and a quiet group has few entries.
     async fn stamp(&self) {
         let time = self.group.time();
         // Before the first entry there is no stamp yet.
@@ -114,7 +117,7 @@ impl Upkeep {
         }
     }
 
-    /// § Only the log deletes a due key; this proposes them. True when there may be more.
+    /// Proposes the deletion of due keys, and returns true if there may be more. § Only a logged op deletes a due key.
     async fn expire(&self, resume: &mut KeySlot) -> bool {
         let clock = self.group.time().clock;
         let mut due = Vec::new();
@@ -133,12 +136,12 @@ impl Upkeep {
             }
             field_count += fields;
             if field_count >= DUE_FIELDS_MAX {
-                // Going on behind this key slot gives the other keys their turn between two steps of a large hash.
+                // Resume after this key slot, so that other keys get a turn between two steps of a large hash.
                 (more, *resume) = (true, KeySlot::new(key_slot.get() + 1).unwrap_or(*resume));
                 break;
             }
         }
-        // Without a quorum the same keys would be found again at once.
+        // Report more work only after a commit. Without a quorum the same keys would be found again at once.
         matches!(self.group.submit(chunk).await, ChunkOutcome::Replied { .. }) && more
     }
 
@@ -157,26 +160,27 @@ impl Upkeep {
         if index >= Some(applied.index) || replay_bytes < log_bytes_wanted || self.space.is_short() {
             return;
         }
-        // openraft forgets the request while it builds one: asked for again at the next tick.
+        // openraft drops this request while it is building a snapshot. The next tick asks again.
         let _ = self.group.raft().trigger().snapshot().await;
     }
 
-    /// Lets go of what snapshots cover. openraft itself would keep a number of entries, whatever their size.
+    /// Purges the entries that a snapshot covers. openraft's own policy would keep a number of entries, whatever their
+    /// size.
     async fn purge(&self) {
-        // § The log alone may have filled the disk.
+        // § Keep no covered entries when space is short, since the log alone may have filled the disk.
         let is_short = self.space.is_short();
         let kept = if is_short { 0 } else { self.log_bytes_max / 2 };
         let Some(mut index) = self.log.purgeable(kept, ENTRIES_PURGED_AT_ONCE) else { return };
         let mut bytes_max = self.log_bytes_max.saturating_mul(2);
         if !is_short {
-            // § A follower that is sent a snapshot must find the entries behind it, or it would be sent one after the other. What is logged meanwhile grows with
-            // the snapshot's size.
+            // § Keep the entries after a snapshot that is being sent, or the follower would need one snapshot after
+            // another. The larger the snapshot, the more is logged while it is sent.
             bytes_max = bytes_max.max(self.group.keyspace().counters().bytes.saturating_mul(2));
             if self.log.bytes() <= bytes_max {
                 index = self.group.acks.held().map_or(index, |held| index.min(held));
             }
         }
-        // Put off while a follower is being sent these entries, and asked for again at the next tick.
+        // openraft postpones the purge while it sends these entries to a follower. The next tick asks again.
         let _ = self.group.raft().trigger().purge_log(index).await;
         if self.log.bytes() > bytes_max {
             self.floor.send_replace(index + 1);
@@ -192,7 +196,7 @@ pub async fn keep_account(group: Arc<Group>) {
         while !state.has_replayed() || !(group.leads() || group.has_caught_up()) {
             tokio::time::sleep(REPLAY_POLL).await;
         }
-        // § The log holds no reads, so the keys that were read most now look the oldest.
+        // § Reads are not logged, so after a replay the most-read keys would look the oldest.
         state.keyspace.forget_recency();
         memory.refresh();
         group.account.is_replaying.store(false, Ordering::Relaxed);
@@ -207,12 +211,13 @@ pub async fn keep_account(group: Arc<Group>) {
     }
 }
 
-/// Bytes of the log that a replica with so many voters before it wants a snapshot at.
+/// The log size at which a replica takes a snapshot, if `before` voters have lower ids.
 fn snapshot_at(log_bytes_max: u64, before: u64) -> u64 {
     log_bytes_max - log_bytes_max / EARLIER_PART * before.min(EARLIER_STEPS)
 }
 
-/// § Freeing millions of flushed keys takes seconds: it is done in steps, outside of locks, with others' turns between.
+/// § Frees flushed keys in steps, outside the locks, and yields between steps, because millions of keys take seconds to
+/// free.
 async fn free_flushed(keyspace: &Keyspace) {
     while keyspace.reclaim(TABLES_FREED_AT_ONCE) {
         tokio::task::yield_now().await;

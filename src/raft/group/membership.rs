@@ -1,5 +1,5 @@
-//! Who belongs to a Raft group, as its leader sees it, and the two steps that change it (Raft section 6; openraft's joint
-//! consensus). Used for data groups and the meta group alike; what to change is decided in `rebalance/`.
+//! Who belongs to a Raft group, as its leader sees it, and the two steps that change it (Raft section 6; openraft's
+//! joint consensus). Used for data groups and the meta group alike; what to change is decided in `rebalance/`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,8 @@ pub struct MembershipStatus {
     pub members: BTreeMap<ReplicaId, NodeId>,
     /// Highest log index known to be on the member; only the leader knows.
     pub matched: BTreeMap<ReplicaId, u64>,
-    /// How long ago the last request was sent that the member has answered; only the leader knows, and has just answered itself.
+    /// For each member, the age of the last request that it has answered. Only the leader knows this; its own age is
+    /// zero.
     pub heard: BTreeMap<ReplicaId, Duration>,
     pub last_log_index: u64,
     /// A change is under way: two sets of voters must agree.
@@ -30,7 +31,7 @@ pub struct MembershipStatus {
 #[error("the membership was not changed: {0}")]
 pub struct ChangeError(pub String);
 
-/// Without the others' answers.
+/// The membership status, with `heard` filled in only for this replica.
 pub(in crate::raft) fn status<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
 ) -> MembershipStatus {
@@ -48,7 +49,8 @@ pub(in crate::raft) fn status<SM: RaftStateMachine<TypeConfig>>(
     }
 }
 
-/// § Not by openraft's times, which can be later than a member's last answer: see `raft/lease/acks.rs`.
+/// Like [`status`], with the other members in `heard`. § The times come from `raft/lease/acks.rs`, because openraft's
+/// times can be later than a member's last answer.
 pub(in crate::raft) fn status_with_answers<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     acks: &Acks,
@@ -61,7 +63,7 @@ pub(in crate::raft) fn status_with_answers<SM: RaftStateMachine<TypeConfig>>(
     status
 }
 
-/// The voters, if there is nobody else and no change under way.
+/// The voters, if there are no learners and no change is under way. Otherwise the set is empty.
 pub(in crate::raft) fn members_at_rest(membership: &StoredMembership) -> BTreeSet<ReplicaId> {
     let membership = membership.membership();
     let voters: BTreeSet<ReplicaId> = membership.voter_ids().map(ReplicaId).collect();
@@ -78,7 +80,7 @@ pub(in crate::raft) async fn add_learner<SM: RaftStateMachine<TypeConfig>>(
     added.map(|_| ()).map_err(|error| ChangeError(error.to_string()))
 }
 
-/// Replaces the voters; who is in neither set leaves the group.
+/// Replaces the voters. Former voters become learners if `learners_stay`, and otherwise leave the group.
 pub(in crate::raft) async fn change_voters<SM: RaftStateMachine<TypeConfig>>(
     raft: &openraft::Raft<TypeConfig, SM>,
     voters: &BTreeSet<ReplicaId>,

@@ -39,7 +39,8 @@ pub struct MetaContent {
     membership: StoredMembership,
     /// `None` until the founding plan has been applied.
     pub topology: Option<Topology>,
-    /// Events before those of the topology. In a snapshot they follow the rest, where builds that kept none neither write nor read.
+    /// Events older than those in the topology. A snapshot stores them after the other fields, where builds without an
+    /// archive neither write nor read.
     #[serde(skip)]
     archive: VecDeque<Event>,
 }
@@ -99,9 +100,9 @@ type Answer = Result<MetaOutcome, MetaError>;
 pub struct MetaState {
     pub replica: ReplicaId,
     pub origin: Origin,
-    /// The term of the log's vote when this process started: see `leadership::won`.
+    /// The term of the log's vote when this process started; see `election::won`.
     found_term: u64,
-    /// What entries are written with.
+    /// The feature level that entries are written with.
     level: Arc<AtomicU16>,
     content: Mutex<MetaContent>,
     topology: watch::Sender<Option<Arc<Topology>>>,
@@ -110,7 +111,7 @@ pub struct MetaState {
 }
 
 impl MetaState {
-    /// `known` is what the node last wrote down; it serves until the log has caught up.
+    /// `known` is the topology that the node last saved. It is used until the log has caught up with it.
     pub fn new(
         replica: ReplicaId,
         nonce: u64,
@@ -130,7 +131,7 @@ impl MetaState {
         }
     }
 
-    /// This replica's own, if it has one.
+    /// This replica's own leadership, if it leads.
     pub fn leadership(&self, raft: &MetaRaft) -> Option<LeaderId> {
         won(raft, self.found_term)
     }
@@ -154,7 +155,8 @@ impl MetaState {
         self.content.lock().topology.is_some()
     }
 
-    /// What was decided, the oldest first. The founding plan, which nodes know before it is applied, has no event of itself.
+    /// The cluster's events, oldest first. The founding plan, which nodes know before it is applied, has no event of
+    /// its own.
     pub fn events(&self) -> VecDeque<Event> {
         let known = self.topology.borrow().clone();
         let content = self.content.lock();
@@ -168,7 +170,8 @@ impl MetaState {
     pub(crate) fn publish(&self, topology: Option<&Topology>) {
         let Some(topology) = topology else { return };
         self.topology.send_if_modified(|known| {
-            // Replay after a restart passes through older states, which must not undo what the node has written down.
+            // Replay after a restart passes through older topologies, which must not replace the topology that the node
+            // saved.
             let newer = known.as_ref().is_none_or(|known| known.epoch() < topology.epoch());
             if newer {
                 *known = Some(Arc::new(topology.clone()));
@@ -208,7 +211,8 @@ pub async fn propose(
     state.waiting.lock().insert(seq, answer);
     let (refused, refusal) = oneshot::channel();
     let completion = Completion::new(move |result: openraft::raft::ClientWriteResult<_>| {
-        // § One that was discarded may have been committed elsewhere. Who waits for it may hold a frozen slot, and asks the next leader.
+        // § A discarded entry may have been committed elsewhere, so its outcome is unknown. The caller is told at once,
+        // because it may hold a frozen slot and has to ask the next leader.
         let error = match result {
             Ok(_) => return,
             Err(ClientWriteError::ForwardToLeader(_)) => ProposeError::NotLeader,
@@ -352,7 +356,7 @@ impl RaftStateMachine<TypeConfig> for MetaMachine {
         let mut content = read(self.files.disk(), &snapshot.path)?;
         content.log_id = meta.last_log_id;
         content.membership = meta.last_membership.clone();
-        // § As in `raft/state_machine/snapshot.rs`: what was truncated for it is gone first.
+        // § Make the log's truncation durable before the snapshot is published, as in `raft/state_machine/snapshot.rs`.
         self.log.flush().await?;
         match self.files.publish(meta.clone(), &snapshot.path).await {
             Ok(_) | Err(PublishError::Older(_)) => (),

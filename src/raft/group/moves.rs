@@ -12,11 +12,11 @@ use crate::raft::proposal::{Chunk, ChunkOutcome};
 use crate::raft::state_machine::{Held, MoveOp, Moved};
 use crate::slot::Slot;
 
-/// Those of a thousand groups travel in one frame.
+/// Limit on the text of a move's failure, so that the texts of a thousand groups fit in one frame.
 pub const TROUBLE_BYTES_MAX: usize = 96;
 
 impl Group {
-    /// What the group has of a slot, as far as this replica has applied.
+    /// The state of a slot in this group, as far as this replica has applied.
     pub fn held(&self, slot: Slot) -> Option<Held> {
         self.state().read_slots(|slots| slots.held(slot))
     }
@@ -25,7 +25,7 @@ impl Group {
         self.state().read_slots(|slots| slots.slots().collect())
     }
 
-    /// Sent to other groups by this leader.
+    /// Counts keys and bytes that this leader has sent to other groups.
     pub fn note_moved(&self, keys: u64, bytes: u64) {
         self.state().moved.keys.fetch_add(keys, Ordering::Relaxed);
         self.state().moved.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -37,7 +37,7 @@ impl Group {
         self.state().moved.frozen.lock().insert(slot, lasted);
     }
 
-    /// From freeze to commit, when this replica last sent the slot to another group.
+    /// The time from freeze to commit when this replica last sent the slot to another group.
     pub fn frozen_for(&self, slot: Slot) -> Option<Duration> {
         self.state().moved.frozen.lock().get(&slot).copied()
     }
@@ -47,13 +47,13 @@ impl Group {
         self.state().moved.turn(Instant::now(), takes)
     }
 
-    /// Keys and bytes, since the process started.
+    /// The keys and bytes that were sent to other groups since the process started.
     pub fn moved(&self) -> (u64, u64) {
         let Moved { keys, bytes, .. } = &self.state().moved;
         (keys.load(Ordering::Relaxed), bytes.load(Ordering::Relaxed))
     }
 
-    /// For operators to see why moves of slots to other groups do not come to their end; `None` when one has.
+    /// Records for operators why slot moves to other groups are failing. `None` clears the record.
     pub fn note_move_trouble(&self, trouble: Option<&dyn std::fmt::Display>) {
         let trouble = trouble.map(|trouble| {
             let text = trouble.to_string();
@@ -76,7 +76,7 @@ impl Group {
         self.state().read_slots(|slots| slots.ended(slot))
     }
 
-    /// Logs one step of a move and waits until it is applied; whether it counted, the slot's state says.
+    /// Logs one step of a move and waits until it is applied. The slot's state then shows whether the step took effect.
     pub async fn log_move(&self, slot: Slot, op: &MoveOp, page: &[u8]) -> Result<(), NoLeader> {
         let mut chunk = Chunk::new(Protocol::Resp2);
         chunk.push_move(slot, op, page);

@@ -1,16 +1,18 @@
 //! Evaluating transactions and scripts while earlier entries are still in flight. Hot path.
 //!
 //! The scratch keyspace keeps the keys that evaluated entries have written, until those entries are applied. This
-//! *overlay* and the applied data together are what the next entry will find, except where an op in flight was not run on
-//! the scratch keyspace: a plain write, a planned transaction, an attempt of a blocked client, an expiry or an eviction.
+//! *overlay* and the applied data together are what the next entry will find, except where an op in flight was not run
+//! on the scratch keyspace: a plain write, a planned transaction, an attempt of a blocked client, an expiry or an
+//! eviction.
 //!
-//! * § The key slots of such ops are *blocked*. A request that names one waits until all entries are applied, and a
-//!   request that comes to one is evaluated again after that. A flush or a step of a slot move blocks all key slots.
+//! * § The key slots of such ops are *blocked*. A request that declares a key in a blocked key slot waits until all
+//!   entries are applied. A request that reaches such a key while it runs is evaluated again after that. A flush or a
+//!   step of a slot move blocks all key slots.
 //! * § When the scratch keyspace is emptied, as after a discarded write, all ops in flight count as not run on it.
-//! * § A watch is broken only when a write is evaluated or applied, so it may have begun in between. A watching
-//!   transaction therefore waits until all entries are applied.
+//! * § A watch is broken only when a write is evaluated or applied, so a watch that begins between those two moments is
+//!   not broken yet. A watching transaction therefore waits until all entries are applied.
 //! * § openraft may refuse one entry and accept the next. So the overlay is used only if every entry that was proposed
-//!   since none was in flight has been appended. It ends with its leadership.
+//!   since the window was last empty has been appended. The overlay ends with its leadership.
 
 use std::sync::Arc;
 
@@ -21,12 +23,12 @@ use crate::raft::log::GroupLog;
 use crate::raft::proposal::{Submission, Window};
 use crate::slot::KeySlot;
 
-/// Behind more bytes in flight, an evaluation waits instead of looking through their ops.
+/// With more bytes than this in flight, an evaluation waits for the entries instead of searching their ops.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Debug)]
 pub struct Overlay {
-    /// Made for the first transaction or script, and away while another thread evaluates.
+    /// Created for the first transaction or script. `None` before that, and while another thread evaluates.
     pub scratch: Option<Box<Scratch>>,
     /// While the scratch keyspace holds keys: the window of the leadership that they belong to.
     window: Option<Arc<Window>>,
@@ -35,7 +37,7 @@ pub struct Overlay {
     /// How many bytes at the start of the next entry's ops were run on the scratch keyspace.
     evaluated_bytes: usize,
     log: GroupLog,
-    /// What the log's count of batches is once all proposed entries are appended.
+    /// The log's expected batch count once all proposed entries are appended.
     batch_count: u64,
 }
 
@@ -69,13 +71,13 @@ impl Overlay {
         (has_only_keyed_ops && !requests.iter().any(must_wait)).then_some(blocked)
     }
 
-    /// To be called before the evaluation of an entry for `window`. Drops the keys that it must not see.
+    /// Call this before evaluating an entry for `window`. Drops the keys that the evaluation must not see.
     pub fn begin_entry(&mut self, window: &Arc<Window>, source: &Keyspace) {
         self.window = Some(window.clone());
         self.forget_applied(source);
     }
 
-    /// To be called after the evaluation of entry `seq`, which has made ops of so many bytes.
+    /// Call this after evaluating entry `seq`, which produced `op_bytes` bytes of ops.
     pub fn end_entry(&mut self, window: &Arc<Window>, seq: u64, op_bytes: usize) {
         if self.scratch.as_ref().is_none_or(|scratch| scratch.is_empty()) {
             (self.window, self.first_seq) = (None, seq + 1);

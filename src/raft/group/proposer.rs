@@ -1,9 +1,9 @@
 //! The proposer: packs the chunks that wait into one entry. Hot path.
 //!
-//! While an entry is in flight the next one forms, because each entry costs a message and a sync on every replica. A full
-//! entry follows at once, and a smaller one only while the worker has time to spare (`raft/proposal/cadence.rs`). After
-//! an entry, the next waits a moment for the clients that it answered, if they usually come back
-//! (`raft/proposal/group_commit.rs`). A chunk is never split over two entries, so it has one outcome.
+//! While an entry is in flight the next one forms, because each entry costs a message and a sync on every replica. A
+//! full entry follows at once, and a smaller entry only while the worker has time to spare
+//! (`raft/proposal/cadence.rs`). After an entry, the next waits a moment for the clients that it answered, if they
+//! usually come back (`raft/proposal/group_commit.rs`). A chunk is never split over two entries, so it has one outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,14 +29,14 @@ use crate::raft::types::{Batch, Completion, LeaderId};
 
 /// Entries in flight per leadership. More would only make batches smaller.
 const WINDOW_ENTRIES: usize = 4;
-/// Bytes in flight beyond which no other entry follows. A follower of release 0.2 answers a heartbeat only when the
-/// entries before it are on the disk, so more would end leases during an upgrade.
+/// No further entry is proposed while this many bytes are in flight. A follower of release 0.2 answers a heartbeat only
+/// when the entries before it are on disk, so a larger window would end leases during an upgrade.
 const WINDOW_BYTES: usize = 4 << 20;
 /// A batch is full when it holds this many ops, or `BATCH_BYTES_MAX`; one larger chunk makes a larger entry.
 const BATCH_OPS_MAX: u32 = 1024;
-/// Smaller chunks are proposed also when the disks are short of space: what the log keeps in reserve is enough for them.
+/// Chunks below this size are proposed even when disk space is short, because the log's reserve is enough for them.
 const LARGE_BYTES_MIN: usize = 64 << 10;
-/// How long an entry waits for the clients that the one before has answered.
+/// How long an entry waits for the clients that the previous entry answered.
 const COHORT_WAIT_MAX: Duration = Duration::from_millis(1);
 /// How often the group's clock is read while an alarm is set, since that clock can jump.
 const ALARM_CHECK_MS: u64 = 1000;
@@ -54,7 +54,7 @@ impl Leadership {
     }
 }
 
-/// What the lease task tells the proposer.
+/// The leadership task's instruction to the proposer.
 #[derive(Debug, Clone)]
 pub enum Intake {
     /// Not the leader: whatever arrives is re-routed at once.
@@ -72,7 +72,7 @@ pub struct Proposer {
     pub(super) evictor: Evictor,
     pub(super) room: RoomState,
     pub(super) overlay: Overlay,
-    /// No evaluation is brief before this time, since one has run long.
+    /// No brief evaluation is tried before this time, because an earlier one ran long.
     pub(super) brief_from: Option<Instant>,
     /// An entry with a FOLLOW op may be in flight.
     pub(super) awaits_fenced: bool,
@@ -105,7 +105,8 @@ impl Forming {
         self.submissions.push(submission);
     }
 
-    /// What somebody still waits for. The rest does not happen: it may have stood here for as long as this leader was cut off from its followers.
+    /// Takes the submissions that a client still waits for. The others are dropped unproposed, since they may have
+    /// waited here for as long as this leader was cut off from its followers.
     fn take(&mut self) -> Vec<Submission> {
         let mut submissions = std::mem::take(self).submissions;
         submissions.retain(|submission| !submission.is_abandoned());
@@ -113,13 +114,13 @@ impl Forming {
     }
 }
 
-/// When the entry that forms may go.
+/// When the entry that is being formed may be proposed.
 enum Verdict {
     Now {
         leadership: Arc<Leadership>,
         in_vain: bool,
     },
-    /// When a place of the window is freed, or else at this time.
+    /// When an entry leaves the window, or at the given time if that comes first.
     Freed(Arc<Leadership>, Option<Instant>),
     At(Instant),
     /// When a transfer has ended.
@@ -128,13 +129,13 @@ enum Verdict {
     Never,
 }
 
-/// The next entry's stamp will not be below this clock.
+/// The applied stamp and the group clock. The next entry's stamp will not be below that clock.
 fn time_of(state: &GroupState) -> Time {
     let stamp = state.stamp();
     Time::new(stamp, state.clock.now(Boottime::now()).max(stamp))
 }
 
-/// Returns when the passing of time has marked an awaited key. Cancel-safe.
+/// Returns when an alarm for an awaited key is due, after marking that key. Cancel-safe.
 async fn await_alarm(state: &GroupState) {
     while let Some(at) = state.waiters.next_alarm() {
         let now = time_of(state).clock;
@@ -178,13 +179,13 @@ impl Proposer {
         }
     }
 
-    /// Runs until the group's handle is dropped or the intake's owner is.
+    /// Runs until the group's handle or the intake's sender is dropped.
     pub async fn run(mut self) {
         loop {
             self.overlay.forget_applied(&self.state.keyspace);
             tokio::select! {
                 biased;
-                // The last entry has left requests for this one.
+                // Some requests did not fit in the previous entry.
                 () = std::future::ready(()), if !self.forming.submissions.is_empty() => (),
                 first = self.queue.recv() => match first {
                     Some(first) => self.take(first),
@@ -231,8 +232,9 @@ impl Proposer {
         self.state.pending.unknown_all();
     }
 
-    /// § The disk may have become short since it was let in, and the log keeps too little in reserve for all that may wait. A chunk of reads alone passes: sent
-    /// back, they would find the same keys past their time again.
+    /// Whether a large chunk must be re-routed for lack of disk space. § Space may have run short since the chunk was
+    /// admitted, and the log's reserve is too small for everything that may be queued. A chunk of only reads passes,
+    /// because re-routed reads would find the same expired keys again.
     fn finds_no_space(&self, submission: &Submission) -> bool {
         let bytes = submission.chunk.logged_bytes();
         let passes = bytes < LARGE_BYTES_MIN || submission.chunk.only_reads();
@@ -276,7 +278,7 @@ impl Proposer {
         }
     }
 
-    /// Takes what comes until the entry may go; `None` when this replica does not lead.
+    /// Collects submissions until the entry may be proposed. `None` if this replica does not lead.
     async fn form(&mut self) -> Option<(Arc<Leadership>, bool)> {
         let mut timer = std::pin::pin!(tokio::time::sleep_until(Instant::now()));
         loop {
@@ -304,7 +306,8 @@ impl Proposer {
             };
             tokio::select! {
                 biased;
-                // A window of a lost leadership may stay full until rule (c) resolves it: do not wait for it then.
+                // Stop waiting when the leadership is lost: its window may stay full until rule (c) of `pending.rs`
+                // resolves it.
                 changed = self.intake.changed() => changed.ok()?,
                 () = allowed => (),
                 Some(submission) = self.queue.recv(), if !self.forming.is_full() => self.take(submission),
@@ -357,7 +360,7 @@ impl Proposer {
         in_vain: bool,
     ) {
         let (leader, origin) = (leadership.leader, self.state.origin);
-        // Nobody waits for the proposer's own chunk, so it brings no client back.
+        // The proposer's own chunk has no client, so it does not count towards the cohort.
         let evictions = usize::from(submissions.first().is_some_and(Submission::is_abandoned));
         self.cohorts.proposed(seq, submissions.len() - evictions, in_vain);
         let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();
@@ -377,9 +380,9 @@ impl Proposer {
         self.state.pending.push(PendingEntry { leader, seq, submissions, _place: place, proposed });
         let state = self.state.clone();
         let completion = Completion::new(move |result: openraft::raft::ClientWriteResult<_>| match result {
-            // Rule (b) has answered already, at apply.
+            // The chunks were answered at apply, by rule (b) of `pending.rs`.
             Ok(_) => (),
-            // Rule (a).
+            // Rule (a): the entry was never appended.
             Err(ClientWriteError::ForwardToLeader(_)) => state.pending.never_appended(leader, seq),
             Err(ClientWriteError::LogEntryDiscarded(_)) if planted::is(Bug::TruncatedIsRefused) => {
                 state.pending.never_appended(leader, seq);
@@ -391,12 +394,13 @@ impl Proposer {
                 | ClientWriteError::PreconditionFailed(_),
             ) => (),
         });
-        // Fatal: the core has stopped, perhaps with the entry appended. Rule (e) comes from the node, which stops too.
+        // An error means that openraft's core has stopped, perhaps after appending the entry. The node then stops too,
+        // and rule (e) resolves the entry.
         let _ = self.raft.write(batch).with_leader(leader).responder(completion).await;
     }
 }
 
-/// The entry that the chunks' ops live on in.
+/// Encodes the chunks' ops as one entry, and takes the ops out of the chunks.
 fn encode(header: &BatchHeader, submissions: &mut [Submission]) -> Batch {
     let (mut markers, mut first_op) = (Vec::new(), 0);
     for Submission { chunk, .. } in submissions.iter_mut() {

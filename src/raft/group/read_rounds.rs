@@ -30,7 +30,7 @@ pub struct Confirmation {
 pub struct Staleness {
     /// Zero for linearizable reads.
     pub max: Duration,
-    /// It must have been asked for after this moment, whatever `max` allows.
+    /// The confirmation must have been requested after this moment, whatever `max` allows.
     pub after: Boottime,
 }
 
@@ -136,7 +136,8 @@ impl Confirmation {
         self.asked > staleness.after && now.saturating_since(self.asked) <= staleness.max
     }
 
-    /// § Never behind the leader's clock, so a key that is due there is due here, and is left to the leader.
+    /// The group clock at `now`, estimated from this confirmation. § It is never behind the leader's clock, so a key
+    /// that is due on the leader is due here too, and its read is left to the leader.
     pub(super) fn clock_at(self, now: Boottime) -> Timestamp {
         self.clock.saturating_add(now.saturating_since(self.asked) + Duration::from_nanos(999_999))
     }

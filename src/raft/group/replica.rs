@@ -54,14 +54,14 @@ const TRANSFERS_MAX: usize = 8;
 pub struct ReplicaSeed {
     pub data_directory: PathBuf,
     pub log: NodeLog,
-    /// Of the data groups. The meta group is always on disk.
+    /// The storage of the data groups. The meta group is always on disk.
     pub storage: Storage,
-    /// Where snapshots are.
+    /// The disk that holds the snapshots.
     pub disk: Arc<dyn Disk>,
     pub transport: Transport,
     pub raft_config: Arc<openraft::Config>,
     pub timers: Timers,
-    /// Other leaders' leases may last by this election timeout: see `raft/lease/restart_vote_delay.rs`.
+    /// The election timeout on which other leaders' leases may still rely; see `raft/lease/restart_vote_delay.rs`.
     pub promised: Duration,
     /// Random, drawn at process start.
     pub nonce: u64,
@@ -79,14 +79,14 @@ pub struct ReplicaSeed {
     pub observer: ObserverCell,
     pub reads: Reads,
     pub sightings: mpsc::Sender<LeaderSighting>,
-    /// Bumped when what is served here changes.
+    /// Incremented when the slots that this node serves change.
     pub changes: watch::Sender<u64>,
     pub founding_slots: FoundingSlots,
-    /// Where a fatal error of a replica goes: the node must stop.
+    /// Receives a replica's fatal error, after which the node must stop.
     pub failed: mpsc::Sender<String>,
 }
 
-/// Who founds a group, and with whom.
+/// The replica that founds a group, and the group's first members.
 #[derive(Debug, Clone)]
 pub struct Founding {
     pub initializer: ReplicaId,
@@ -109,7 +109,7 @@ impl ReplicaSeed {
         let directory = self.directory(state.id, state.replica);
         if self.storage == Storage::Memory {
             log.check_covered(None, &directory)?;
-            // Entries that wait at a gate would take as much memory as they do when they are applied.
+            // Use a gate that never waits: entries in a log in memory take as much memory waiting as they do applied.
             return Ok(GroupMachine { state, log, snapshots: None, gate: GrowthGate::default() });
         }
         let gate = self.memory.catch_up.join(&state);
@@ -120,8 +120,9 @@ impl ReplicaSeed {
         Ok(GroupMachine { state, log, snapshots, gate })
     }
 
-    /// § A restarted voter reloads its vote with a zero lease: it could vote at once and break a lease that still runs. With any
-    /// non-empty vote it takes no part until 1.2 election timeouts after process start.
+    /// § Delays the start of a replica that has ever voted until 1.2 election timeouts after process start. A restarted
+    /// voter reloads its vote with a zero lease, so it could otherwise vote at once and break a lease that is still
+    /// running.
     async fn wait_out_lost_leases(&self, has_voted: bool) {
         if has_voted && !planted::is(Bug::NoWaitAfterRestart) {
             tokio::time::sleep_until(self.started + restart_vote_delay::wait_after_restart(self.promised)).await;
@@ -133,16 +134,17 @@ impl ReplicaSeed {
 #[derive(Debug)]
 pub struct Replica {
     pub group: Arc<Group>,
-    /// The end of its log a moment ago, or `None` until it has been running for one: see `Coordinator::look_for_late`.
+    /// The end of the replica's log at the previous check, or `None` before the first check; see
+    /// `Coordinator::look_for_late`.
     pub held: Option<LogId>,
     acks: Arc<Acks>,
-    /// From here on its core may end: nobody is to take that for a failure.
+    /// Set when the replica is being stopped, so that the end of openraft's core is not reported as a failure.
     stopping: Arc<AtomicBool>,
     tasks: JoinSet<()>,
 }
 
 impl Replica {
-    /// Takes up to 1.2 election timeouts, and as long as its snapshot needs to load.
+    /// Starts the replica. This takes up to 1.2 election timeouts, or as long as its snapshot takes to load.
     pub async fn start(
         seed: &ReplicaSeed,
         runtime: &Handle,
@@ -177,7 +179,7 @@ impl Replica {
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };
         let raft = runtime.spawn(start).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         {
-            // Its requests are served on the runtime it lives on.
+            // Register inside the replica's runtime, so that its requests are served there.
             let _on_runtime = runtime.enter();
             seed.transport.register(group, replica, raft.clone(), place);
         }
@@ -250,7 +252,7 @@ impl Replica {
         Self { group: handle, held: None, acks, stopping, tasks }
     }
 
-    /// Meant for a leader: whether a quorum has answered it within this time.
+    /// Whether this replica leads and a quorum has answered it within this time.
     pub fn hears_quorum(&self, within: Duration) -> bool {
         let state = self.group.state();
         let leader = won(self.group.raft(), state.found_term);
@@ -260,7 +262,7 @@ impl Replica {
     /// Stops the Raft task; clients still waiting get "unknown".
     pub async fn stop(mut self) {
         self.stopping.store(true, Ordering::Release);
-        // A core that has failed is stopped already.
+        // An error means that openraft's core has failed, and so has stopped already.
         let _ = self.group.raft().shutdown().await;
         self.group.state().pending.unknown_all();
         self.tasks.shutdown().await;
@@ -294,16 +296,19 @@ fn start_maintenance(seed: &ReplicaSeed, group: &Arc<Group>, floor: watch::Sende
     tasks.spawn_on(keep_account(group.clone()), runtime);
 }
 
-/// Of the stored vote.
+/// The term of the stored vote, or 0 if there is none.
 fn term_of(log: &GroupLog) -> u64 {
     log.vote().map_or(0, |vote| vote.leader_id.term)
 }
 
-/// § Only the replica that the meta group names begins a group, and always with its first members. Another is named when its node is away: where
-/// both begin it, one of two entries that say the same wins, as of any two in Raft. A wiped node has other replica ids, so it never does.
+/// Writes a new group's first entry, if this replica is the group's initializer.
 ///
-/// The entry is in the log before openraft starts: its `initialize` refuses a replica that has voted, which it may have for one that was lost
-/// before it had sent its entry.
+/// § Only the replica that the meta group names begins a group, and always with the group's first members. If its node
+/// is away, another replica is named. If both begin the group, their entries have the same content, and Raft picks one
+/// as with any conflict. A wiped node has new replica ids, so it never begins an existing group.
+///
+/// The entry is written before openraft starts, because openraft's `initialize` refuses a replica that has voted. This
+/// replica may have voted for an initializer that was lost before it sent its entry.
 async fn begin(log: &GroupLog, replica: ReplicaId, founding: &Founding) -> io::Result<()> {
     let refuses = planted::is(Bug::VoterDoesNotBegin) && log.vote().is_some();
     if founding.initializer != replica || log.last_log_id().is_some() || refuses {
@@ -319,11 +324,11 @@ async fn begin(log: &GroupLog, replica: ReplicaId, founding: &Founding) -> io::R
 
 async fn end_with_failure(group: Arc<Group>, stopping: Arc<AtomicBool>, failed: mpsc::Sender<String>) {
     supervise(group.raft().clone(), group.id(), stopping, failed).await;
-    // Rule (e): a fatal error. Whoever waits is told before the node is gone.
+    // Rule (e) of `pending.rs`: after a fatal error, waiting clients get an unknown outcome before the node stops.
     group.state().pending.unknown_all();
 }
 
-/// Follows openraft's core until it ends. If it has stopped by itself, as after a failed log, it takes the node with it.
+/// Watches openraft's core until it ends. If the core stopped by itself, as after a log failure, this stops the node.
 async fn supervise<SM: openraft::storage::RaftStateMachine<crate::raft::types::TypeConfig>>(
     raft: openraft::Raft<crate::raft::types::TypeConfig, SM>,
     group: GroupId,
@@ -332,7 +337,7 @@ async fn supervise<SM: openraft::storage::RaftStateMachine<crate::raft::types::T
 ) {
     let mut changes = raft.server_metrics();
     loop {
-        // A leader without other members sends no heartbeats and fears no election, so it needs no timer.
+        // A leader that is the only member sends no heartbeats and faces no election, so it needs no timer.
         let is_alone = {
             let metrics = changes.borrow_and_update();
             metrics.state.is_leader() && metrics.membership_config.nodes().map(|(id, _)| *id).eq([metrics.id])
@@ -350,7 +355,7 @@ async fn supervise<SM: openraft::storage::RaftStateMachine<crate::raft::types::T
     }
 }
 
-/// Nothing is served under a lease of the meta group, so its leader only has to be known.
+/// Reports each change of the meta group's leader. Nothing is served under a lease of that group, so no more is needed.
 async fn report_meta_leader(raft: MetaRaft, state: Arc<MetaState>, sightings: mpsc::Sender<LeaderSighting>) {
     let mut changes = raft.server_metrics();
     loop {
@@ -398,7 +403,7 @@ impl MetaReplica {
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };
         let raft = runtime.spawn(start).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         {
-            // Its requests are served on the runtime it lives on.
+            // Register inside the replica's runtime, so that its requests are served there.
             let _on_runtime = runtime.enter();
             seed.transport.register(group, replica, raft.clone(), seed.place(Storage::Disk, received, Arc::default()));
         }
@@ -408,7 +413,7 @@ impl MetaReplica {
         Ok(Self { raft, acks, state, tasks })
     }
 
-    /// Meant for a leader: whether a quorum has answered it within this time.
+    /// Whether this replica leads and a quorum has answered it within this time.
     pub fn hears_quorum(&self, within: Duration) -> bool {
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
         let leader = self.state.leadership(&self.raft);

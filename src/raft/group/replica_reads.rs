@@ -20,7 +20,8 @@ use crate::raft::group::read_rounds::{Confirmation, Ended, Staleness};
 use crate::raft::transport::{Ask, Transport};
 use crate::raft::types::LogId;
 
-/// § Leaders of release 0.1 tell followers of commits that they have not applied. At this level none of them is left.
+/// § The feature level that reads at followers need. Leaders of release 0.1 tell followers of commits that they have
+/// not applied themselves, and at this level no such leader is left.
 const LEVEL_MIN: u16 = 2;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -59,7 +60,8 @@ impl Group {
         self.state.level.load(Ordering::Relaxed) >= LEVEL_MIN
     }
 
-    /// For reads that have arrived before the call. § `None` if no confirmation comes: they must go to the leader.
+    /// Confirms that this replica is fresh enough for reads that arrived before the call. § `None` if no confirmation
+    /// comes; the reads must then go to the leader.
     pub async fn confirm_replica(&self, staleness: Staleness) -> Option<Confirmation> {
         if !self.leads() {
             return self.read_rounds.confirm(staleness).await;
@@ -68,7 +70,8 @@ impl Group {
         self.own_read_index().await.map(|index| Confirmation { asked, clock: index.clock })
     }
 
-    /// Runs `read` on this replica's data. `None` if what it has read does not count.
+    /// Runs `read` on this replica's data. `None` if a snapshot install overlapped the read, which makes its result
+    /// invalid.
     pub fn read_confirmed<R>(&self, confirmation: Confirmation, read: impl FnOnce(&Keyspace, Time) -> R) -> Option<R> {
         self.state.progress.read_outside_installs(|| {
             let stamp = self.state.stamp();
@@ -76,7 +79,7 @@ impl Group {
         })
     }
 
-    /// From now on each entry waits so long before it is applied here.
+    /// Delays the apply of each later entry by `ms` milliseconds.
     #[cfg(test)]
     pub fn delay_applies(&self, ms: u64) {
         self.state.progress.delay_ms.store(ms, Ordering::Relaxed);
@@ -94,7 +97,7 @@ impl Group {
         }
         let question = postcard::to_stdvec(&(self.id(), self.replica())).expect("numbers encode");
         self.state.metrics.replica_read_rounds.increment(1);
-        // The round's own time limit comes first.
+        // This timeout is longer than the round's own, which therefore ends the wait.
         let answer =
             transport.ask(self.leader_node()?, Ask::ReadIndex as u8, &question, 2 * self.read_index_wait).await;
         postcard::from_bytes(&answer.ok()?).ok()?

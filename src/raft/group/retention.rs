@@ -1,8 +1,8 @@
-//! What the node's log and directory let go of, seen from outside of the groups: old segments that quiet groups hold, and replicas that
-//! are gone.
+//! !Frees the disk space that groups do not free by themselves: old log segments that quiet groups hold, and the files
+//! of removed replicas.
 //!
-//! A busy group makes snapshots and purges by itself (`raft/group/maintenance.rs`). Segments are shared, so a group that writes little, the meta group
-//! above all, would hold on to the others' entries beside its own for ever.
+//! A busy group takes snapshots and purges its own log (`raft/group/maintenance.rs`). But segments are shared, so a
+//! group that writes little, above all the meta group, would keep other groups' entries on disk for ever.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,21 +18,21 @@ use crate::raft::group::maintenance::ENTRIES_PURGED_AT_ONCE;
 use crate::raft::log::{GroupLog, NodeLog, Pin};
 use crate::raft::types::TypeConfig;
 
-/// Between two steps of a purge.
+/// The pause between two steps of a purge.
 const STEP: Duration = Duration::from_millis(10);
 
-/// Bytes the log may have for `replicas` that purge by themselves.
+/// The size that the node's log may reach when this many replicas purge by themselves.
 pub fn log_bytes_of(replicas: usize, log_bytes_max: u64) -> u64 {
     log_bytes_max.saturating_mul(2).saturating_mul(replicas.max(1) as u64)
 }
 
-/// Purges the entries of `pin` as far as a snapshot covers them, or makes a newer one for the next call. § What is not committed, and in a group without a
-/// quorum may not be for days, is written again.
+/// Purges the entries of `pin` as far as a snapshot covers them, or else takes a newer snapshot for the next call.
+/// § Uncommitted entries are written to the log again, since without a quorum they may stay uncommitted for days.
 pub async fn release<SM>(raft: openraft::Raft<TypeConfig, SM>, log: GroupLog, pin: Pin)
 where
     SM: RaftStateMachine<TypeConfig>,
 {
-    // A core that has stopped is reported elsewhere; what fails now is tried again.
+    // Errors are ignored: a stopped core is reported elsewhere, and the next call tries again.
     let covered = pin.snapshot.map(|snapshot| snapshot.min(pin.index)).filter(|covered| pin.purged < Some(*covered));
     if let Some(last) = covered {
         let mut index = pin.purged.unwrap_or(0);
@@ -55,10 +55,11 @@ where
     }
 }
 
-/// Takes from the log what is neither in `kept` nor of a group in `starting`; the directories of such replicas are returned.
+/// Removes from the log every replica that is neither in `kept` nor of a group in `starting`, and returns the
+/// directories of such replicas.
 ///
-/// § Ids are never reused, so what is found unwanted once may be deleted at any later time. A crash on the way leaves the rest to the next
-/// start.
+/// § Replica ids are never reused, so a replica that is unwanted once may be deleted at any later time. After a crash,
+/// the next start removes the rest.
 pub fn forget_others(
     log: &NodeLog,
     data_directory: &Path,
@@ -79,12 +80,12 @@ fn replicas_directory(data_directory: &Path) -> PathBuf {
     data_directory.join(GROUPS_DIRECTORY)
 }
 
-/// Where a replica's snapshots are.
+/// The directory of a replica's snapshots.
 pub fn replica_directory(data_directory: &Path, group: GroupId, replica: ReplicaId) -> PathBuf {
     replicas_directory(data_directory).join(format!("{group}-{replica}"))
 }
 
-/// The replica whose directory this is; `None` for what others have put there.
+/// The replica that owns this directory, or `None` if the name is not that of a replica's directory.
 pub fn replica_of(directory: &Path) -> Option<(GroupId, ReplicaId)> {
     let (group, replica) = directory.file_name()?.to_str()?.split_once('-')?;
     Some((GroupId(group.parse().ok()?), ReplicaId(replica.parse().ok()?)))

@@ -2,11 +2,11 @@
 //!
 //! § An entry that adds data is proposed only when there is room for it: below the limit, through the evictions that
 //! ride in front of its writes, or through evictions that were applied while it waited. So writes cannot outrun
-//! eviction. While the nodes are far above the limit, as after it was lowered, an entry only has to pay for its own
+//! eviction. While the nodes are far above the limit, as after it was lowered, an entry only has to evict as much as it
 //! writes, and the rest is evicted in steps.
 //!
-//! An op that adds more than its size suggests takes the nodes above the limit once (`amplification.rs`). § The next
-//! entry that adds data waits until that is made up for, however long it takes, as long as evictions make progress.
+//! An op that adds more than its size suggests can take the nodes above the limit once (`amplification.rs`). § The next
+//! entry that adds data waits until that excess is evicted, however long it takes, as long as evictions make progress.
 
 use std::time::Duration;
 
@@ -20,14 +20,15 @@ use crate::raft::proposal::{Submission, reroute};
 
 /// The longest that an entry waits for room. Its clients give up after `OUTCOME_WAIT_MAX`.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// If the other groups free nothing for so long, they are taken to have no leader.
+/// If the other groups free nothing for this long, they are assumed to have no leader.
 const HELP_WAIT_MAX: Duration = Duration::from_secs(1);
-/// For so long afterwards this group makes room for its own writes, however light it is.
+/// After `HELP_WAIT_MAX` has passed, this group evicts for its own writes for this long, however little data it holds.
 const ALONE: Duration = Duration::from_secs(5);
-/// The longest that an entry waits for an excess that is not its own, such as that of a replica which has just arrived.
+/// The longest that an entry waits for the eviction of an excess that it did not cause, such as a newly arrived
+/// replica's data.
 const CATCH_UP_MAX: Duration = Duration::from_millis(250);
 const HELP_POLL: Duration = Duration::from_millis(2);
-/// Less growth than this beyond the size of an entry is made up for in passing.
+/// Unannounced growth below this size does not make the next entry wait. Ordinary evictions make up for it.
 const OVERDRAFT_BYTES_MIN: u64 = 256 << 10;
 
 /// What the proposer remembers from one entry to the next.
@@ -40,7 +41,7 @@ pub struct RoomState {
     is_overdrawn: bool,
 }
 
-/// The wait of one entry.
+/// The state of one entry's wait for room.
 struct Wait {
     began: Instant,
     /// The least excess so far, and when it was reached.
@@ -78,7 +79,8 @@ impl Proposer {
         let mut evictions = match room {
             Room::Made(evictions) => evictions,
             Room::Exhausted => {
-                // § No op that adds data is logged. Routed again, it gets OOM, unless the deletes ahead of it have made room.
+                // § Log no op that adds data. Such an op is re-routed and then gets OOM, unless the deletes before it
+                // have made room.
                 self.evictor.memory.refresh();
                 for Submission { chunk, .. } in &mut submissions {
                     let first_growing = Outline::all(chunk.op_bytes()).position(|op| grows(op.header.code));
@@ -92,11 +94,12 @@ impl Proposer {
             }
             Room::LeadershipEnded => return reroute(submissions),
         };
-        // A very large chunk becomes its entry without being copied, but only if it is alone in it.
+        // Propose the evictions separately: a very large chunk becomes an entry without a copy only if it is alone in
+        // the entry.
         if written > 2 * CHUNK_BYTES_MAX as u64 {
             self.propose_evictions(leadership, std::mem::take(&mut evictions)).await;
         }
-        // The victims go first, so that no write of this entry is evicted by it.
+        // The evictions go first, so that they cannot remove a key that this entry writes.
         if let Some(chunk) = evictions.chunk.take() {
             submissions.insert(0, Submission::unanswered(chunk));
         }
@@ -107,8 +110,8 @@ impl Proposer {
         }
     }
 
-    /// The evictions that go in front of transactions and scripts; `None` if the leadership has ended. What those will
-    /// add is not known yet, so the size of the requests stands in for it.
+    /// The evictions that go in front of transactions and scripts; `None` if the leadership has ended. How much the
+    /// requests will add is not known yet, so the size of the requests stands in for it.
     pub(super) async fn room_for_evaluation(
         &mut self,
         leadership: &Leadership,
@@ -188,8 +191,9 @@ impl Proposer {
         }
     }
 
-    /// There will be no room for the entry. As in Redis, writes are still taken if the nodes are within their limits
-    /// before them. A policy that may evict any key refuses nothing, since it can evict these writes later.
+    /// Decides what happens when no room can be made for an entry. As in Redis, its writes are still accepted if the
+    /// nodes were within their limits before them. A policy that may evict any key refuses nothing, since it can evict
+    /// these writes later.
     fn give_up(&mut self, evictions: Evictions, excess_before: i64) -> Room {
         self.room.tolerated = None;
         let evicts_any = self.evictor.memory.policy().is_some_and(|policy| !policy.is_volatile);
@@ -234,7 +238,7 @@ impl Proposer {
 }
 
 impl RoomState {
-    /// Notes that an entry may add so much more than room was made for.
+    /// Records that an entry may add `bytes` more than the room that was made for it.
     pub fn note_unannounced(&mut self, bytes: u64) {
         self.is_overdrawn |= bytes >= OVERDRAFT_BYTES_MIN;
     }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-/// How a leader may know that it may answer a read.
+/// How a leader confirms that it may answer a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reads {
     /// By its lease, which assumes that clocks of different nodes run at nearly the same speed.
     ByLease,
-    /// By a quorum round for each turn; assumes nothing about clocks.
+    /// By a ReadIndex for each batch of reads, which assumes nothing about clocks.
     ByReadIndex,
 }
 
@@ -19,10 +19,11 @@ pub struct Timers {
 }
 
 impl Timers {
-    /// openraft's configuration; see DESIGN "Timers". Errors name the value that does not fit.
+    /// Builds openraft's configuration. An error names the value that does not fit.
     ///
-    /// § `may_lose`: a machine that loses power takes acknowledged entries along, which the operator may accept. A leader that went on would else offer that
-    /// replica only what comes behind them, for ever.
+    /// § `may_lose` says that a power loss can cost a node acknowledged entries, which the operator may accept. It lets
+    /// a follower's log go backwards. Otherwise a leader that stayed in office would for ever offer that replica only
+    /// the entries after the lost ones.
     pub fn raft_config(&self, may_lose: bool) -> Result<openraft::Config, openraft::ConfigError> {
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         openraft::Config {
@@ -36,7 +37,7 @@ impl Timers {
             allow_log_reversion: Some(may_lose),
             // A restarted leader must win an election: it could otherwise serve what it had not applied.
             enable_leader_restore: Some(false),
-            // Snapshots and purges go by bytes: see `raft/group/maintenance.rs`.
+            // Snapshots and purges are triggered by the log's size in bytes; see `raft/group/maintenance.rs`.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             removed_leader_step_down: openraft::StepDownPolicy::Never,

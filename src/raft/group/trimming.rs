@@ -17,12 +17,13 @@ use crate::raft::log::NodeLog;
 
 /// How often a log that grows slowly is trimmed.
 const TICK: Duration = Duration::from_millis(100);
-/// For openraft to take note of the snapshot, without which it purges nothing.
+/// Time for openraft to register the snapshot, without which it purges nothing.
 const SNAPSHOT_WAIT: Duration = Duration::from_millis(1);
-/// The applied entries that all replicas of a node keep together, unless their share is below the minimum.
+/// Bytes of applied entries that a node's replicas keep in total. Each replica keeps at least `KEPT_BYTES_MIN`.
 const KEPT_BYTES: u64 = 8 << 20;
 const KEPT_BYTES_MIN: u64 = 1 << 20;
-/// What a leader may keep behind a snapshot at least. Even an empty one takes a while to send.
+/// A leader may keep at least this many bytes of entries while it sends a snapshot, since even an empty snapshot takes
+/// a while to send.
 const HELD_BYTES_MIN: u64 = 64 << 20;
 /// No entries are kept for a follower that has not answered for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -31,7 +32,7 @@ pub struct Trimmer {
     pub group: Arc<Group>,
     pub node_log: NodeLog,
     pub log_bytes_max: u64,
-    /// Index before which no follower is to be sent entries any more.
+    /// Entries below this index are no longer sent to followers.
     pub floor: watch::Sender<u64>,
 }
 
@@ -47,7 +48,7 @@ impl Trimmer {
             if log.bytes() <= kept_bytes {
                 continue;
             }
-            // A core that has stopped is reported elsewhere.
+            // Errors are ignored, because a stopped core is reported elsewhere.
             if log.snapshot_index() < Some(self.group.applied_index()) {
                 let _ = raft.trigger().snapshot().await;
             }
@@ -58,11 +59,12 @@ impl Trimmer {
         }
     }
 
-    /// Lowers `index` to what the followers have. Those that would make the log too long are given up instead.
+    /// Lowers the purge `index` to keep the entries that followers lack. If the log is already too long, those
+    /// followers get a snapshot instead.
     fn spare_followers(&self, index: u64) -> u64 {
         let Group { log, acks, .. } = &*self.group;
-        // § A follower that is sent a snapshot must find the entries behind it, or it would be sent one snapshot after
-        // the other. More is logged meanwhile the larger the snapshot is.
+        // § Keep the entries after a snapshot that is being sent, or the follower would need one snapshot after
+        // another. The larger the snapshot, the more is logged while it is sent.
         let held = acks.held();
         let for_snapshot = held.map(|_| self.group.keyspace().counters().bytes.max(HELD_BYTES_MIN));
         let bytes_max = self.log_bytes_max.max(for_snapshot.unwrap_or(0));

@@ -19,7 +19,7 @@ pub struct Waiting<'g> {
     outcome: Option<oneshot::Receiver<ChunkOutcome>>,
     /// The timeout that the command asked for, 0 for none. `None` if the first attempt has ended the command.
     pub timeout_ms: Option<u64>,
-    /// The outcome of such a first attempt.
+    /// The outcome of the first attempt, if it ended the command.
     first_outcome: Option<ChunkOutcome>,
 }
 
@@ -41,7 +41,7 @@ impl Group {
         self.begin_waiting_for(request, None).await
     }
 
-    /// The same for a command that may have been forwarded with a ticket.
+    /// Like [`Self::begin_waiting`], for a command that may have been forwarded with a ticket.
     pub(crate) async fn begin_waiting_for(
         &self,
         request: BlockingRequest,
@@ -81,7 +81,7 @@ impl Waiting<'_> {
         self.group.liveness.in_time(Instant::now(), self.outcome()).await.unwrap_or(ChunkOutcome::Unknown)
     }
 
-    /// The request as it is to be tried elsewhere.
+    /// The request in the form in which it would be retried on another leader.
     pub fn request(&self) -> BlockingRequest {
         self.group.state.waiters.request(self.id).expect("only its owner removes a waiter")
     }

@@ -20,17 +20,17 @@ pub struct Watch {
     leadership: Option<(u64, u64)>,
     departures: u64,
     watcher: Arc<Watcher>,
-    /// Each with whether it existed.
+    /// The watched keys, each with whether it existed when the watch began.
     keys: Vec<(Bytes, bool)>,
     _listening: Listening,
 }
 
 impl Group {
-    /// § To be called like a read: under the lease, or after a ReadIndex.
+    /// Starts watching `keys`. § Call this like a read: under the lease, or after a ReadIndex.
     pub fn watch(&self, keys: &[Bytes], database: u8) -> Watch {
         let (leadership, departures, time) = (self.leadership(), self.departures(), self.time());
         let watcher = Arc::new(Watcher { database, is_broken: AtomicBool::new(false) });
-        // § Listening and registering come before the look at a key, so that no change falls in between.
+        // § Listen and register before reading a key, so that no change in between is missed.
         let listening = self.keyspace().listen();
         let register = |key: &Bytes| {
             self.state.watches.add(key.clone(), &watcher);
