@@ -1,8 +1,8 @@
 //! When a small entry may follow others that are still in flight. Hot path.
 //!
 //! If only one entry is in flight, a write waits for the rest of that entry's commit and then for its own. More entries
-//! shorten the first wait, but each costs a message and a sync on every replica. So they are sent only while the group's
-//! worker has time to spare. A busy worker keeps to one entry, which then carries all the more writes.
+//! in flight shorten the first wait, but each costs a message and a sync on every replica. So they are sent only while
+//! the group's worker has time to spare. A busy worker keeps one entry in flight, which then carries more writes.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use crate::raft::proposal::inflights::Window;
 
-/// So many entries are proposed in the time of one commit.
+/// How many entries are proposed in the time that one commit takes.
 const ENTRIES_PER_COMMIT: u32 = 4;
-/// Timers are no finer than this.
+/// The shortest interval between entries, which is the resolution of the timers.
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
-/// A worker has time to spare if it was busy for less than one part in so many of the last period.
+/// A worker has time to spare if it was busy for less than the last period divided by this.
 const BUSY_PART: u32 = 4;
 const PERIOD: Duration = Duration::from_millis(50);
 
@@ -26,7 +26,7 @@ pub struct Cadence {
 }
 
 impl Cadence {
-    /// To be called on the group's worker.
+    /// Whether the worker was mostly idle in the last period. Call this on the group's worker.
     pub fn has_time_to_spare(&mut self) -> bool {
         let now = Instant::now();
         if self.period.is_none_or(|(began, _)| now >= began + PERIOD) {
@@ -34,7 +34,7 @@ impl Cadence {
             let before = self.period.replace((now, busy));
             self.has_time_to_spare =
                 before.is_none_or(|(began, earlier)| busy.saturating_sub(earlier) * BUSY_PART < now - began);
-            // Work takes no time in a simulation, which would otherwise never have a busy worker.
+            // Work takes no time in a simulation, so choose at random, or a busy worker would never be tested.
             #[cfg(test)]
             if crate::clock::simulated::clocks().is_some() {
                 self.has_time_to_spare = crate::random::draw_u64().is_multiple_of(2);
@@ -45,8 +45,8 @@ impl Cadence {
 
     /// When an entry that is not full may follow those in `window`. `None` if it has to wait for one of them.
     ///
-    /// § Nothing follows an attempt of a blocked client early. The proposer could not tell what the attempt leaves for
-    /// the next waiter, whom a later command would then overtake.
+    /// § No entry is proposed early behind a blocked client's attempt. The proposer could not tell what the attempt
+    /// leaves for the next waiter, so a later command could overtake that waiter.
     pub fn next_entry_at(&mut self, window: &Window) -> Option<Instant> {
         let may_follow = self.has_time_to_spare() && window.all(|entry| !entry.has_attempts);
         let (last, commit_time) = window.timing().filter(|_| may_follow)?;
@@ -54,7 +54,7 @@ impl Cadence {
     }
 }
 
-/// For how long this thread's runtime has not been waiting. Time that other processes took from it counts too.
+/// The total time that this thread's runtime has been busy, including time in which other processes had the CPU.
 fn busy_time() -> Duration {
     tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0)
 }

@@ -16,19 +16,20 @@ use crate::raft::proposal::cue::Cue;
 use crate::raft::proposal::evaluation::Evaluation;
 use crate::slot::KeySlot;
 
-/// A chunk whose first command is at least this long is made for an entry of its own.
+/// A chunk whose first command is at least this long is laid out so that it can become an entry without being copied.
 const ENTRY_BYTES_MIN: usize = 32 << 10;
-/// What an op may have beside what the request had: its header and times. The words' lengths take less than in the request.
+/// How much larger than its request an op may be, for its header and times. Its word lengths take less space than in
+/// the request.
 const OP_OVERHEAD_BYTES: usize = 24;
 /// Room behind a large op for the marker of a forwarded call.
 const TRAILER_BYTES: usize = 48;
-/// The most memory that is taken for ops which may not come.
+/// Limit on the memory that is reserved for ops that may never be added.
 const RESERVED_BYTES_MAX: usize = 4 << 10;
 
-/// § Release 0.1 does not know the kind of entry that transactions and scripts make.
+/// § The feature level of transactions and scripts. Release 0.1 does not know their kind of entry.
 const EVALUATION_LEVEL: u16 = 2;
 
-/// Names a client that waits in a blocking command. It ascends in the order in which clients began to wait.
+/// Identifies a client that waits in a blocking command. Ids increase in the order in which clients began to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WaiterId(pub u64);
 
@@ -37,7 +38,8 @@ pub struct WaiterId(pub u64);
 pub enum Item {
     /// The next logged op; its reply is the client's.
     Op,
-    /// The next logged op; nobody reads its reply (due keys that a read or the background found).
+    /// The next logged op, whose reply is discarded: for example, the deletion of due keys that a read or the
+    /// background task found.
     Silent,
     /// A read that rides along unlogged and is answered at apply, after the ops before it.
     Read { target: Target, args: OwnedArgs, marking: Marking },
@@ -54,25 +56,26 @@ pub struct Chunk {
     pub(in crate::raft) level: u16,
     /// Encoded ops, back to back, behind `room`.
     pub(in crate::raft) ops: BytesMut,
-    /// Bytes kept for the header of an entry that this chunk makes up alone: the entry is then these bytes, not a copy of them.
+    /// Bytes reserved at the start of `ops` for an entry's header. If the chunk is alone in its entry, `ops` becomes
+    /// the entry without being copied.
     room: usize,
-    /// Of its reads, and of the ops that are added next.
+    /// The database of the chunk's reads, and of the ops that are added next.
     pub(in crate::raft) database: u8,
     /// The chunk is one attempt of this waiter.
     pub(in crate::raft) waiter: Option<WaiterId>,
-    /// Set for a later attempt, unless a key of another type ends the command.
+    /// Set for a waiter's later attempts, unless a key of the wrong type should end the command.
     pub(in crate::raft) awaited: Option<Box<Awaited>>,
     pub(in crate::raft) mark: Option<Box<Mark>>,
     pub(in crate::raft) fence: Option<Box<FollowFence>>,
-    /// What its ops have made of the keys in their evaluation, if that may be installed.
+    /// The records that evaluating the ops produced, if apply may install them instead of running the ops.
     pub(in crate::raft) results: Option<Box<Results>>,
     pub(in crate::raft) op_count: u32,
     pub(in crate::raft) items: Vec<Item>,
-    /// Its entry is synced in every mode.
+    /// The chunk's entry is synced in every fsync mode.
     pub(in crate::raft) durable: bool,
     /// Bytes held by ride-along reads, or by `requests`.
     read_bytes: usize,
-    /// Instead of items: transactions and scripts that the proposer has yet to evaluate.
+    /// Transactions and scripts that the proposer has yet to evaluate. A chunk has these instead of items.
     requests: Option<Requests>,
     /// The entry that last answered a chunk of the same connection; see `raft/proposal/group_commit.rs`.
     pub follows: Option<u64>,
@@ -99,21 +102,23 @@ pub(crate) enum FollowFence {
 
 /// What the proposer does for a chunk of transactions and scripts.
 enum Requests {
-    /// Runs them, and sends their replies back by a way of its own.
+    /// Runs the requests. `run` delivers their replies itself.
     Evaluate {
         run: Box<dyn FnOnce(&mut Evaluation<'_>) + Send + Sync>,
         may_be_brief: bool,
         reach: Option<Arc<dyn Reach>>,
     },
-    /// Adds their ops to the chunk, as of the entry's stamp. False if they have to be evaluated after all.
+    /// Adds the requests' ops to the chunk, as of the entry's stamp. Returns false if they need an evaluation after
+    /// all.
     Plan(Plan),
 }
 
-/// What the requests of a chunk name, which the proposer asks before it evaluates them on top of entries in flight.
+/// The keys and watches that a chunk's requests declare. The proposer checks them before it evaluates the requests on
+/// top of entries in flight.
 pub(crate) trait Reach: Send + Sync {
     fn has_watches(&self) -> bool;
 
-    /// Whether a key that they declare has one of these key slots, which are in ascending order.
+    /// Whether a declared key is in one of these key slots, which are in ascending order.
     fn names_any(&self, key_slots: &[KeySlot]) -> bool;
 }
 
@@ -128,24 +133,25 @@ impl std::fmt::Debug for Requests {
 /// What became of a chunk. See the rules (a)-(e) in `raft/proposal/pending.rs`.
 #[derive(Debug)]
 pub enum ChunkOutcome {
-    /// Reply `i` is `replies[ends[i - 1]..ends[i]]`, one per item that is not silent. An *empty* reply means that this item did not happen and is
-    /// to be routed again: the slot had left the group when the item's turn came. `entry` is for the next chunk's `follows`.
+    /// Reply `i` is `replies[ends[i - 1]..ends[i]]`, one per item that is not silent. An *empty* reply means that this
+    /// item did not happen and is to be routed again: the slot had left the group when the item's turn came. `entry` is
+    /// for the next chunk's `follows`.
     Replied { entry: u64, replies: Replies, ends: Vec<u32>, jobs: Vec<ChunkJob> },
-    /// None of it happened, for certain: route it again, and plan it again.
+    /// The chunk certainly had no effect. Its commands must be routed and planned again.
     Reroute,
     /// Nothing is known. The connection must be closed without a reply: neither OK nor "did not happen" would be true.
     Unknown,
     /// Only for a waiter that has withdrawn: its attempts have found nothing.
     FoundNothing { timeout_reply: BytesMut },
-    /// Only for the server's own scripts and transactions: they have changed nothing, and were evaluated without an entry
-    /// under this term and replica. § Their answers are true only once that leadership is confirmed.
+    /// Only for the server's own scripts and transactions: they have changed nothing, and were evaluated without an
+    /// entry under this term and replica. § Their answers are true only once that leadership is confirmed.
     Unlogged { leadership: (u64, u64) },
 }
 
-/// A read that rode along and took its values at its turn, but is long to compute: the connection does it.
+/// A ride-along read that has captured its values in log order but takes long to compute. The connection finishes it.
 #[derive(Debug)]
 pub struct ChunkJob {
-    /// Index among the items that are answered; its reply in the outcome is empty.
+    /// The read's index among the answered items. Its reply in the outcome is empty.
     pub item: usize,
     pub job: Box<Job>,
 }
@@ -178,13 +184,13 @@ impl Chunk {
         }
     }
 
-    /// The chunk with another database than 0.
+    /// Sets the chunk's database, which is 0 by default.
     pub fn in_database(self, database: u8) -> Self {
         Self { database, ..self }
     }
 
-    /// The chunk as one of transactions and scripts, which hold `bytes`. The proposer calls `evaluate` on a thread that
-    /// may block. § What it has answered is true only if the chunk's outcome is `Replied`.
+    /// Makes this a chunk of transactions and scripts that hold `bytes` of memory. The proposer calls `evaluate` on a
+    /// thread that may block. § The answers that `evaluate` produces are true only if the chunk's outcome is `Replied`.
     pub fn evaluated_by(
         self,
         bytes: usize,
@@ -193,17 +199,17 @@ impl Chunk {
         self.with_requests(bytes, Requests::Evaluate { run: Box::new(evaluate), may_be_brief: false, reach: None })
     }
 
-    /// Says what the requests to be evaluated name, and allows the outcome `Unlogged`. With `is_brief` the proposer may try
-    /// the evaluation on its own thread, and the requests then have to keep to that evaluation's budget.
+    /// Declares the keys and watches of the requests, and allows the outcome `Unlogged`. With `is_brief` the proposer
+    /// may try the evaluation on its own thread, where the requests must stay within a brief evaluation's budget.
     pub(crate) fn describe_requests(&mut self, named: Arc<dyn Reach>, is_brief: bool) {
         if let Some(Requests::Evaluate { may_be_brief, reach, .. }) = &mut self.requests {
             (*may_be_brief, *reach) = (is_brief, Some(named));
         }
     }
 
-    /// The chunk as one of transactions that need no evaluation. The proposer calls `plan`, which adds writes only and must
-    /// be quick. They are applied all or not at all, and the chunk is answered like any other. If `plan` returns false,
-    /// the outcome is `Reroute`.
+    /// Makes this a chunk of transactions that need no evaluation. The proposer calls `plan`, which must be quick and
+    /// add only writes. The writes are applied all or not at all, and the chunk is answered like any other. If `plan`
+    /// returns false, the outcome is `Reroute`.
     pub(crate) fn planned_by(
         self,
         bytes: usize,
@@ -236,7 +242,7 @@ impl Chunk {
         if let Some(Requests::Evaluate { reach, .. }) = &self.requests { reach.as_deref() } else { None }
     }
 
-    /// Returns the chunk's cues if it needs no entry.
+    /// Evaluates the chunk's requests. Returns the chunk's cues if it needs no entry.
     pub(in crate::raft) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) -> Option<Vec<Cue>> {
         let Some(Requests::Evaluate { run, reach, .. }) = self.requests.take() else { return None };
         evaluation.begin_chunk();
@@ -257,13 +263,13 @@ impl Chunk {
         plan(self, stamp)
     }
 
-    /// Adds the op of a write; nothing is added when its plan errs.
+    /// Adds the op of a write. Nothing is added if planning fails.
     pub fn push_write(&mut self, target: Target, args: &Args<'_>, now: Timestamp) -> Result<(), WireError> {
         let code = target.code().expect("a write has an op code");
         self.push_op(code, target.key_slot, args.span(), |writer| target.plan(args, now, writer))
     }
 
-    /// Makes room for `count` more ops like a request of `bytes`, as far as they are small.
+    /// Reserves memory for `count` more ops from requests of `bytes` each, up to `RESERVED_BYTES_MAX`.
     pub(crate) fn reserve(&mut self, count: usize, bytes: usize) {
         let count = count.min(RESERVED_BYTES_MAX / (bytes + OP_OVERHEAD_BYTES));
         self.ops.reserve(count * (bytes + OP_OVERHEAD_BYTES));
@@ -274,7 +280,8 @@ impl Chunk {
         self.protocol
     }
 
-    /// Adds one op whose body `plan` writes; nothing is added when it errs. `bytes`: of the request, so that the op's memory is asked for once.
+    /// Adds one op whose body `plan` writes. Nothing is added if `plan` fails. `bytes` is the request's size, so that
+    /// the op's memory is allocated only once.
     pub fn push_op(
         &mut self,
         code: OpCode,
@@ -333,7 +340,7 @@ impl Chunk {
         self.items.push(Item::Read { target, args, marking });
     }
 
-    /// Has the node's observer hear of the cue when the items before it have been applied.
+    /// Adds a cue, which the node's observer gets when the items before it have been applied.
     pub fn push_cue(&mut self, cue: Cue) {
         self.read_bytes += cue.bytes();
         self.items.push(Item::Cue(cue));
@@ -362,7 +369,7 @@ impl Chunk {
         self.items.is_empty()
     }
 
-    /// Whether all that it logs is what its reads have found past its time.
+    /// Whether the chunk has reads and no client's write, so that it logs only the deletion of expired keys.
     pub(in crate::raft) fn only_reads(&self) -> bool {
         let has = |wanted: fn(&Item) -> bool| self.items.iter().any(wanted);
         has(|item| matches!(item, Item::Read { .. })) && !has(|item| matches!(item, Item::Op))
@@ -376,8 +383,8 @@ impl Chunk {
         &self.ops[self.room..]
     }
 
-    /// The ops between room for an entry's header and trailer. `None` if that room is lacking, or if
-    /// memory that they do not need would stay with the entry.
+    /// Takes the ops, together with room for an entry's header and trailer. `None` if that room is missing, or if the
+    /// buffer has so much spare capacity that the entry would waste memory.
     pub(in crate::raft) fn take_roomy_ops(&mut self, trailer_bytes: usize) -> Option<BytesMut> {
         let spare = self.ops.capacity() - self.ops.len();
         (self.room > 0 && (trailer_bytes..=self.ops.len() / 8).contains(&spare)).then(|| self.take_ops())
@@ -402,7 +409,7 @@ mod tests {
             op.u8(0);
             Ok(())
         };
-        // As long as the shortest request for it.
+        // The length of the shortest request that gives this op.
         let bytes = "SET\r\n$3\r\nkey\r\n$1\r\n".len() + value.len();
         chunk.push_op(OpCode::SET, KeySlot::of_key(b"key"), bytes, plan).expect("is planned");
     }

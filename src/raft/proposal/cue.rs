@@ -8,9 +8,9 @@ pub enum Cue {
     Read { client: u64, keys: Vec<Bytes> },
     /// Somebody is about to read these keys, and those that are missing get a `keymiss` event.
     Lookup { database: u8, keys: Vec<Bytes> },
-    /// The next op is this client's, which does not want to hear of its own writes.
+    /// The next op is from this client, which does not want to be notified of its own writes.
     Author(u64),
-    /// Cues were left out for their size, so tracking clients must drop all keys.
+    /// Some cues were dropped because they took too much memory, so tracking clients must drop all keys.
     Overflowed,
     /// Something that must happen only once the ops ahead of it are committed, and in the order of the log.
     Action(Action),
@@ -25,7 +25,7 @@ impl std::fmt::Debug for Action {
 }
 
 impl Cue {
-    /// About how much memory it takes.
+    /// The approximate memory that the cue takes.
     pub fn bytes(&self) -> usize {
         let keys = match self {
             Self::Read { keys, .. } | Self::Lookup { keys, .. } => &keys[..],

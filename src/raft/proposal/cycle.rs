@@ -19,7 +19,7 @@ const WAIT_MAX: Duration = Duration::from_millis(2);
 /// Groups keep in step for this long after two different ones have proposed.
 const SHARED_FOR: Duration = Duration::from_millis(50);
 
-/// One for all data groups of a node.
+/// The proposal cycle that all data groups of a node share.
 #[derive(Debug, Default)]
 pub struct Cycle {
     state: Mutex<State>,
@@ -29,7 +29,7 @@ pub struct Cycle {
 #[derive(Debug, Default)]
 struct State {
     number: u64,
-    /// Of this cycle only.
+    /// Entries in flight that were proposed in this cycle.
     in_flight: usize,
     last_group: Option<GroupId>,
     shared_until: Option<Instant>,
@@ -55,7 +55,7 @@ impl Cycle {
 
     /// Returns when the next cycle begins.
     pub async fn next(&self) {
-        // Made before the state is read, so that no end is missed.
+        // Create the future before reading the state, so that the cycle's end cannot be missed.
         let ended = pin!(self.ended.notified());
         let running = {
             let state = self.state.lock();
@@ -70,7 +70,7 @@ impl Cycle {
         {
             self.end_if(number, |_| true);
         }
-        // Connections that are ready hand in their requests first.
+        // Yield, so that connections that are ready can submit their requests first.
         tokio::task::yield_now().await;
     }
 

@@ -5,14 +5,14 @@
 //! the data that the evaluation saw, so the ops have the same effects on every replica, and the replies are true once
 //! the entry is committed.
 //!
-//! Most evaluations are *brief*: they run on the group's worker, under a budget. § A request that would exceed the budget
-//! *overruns* before it does the long work. It is discarded, and evaluated again on another thread.
-//! The same happens to a request that comes to a key slot which an entry in flight changes behind the scratch copy's back
+//! Most evaluations are *brief*: they run on the group's worker, under a budget. § A request that would exceed the
+//! budget *overruns* before it does the long work. It is discarded, and evaluated again on another thread. The same
+//! happens to a request that touches a key slot which an entry in flight changes without updating the scratch copy
 //! (`raft/group/overlay.rs`).
 //!
 //! A chunk needs no entry if its answers are true of the applied data, like those of a plain read. § It needs one if it
-//! has written or published, has seen a write that is not applied yet, or has met a key or field that expires between the
-//! applied stamp and its own.
+//! has written or published, has seen a write that is not applied yet, or has met a key or field that expires between
+//! the applied stamp and its own.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -30,15 +30,16 @@ use crate::raft::proposal::cue::{Action, Cue};
 use crate::raft::proposal::watches::Watches;
 use crate::slot::KeySlot;
 
-/// With so many ops or bytes, or after so long, an entry takes no further transaction or script.
+/// An entry takes no further transaction or script once it reaches this many ops or bytes, or this much evaluation
+/// time.
 const OPS_MAX: u32 = 4096;
 const BYTES_MAX: usize = 1 << 20;
 const TIME_MAX: Duration = Duration::from_millis(10);
-/// After this a brief evaluation takes no further request, and after twice as long the request under way overruns.
+/// After this time a brief evaluation takes no further request. After twice this time the running request overruns.
 const BRIEF_TIME_MAX: Duration = Duration::from_millis(2);
-/// The work of one write in a brief evaluation, in the unit of `op::extra_bytes_max`.
+/// Limit on the work of one write in a brief evaluation, in the unit of `op::extra_bytes_max`.
 const BRIEF_WORK_BYTES_MAX: usize = 4 << 20;
-/// The most memory of an entry's cues. A script can read any number of keys.
+/// Limit on the memory of an entry's cues, since a script can read any number of keys.
 const CUE_BYTES_MAX: usize = 64 << 20;
 
 /// The evaluation of one entry.
@@ -58,7 +59,7 @@ pub struct Evaluation<'a> {
     kept: (u32, usize),
     /// The scratch copy holds writes that will not be logged.
     is_spoiled: bool,
-    /// Each with the number of the op that it stands ahead of.
+    /// The cues, each with the number of the op that it precedes.
     cues: Vec<(u32, Cue)>,
     cue_bytes: usize,
     /// Like `kept`, for the cues.
@@ -67,7 +68,7 @@ pub struct Evaluation<'a> {
     chunk_start: (u32, usize),
     /// The chunk under way needs an entry even if it writes nothing.
     needs_entry: bool,
-    /// The scratch copy came with writes of entries in flight.
+    /// The scratch copy held writes of entries in flight when the evaluation began.
     has_overlay: bool,
     has_evictions: bool,
     /// What [`Self::leave_note`] was given for the chunk under way.
@@ -100,9 +101,9 @@ pub struct Lent<'a> {
 /// How much an entry's writes may add to the data; see `raft/group/amplification.rs`.
 #[derive(Debug, Clone, Copy)]
 pub struct Allowance {
-    /// Beyond this the entry takes no further request.
+    /// Once its writes have added more than this, the entry takes no further request.
     pub entry_bytes: u64,
-    /// Beyond this the request under way may run no further command that needs memory.
+    /// Once the writes have added more than this, the running request may run no further command that needs memory.
     pub request_bytes: u64,
 }
 
@@ -116,7 +117,7 @@ enum Keys {
 impl<'a> Evaluation<'a> {
     /// `chunk` may hold evictions, which then go ahead of all else.
     pub(in crate::raft) fn new(lent: Lent<'a>, entry: EntryFacts, mut chunk: Chunk) -> Self {
-        // A chunk of evictions comes with the level of its own ops only.
+        // A chunk of evictions has only the feature level that its own ops need, so set the entry's level.
         chunk.level = entry.level;
         let Lent { source, watches, scratch, applied, blocked, is_abandoned, allowance, is_brief } = lent;
         scratch.begin_entry(entry.seq);
@@ -182,7 +183,7 @@ impl<'a> Evaluation<'a> {
         self.has_overrun || Boottime::now().saturating_since(self.began) >= time_max
     }
 
-    /// Whether it runs on a worker, and so must not take long.
+    /// Whether the evaluation runs on a worker, and so must not take long.
     pub(crate) fn is_brief(&self) -> bool {
         self.is_brief
     }
@@ -192,8 +193,8 @@ impl<'a> Evaluation<'a> {
         self.has_overrun || self.is_blocked
     }
 
-    /// To be called before work that may take long. An error means that the request has overrun, and must be discarded.
-    /// It is the error of a slot that has left, since the request is sent again in both cases.
+    /// Call this before work that may take long. An error means that the request has overrun and must be discarded. The
+    /// error is `NotOwned`, as for a slot that has moved, because the request is sent again in both cases.
     pub(crate) fn begin_long_work(&mut self) -> Result<(), NotOwned> {
         self.has_overrun |= self.is_brief;
         if self.has_overrun { Err(NotOwned) } else { Ok(()) }
@@ -224,7 +225,7 @@ impl<'a> Evaluation<'a> {
         self.growth_bytes() > self.allowance.request_bytes
     }
 
-    /// Whether the chunk under way has written, and perhaps to this key.
+    /// Whether the current chunk may have written to this key.
     pub(crate) fn may_have_written(&self, key: &[u8]) -> bool {
         self.chunk_has_written() && self.scratch.holds(key)
     }
@@ -301,13 +302,14 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Has `action` run on this node when the ops so far are applied. § Only for a request that is kept. It must not wait.
+    /// Runs `action` on this node when the ops so far are applied. § It runs only if the request is kept, and must not
+    /// wait.
     pub fn at_apply(&mut self, action: impl FnOnce() + Send + Sync + 'static) {
         self.needs_entry = true;
         self.cues.push((self.op_count(), Cue::Action(Action(Box::new(action)))));
     }
 
-    /// Has the answers of a forwarded call logged in its marker. `None` says that they are too large for that.
+    /// Stores a forwarded call's answers for its marker. `None` means that they are too large to be logged.
     pub(crate) fn leave_note(&mut self, note: Option<Bytes>) {
         self.note_bytes += note.as_ref().map_or(0, Bytes::len);
         self.note = Some(note);
@@ -325,8 +327,8 @@ impl<'a> Evaluation<'a> {
         self.op_count() > self.chunk_start.0
     }
 
-    /// If the chunk that has just been evaluated needs no entry, takes its cues out of this one. § That is decided for
-    /// the chunk as a whole, since its requests are answered together.
+    /// If the chunk that has just been evaluated needs no entry, removes its cues from the entry and returns them.
+    /// § That is decided for the chunk as a whole, since its requests are answered together.
     pub(super) fn take_unlogged(&mut self) -> Option<Vec<Cue>> {
         if self.needs_entry || self.chunk_has_written() || self.cue_bytes > CUE_BYTES_MAX {
             return None;
@@ -339,7 +341,7 @@ impl<'a> Evaluation<'a> {
         self.chunk.op_count
     }
 
-    /// FLUSHDB, or without a database FLUSHALL.
+    /// Runs FLUSHDB, or FLUSHALL if `database` is `None`.
     pub fn flush(&mut self, database: Option<u8>) -> Result<(), NotOwned> {
         self.whole()?;
         let (position, keyspace) = (self.position(self.chunk.op_count), self.scratch.keyspace());
@@ -357,8 +359,8 @@ impl<'a> Evaluation<'a> {
     pub fn keep(&mut self) {
         self.kept = (self.chunk.op_count, self.chunk.ops.len());
         self.kept_cues = (self.cues.len(), self.cue_bytes);
-        // § A watched transaction later in this entry must see that a key has changed. The watches break only now, or a
-        // transaction that overruns would break its own.
+        // § A watching transaction later in this entry must see that a key has changed. Watches are broken only here,
+        // or a transaction that overruns would break its own watch.
         if let Some(changes) = self.take_changes() {
             self.watches.note(&changes);
         }
@@ -367,8 +369,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Ends a request that is to leave nothing behind. § Its writes cannot be taken out of the scratch copy, so if it
-    /// has made any, the entry is full.
+    /// Ends a request and drops its writes. § The writes cannot be removed from the scratch copy, so if there were any,
+    /// the entry takes no further request.
     pub fn discard(&mut self) {
         self.is_spoiled |= self.chunk.op_count > self.kept.0 && !planted::is(Bug::StoppedWritesAreKept);
         self.chunk.op_count = self.kept.0;
@@ -381,16 +383,17 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// The kept writes, as ops that answer nobody, and what they add to the data.
+    /// Returns the kept writes as ops without replies, and how much they add to the data.
     ///
-    /// After a brief evaluation the scratch copy keeps its keys for the next one, and the chunk brings their records for
-    /// apply to install. § Neither happens if the copy is spoiled.
+    /// After a brief evaluation the scratch copy keeps its keys for the next one, and the chunk brings their records
+    /// for apply to install. § Neither happens if the copy is spoiled.
     pub(in crate::raft) fn finish(mut self) -> (Chunk, u64) {
         self.discard();
         let growth_bytes = if self.is_spoiled { self.kept.1 as u64 } else { self.growth_bytes() };
         if self.is_brief && !self.is_spoiled {
             let ops = || Outline::all(self.chunk.op_bytes());
-            // Access marks and the memory of evicted keys are kept by the source alone.
+            // Only the source keyspace keeps access marks and remembers evicted keys, so ops that change those must be
+            // run there.
             if self.kept.0 > 0 && !self.has_evictions && !ops().any(Outline::sets_access_marks) {
                 let has_joint_op = ops().any(|op| op.header.is_joint);
                 self.chunk.results = Some(Box::new(self.scratch.results(has_joint_op)));
@@ -446,7 +449,7 @@ impl<'a> Evaluation<'a> {
         let op = op::decode(&mut Bytes::copy_from_slice(&self.chunk.ops[start..]));
         let mark = reply.len();
         let found_nothing = self.apply(&op.ok().flatten().expect("it was just encoded"), number, reply);
-        // In RESP2 these two time out with a null array, but answer like LMOVE where they cannot wait.
+        // In RESP2 these two commands answer a timeout with a null array, but answer like LMOVE when they cannot wait.
         if found_nothing && reply.protocol() == Protocol::Resp2 && matches!(target.row.name, "blmove" | "brpoplpush") {
             reply.truncate(mark);
             reply.null();
@@ -454,7 +457,7 @@ impl<'a> Evaluation<'a> {
         Ok(())
     }
 
-    /// True if the op is a blocking command that has found nothing.
+    /// Applies an op to the scratch copy. True if the op is a blocking command that has found nothing.
     fn apply(&mut self, op: &Op, number: u32, reply: &mut Reply) -> bool {
         let (keyspace, mut wait) = (self.scratch.keyspace(), None);
         let _ = op::apply_or_wait(op, self.position(number), self.entry, keyspace, reply, &mut wait);
@@ -524,7 +527,8 @@ impl<'a> Evaluation<'a> {
         Ok(())
     }
 
-    /// The entry's index is not known yet. Its sequence number ascends as well, which is all that the copy needs.
+    /// The position of op `number`. The entry's log index is not known yet, so its sequence number stands in: the
+    /// scratch copy only needs positions to increase.
     fn position(&self, number: u32) -> Position {
         Position { index: self.entry.seq, op: number }
     }

@@ -1,15 +1,15 @@
-//! Which of the clients just answered the next entry waits for. Hot path.
+//! !Decides whether the next entry waits for the clients that were just answered. Hot path.
 //!
-//! A client that sends one command at a time comes back soon after it is answered. Were the next entry made of whoever comes first, all
-//! the others would wait for it and then for their own, and three nodes would do the work of an entry for two or three commands. So the
-//! chunks of an entry are its *cohort*, and while cohorts come back the next entry waits for them, for a moment (compare PostgreSQL's
-//! `commit_delay` and `commit_siblings`).
+//! A client that sends one command at a time comes back soon after its reply. If the next entry held only the first
+//! clients to return, the others would wait for that entry and then for their own, and three nodes would pay for a
+//! whole entry to commit two or three commands. So the chunks of an entry form its *cohort*, and as long as cohorts
+//! come back, the next entry waits briefly for them (compare PostgreSQL's `commit_delay` and `commit_siblings`).
 //!
-//! Clients that do not come back in time, because they think, read, write to other groups, or have gone, must not cost the others
-//! that moment over and over: one cohort has to have come back unasked before the next is waited for, and each wait in vain puts the
-//! following one off for twice as many entries.
+//! Some clients do not come back in time, because they are thinking, reading, writing to other groups, or gone. They
+//! must not delay the others again and again. So a cohort is waited for only if the previous cohort came back, and each
+//! wait that times out doubles the number of entries before the next wait.
 
-/// A wait in vain puts off the next for at most this many entries.
+/// A wait that times out suspends waiting for at most this many entries.
 const PENALTY_MAX: u32 = 64;
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -20,7 +20,7 @@ struct Cohort {
 }
 
 impl Cohort {
-    /// Seven of eight: one client's pause does not hold up sixteen.
+    /// Whether seven eighths of the cohort have returned, so that one slow client does not hold up sixteen.
     fn is_back(&self) -> bool {
         u64::from(self.returned) * 8 >= u64::from(self.chunks) * 7
     }
@@ -30,15 +30,15 @@ impl Cohort {
 #[derive(Debug, Default)]
 pub struct Cohorts {
     last: Cohort,
-    /// Its stragglers come while the last entry is in flight.
+    /// The cohort before `last`. Its stragglers arrive while the last entry is in flight.
     previous: Cohort,
-    /// Entries until one is waited for again.
+    /// How many entries are proposed before waiting resumes.
     put_off: u32,
     penalty: u32,
 }
 
 impl Cohorts {
-    /// A chunk has come whose connection was last answered by entry `follows`.
+    /// Counts a new chunk whose connection was last answered by entry `follows`.
     pub fn arrived(&mut self, follows: Option<u64>) {
         for cohort in [&mut self.last, &mut self.previous] {
             if follows == Some(cohort.seq) {
@@ -47,12 +47,13 @@ impl Cohorts {
         }
     }
 
-    /// Whether the next entry should wait for more of the last one's clients.
+    /// Whether the next entry should wait for more of the last entry's clients.
     pub fn is_awaited(&self) -> bool {
         self.put_off == 0 && self.previous.chunks > 0 && self.previous.is_back() && !self.last.is_back()
     }
 
-    /// Entry `seq` is being proposed; `in_vain` if it was held back and they did not come in time.
+    /// Records that entry `seq` is being proposed. `in_vain` means that it waited for clients that did not come in
+    /// time.
     pub fn proposed(&mut self, seq: u64, chunks: usize, in_vain: bool) {
         if in_vain {
             self.penalty = (self.penalty * 2).clamp(1, PENALTY_MAX);
@@ -106,7 +107,7 @@ mod tests {
     fn clients_that_do_not_come_back_are_waited_for_ever_less_often() {
         let (mut cohorts, mut waits) = (Cohorts::default(), Vec::new());
         for seq in 2..=200 {
-            // They come back, but only while the next entry is in flight.
+            // The clients come back, but only while the next entry is in flight.
             back(&mut cohorts, seq - 2, 8);
             let in_vain = cohorts.is_awaited();
             if in_vain {

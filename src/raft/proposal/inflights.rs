@@ -9,10 +9,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The last entry counts for one part in so many of the usual commit time.
+/// The commit time is a moving average, in which the newest entry has a weight of one over this.
 const SMOOTHING: u32 = 8;
 
-/// One object per leadership: what a lost leadership left in flight is not in the way of the next.
+/// The entries in flight. Each leadership has its own window, so entries of a lost leadership do not block the next
+/// leadership.
 #[derive(Debug, Default)]
 pub struct Window {
     state: Mutex<State>,
@@ -21,10 +22,10 @@ pub struct Window {
 
 #[derive(Debug, Default)]
 struct State {
-    /// In the order in which they were proposed, and with those times.
+    /// The entries in proposal order, each with the time of its proposal.
     entries: VecDeque<(InFlight, Instant)>,
     bytes: usize,
-    /// When an entry left last.
+    /// When an entry last left the window.
     left: Option<Instant>,
     commit_time: Duration,
 }
@@ -36,13 +37,13 @@ pub struct InFlight {
     /// The size of the whole entry.
     pub bytes: usize,
     pub ops: Bytes,
-    /// The first so many bytes of the ops were run on the scratch keyspace.
+    /// How many bytes at the start of `ops` were run on the scratch keyspace.
     pub evaluated_bytes: usize,
-    /// It holds an attempt of a blocked client.
+    /// The entry holds an attempt of a blocked client.
     pub has_attempts: bool,
 }
 
-/// An entry's place; freed when dropped.
+/// An entry's place in the window, which is freed on drop.
 #[derive(Debug)]
 pub struct Place {
     window: Arc<Window>,
@@ -57,7 +58,7 @@ impl Window {
         Place { window: Arc::clone(self), seq }
     }
 
-    /// Entries, and their bytes.
+    /// The number of entries in flight, and their total bytes.
     pub fn in_flight(&self) -> (usize, usize) {
         let state = self.state.lock();
         (state.entries.len(), state.bytes)
@@ -78,13 +79,13 @@ impl Window {
         state.entries.back().map(|(_, entered)| (*entered, state.commit_time))
     }
 
-    /// When an entry left last; `None` while any is in flight, or before the first.
+    /// When the window became empty. `None` while an entry is in flight, and before the first entry.
     pub fn empty_since(&self) -> Option<Instant> {
         let state = self.state.lock();
         if state.entries.is_empty() { state.left } else { None }
     }
 
-    /// Returns after a place is freed, also if that was before the call. For one waiter.
+    /// Returns after a place is freed, even if that happened before the call. Only one task may wait here.
     pub async fn freed(&self) {
         self.freed.notified().await;
     }

@@ -13,8 +13,8 @@ impl Chunk {
         self.mark = ticket.map(|ticket| Box::new(Mark { ticket, note: fitting(), reply_count: 0 }));
     }
 
-    /// To be called when the chunk's place in an entry is fixed. Whatever follows its last write is left out, since the
-    /// origin can run that again.
+    /// Builds the call's marker. Call this when the chunk's place in an entry is fixed. Items after the chunk's last
+    /// write are left out, since the origin can run them again.
     pub(in crate::raft) fn make_marker(&mut self, first_op: u32) -> Option<Marker> {
         let mark = self.mark.as_mut()?;
         let end = self.items.iter().rposition(|item| matches!(item, Item::Op)).map_or(0, |last| last + 1);
@@ -45,7 +45,7 @@ impl Chunk {
         })
     }
 
-    /// About what the chunk adds to an entry.
+    /// Roughly how many bytes the chunk adds to an entry.
     pub(in crate::raft) fn logged_bytes(&self) -> usize {
         match &self.mark {
             Some(mark) if !self.has_requests() => self.bytes() + mark.note.as_ref().map_or(0, Bytes::len),

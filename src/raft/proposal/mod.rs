@@ -1,10 +1,11 @@
 //! A write on its way from a connection into the log: the queues and limits that the proposer works with.
 //!
 //! A `chunk` holds one connection's commands for one group. It waits in `submissions` until it is proposed, then in
-//! `pending` until its outcome is known. `inflights` holds the entries in flight, `cadence` says when another may follow, and `group_commit` decides which
-//! clients the next entry waits for. `cycle` keeps a node's groups in step. `waiters` holds the clients of blocking
-//! commands, and `wait_queues` picks those that a key can serve. `evaluation` turns transactions and scripts into ops,
-//! and `watches` holds the keys that clients WATCH. `mark` ties a chunk to a forwarded call.
+//! `pending` until its outcome is known. `inflights` holds the entries in flight, `cadence` says when another may
+//! follow, and `group_commit` decides which clients the next entry waits for. `cycle` keeps a node's groups in step.
+//! `waiters` holds the clients of blocking commands, and `wait_queues` picks those that a key can serve. `evaluation`
+//! turns transactions and scripts into ops, and `watches` holds the keys that clients WATCH. `mark` ties a chunk to a
+//! forwarded call.
 
 mod alarms;
 mod cadence;

@@ -3,11 +3,12 @@
 //! § The outcome of a chunk:
 //! * (a) openraft answers ForwardToLeader: the entry was never appended. Re-route.
 //! * (b) the own entry is applied: reply.
-//! * (c) an entry of a *newer* leader id is applied, blank ones included: every pending entry of an older leader id, and every one
-//!   proposed before an applied own entry, can no longer come: a log holds entries in leader order. Re-route.
-//! * (d) LogEntryDiscarded, truncation, a dropped responder: nothing is known, since a truncated entry may survive on another
-//!   replica, be committed there and come back (Raft section 5.4.2, figure 8). Keep waiting for (b) or (c).
-//! * (e) a snapshot was installed past it, a fatal error, or the wait bound: unknown.
+//! * (c) an entry of a *newer* leader id is applied, blank ones included: a pending entry of an older leader id can no
+//!   longer be committed, because a log holds entries in leader order. The same holds for an entry proposed before an
+//!   own entry that is applied. Re-route.
+//! * (d) LogEntryDiscarded, truncation, a dropped responder: nothing is known, since a truncated entry may survive on
+//!   another replica, be committed there and come back (Raft section 5.4.2, figure 8). Keep waiting for (b) or (c).
+//! * (e) a snapshot past the entry is installed, a fatal error occurs, or the wait times out: the outcome is unknown.
 
 use std::collections::VecDeque;
 
@@ -24,9 +25,9 @@ pub struct PendingEntry {
     pub leader: LeaderId,
     pub seq: u64,
     pub submissions: Vec<Submission>,
-    /// In the proposer's window and in the node's cycle; freed with the entry.
+    /// The entry's places in the proposer's window and in the node's cycle, which are freed with the entry.
     pub _place: (Place, Ticket),
-    /// For the commit latency.
+    /// When the entry was proposed, for the commit latency metric.
     pub proposed: std::time::Instant,
 }
 
@@ -40,7 +41,7 @@ impl PendingEntry {
 
     fn end(self, outcome: fn() -> ChunkOutcome) {
         for submission in self.submissions {
-            // The connection may be gone; its commands' fate is then nobody's to hear.
+            // The connection may be gone, and then nobody needs the outcome.
             let _ = submission.outcome.send(outcome());
         }
     }
@@ -54,7 +55,7 @@ impl Pending {
         entries.push_back(entry);
     }
 
-    /// Rule (a).
+    /// Rule (a): re-routes an entry that openraft did not append.
     pub fn never_appended(&self, leader: LeaderId, seq: u64) {
         let entry = {
             let mut entries = self.0.lock();
@@ -66,7 +67,8 @@ impl Pending {
         }
     }
 
-    /// Rule (c) for everything older than the applied own entry, then rule (b): hands that entry out to be answered.
+    /// Re-routes all entries older than this applied own entry (rule (c)), and returns the entry to be answered (rule
+    /// (b)).
     pub fn take_applied(&self, leader: LeaderId, seq: u64) -> Option<PendingEntry> {
         self.discard_before(leader, seq);
         let mut entries = self.0.lock();
@@ -74,12 +76,12 @@ impl Pending {
         found.then(|| entries.pop_front()).flatten()
     }
 
-    /// Rule (c): an entry of `leader` was applied.
+    /// Rule (c): re-routes the entries of earlier leaders, after an entry of `leader` was applied.
     pub fn discard_older(&self, leader: LeaderId) {
         self.discard_before(leader, 0);
     }
 
-    /// Rule (e).
+    /// Rule (e): reports an unknown outcome for the entries of `leader` and of earlier leaders.
     pub fn unknown_through(&self, leader: LeaderId) {
         self.end_while(|entry| entry.leader <= leader, || ChunkOutcome::Unknown);
     }

@@ -1,7 +1,7 @@
-//! The way to the proposer: chunks that wait to become part of an entry. Hot path.
+//! !The proposer's queue: chunks that wait to become part of an entry. Hot path.
 //!
-//! § Bounded in bytes as well as in number. A leader that is cut off from its followers, but not from its clients, takes in what these send until
-//! its window is full; each client then gives up, connects again, and sends more.
+//! § The queue is bounded in bytes as well as in chunks. A leader that is cut off from its followers but not from its
+//! clients accepts writes until its window is full. Each client then gives up, reconnects and sends more.
 
 use std::sync::Arc;
 
@@ -9,19 +9,19 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::raft::proposal::chunk::{Chunk, ChunkOutcome};
 
-/// Chunks that wait; beyond it submitters wait.
+/// Limit on the queued chunks. Further submitters wait.
 const CHUNKS_MAX: usize = 4096;
-/// Bytes of the large chunks that wait; beyond it the next of these wait. A larger one waits until it is alone.
+/// Limit on the total bytes of queued large chunks. A chunk above this size waits until no other large chunk is queued.
 const BYTES_MAX: u32 = 64 << 20;
-/// Smaller ones are bounded by their number, and spare the count.
+/// Smaller chunks do not count towards `BYTES_MAX`, since `CHUNKS_MAX` bounds them well enough.
 const LARGE_BYTES_MIN: usize = 16 << 10;
 
-/// A chunk and who waits for it.
+/// A chunk, and the channel for its outcome.
 #[derive(Debug)]
 pub struct Submission {
     pub chunk: Chunk,
     pub outcome: oneshot::Sender<ChunkOutcome>,
-    /// In the queue.
+    /// The chunk's share of `BYTES_MAX` while it is queued.
     room: Option<OwnedSemaphorePermit>,
 }
 
@@ -39,7 +39,7 @@ impl Submission {
         self.room = None;
     }
 
-    /// Whoever waited has taken the outcome to be unknown, or is gone.
+    /// Whether the submitter has stopped waiting, because it took the outcome to be unknown or is gone.
     pub fn is_abandoned(&self) -> bool {
         self.outcome.is_closed()
     }
@@ -50,7 +50,7 @@ pub fn reroute(submissions: impl IntoIterator<Item = Submission>) {
     submissions.into_iter().for_each(|submission| drop(submission.outcome.send(ChunkOutcome::Reroute)));
 }
 
-/// The submitters' end.
+/// The sending end of the proposer's queue.
 #[derive(Debug)]
 pub struct Submissions {
     queue: mpsc::Sender<Submission>,
@@ -63,7 +63,7 @@ pub fn channel() -> (Submissions, mpsc::Receiver<Submission>) {
 }
 
 impl Submissions {
-    /// Like [`Self::enqueue`] for a small chunk that need not wait. Any other is given back.
+    /// Like [`Self::enqueue`], but never waits. Returns the chunk if it is large or the queue is full.
     pub fn try_enqueue(&self, chunk: Chunk) -> Result<oneshot::Receiver<ChunkOutcome>, Box<Chunk>> {
         let place = (chunk.bytes() < LARGE_BYTES_MIN).then(|| self.queue.try_reserve().ok()).flatten();
         let Some(place) = place else { return Err(Box::new(chunk)) };
@@ -72,8 +72,8 @@ impl Submissions {
         Ok(receiver)
     }
 
-    /// Puts the chunk in the queue when there is room, and says where its outcome comes. `None`: the proposer has ended. Cancel-safe: until this returns, the
-    /// chunk is in no queue.
+    /// Queues the chunk once there is room, and returns the receiver for its outcome. `None` if the proposer has ended.
+    /// Cancel-safe: the chunk is not queued until this returns.
     pub async fn enqueue(&self, chunk: Chunk) -> Option<oneshot::Receiver<ChunkOutcome>> {
         let room = if chunk.bytes() < LARGE_BYTES_MIN {
             None

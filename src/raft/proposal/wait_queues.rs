@@ -1,7 +1,8 @@
 //! The waiters of one key, and which of them the key can serve. `waiters.rs` makes their attempts.
 //!
-//! § The cost of a write follows the clients that it serves. Waiters that compete for the same elements stand in one
-//! queue, and only as many are due as it takes to use those elements up. The rest are not even visited.
+//! § The cost of a write grows only with the number of clients that it serves. Waiters that compete for the same
+//! elements stand in one queue, and only as many are due as it takes to use those elements up. The rest are not even
+//! visited.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use crate::keyspace::{Collection, Keyspace, Lookup, Time, ValueType};
 use crate::raft::proposal::chunk::WaiterId;
 use crate::slot::KeySlot;
 
-/// What is awaited under one name, in any database.
+/// The waiters for one key name, in all databases.
 #[derive(Debug, Default)]
 pub struct KeyQueues(Vec<ValueQueues>);
 
@@ -23,7 +24,7 @@ pub struct KeyQueues(Vec<ValueQueues>);
 struct ValueQueues {
     database: u8,
     value_type: ValueType,
-    /// By consumer group.
+    /// One queue for each consumer group, and one under `None` for the other waiters.
     queues: BTreeMap<Option<Bytes>, Queue>,
     /// Counts the applied ops that may have fed the key.
     feeds: u64,
@@ -31,10 +32,11 @@ struct ValueQueues {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The most elements that each waiter takes. XREAD's waiters are ordered by the id that they read after; for all
-    /// others that id is zero, which leaves the order of arrival.
+    /// Maps each waiter to the most elements that it takes. XREAD's waiters are ordered by the id that they read after.
+    /// For all other waiters that id is zero, so they are in order of arrival.
     waiters: BTreeMap<(StreamId, WaiterId), usize>,
-    /// `feeds` when the consumer group was last seen to have nothing to deliver. That holds until the next feed.
+    /// The value of `feeds` when the consumer group last had nothing to deliver. It still has nothing until the next
+    /// feed.
     drained_at: Option<u64>,
     /// The waiters that also claim idle entries, by the idle time that they ask for.
     claimers: BTreeSet<(i64, WaiterId)>,
@@ -94,8 +96,8 @@ impl KeyQueues {
         self.0.iter_mut().for_each(|value| value.feeds += 1);
     }
 
-    /// At most `count_max` waiters whose wait the key ends, now or after the `expected` ops. That includes waiters whose
-    /// attempt is under way, so that those behind them do not overtake them.
+    /// Returns up to `count_max` waiters that the key can serve, now or after the `expected` ops. Waiters with an
+    /// attempt under way are included, so that later waiters do not overtake them.
     pub fn due(&mut self, key: &[u8], expected: &[Feed], stock: Stock<'_>, count_max: usize) -> Vec<WaiterId> {
         let mut due = Vec::new();
         for ValueQueues { database, value_type, queues, feeds } in &mut self.0 {
@@ -122,7 +124,7 @@ impl KeyQueues {
         due
     }
 
-    /// For each consumer group, the waiter that can claim a pending entry first, and from when on.
+    /// For each consumer group, the first waiter that can claim a pending entry, and the time from which it can.
     pub fn next_claims(&self, key: &[u8], stock: Stock<'_>) -> Vec<(Timestamp, WaiterId)> {
         let queues = self.0.iter().flat_map(|value| value.queues.iter().map(|queue| (value.database, queue)));
         let claims = queues.filter_map(|(database, (group, queue))| {
@@ -130,7 +132,7 @@ impl KeyQueues {
             let stream = Stream::from(stock.get(key, database, ValueType::Stream)?);
             let group = stream.group(group.as_ref()?)?;
             if !stream.has_idle_queue(&group) {
-                // The group has been replaced. An attempt gives it a queue.
+                // The consumer group was replaced and has no idle queue yet. An attempt creates that queue.
                 return Some((stock.stamp, id));
             }
             Some((Timestamp(stream.earliest_delivery(&group)?.as_ms().saturating_add(idle_ms)), id))

@@ -3,15 +3,16 @@
 //! Waiters are not replicated. What a waiter takes, it takes by an *attempt*: its command as an ordinary op, or as a
 //! read that rides along, which finds something or nothing.
 //!
-//! * § No wake-up is lost. A waiter is registered at apply, in log order, by the attempt that found nothing. Every later
-//!   op marks the awaited keys that it names, and the proposer then looks at those keys.
+//! * § No wake-up is lost. A waiter is registered at apply, in log order, by the attempt that found nothing. Every
+//!   later op marks the awaited keys that it names, and the proposer then looks at those keys.
 //! * § No element is lost. The waiter's one channel to its connection travels with its attempt, so there is never a
-//!   second attempt, and a timeout has to wait for the first one's outcome.
-//! * The proposer also looks at the ops that it is about to propose, and puts the attempts that they may satisfy into the
-//!   same entry. That saves a commit, and no later command can overtake a waiter.
+//!   second attempt, and a timeout has to wait for the running attempt's outcome.
+//! * The proposer also looks at the ops that it is about to propose, and puts the attempts that they may satisfy into
+//!   the same entry. That saves a commit, and no later command can overtake a waiter.
 //! * § Only the waiters that a key can serve make an attempt (`wait_queues.rs`). Whenever an attempt ends or a waiter
 //!   leaves, its keys are marked again, so that what it has left over goes to the next waiter.
-//! * § Time alone can serve XREADGROUP CLAIM. Each look at a key sets an alarm for when its next entry becomes idle.
+//! * § Time alone can serve XREADGROUP CLAIM. Each time the proposer checks a key, it sets an alarm for when the key's
+//!   next pending entry can be claimed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -31,10 +32,10 @@ use crate::raft::proposal::submissions::Submission;
 use crate::raft::proposal::wait_queues::{KeyQueues, Seat, Stock};
 use crate::slot::KeySlot;
 
-/// The most attempts that one entry takes, and their bytes. The others follow in the next entry.
+/// Limits on the number and the bytes of the attempts in one entry. Further attempts go in the next entry.
 const ATTEMPTS_MAX: usize = 1024;
 const ATTEMPT_BYTES_MAX: usize = 1 << 20;
-/// § An entry that is larger than this without attempts takes none, so that it fits a message to a follower.
+/// § An entry whose other ops exceed this size takes no attempts, so that it still fits in a message to a follower.
 const OTHER_BYTES_MAX: usize = 256 << 20;
 
 /// A blocking command, with all that its attempts need.
@@ -50,14 +51,14 @@ pub struct BlockingRequest {
 #[derive(Debug, Clone, Copy)]
 pub struct AwaitedKeys {
     pub all: usize,
-    /// Those whose deletion ends a wait.
+    /// The keys whose deletion ends a wait.
     pub needed: usize,
 }
 
 #[derive(Debug, Default)]
 pub struct Waiters {
     registry: Mutex<Registry>,
-    /// Some key is awaited. Apply and the proposer look no further otherwise.
+    /// Whether any key is awaited. If not, apply and the proposer skip the registry.
     is_in_use: AtomicBool,
     next_id: AtomicU64,
     /// Wakes the proposer when a key has been marked.
@@ -77,7 +78,7 @@ struct Waiter {
     request: BlockingRequest,
     /// § All attempts of a forwarded command carry its ticket.
     ticket: Option<CallTicket>,
-    /// Told the timeout when the first attempt has found nothing.
+    /// Sends the command's timeout when the first attempt has found nothing.
     registered: Option<oneshot::Sender<u64>>,
     /// `Some` while the waiter stands in the queues of its keys.
     wait: Option<Wait>,
@@ -136,7 +137,8 @@ impl Waiters {
         self.publish(&mut registry);
     }
 
-    /// To be called at apply when an attempt has ended its command. The next waiter is first in line from here on.
+    /// Removes a waiter from its queues, which makes the next waiter first in line. Call this at apply when an attempt
+    /// has ended its command.
     pub fn note_served(&self, id: WaiterId) {
         let mut registry = self.registry.lock();
         registry.leave_queues(id);
@@ -159,8 +161,8 @@ impl Waiters {
         self.is_in_use.load(Ordering::Acquire)
     }
 
-    /// To be called at apply when an attempt has found nothing, with what the command waits for and its reply for a
-    /// timeout. Both count only at the first attempt.
+    /// Call this at apply when an attempt has found nothing. `said` holds what the command waits for and its reply for
+    /// a timeout, and is used only at the first attempt.
     pub fn keep_waiting(&self, id: WaiterId, outcome: oneshot::Sender<ChunkOutcome>, said: Option<(Wait, BytesMut)>) {
         let mut guard = self.registry.lock();
         let registry = &mut *guard;
@@ -178,14 +180,15 @@ impl Waiters {
             let _ = registered.send(wait.timeout_ms);
             (waiter.wait, waiter.timeout_reply) = (Some(wait), timeout_reply);
         } else {
-            // Those behind this waiter may have been held back for its attempt.
+            // Mark the keys again, since later waiters may have been held back for this attempt.
             registry.marked.extend(waiter.wait.iter().flat_map(|wait| wait.keys.iter().cloned()));
         }
         registry.leave_if_idle(id);
         self.publish(registry);
     }
 
-    /// To be called when an op has been applied, unless it is an attempt that found nothing.
+    /// Marks the awaited keys that an applied op may have changed. Call this for every op but an attempt that found
+    /// nothing.
     pub fn note_applied(&self, op: Outline<'_>) {
         let mut guard = self.registry.lock();
         let registry = &mut *guard;
@@ -232,7 +235,7 @@ impl Waiters {
         self.publish(&mut registry);
     }
 
-    /// Only [`Self::add_attempts`] can make this earlier.
+    /// The time of the earliest alarm. Only [`Self::add_attempts`] can make it earlier.
     pub fn next_alarm(&self) -> Option<Timestamp> {
         if self.is_in_use() { self.registry.lock().alarms.earliest() } else { None }
     }
@@ -307,7 +310,7 @@ impl Registry {
         op.words().filter_map(awaited).collect()
     }
 
-    /// Notes the awaited keys that the chunk's ops may feed, and with what, as far as that shows.
+    /// Adds to `keys` the awaited keys that the chunk's ops may feed, with what each op is expected to add.
     fn expect(&self, chunk: &Chunk, keys: &mut BTreeMap<Bytes, Vec<Feed>>) {
         for op in Outline::all(chunk.op_bytes()).filter(|op| op.may_feed()) {
             for key in self.awaited_keys_of(op) {
@@ -346,7 +349,7 @@ impl Registry {
 }
 
 impl Awaited {
-    /// Whether an attempt with this reply has only met an awaited key of another type, which leaves a client waiting.
+    /// Whether this reply only says that an awaited key has the wrong type. The client then keeps waiting.
     pub(in crate::raft) fn ignores(&self, reply: &[u8], keyspace: &Keyspace, stamp: Timestamp) -> bool {
         let stock = Stock { keyspace, stamp };
         reply.starts_with(b"-WRONGTYPE")
@@ -361,7 +364,7 @@ impl Round<'_> {
 }
 
 impl Chunk {
-    /// One attempt of a waiter.
+    /// Builds the chunk for one attempt of a waiter.
     pub(in crate::raft) fn of_attempt(
         id: WaiterId,
         request: &BlockingRequest,

@@ -1,7 +1,8 @@
 //! The keys that clients WATCH, on the leader of their group. Watches are not replicated.
 //!
-//! A watch breaks when a change to one of its keys is applied or evaluated. Expiry and flushes need no notice here: EXEC
-//! also checks that each key exists if and only if it did when it was watched. `raft/group/watching.rs` has that check.
+//! A watch breaks when a change to one of its keys is applied or evaluated. Expiry and flushes need no notice here:
+//! EXEC also checks that each key exists if and only if it did when it was watched. `raft/group/watching.rs` has that
+//! check.
 
 use std::collections::HashMap;
 use std::sync::Arc;
