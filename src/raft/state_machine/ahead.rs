@@ -1,8 +1,9 @@
-//! The short way to a commit, for a group that has one member and keeps its log in memory. Hot path.
+//! !A shortcut to the commit, for a group that has one member and keeps its log in memory. Hot path.
 //!
-//! § There an entry is committed as soon as it is appended: the only voter has it, and no other replica can be elected
-//! without it. So it is applied and answered at once. openraft's tasks take four more turns to reach the same verdict,
-//! which they now do while the reply is on its way. When they hand the entry over, the state machine skips it.
+//! § In such a group an entry is committed as soon as it is appended: the only voter has it, and no other replica can
+//! be elected without that voter. So the entry is applied and answered at once. openraft's tasks need four more turns
+//! to reach the same result, and take them while the reply is on its way. When openraft hands the entry over, the state
+//! machine skips it.
 
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,8 +15,8 @@ use crate::raft::state_machine::group_state::GroupState;
 use crate::raft::types::{Entry, LogId};
 
 impl GroupState {
-    /// Applies an entry that was just appended to a log in memory, if it is committed by that and short. To be called on
-    /// the thread of the state machine.
+    /// Applies an entry that was just appended to a log in memory, if the append commits it and it is quick to apply.
+    /// Call this on the state machine's thread.
     pub(in crate::raft) fn apply_ahead(&self, entry: &Entry) -> io::Result<()> {
         if matches!(entry.payload, EntryPayload::Normal(_))
             && self.is_next_of_sole_member(entry.log_id)

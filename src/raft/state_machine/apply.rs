@@ -1,7 +1,7 @@
 //! Applying a data group's entries, and answering the chunks proposed here. Hot path.
 //!
-//! Runs on every replica, reads no clock and is deterministic: everything it needs is in the entry. A panic here ends the process (see `node.rs`): a
-//! replica that may have diverged must stop.
+//! Runs on every replica, reads no clock and is deterministic: everything it needs is in the entry. A panic here ends
+//! the process (see `node.rs`): a replica that may have diverged must stop.
 
 mod installed;
 mod marked;
@@ -26,20 +26,21 @@ use crate::raft::state_machine::observer::Report;
 use crate::raft::state_machine::{following, group_op};
 use crate::raft::types::{Batch, Entry, LogId, StoredMembership};
 
-/// So many ops are applied before the thread's other tasks get a turn. A replica that catches up has millions at hand,
-/// while the leaders beside it have heartbeats to send and clients to serve.
+/// Ops that are applied before yielding to the thread's other tasks. A replica that catches up has millions of ops to
+/// apply, while leaders on the same thread have heartbeats to send and clients to serve.
 pub const APPLIED_AT_ONCE: usize = 1000;
-/// So many bytes count for an op.
+/// When work is measured in ops, this many bytes count as one op.
 const BYTES_PER_OP: usize = 4096;
-/// Enough for OK and for most integers.
+/// Space reserved for each reply, which is enough for OK and for most integers.
 const USUAL_REPLY_BYTES: usize = 12;
-/// Only a transaction or a script makes an entry of more ops.
+/// Only a transaction or a script makes an entry with more ops than this.
 const USUAL_OPS_MAX: u32 = 8192;
-/// The most that one chunk's replies may copy. Reads stop long before, but pops cannot be refused for their replies, so
-/// a connection that pops more at once is closed.
+/// Limit on the bytes that one chunk's replies copy. Reads stop well below it. A pop cannot be refused for the size of
+/// its reply, so a connection that pops more at once is closed.
 const REPLIES_BYTES_MAX: usize = u32::MAX as usize;
-/// § Pops cannot answer with more than a few times the data. A chunk that goes on beyond that and this margin repeats large
-/// elements, which `command/listing.rs` has failed to foresee. Its connection is closed too, so that the node lives.
+/// § The replies of pops are at most a few times the size of the data. A chunk whose replies exceed that by this margin
+/// is repeating large elements in a way that `command/listing.rs` did not foresee. Its connection is closed too, so
+/// that the node survives.
 const REPEATED_BYTES_MAX: usize = 256 << 20;
 const REPLY_BYTES_PER_STORED_BYTE: usize = 4;
 
@@ -63,7 +64,7 @@ pub fn extra_ops_max(state: &GroupState, entry: &Entry) -> usize {
     }
 }
 
-/// What it took, in ops.
+/// Applies an entry, and returns the work that it took, measured in ops.
 pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
     let (leader, mut ops) = (entry.log_id.leader_id, 1);
     state.progress.begin(entry.log_id);
@@ -105,7 +106,7 @@ fn witness(state: &GroupState, entry: &Entry) {
     });
 }
 
-/// The number of its ops.
+/// Applies a batch, and returns the number of its ops.
 fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u32> {
     let (header, body) = batch::decode(batch).map_err(|error| corrupt(log_id, &error))?;
     if header.kind == BatchKind::Meta {
@@ -130,7 +131,8 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
             state.metrics.commit_seconds.record(entry.proposed.elapsed().as_secs_f64());
             for mut submission in entry.submissions {
                 entry_run.install(&mut submission.chunk).map_err(|error| corrupt(log_id, &error))?;
-                // The attempts of blocked clients come behind all transactions, and may be reads.
+                // End the isolation before the attempts of blocked clients, which come after all transactions and may
+                // be reads.
                 drop(isolation.take_if(|_| submission.chunk.waiter.is_some()));
                 entry_run.answer(submission).map_err(|error| corrupt(log_id, &error))?;
             }
@@ -147,8 +149,9 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch) -> io::Result<u
     Ok(header.count)
 }
 
-/// A large value is stored as a slice of its op, and would keep the whole entry in memory, on a follower the whole
-/// message. So the op is copied, outside the bucket's lock, unless it is nearly all of an entry that travels alone.
+/// Copies an op's body, outside the bucket's lock, unless the op is nearly all of an entry that is sent alone. A large
+/// value is stored as a slice of its op, and would otherwise keep the whole entry in memory, or on a follower the whole
+/// message.
 #[cold]
 fn unpinned(body: Bytes, entry_bytes: usize) -> Bytes {
     let is_alone = body.len() as u64 >= READ_BYTES_MAX && entry_bytes - body.len() <= body.len() / 16;
@@ -165,10 +168,10 @@ struct EntryRun<'a> {
     report: Report<'a>,
     index: u64,
     facts: EntryFacts,
-    /// It was proposed here.
+    /// This process proposed the entry.
     is_own: bool,
     entry_bytes: usize,
-    /// What is left of the entry.
+    /// The ops that are not applied yet.
     ops: Bytes,
     /// Number of ops of the entry applied so far.
     next_op: u32,
@@ -193,7 +196,7 @@ impl<'a> EntryRun<'a> {
         }
     }
 
-    /// Rule (b): applies a chunk proposed here and answers it.
+    /// Applies a chunk that was proposed here, and answers it (rule (b) of `pending.rs`).
     fn answer(&mut self, submission: Submission) -> Result<(), DecodeError> {
         let Submission { chunk: Chunk { items, protocol, database, waiter, awaited, mark, .. }, outcome, .. } =
             submission;
@@ -247,7 +250,7 @@ impl<'a> EntryRun<'a> {
                     self.state.outcomes.record(mark.ticket.id, self.index, self.facts.stamp, kept);
                 }
                 let replied = ChunkOutcome::Replied { entry: self.facts.seq, replies, ends, jobs };
-                // The connection may be gone; the ops stand.
+                // The connection may be gone. The ops stay applied.
                 drop(outcome.send(if is_lost { ChunkOutcome::Unknown } else { replied }));
             }
         }
@@ -268,7 +271,7 @@ impl<'a> EntryRun<'a> {
         Ok(())
     }
 
-    /// Fetches the memory that the next ops need, where there are several.
+    /// Prefetches the memory that the next ops need, if there are several of them.
     fn warm(&mut self) {
         self.warm_at = self.next_op + WARMED_AT_ONCE as u32;
         let keys = op::first_keys(&self.ops);
@@ -294,7 +297,8 @@ impl<'a> EntryRun<'a> {
         }
         if op.code.is_group_wide() {
             group_op::apply(self.state, &op, position, reply).expect("the log's checksums held");
-            // § A slot came with a later time: what the rest of the entry does to it must not be earlier. The same on replay, which skips no such op.
+            // § An adopted slot may have advanced the stamp, and the entry's remaining ops must not run at an earlier
+            // time. Replay does the same, because it skips no group-wide op.
             self.facts.stamp = self.state.stamp();
         } else if self.state.is_following() {
             self.apply_followed(&op, position);
@@ -314,7 +318,7 @@ impl<'a> EntryRun<'a> {
         Ok(())
     }
 
-    /// Gives an operator the last time that `kvorum backup --until` can undo a flush or SWAPDB with.
+    /// Logs the last time that an operator can give `kvorum backup --until` to undo a flush or SWAPDB.
     #[inline(never)]
     fn log_if_flush(&self, op: &Op) {
         if Outline::of(op).is_flush_or_swap() {
@@ -341,15 +345,15 @@ impl<'a> EntryRun<'a> {
         following::check_write(self.state, op, &applied, &reply);
     }
 
-    /// § The op is skipped if a bucket restored from a snapshot holds it already. It does nothing either if the slot has left
-    /// the group, and the empty reply then re-routes it.
+    /// § The op is skipped if a bucket restored from a snapshot holds it already. It does nothing either if the slot
+    /// has left the group, and the empty reply then re-routes it.
     #[inline(always)]
     fn apply_to_bucket(&mut self, op: &Op, position: Position, reply: &mut Reply) -> Applied<()> {
         op::apply_or_wait(op, position, self.facts, &self.state.keyspace, reply, &mut self.wait)
     }
 
-    /// § Answered in log order, by the log's own time: a ride-along read never consults a clock. What takes long to
-    /// compute is handed back.
+    /// Answers a ride-along read, or returns a job if the reply takes long to compute. § The read is answered in log
+    /// order and at the entry's stamp, and never consults a clock.
     fn read(
         &mut self,
         target: Target,
@@ -364,7 +368,7 @@ impl<'a> EntryRun<'a> {
         }
         let (keyspace, time) =
             (&self.state.keyspace, Time { marking, ..Time::new(self.facts.stamp, self.facts.stamp) });
-        // Without an outcome the slot has left, and the empty reply re-routes the read.
+        // If there is no outcome, the slot has left the group, and the empty reply re-routes the read.
         let outcome;
         if target.row.has(Flag::Blocking) {
             (outcome, self.wait) = target.read_or_wait(&args.args(), keyspace, database, time, reply)?;

@@ -1,11 +1,12 @@
 //! Keeps a node within `maxmemory` while its replicas catch up. Hot path.
 //!
-//! Leaders keep the sum of a node's replicas below the limit at each moment. A restarted node's replicas are at different
-//! moments of their logs, so one may have grown already while another has yet to shrink. To prevent that, a follower
-//! that has grown waits until the replicas that are catching up have reached its stamp.
+//! Leaders keep the sum of a node's replicas below the limit at each moment. A restarted node's replicas are at
+//! different moments of their logs, so one may have grown already while another has yet to shrink. To prevent that, a
+//! follower that has grown waits until the replicas that are catching up have reached its stamp.
 //!
 //! § Only applying waits. Entries are still logged and acknowledged, so no quorum is held up. A leader or candidate
-//! never waits, nor does the replica with the oldest stamp, and a replica that stands still is awaited for a limited time.
+//! never waits, nor does the replica with the oldest stamp, and a replica that makes no progress is waited for only for
+//! a limited time.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,12 +19,12 @@ use crate::raft::state_machine::group_state::GroupState;
 
 /// A replica may grow by this much before it compares its stamp with the others' again.
 const STEP_BYTES: u64 = 1 << 20;
-/// A replica with more committed entries to apply is catching up.
+/// A replica counts as catching up if it has more than this many committed entries to apply.
 const BACKLOG_ENTRIES_MAX: u64 = 64;
-/// A node is overfull when its data passes the limit by this part.
+/// A node is overfull when its data exceeds the limit by more than the limit divided by this.
 const OVERFULL_PART: u64 = 16;
-/// How long a replica that stands still is awaited: until its leader has reconnected, or, on an overfull node, until a
-/// snapshot has arrived.
+/// How long to wait for a replica that makes no progress: long enough for its leader to reconnect or, on an overfull
+/// node, for a snapshot to arrive.
 const STALL_MAX: Duration = Duration::from_secs(3);
 const OVERFULL_STALL_MAX: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(2);
@@ -46,12 +47,12 @@ pub struct GrowthGate {
 #[derive(Debug)]
 struct Watched {
     state: Weak<GroupState>,
-    /// `None` if the replica was not catching up at the last look.
+    /// `None` if the replica was not catching up at the last check.
     progress: Option<Progress>,
     progressed: Instant,
 }
 
-/// While a snapshot is being loaded, only the bytes change.
+/// A replica's progress. It includes the size, because nothing else changes while a snapshot is loaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Progress {
     applied_index: u64,
@@ -63,7 +64,7 @@ impl CatchUp {
         Self { parameters, replicas: Mutex::default() }
     }
 
-    /// To be called before the replica loads its snapshot. It takes part until its state is dropped.
+    /// Registers a replica until its state is dropped. Call this before the replica loads its snapshot.
     pub fn join(self: &Arc<Self>, state: &Arc<GroupState>) -> GrowthGate {
         let mut replicas = self.replicas.lock();
         replicas.retain(|watched| watched.state.strong_count() > 0);

@@ -1,10 +1,11 @@
 //! The replicated state of a group that follows a Redis, and the op that changes it. `transfer/follow/` has the link.
 //!
-//! The body of a FOLLOW op is postcard of a [`FollowOp`]. A snapshot has [`FollowState`] behind its head, once the group
-//! has followed. Like all group-wide state it is captured between two entries and replayed without skipping.
+//! The body of a FOLLOW op is postcard of a [`FollowOp`]. A snapshot has [`FollowState`] behind its head, once the
+//! group has followed. Like all group-wide state it is captured between two entries and replayed without skipping.
 //!
-//! § Expiry belongs to the source. While the group follows, ops are applied as if nothing were due, because the source may
-//! have renewed or changed a key just before its time. Readers still go by the stamp, and do not see such keys.
+//! § Expiry belongs to the source. While the group follows, ops are applied as if nothing were due, because the source
+//! may have renewed or changed a key just before it expired. Readers still use the stamp, and do not see keys that are
+//! due.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -18,7 +19,7 @@ use crate::raft::proposal::Chunk;
 use crate::raft::state_machine::group_state::GroupState;
 use crate::slot::KeySlot;
 
-/// Redis passes on the additions that a full Bloom filter has refused with this error.
+/// The error of a full Bloom filter. Redis replicates even the additions that it refused with this error.
 const FULL_FILTER: &[u8] = b"ERR non scaling filter is full";
 
 /// The server that is followed, and how to log in to it. § It has no `Debug`, which would show the password.
@@ -37,7 +38,7 @@ pub(crate) struct FollowSource {
 pub(crate) struct ResumePoint {
     pub replication_id: String,
     pub offset: u64,
-    /// The source does not repeat its SELECT when it resumes.
+    /// The selected database, which is kept because the source does not repeat its SELECT when it resumes.
     pub database: u64,
 }
 
@@ -63,7 +64,8 @@ pub(crate) struct FollowState {
     pub source: Option<FollowSource>,
     /// `None` until a snapshot of the source is loaded whole.
     pub point: Option<ResumePoint>,
-    /// Apply never reads this, so replicas may differ in it until the leader has logged a `Stop`.
+    /// Why the link has to stop. Apply never reads this, so replicas may differ in it until the leader has logged a
+    /// `Stop`.
     pub failure: Option<String>,
     /// At this version the data may lack a write of the source. Replicas may differ in this too.
     doubted_version: Option<u64>,
@@ -109,7 +111,8 @@ impl Chunk {
 }
 
 impl Reply {
-    /// The error in the reply to a replayed write, unless Redis had it too. BF.MADD puts its error behind some numbers.
+    /// The error in the reply to a replayed write, unless Redis had the same error. BF.MADD's error may follow some
+    /// integers.
     pub(crate) fn replay_failure(&self) -> Option<String> {
         let mut lines = self.buffer()[..].split(|byte| *byte == b'\n');
         let error = lines.find(|line| !matches!(line, [b'*' | b':', ..]))?.strip_prefix(b"-")?.trim_ascii_end();
@@ -138,7 +141,7 @@ impl GroupState {
 
 pub(super) fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), DamagedBody> {
     let op = postcard::from_bytes(OpReader::new(&op.body).bytes()?).map_err(|_| DamagedBody)?;
-    // § Clients must not take a part of the source's snapshot for all of it.
+    // § Drop a partly loaded snapshot, so that clients cannot mistake it for all of the source's data.
     if matches!(op, FollowOp::End) && state.following.lock().is_loading() {
         KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position));
     }
@@ -147,8 +150,9 @@ pub(super) fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(
     Ok(())
 }
 
-/// § Every replica notes a write of the source that fails, since the leader may die before it has stopped the link. A
-/// replay that skips the op cannot tell, and so doubts this entry until the link, which knew, has logged another.
+/// § Records the failure of a write from the source. Every replica does so, since the leader may die before it has
+/// stopped the link. A replay that skips the op cannot tell whether it failed. It marks this entry as doubted until the
+/// link, which saw the result, has logged another entry.
 pub(super) fn check_write(state: &GroupState, op: &Op, applied: &Applied<()>, reply: &Reply) {
     let failure = reply.replay_failure();
     if op.code.is_expiry() || (*applied == Applied::Done(()) && failure.is_none()) {

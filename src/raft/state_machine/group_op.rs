@@ -1,7 +1,8 @@
 //! Ops that concern a whole group instead of one bucket.
 //!
-//! § They expand at apply into one positioned step per bucket, so that replay over a snapshot skips exactly the buckets that
-//! hold the op already. Ownership is group-wide state, captured with the snapshot, and is replayed without skipping.
+//! § They expand at apply into one positioned step per bucket, so that replay over a snapshot skips exactly the buckets
+//! that hold the op already. Ownership is group-wide state, captured with the snapshot, and is replayed without
+//! skipping.
 
 use crate::command::op::{DamagedBody, Op, OpReader, OpWriter};
 use crate::command::{OpCode, WireError};
@@ -12,12 +13,12 @@ use crate::raft::state_machine::group_state::GroupState;
 use crate::raft::state_machine::{following, move_op};
 use crate::slot::{KeySlot, SLOT_COUNT, Slot, SlotSet};
 
-/// A set of slots in an op has one bit per slot. The body of FOUND is such a bitmap. The body of FLUSH_SLOTS is a bitmap
-/// and one byte: 1 for all databases, 0 for the op's database.
+/// A set of slots in an op has one bit per slot. The body of FOUND is such a bitmap. The body of FLUSH_SLOTS is a
+/// bitmap and one byte: 1 for all databases, 0 for the op's database.
 const BITMAP_BYTES: usize = SLOT_COUNT / 8;
 
 impl Chunk {
-    /// The group owns `slots` from here on. Proposed by the group's first leader; again is a no-op.
+    /// Adds the op that gives a new group its `slots`. The group's first leader proposes it, and a repeat does nothing.
     pub(in crate::raft) fn push_found(&mut self, slots: impl Iterator<Item = Slot>) {
         let bitmap = bitmap_of(slots);
         self.push_silent(OpCode::FOUND, any_key_slot(), |writer: &mut OpWriter<'_>| writer.bytes(&bitmap));
@@ -72,7 +73,8 @@ pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply)
         OpCode::FOUND => found(state, OpReader::new(&op.body).bytes()?)?,
         OpCode::MOVE => move_op::apply(state, op, position)?,
         OpCode::FOLLOW => following::apply(state, op, position)?,
-        // § Keys that wait for a move's outcome would survive it: nothing happens, and the empty reply has it tried again.
+        // § The keys of a slot that waits for a move's outcome would survive the flush. So do nothing; the empty reply
+        // causes a retry.
         OpCode::FLUSH | OpCode::FLUSH_ALL if state.read_slots(|slots| slots.unsettled_count() > 0) => return Ok(()),
         OpCode::FLUSH => {
             KeySlot::all().for_each(|key_slot| state.keyspace.flush_database(key_slot, op.database, position));

@@ -1,4 +1,5 @@
-//! What one replica of a data group has applied, and what its state machine, its tasks and its handle (`raft/group/handle.rs`) share.
+//! !The state that one replica of a data group has applied. Its state machine, its tasks and its handle
+//! (`raft/group/handle.rs`) share this state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,26 +46,26 @@ pub struct GroupState {
     pub entries_applied: Notify,
     pub metrics: GroupMetrics,
     pub reporter: Reporter,
-    /// The last entry that a leader has called committed, whether it is here or not.
+    /// The last entry that a leader has reported as committed, even if this replica does not have it yet.
     pub heard_commit: Arc<Mutex<Option<LogId>>>,
     stamp: AtomicI64,
-    /// Boot time at which `stamp` was applied; 0 when it was given at an unknown time before.
+    /// The boot time that corresponds to `stamp`, or 0 if it is unknown how long ago the stamp was assigned.
     stamp_seen: AtomicU64,
     /// The log's last entry when this process started.
     found_last: Option<LogId>,
     /// Index of the last entry that came with a snapshot.
     restored_last: AtomicU64,
-    /// The term of the log's vote then: see `leadership::won`.
+    /// The term of the log's vote when this process started; see `election::won`.
     pub found_term: u64,
-    /// The feature level that entries are written with, of the whole node.
+    /// The feature level that entries are written with, which the whole node shares.
     pub level: Arc<AtomicU16>,
     applied: Mutex<Applied>,
     /// How many of the applied entries openraft has yet to hand over; see `ahead.rs`.
     pub(super) ahead_count: AtomicU64,
     slots: Mutex<SlotTable>,
-    /// Slots that wait for a move's outcome.
+    /// The number of slots that wait for a move's outcome.
     unsettled: AtomicUsize,
-    /// Rises whenever some slot begins or ends to be served.
+    /// Incremented whenever the group starts or stops serving a slot.
     slot_changes: AtomicU64,
     pub moved: Moved,
     pub(crate) following: Mutex<FollowState>,
@@ -74,7 +75,7 @@ pub struct GroupState {
     pub(crate) link: Mutex<LinkStatus>,
     /// Wakes requests that wait for a slot to be served.
     pub changes: watch::Sender<u64>,
-    /// A `DiskSpace`.
+    /// The group's `DiskSpace`, as a number.
     space: AtomicU8,
     #[cfg(test)]
     pub witnessed: Mutex<Vec<Witnessed>>,
@@ -86,11 +87,11 @@ pub struct GroupState {
 pub struct Witnessed {
     pub log_id: LogId,
     pub crc32: u32,
-    /// The last stamp after it.
+    /// The group's stamp after the entry was applied.
     pub stamp: Timestamp,
 }
 
-/// How far this replica's state machine is.
+/// How far this replica's state machine has applied the log.
 #[derive(Debug, Clone, Default)]
 pub struct Applied {
     pub log_id: Option<LogId>,
@@ -157,7 +158,7 @@ impl GroupState {
         }
     }
 
-    /// Tells of what an op has changed that this replica proposed as the leader.
+    /// Breaks the watches that `changes` affect. The changes come from an op that this replica proposed as the leader.
     pub fn publish_changes(&self, changes: &[Change]) {
         self.watches.note(changes);
     }
@@ -179,10 +180,12 @@ impl GroupState {
         LastStamp { stamp: self.stamp(), seen: (seen != 0).then_some(Boottime(seen)) }
     }
 
-    /// Advances the last stamp to that of entry `index`, also for ops that replay skips; the stamp that counts is returned.
+    /// Advances the group's stamp to that of entry `index`, even if replay skips the entry's ops. Returns the resulting
+    /// stamp.
     ///
-    /// § An entry found in the log at start was stamped before the node went down, and one that came with a snapshot at any time. Taken as seen now, it would
-    /// hold the group's clock back by that time: after a restart of the whole group, keys would live on for as long as the nodes were down.
+    /// § An entry found in the log at start was stamped before the node went down, and an entry that came with a
+    /// snapshot may be of any age. Treating such a stamp as current would set the group's clock back by that age. After
+    /// a restart of the whole group, keys would then outlive their expiry by the downtime.
     pub fn advance_stamp(&self, index: u64, stamp: Timestamp) -> Timestamp {
         let last = self.stamp.fetch_max(stamp.0, Ordering::AcqRel);
         let stamp = last.max(stamp.0);
@@ -198,18 +201,20 @@ impl GroupState {
         self.restored_last.store(index, Ordering::Relaxed);
     }
 
-    /// § An entry that comes late, to a replica that was away, was not stamped when it is applied. An earlier one that came in time says when:
-    /// the stamp is seen as long after it as it was stamped after it, and at the latest now.
+    /// Updates `stamp_seen` after the stamp has advanced by `advanced_ms`. § A replica that was away applies an entry
+    /// long after it was stamped. So `stamp_seen` is counted on from an earlier entry that arrived promptly: it
+    /// advances by as much as the stamp did, but never past now.
     fn see_stamp(&self, advanced_ms: i64) {
         let now = Boottime::now().0;
         let before = self.stamp_seen.load(Ordering::Acquire);
-        // Back, where a snapshot with entries behind it is installed.
+        // The stamp can move backwards, when a snapshot is installed that is followed by entries.
         let seen = before.saturating_add_signed(advanced_ms.saturating_mul(1_000_000)).max(1);
         let seen = if before == 0 { now } else { now.min(seen) };
         self.stamp_seen.store(seen, Ordering::Release);
     }
 
-    /// § From a snapshot, which may have lain on a disk for days: nobody knows when the stamp was given, unless an earlier one was seen in time.
+    /// Sets the stamp from a snapshot. § The snapshot may have been on disk for days, so the stamp's age is unknown
+    /// unless an earlier stamp was seen promptly.
     pub fn restore_stamp(&self, stamp: Timestamp) {
         let last = self.stamp.swap(stamp.0, Ordering::AcqRel);
         if self.stamp_seen.load(Ordering::Acquire) != 0 {
@@ -217,7 +222,8 @@ impl GroupState {
         }
     }
 
-    /// What the log held when this process started is applied, or a newer leader has replaced it: the keyspace is not of an earlier time than that.
+    /// Whether the entries that the log held at process start are applied, or were replaced by a newer leader. The
+    /// keyspace is then at least as recent as that log.
     pub fn has_replayed(&self) -> bool {
         self.applied_id() >= self.found_last
     }
@@ -242,8 +248,8 @@ impl GroupState {
         self.applied.lock().log_id
     }
 
-    /// Whether `entry` follows the last applied one in this replica's leadership, and the group has no other member. § With
-    /// all earlier entries applied, no change of members is under way.
+    /// Whether `entry` follows the last applied one in this replica's leadership, and the group has no other member.
+    /// § With all earlier entries applied, no change of members is under way.
     pub(super) fn is_next_of_sole_member(&self, entry: LogId) -> bool {
         let applied = self.applied.lock();
         applied.log_id.is_some_and(|last| last.leader_id == entry.leader_id && last.index + 1 == entry.index)
@@ -265,12 +271,13 @@ impl GroupState {
         read(&self.slots.lock())
     }
 
-    /// Followed by `note_slots` once the keyspace agrees; before it has to, when a slot is not served any more.
+    /// Changes the slot table. Call `note_slots` after the keyspace has been changed to match, or before that if a slot
+    /// stops being served.
     pub fn update_slots<R>(&self, update: impl FnOnce(&mut SlotTable) -> R) -> R {
         update(&mut self.slots.lock())
     }
 
-    /// Tells whoever waits, or reads many slots at once, that what is served has changed.
+    /// Announces a change of the served slots to waiting requests, and to commands that read many slots at once.
     pub fn note_slots(&self) {
         let unsettled = self.slots.lock().unsettled_count();
         self.unsettled.store(unsettled, Ordering::Release);
@@ -284,8 +291,9 @@ impl GroupState {
         (self.unsettled.load(Ordering::Acquire) == 0).then_some(version)
     }
 
-    /// § A sole voter's endless lease ends as the entry that names other voters is applied: openraft proposes the change that lets
-    /// them elect a leader by themselves only after this (the joint one) is applied here.
+    /// § Ends a sole voter's endless lease when an entry that names other voters is applied. That is early enough:
+    /// openraft proposes the change that lets them elect a leader by themselves only after this joint entry is applied
+    /// here.
     pub fn apply_membership(&self, membership: StoredMembership) {
         let mut applied = self.applied.lock();
         applied.membership = membership;
@@ -294,8 +302,8 @@ impl GroupState {
         }
     }
 
-    /// Gives a sole voter its lease. False if it is not the sole voter now; under the lock of `apply_membership`, so that
-    /// neither undoes the other.
+    /// Gives a sole voter its endless lease, or returns false if this replica is not the sole voter. It takes the same
+    /// lock as `apply_membership`, so that neither undoes the other.
     pub fn extend_endless_lease(&self, leader: LeaderId) -> bool {
         let applied = self.applied.lock();
         let sole = applied.sole_voter_is(self.replica);
@@ -311,16 +319,17 @@ impl GroupState {
 pub struct Moved {
     pub keys: AtomicU64,
     pub bytes: AtomicU64,
-    /// Why its last step failed; none since then if none has.
+    /// Why the last step of a move failed, unless that has been cleared since.
     pub trouble: Mutex<Option<String>>,
-    /// When the next page may go.
+    /// When the next page may be sent.
     pub next: Mutex<Option<Instant>>,
     /// How long each slot was frozen when it last left.
     pub frozen: Mutex<BTreeMap<Slot, Duration>>,
 }
 
 impl Moved {
-    /// When a page may go that takes so long at the greatest rate. Slots that are sent beside each other share it, and one alone has all of it.
+    /// Returns when a page may be sent. `takes` is how long the page takes at the maximum rate. Slots that are sent at
+    /// the same time share that rate, and a single slot gets all of it.
     pub fn turn(&self, now: Instant, takes: Duration) -> Instant {
         let mut next = self.next.lock();
         let turn = next.map_or(now, |next| next.max(now));
@@ -399,7 +408,7 @@ mod tests {
     fn entries_that_come_late_do_not_hold_the_clock_back_once_one_came_in_time() {
         let wall = Timestamp(100 * HOUR_MS);
         let away = state(Some(9));
-        // What it missed, all at once, and then the present.
+        // The replica applies the entries that it missed all at once, and then a current entry.
         away.advance_stamp(10, Timestamp(wall.0 - HOUR_MS));
         away.advance_stamp(11, Timestamp(wall.0 - HOUR_MS + 5));
         away.advance_stamp(12, wall);
@@ -422,7 +431,7 @@ mod tests {
         let fresh = state(None);
         fresh.restore_stamp(Timestamp(2 * HOUR_MS));
         assert_eq!(clock_at_election(&fresh, wall), wall);
-        // One that has been there since knows better than its wall clock.
+        // A replica that has been running all along trusts the stamps over its wall clock.
         let running = state(None);
         running.advance_stamp(10, Timestamp(HOUR_MS));
         running.restore_stamp(Timestamp(HOUR_MS + 5));

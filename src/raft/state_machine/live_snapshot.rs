@@ -45,7 +45,7 @@ pub async fn install(state: &Arc<GroupState>, received: Received) -> io::Result<
 async fn write(state: Arc<GroupState>, output: LiveOutput) -> io::Result<()> {
     let installs = state.progress.installs();
     let (head, mut capture) = {
-        // § Between two entries, so that no bucket is ahead of the entry that the snapshot ends with.
+        // § Capture between two entries, so that no bucket is ahead of the snapshot's last entry.
         let _turn = state.apply_turn.acquire().await.map_err(io::Error::other)?;
         (Head::capture(&state), state.keyspace.begin_snapshot_of_now())
     };
@@ -59,7 +59,7 @@ async fn write(state: Arc<GroupState>, output: LiveOutput) -> io::Result<()> {
         if encoder.exports.is_empty() {
             break;
         }
-        // One value may have 512 MB, and this thread has heartbeats to send.
+        // Encode on another thread: one value may have 512 MB, and this thread has heartbeats to send.
         encoder = blocking(move || encoder.encode()).await?;
         if encoder.out.len() >= PIECE_BYTES {
             output.pieces.send(encoder.out.split()).await.map_err(|_| closed())?;

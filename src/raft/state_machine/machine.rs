@@ -1,4 +1,5 @@
-//! The state machine of a data group, as openraft has it: applies entries (`raft/state_machine/apply.rs`), makes, sends and installs snapshots. Hot path.
+//! !openraft's state machine for a data group. It applies entries (`raft/state_machine/apply.rs`), and builds, sends
+//! and installs snapshots. Hot path.
 
 use std::io;
 use std::sync::Arc;
@@ -65,8 +66,11 @@ impl GroupMachine {
         }
     }
 
-    /// § A snapshot's buckets may be newer than its end. Whoever makes it has the entries in between; whoever is sent it would skip what a later leader, that
-    /// never had them, writes under the same indexes. So it is sent with all entries that are applied here, and ends with them.
+    /// Attaches all entries that were applied here since the snapshot, so that it ends with the last of them.
+    ///
+    /// § A snapshot's buckets may be newer than its index. The replica that built it has the entries in between. A
+    /// receiver without them would skip the different entries that a later leader, which never had them either, writes
+    /// at the same indexes.
     fn with_entries(&self, snapshot: GroupSnapshot) -> GroupSnapshot {
         let GroupSnapshot { mut meta, mut snapshot } = snapshot;
         let Applied { log_id, membership, .. } = self.state.applied();
@@ -140,7 +144,8 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        // § The snapshot's index S is the one at its start: group-wide state is captured here, between two entries.
+        // § The snapshot's index S is the applied index at its start. Group-wide state is captured here, between two
+        // entries.
         match &self.snapshots {
             Some(store) => SnapshotBuilder::File(Box::new(store.builder(self.state.clone(), self.log.clone()))),
             None => {
@@ -152,7 +157,8 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
-        // Rule (e). Before it is loaded: an entry that comes with it may be one that was proposed here.
+        // Rule (e) of `pending.rs`. Apply it before loading, because an entry that comes with the snapshot may have
+        // been proposed here.
         if let Some(log_id) = meta.last_log_id {
             self.state.pending.unknown_through(log_id.leader_id);
         }

@@ -2,8 +2,8 @@
 //!
 //! `machine` implements openraft's state machine over `group_state`. `apply` applies an entry's ops; `group_op` and
 //! `move_op` apply those that concern the whole group or a slot move. `slots` records which slots the group holds, and
-//! `snapshot` saves and loads all of this state; `live_snapshot` does so without files.
-//! `ahead` applies a lone replica's entries before openraft asks for it. `catch_up` keeps replicas that are behind within the memory limit.
+//! `snapshot` saves and loads all of this state; `live_snapshot` does so without files. `ahead` applies a lone
+//! replica's entries before openraft asks for it. `catch_up` keeps replicas that are behind within the memory limit.
 //! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis.
 //!
 //! Three choices here are not obvious:

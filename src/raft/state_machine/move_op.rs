@@ -1,6 +1,8 @@
-//! Logging the steps of a slot's move, and applying them. What counts is decided by `slots.rs`; here is what it does to the data.
+//! Logs and applies the steps of a slot move. `slots.rs` decides whether a step takes effect, and this file changes the
+//! data accordingly.
 //!
-//! An op of a move names its slot by the slot's first key slot. Its body is two byte strings: the postcard [`MoveOp`], and the page.
+//! An op of a move names its slot by the slot's first key slot. Its body is two byte strings: the postcard [`MoveOp`],
+//! and the page.
 
 use crate::command::OpCode;
 use crate::command::op::{DamagedBody, Op, OpReader};
@@ -18,7 +20,7 @@ impl Chunk {
             writer.bytes(&step);
             writer.bytes(page);
         });
-        // Pages count with the Adopt behind them; a Begin that is lost is begun again.
+        // The sync of Adopt also covers the pages before it, and a lost Begin is simply repeated.
         self.durable |= match op {
             MoveOp::Freeze { .. } | MoveOp::Adopt { .. } | MoveOp::Settle { .. } => true,
             MoveOp::Begin { .. } | MoveOp::Stage { .. } => false,
@@ -26,7 +28,8 @@ impl Chunk {
     }
 }
 
-/// § Replay over a snapshot: the table is as it was at the op's place, so the same ops count; buckets that hold the effect skip it.
+/// Applies one step of a move. § In a replay over a snapshot, the slot table is as it was when the op was first
+/// applied, so the same ops take effect. Buckets that already hold the effect skip it.
 pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), DamagedBody> {
     let mut body = OpReader::new(&op.body);
     let step: MoveOp = postcard::from_bytes(body.bytes()?).map_err(|_| DamagedBody)?;
@@ -34,7 +37,8 @@ pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), Dama
     let effect = state.update_slots(|slots| slots.apply(slot, &step, page));
     let keyspace = &state.keyspace;
     if effect == Effect::Stop {
-        // § Before any bucket is out of reach: whoever reads the whole group meanwhile must notice that some were.
+        // § Announce the change before any bucket becomes absent, so that a concurrent read of the whole group notices
+        // it.
         state.note_slots();
     }
     match effect {
@@ -49,7 +53,7 @@ pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), Dama
         Effect::Take => keyspace.stage(slot, position, page).map_err(|_| DamagedBody)?,
         Effect::TakeLast(stamp) => {
             keyspace.stage(slot, position, page).map_err(|_| DamagedBody)?;
-            // § What the source has seen expired stays so.
+            // § Advance to the source's stamp, so that keys that expired on the source stay expired.
             state.advance_stamp(position.index, stamp);
         }
     }
@@ -61,7 +65,8 @@ pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), Dama
         keyspace.set_state(slot, SlotState::Owned);
     }
     match effect {
-        // Each page would wake every request that waits on this node, and have whole groups read again.
+        // Do not announce each page, which would wake every waiting request on this node and repeat reads of whole
+        // groups.
         Effect::Nothing | Effect::Take | Effect::Stop => (),
         Effect::Serve | Effect::Clear | Effect::TakeLast(_) => state.note_slots(),
     }

@@ -1,4 +1,5 @@
-//! A replica that begins from a snapshot, whose buckets may be newer than its head, comes to the same state as one that applied everything.
+//! !A replica that starts from a snapshot, whose buckets may be newer than its head, reaches the same state as a
+//! replica that applied every entry.
 
 use std::time::Duration;
 
@@ -59,7 +60,7 @@ fn apply_logged(state: &GroupState, index: u64, logged: &Logged) {
     group_op::apply(state, &op, position, &mut Reply::discard()).expect("applies");
 }
 
-/// Pages of what a source has, with keys of its own.
+/// A page from a source group that has its own keys.
 fn page(seed: u64, count: u64) -> Vec<u8> {
     let source = Keyspace::new(HashSecret([9; 4]));
     source.set_state(key_slot().slot(), SlotState::Owned);
@@ -74,7 +75,8 @@ fn page(seed: u64, count: u64) -> Vec<u8> {
     page
 }
 
-/// The slot leaves, a move to here is begun twice and aborted, the slot comes back, writes in between.
+/// A log in which the slot leaves, a move back is begun twice and aborted, and the slot returns, with writes in
+/// between.
 fn history() -> Vec<Logged> {
     let mut log = Vec::new();
     let step = |op| Logged::Move(op, Vec::new());
@@ -135,7 +137,7 @@ fn a_replica_that_begins_from_any_snapshot_comes_to_the_same_state() {
     assert!(whole.keyspace.counters().keys > 0 && whole.read_slots(|slots| slots.owns(key_slot().slot())));
     let mut chance = Chance(3);
     for at in 0..log.len() {
-        // The head is of `at`, the bucket of any time since.
+        // The snapshot's head is taken at `at`, and its bucket at any later point.
         let newer = at + chance.below((log.len() - at + 1) as u64) as usize;
         let source = founded();
         (1..).zip(&log[..at]).for_each(|(index, logged)| apply_logged(&source, index, logged));
@@ -169,7 +171,7 @@ fn nothing_is_emptied_while_a_slot_waits_for_a_moves_outcome() {
 
 #[test]
 fn a_whole_group_read_that_a_freeze_falls_into_is_noticed() {
-    // Both, however the threads take turns on a busy machine.
+    // Both minimums must be reached, however a busy machine schedules the threads.
     const FREEZES_MIN: u64 = 20_000;
     const READS_MIN: u64 = 1_000;
     let state = founded();

@@ -17,7 +17,7 @@ const OBSERVATIONS_MAX: usize = 4096;
 
 /// Implemented by the server, which this layer cannot name. Its methods are called from apply and must not wait.
 pub trait Observer: Send + Sync {
-    /// Asked once per entry. § Whoever turns this true and then reads keys calls `Group::observe_at_once` first.
+    /// Called once per entry. § Code that makes this true and then reads keys must call `Group::observe_at_once` first.
     fn is_interested(&self) -> bool;
 
     fn observe(&self, observations: Vec<Observation>);
@@ -50,7 +50,7 @@ pub struct Report<'a> {
     /// `None` if the entry is not reported.
     reporter: Option<&'a Reporter>,
     observations: Vec<Observation>,
-    /// The number of an op, and its author.
+    /// The number of an op, and the client that sent it.
     author: Option<(u32, u64)>,
 }
 
@@ -61,7 +61,7 @@ impl Reporter {
 
     /// To be called before each entry's first op. `is_own`: this process has proposed the entry.
     pub fn begin_entry(&self, keyspace: &Keyspace, is_own: bool) -> Report<'_> {
-        // § Asked under the lock, so that a stale answer cannot undo `listen`.
+        // § Ask the observer under the lock, so that a stale answer cannot undo `listen`.
         let mut listening = self.listening.lock();
         if is_own && self.observer().is_some_and(|observer| observer.is_interested()) {
             listening.get_or_insert_with(|| keyspace.listen());

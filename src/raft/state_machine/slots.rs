@@ -1,4 +1,5 @@
-//! Which slots a group holds, and what they are in the middle of: group-wide replicated state. Pure; `move_op.rs` applies it, `rebalance/moves.rs` drives it.
+//! The slots that a group holds, and the moves that they are part of. This is group-wide replicated state. Pure:
+//! `move_op.rs` applies it, and `rebalance/moves.rs` drives it.
 //!
 //! # How a slot moves
 //!
@@ -10,29 +11,34 @@
 //! ```
 //!
 //! 1. The meta group logs that m is started (`cluster/moves.rs`).
-//! 2. The source's leader sends the slot's data in pages, which the target logs (Begin, Stage); then what has changed since, again and again, until that
-//!    is little. Requests are served by the source as ever.
-//! 3. The meta group confirms that m is started still, and so that it can decide. The source logs Freeze(m): from its apply on requests for the slot
-//!    wait, and an op on it that is logged later does nothing and is routed again. What changed until then is the last page, and goes with Adopt(m, a).
-//! 4. When the target has applied Adopt, the source's leader proposes CommitMove(m) to the meta group: the one instant of change. Afterwards the
-//!    target logs Settle(m) and serves, the source logs Settle(m) and lets go of the data.
+//! 2. The source's leader sends the slot's data in pages, which the target logs (Begin, Stage). It then repeatedly
+//!    sends what has changed since, until little is left. The source keeps serving requests.
+//! 3. The meta group confirms that m is still open, which also shows that it can decide. The source logs Freeze(m).
+//!    Once that is applied, requests for the slot wait, and a later op on the slot does nothing and is routed again.
+//!    The changes up to the freeze form the last page, which is sent with Adopt(m, a).
+//! 4. When the target has applied Adopt, the source's leader proposes CommitMove(m) to the meta group. Ownership
+//!    changes at that instant. The target then logs Settle(m) and serves the slot, and the source logs Settle(m) and
+//!    drops the data.
 //!
-//! The other way, streaming each op on the slot behind the data, would put every write to it into two logs, needs an order between data and ops, and
-//! a source leader that keeps what was not acknowledged yet. Deltas need none of it: a pass that fails is made again from the last export.
+//! The alternative, streaming each op on the slot after the data, would put every write into two logs. It would also
+//! need an order between data and ops, and a source leader that keeps unacknowledged ops. Deltas need none of that: a
+//! failed pass is repeated from the last export.
 //!
 //! # Why nothing is lost, and no slot has two owners
 //!
-//! § Owned at the target needs Committed(m); Committed(m) needs an applied Adopt(m, a), which needs every page of the attempt in order (count and
-//! checksum), the last of which was exported after Freeze(m) was applied. Frozen ends only by Settle(m), which a leader logs after it has read m's
-//! outcome in the meta group, where the first one counts. If the meta group cannot be reached, the slot stays frozen. Freeze, Adopt, Settle and what the
-//! meta group logs are synced in every mode (`raft/batch.rs`): each is what another group goes by.
+//! § The target owns the slot only after Committed(m). Committed(m) needs an applied Adopt(m, a), which needs every
+//! page of the attempt in order (by count and checksum), and the last page was exported after Freeze(m) was applied.
+//! Only Settle(m) ends Frozen, and a leader logs it after reading m's outcome in the meta group, where the first
+//! outcome is final. If the meta group cannot be reached, the slot stays frozen. Freeze, Adopt, Settle and the meta
+//! group's entries are synced in every fsync mode (`raft/batch.rs`), because another group relies on each of them.
 //!
-//! § Every op names its move, and does nothing unless the slot's state names the same; Freeze and Begin do nothing unless the move is newer than the last
-//! that ended for the slot here. So what comes late or twice does nothing: a freeze after an abort, a page of an older attempt, a settlement after
-//! the slot has come back.
+//! § Every op names its move, and does nothing unless the slot's state names the same move. Freeze and Begin do nothing
+//! unless their move is newer than the slot's last move that ended here. So a late or repeated op does nothing: a
+//! freeze after an abort, a page of an older attempt, or a Settle after the slot has come back.
 //!
-//! A new source leader begins a new attempt; one that finds the slot frozen aborts the move to be done again, since sending all of it anew would take
-//! longer than its clients should wait. A new target leader goes on where the state is. Whoever leads retries: `rebalance/moves.rs`.
+//! A new source leader begins a new attempt. If it finds the slot frozen, it aborts the move so that it is started
+//! again, since resending the whole slot would keep clients waiting too long. A new target leader continues from the
+//! current state. The current leaders do all retries (`rebalance/moves.rs`).
 
 use std::collections::BTreeMap;
 
@@ -43,33 +49,33 @@ use crate::cluster::MoveId;
 use crate::planted::{self, Bug};
 use crate::slot::Slot;
 
-/// What a group has of a slot.
+/// The state of a slot in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Held {
     Owned,
     Frozen {
         id: MoveId,
     },
-    /// `pages` of them, with this checksum over all.
+    /// The target has received `pages` pages, and `checksum` covers all of them.
     Staged {
         id: MoveId,
         attempt: Attempt,
         pages: u64,
         checksum: u32,
     },
-    /// Complete, but whether it is this group's is the meta group's to say.
+    /// The target has all the data, and waits for the meta group to decide the move.
     Adopted {
         id: MoveId,
     },
 }
 
-/// One try of a source leader to send a slot; later ones are greater.
+/// One attempt by a source leader to send a slot. Later attempts compare greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Attempt {
-    /// Of the source's leadership.
+    /// The term of the source's leader.
     pub term: u64,
     pub replica: u64,
-    /// In this leader's process.
+    /// Counts the attempts within the leader's process.
     pub number: u64,
 }
 
@@ -79,19 +85,19 @@ pub enum MoveOp {
     Freeze {
         id: MoveId,
     },
-    /// `stamp`: the source's time.
+    /// `stamp` is the source group's time.
     Begin {
         id: MoveId,
         attempt: Attempt,
         stamp: Timestamp,
     },
-    /// `number`: pages before it.
+    /// `number` is the count of earlier pages.
     Stage {
         id: MoveId,
         attempt: Attempt,
         number: u64,
     },
-    /// `checksum`: over all pages, this one's included. `stamp`: the source's last.
+    /// `checksum` covers all pages, including this one. `stamp` is the source's last stamp.
     Adopt {
         id: MoveId,
         attempt: Attempt,
@@ -111,32 +117,32 @@ pub enum Outcome {
     Aborted,
 }
 
-/// What an op that counts does to the slot's data.
+/// What a step of a move does to the slot's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// It does not count, or changes only what is known of moves.
+    /// The step is ignored, or changes only the record of moves.
     Nothing,
-    /// Requests are not served any more, or not yet.
+    /// The group stops serving the slot.
     Stop,
     Serve,
     Clear,
-    /// The page is taken in.
+    /// The page is stored.
     Take,
-    /// The page is taken in, and the group's time is this at least.
+    /// The last page is stored, and the group's time advances to at least this stamp.
     TakeLast(Timestamp),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotTable {
     held: BTreeMap<Slot, Held>,
-    /// The last move of each slot that ended here. § It keeps what is late from counting.
+    /// The last move of each slot that ended here. § It keeps late steps from taking effect.
     ended: BTreeMap<Slot, MoveId>,
     /// How many slots have gone to other groups.
     departures: u64,
 }
 
 impl Held {
-    /// Somebody has to wait for the outcome of a move.
+    /// Whether requests for the slot have to wait for the outcome of a move.
     pub fn is_unsettled(self) -> bool {
         match self {
             Self::Frozen { .. } | Self::Adopted { .. } => true,
@@ -145,7 +151,7 @@ impl Held {
     }
 }
 
-/// Over `page`, after those that gave `before`.
+/// Extends the checksum `before` of the earlier pages over `page`.
 pub fn checksum_of(before: u32, page: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(before);
     hasher.update(page);
@@ -153,7 +159,8 @@ pub fn checksum_of(before: u32, page: &[u8]) -> u32 {
 }
 
 impl SlotTable {
-    /// A new group is given its slots, but for those that a move has brought or taken already.
+    /// Gives a new group its slots, except those that a move has already brought or taken. Returns the slots that were
+    /// given.
     pub fn found(&mut self, slots: impl Iterator<Item = Slot>) -> Vec<Slot> {
         let given: Vec<Slot> =
             slots.filter(|slot| self.held(*slot).is_none() && !self.ended.contains_key(slot)).collect();
@@ -169,7 +176,7 @@ impl SlotTable {
         self.held(slot) == Some(Held::Owned)
     }
 
-    /// Zero if none has.
+    /// The slot's last move that ended here, or zero if there is none.
     pub fn ended(&self, slot: Slot) -> MoveId {
         self.ended.get(&slot).copied().unwrap_or_default()
     }
@@ -209,7 +216,7 @@ impl SlotTable {
         }
     }
 
-    /// What comes late.
+    /// Whether move `id` or a newer move has already ended here, so that a step of `id` is late.
     fn is_over(&self, slot: Slot, id: MoveId) -> bool {
         id <= self.ended(slot) && !planted::is(Bug::LateStepCounts)
     }
@@ -235,7 +242,7 @@ impl SlotTable {
         Effect::Clear
     }
 
-    /// The checksum with this page, if it is the next of this attempt.
+    /// The checksum including this page, if it is the next page of this attempt.
     fn next_page(&self, slot: Slot, id: MoveId, attempt: Attempt, number: u64, page: &[u8]) -> Option<u32> {
         match self.held(slot) {
             Some(Held::Staged { id: staged, attempt: current, pages, checksum })
@@ -256,9 +263,9 @@ impl SlotTable {
             (Some(Held::Adopted { id: own } | Held::Staged { id: own, .. }), Outcome::Aborted) if own == id => {
                 Effect::Clear
             }
-            // Aborted before it reached this group, and what is late of it must not reach it any more.
+            // The move was aborted before it reached this group. Record its end, so that its late steps are ignored.
             (None | Some(Held::Owned), Outcome::Aborted) if id > self.ended(slot) => Effect::Nothing,
-            // It names another move, or has been logged before.
+            // The op names another move, or is a repeat.
             (None | Some(_), Outcome::Committed | Outcome::Aborted) => return Effect::Nothing,
         };
         match effect {

@@ -1,4 +1,4 @@
-//! Each step counts once, in its place, and for its own move only.
+//! !Each step takes effect once, in order, and only for its own move.
 
 use super::*;
 
@@ -71,7 +71,7 @@ fn a_slot_that_went_and_came_back_is_deaf_to_all_that_is_late() {
     receive(&mut target, 1);
     assert_eq!(target.apply(slot(), &settle(1, Outcome::Committed), b""), Effect::Serve);
     assert_eq!(source.apply(slot(), &settle(1, Outcome::Committed), b""), Effect::Clear);
-    // Back, after a third move that was aborted.
+    // The slot moves back, after a third move that was aborted.
     assert_eq!(target.apply(slot(), &settle(2, Outcome::Aborted), b""), Effect::Nothing);
     assert_eq!(target.apply(slot(), &MoveOp::Freeze { id: id(3) }, b""), Effect::Stop);
     assert_eq!(source.apply(slot(), &settle(2, Outcome::Aborted), b""), Effect::Nothing);
@@ -92,7 +92,7 @@ fn an_aborted_move_leaves_each_group_as_it_was_and_cannot_freeze_it_late() {
     assert_eq!(target.apply(slot(), &settle(3, Outcome::Aborted), b""), Effect::Clear);
     assert_deaf(&source, "unfrozen");
     assert_deaf(&target, "discarded");
-    // One that was aborted before anything of it was logged.
+    // A move that was aborted before any of its steps was logged.
     let (mut source, mut target) = (owner(), SlotTable::default());
     for table in [&mut source, &mut target] {
         assert_eq!(table.apply(slot(), &settle(3, Outcome::Aborted), b""), Effect::Nothing);

@@ -1,10 +1,11 @@
 //! Snapshots of a data group: without fork, copy or pause.
 //!
-//! The keyspace is captured bucket by bucket (`keyspace/transfer/capture.rs`) and encoded outside the locks. So a bucket may be
-//! newer than the snapshot's index S, and replay skips by position.
+//! The keyspace is captured bucket by bucket (`keyspace/transfer/capture.rs`) and encoded outside the locks. So a
+//! bucket may be newer than the snapshot's index S, and replay skips by position.
 //!
-//! Blocks (see `raft/snapshot/io.rs`): the postcard [`Head`], then the pieces of `keyspace::BucketExport`. Further parts, of a file that was received, have
-//! the entries behind S; such a snapshot ends with the last of them, and no bucket is newer.
+//! Blocks (see `raft/snapshot/io.rs`): the postcard [`Head`], then the pieces of `keyspace::BucketExport`. A received
+//! file has further parts, which hold the entries after S. Such a snapshot ends with the last of those entries, and no
+//! bucket is newer than that.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,11 +36,13 @@ use crate::raft::state_machine::slots::SlotTable;
 use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::slot::{KeySlot, Slot};
 
-/// A snapshot takes a quarter of a core: the replicas of a group may make theirs at the same time, and where nodes share cores, or have one
-/// each, clients would wait behind them. § Not while the log is full: what it grows by meanwhile has no other bound.
+/// Writing a snapshot is throttled to a quarter of a core. A group's replicas may write theirs at the same time, which
+/// would delay clients on nodes that share cores or have only one. § There is no throttling while the log is full,
+/// since nothing else bounds its growth during the snapshot.
 const WORK_AT_ONCE: Duration = Duration::from_millis(1);
 const REST_FACTOR: u32 = 3;
-/// A rest also ends when the values that writers have replaced pile up, which is checked at this interval.
+/// How often a resting snapshot checks whether the old values that writers save for it are piling up, which ends the
+/// rest.
 const REST_AT_ONCE: Duration = Duration::from_millis(10);
 
 /// § Group-wide state, captured at S between two entries, and replayed from S without skipping.
@@ -77,7 +80,7 @@ impl Head {
             applied.membership = self.membership;
             applied.founded = self.founded;
         });
-        // § Last: reads are refused until everything else is in place.
+        // § Set ownership last, so that reads are refused until everything else is in place.
         for slot in Slot::all() {
             let owned = self.slots.owns(slot);
             state.keyspace.set_state(slot, if owned { SlotState::Owned } else { SlotState::Absent });
@@ -112,7 +115,7 @@ impl Head {
     }
 }
 
-/// A replica's snapshots, and how its state is made from them.
+/// A replica's snapshot files. Restores the replica's state from them.
 #[derive(Debug)]
 pub struct SnapshotStore {
     files: SnapshotFiles,
@@ -153,8 +156,11 @@ impl SnapshotStore {
         GroupSnapshotBuilder { head: Head::capture(&state), state, log, files, turns }
     }
 
-    /// § Installing cancels a running build: its buckets are about to be replaced under it, and what it must give way to is published
-    /// before. Afterwards `applied_state` is that of `meta`. The transport has read `received` to its end.
+    /// Installs a received snapshot, which the transport has read to its end. Afterwards `applied_state` matches
+    /// `meta`.
+    ///
+    /// § Installing cancels a running build, whose buckets are about to be replaced. The new snapshot is published
+    /// first, so that the build sees it and gives way.
     pub async fn install(
         &self,
         state: &Arc<GroupState>,
@@ -162,8 +168,9 @@ impl SnapshotStore {
         meta: &SnapshotMeta,
         received: SnapshotFile,
     ) -> io::Result<()> {
-        // § What openraft truncated for it, entries of a deposed leader, must not be in a log that a crash leaves beside the snapshot: a replica
-        // that had both would start with other entries than it has applied, or not at all.
+        // § First make the log's truncation durable. openraft has removed a deposed leader's entries, and a crash must
+        // not leave them beside the snapshot. A replica with both would start with other entries than it has applied,
+        // or not start at all.
         log.flush().await?;
         match self.files.publish(meta.clone(), &received.path).await {
             Ok(snapshot) => {
@@ -176,7 +183,8 @@ impl SnapshotStore {
         }
         if let Some(log_id) = meta.last_log_id {
             log.snapshot_saved(log_id);
-            // § It is about to be acknowledged. After a power failure nothing else may tell that this replica had entries; see `power_loss::held`.
+            // § Sync before the snapshot is acknowledged. After a power failure, this record may be the only sign that
+            // the replica had entries; see `power_loss::held`.
             log.flush().await?;
         }
         Ok(())
@@ -189,7 +197,8 @@ pub(super) async fn replace_state(
     open: impl FnOnce() -> io::Result<SnapshotReader> + Send + 'static,
 ) -> io::Result<()> {
     let (cleared, loaded) = (state.clone(), state.clone());
-    // The old data goes first, or the replica would need twice its memory. This thread owns the pages.
+    // Free the old data first, or the replica would need twice its memory. This thread owns the freed pages, so it
+    // collects them.
     blocking(move || {
         cleared.keyspace.clear_for_import();
         cleared.keyspace.reclaim(usize::MAX);
@@ -203,8 +212,8 @@ pub(super) async fn replace_state(
     blocking_on_new_thread(load_it).await?
 }
 
-/// § What some bucket holds of later entries is committed: it is applied before anybody asks how far this replica is. The log has it, and had it on disk before
-/// the snapshot was published.
+/// § Applies the log up to the newest entry that any bucket reflects, before the replica reports its applied index.
+/// Those entries are committed, and were in the log on disk before the snapshot was published.
 fn apply_through_buckets(state: &GroupState, log: &GroupLog, directory: &Path) -> io::Result<()> {
     let newest = newest_bucket(state);
     loop {
@@ -233,12 +242,12 @@ pub fn newest_bucket(state: &GroupState) -> u64 {
 /// A snapshot whose buckets are loaded.
 pub(in crate::raft) struct Loaded {
     head: Head,
-    /// At the end of the first part.
+    /// Positioned at the end of the file's first part.
     reader: SnapshotReader,
 }
 
 impl Loaded {
-    /// Gives the state all that is not in buckets, and applies the entries that came with the snapshot.
+    /// Restores the group-wide state, and applies the entries that came with the snapshot.
     fn restore(self, state: &GroupState) -> io::Result<()> {
         state.note_level(self.reader.level());
         self.head.clone().restore(state);
@@ -305,8 +314,10 @@ pub struct GroupSnapshotBuilder {
 }
 
 impl GroupSnapshotBuilder {
-    /// The turn is for the file alone: a snapshot that waits for space on the disk must not hold up one that needs less. § One that has found none waits for
-    /// its turn however full the log is: side by side, those that fit one after the other would find none for ever.
+    /// Writes the file during a snapshot turn. The turn covers only the write, so that a snapshot that waits for disk
+    /// space does not hold up a smaller snapshot. § A snapshot that has run out of space waits for its turn however
+    /// full the log is. Otherwise snapshots that would fit one after the other could run side by side and fail for
+    /// ever.
     async fn write(&self, path: &Path, found_no_space: bool) -> io::Result<()> {
         let (head, state, files) = (self.head.clone(), self.state.clone(), self.files.clone());
         let (target, meta) = (path.to_owned(), self.head.meta());
@@ -316,7 +327,7 @@ impl GroupSnapshotBuilder {
         let (files, log, turns) = (self.files.clone(), self.log.clone(), self.turns.clone());
         let may_rest = move || !turns.is_full(log.bytes_since_snapshot());
         blocking_interleaved(async move {
-            // Work that blocks goes on when nobody waits for it any more, and so does its turn.
+            // Blocking work continues even if its caller is dropped, so the work itself holds the turn.
             let _turn = turn;
             write(files.disk(), &head, &state, &target, wanted, may_rest).await
         })
@@ -331,7 +342,8 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
         let started = Instant::now();
         let meta = self.head.meta();
         let path = self.files.temporary();
-        // § An error would stop the node. The state was captured at S and may be written at any time: its log stays until then.
+        // § Retry when the disk is full, because an error would stop the node. The state captured at S may be written
+        // at any later time, since its log is kept until then.
         let mut found_no_space = false;
         while let Err(error) = self.write(&path, found_no_space).await {
             if !is_full(&error) {
@@ -347,8 +359,9 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
             let _ = self.files.disk().remove(&path);
             return Ok(newer);
         }
-        // § Buckets may hold ops past S: the log must be durable through the highest of them, in every fsync mode, or a power
-        // loss could leave a snapshot ahead of the log it continues. All of them were appended before this.
+        // § Buckets may hold ops past S: the log must be durable through the highest of them, in every fsync mode, or a
+        // power loss could leave a snapshot ahead of the log it continues. All of those ops were appended before this
+        // flush.
         if !planted::is(Bug::SnapshotAheadOfLog) {
             self.log.flush().await?;
         }

@@ -116,7 +116,8 @@ async fn send(from: &mut GroupMachine, to: &mut GroupMachine, last: u64) {
     }
 }
 
-/// § What it holds of later entries, its receiver would else skip when somebody writes others under the same indexes.
+/// § Otherwise the receiver's buckets, which may reflect later entries, would skip different entries at the same
+/// indexes.
 #[tokio::test]
 async fn a_snapshot_is_sent_with_all_entries_that_its_sender_has_applied() {
     let mut directories = Vec::new();
@@ -151,7 +152,7 @@ async fn installing_a_snapshot_ends_a_running_build_without_an_error() {
         let install = replica.store.install(&replica.state, &replica.log, &snapshot.meta, received);
         let (built, installed) = tokio::join!(build.build_snapshot(), install);
         installed.expect("installs");
-        // A build that was done before the snapshot was published stands; it is older all the same.
+        // A build that finished before the received snapshot was published succeeds, but is older in any case.
         assert!(built.expect("a build that gives way has not failed").meta.last_log_id <= Some(log_id(50)));
         assert_eq!(replica.store.current().map(|current| current.meta), Some(snapshot.meta.clone()));
         assert_eq!(replica.state.applied_id(), Some(log_id(50)));
@@ -161,7 +162,7 @@ async fn installing_a_snapshot_ends_a_running_build_without_an_error() {
     }
 }
 
-/// Raft's figure 8, met by a snapshot: entries of a deposed leader stand where the snapshot's are.
+/// Raft's figure 8 with a snapshot: the log has a deposed leader's entries at the indexes that the snapshot covers.
 #[tokio::test]
 async fn a_crash_while_installing_leaves_no_entries_that_the_snapshot_replaces() {
     let mut machine = SimulatedLog::default();
@@ -239,7 +240,7 @@ async fn a_snapshot_takes_no_rests_while_the_log_is_full() {
     replica.log.append([entry], IOFlushed::signal(flushed)).await.expect("appends");
     let mut building = std::pin::pin!(replica.snapshot());
     assert!(futures_util::poll!(&mut building).is_pending());
-    // Near its end it is held up for a second, as by a slow disk.
+    // Hold the build up for a second near its end, as a slow disk would.
     let (began, key_slot) = (Instant::now(), KeySlot::new(16_000).expect("there are more"));
     let applied = replica.state.keyspace.apply(key_slot, Position { index: 51, op: 0 }, |_| {
         std::thread::sleep(Duration::from_secs(1));
@@ -250,7 +251,7 @@ async fn a_snapshot_takes_no_rests_while_the_log_is_full() {
     assert!(took < Duration::from_secs(1) * REST_FACTOR, "{took:?}");
 }
 
-/// § The kernel reports a failed sync once: a later one that succeeds says nothing of what the first was for.
+/// § The kernel reports a failed sync only once, so a later successful sync proves nothing about the earlier data.
 #[tokio::test(start_paused = true)]
 async fn a_build_fails_with_the_sync_of_its_directory_also_for_want_of_space() {
     let (whole, failing) = (MemoryDisk::default(), MemoryDisk::default());
@@ -313,7 +314,8 @@ fn start(replica: &Replica, disk: &MemoryDisk) -> io::Result<(Option<LogId>, u64
     Ok((opened.current().expect("one is there").meta.last_log_id, state.keyspace.counters().keys))
 }
 
-/// A replica with a snapshot builds the next one, on a disk that fails at this operation of it, the `fatal` one of all.
+/// A replica that has a snapshot builds another, on a disk that fails at this operation of the build. The returned
+/// number is that operation's index among all operations of the disk.
 async fn fail_build(operation: u64, fault: Fault) -> (MemoryDisk, Replica, u64, io::Result<GroupSnapshot>) {
     let disk = MemoryDisk::default();
     let replica = Replica::on(Arc::new(disk.clone()), "k", 5);
@@ -325,11 +327,11 @@ async fn fail_build(operation: u64, fault: Fault) -> (MemoryDisk, Replica, u64, 
     (disk, replica, fatal, built)
 }
 
-/// § Also between the new file's rename and the removal of the old one.
+/// § This includes a kill between the new file's rename and the old file's removal.
 #[tokio::test]
 async fn a_start_after_a_kill_at_any_operation_of_a_build_leaves_one_snapshot() {
     for operation in 1.. {
-        // Nobody is left to be told.
+        // The build's result is ignored, since a killed process reports nothing.
         let (disk, replica, fatal, _) = fail_build(operation, Fault::Dead).await;
         let killed = disk.after_kill();
         let (found, _) = start(&replica, &killed).expect("one is whole");
@@ -378,7 +380,7 @@ async fn a_disk_that_fails_at_any_operation_of_a_build_leaves_a_whole_snapshot()
     }
 }
 
-/// § The same of one that is installed, and has come with an entry that empties the group.
+/// § The same holds for an install, here of a snapshot that comes with an entry that empties the group.
 #[tokio::test]
 async fn a_disk_that_fails_at_any_operation_of_an_install_leaves_a_whole_snapshot() {
     for fault in FAULTS {

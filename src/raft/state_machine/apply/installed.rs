@@ -7,7 +7,8 @@ use crate::keyspace::Time;
 use crate::raft::proposal::{Chunk, Item};
 
 impl EntryRun<'_> {
-    /// Applies all of a chunk that brings results, and leaves it without items. Does nothing to any other chunk.
+    /// Applies a chunk by installing its evaluation's results, and removes its items. Does nothing if the chunk has no
+    /// results.
     ///
     /// § While somebody listens for changes, the ops are run instead, since only they record events. A listener that
     /// comes after this check finds the buckets busy, so its first read sees the whole entry.

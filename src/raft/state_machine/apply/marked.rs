@@ -39,7 +39,7 @@ impl EntryRun<'_> {
         Ok(())
     }
 
-    /// False if the read is long work, which only the leader does.
+    /// Answers a read from a marker. False if the command is unknown here, or is long work, which only the leader does.
     fn answer_read(&mut self, read: &MarkedRead, reply: &mut Reply) -> bool {
         let marking = Marking { untouched: true, ..Marking::default() };
         read.request().is_some_and(|(target, args)| self.read(target, &args, read.database, marking, reply).is_none())
