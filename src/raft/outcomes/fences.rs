@@ -1,8 +1,8 @@
 //! The calls that a leader must no longer propose.
 //!
-//! § If only a link breaks, the origin asks the same leader that it sent the call to. The call may still wait in a queue
-//! there, so the leader fences it off before it answers *not done*. A fence also covers the origin's earlier calls,
-//! which used the same link.
+//! § If only a link breaks, the origin asks the same leader that it sent the call to. The call may still wait in a
+//! queue there, so the leader fences it off before it answers *not done*. A fence also covers the origin's earlier
+//! calls, which used the same link.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::raft::outcomes::ticket::{CallId, CallTicket};
 
-/// Beyond this, one fence against all calls sent so far replaces the fences of single origins.
+/// With this many fenced origins, their fences are replaced by a single fence against all calls sent so far.
 const ORIGIN_COUNT_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -24,7 +24,8 @@ struct State {
 }
 
 impl Fences {
-    /// `applied_index` is the leader's, so no call that was sent to it has a higher floor.
+    /// Fences off `call` and its origin's earlier calls. `applied_index` is the leader's, so no call that was sent to
+    /// this leader has a higher floor.
     pub fn add(&self, call: CallId, applied_index: u64) {
         let mut state = self.0.lock();
         if state.by_origin.len() >= ORIGIN_COUNT_MAX {

@@ -20,10 +20,11 @@ pub struct Marker {
     pub first_op: u32,
     pub op_count: u32,
     pub is_resp3: bool,
-    /// § The reads ahead of the call's last write. Run again later, they would see that write.
+    /// § The reads that precede the call's last write. They are logged because running them again later would show that
+    /// write.
     pub reads: Vec<MarkedRead>,
-    /// Whatever else the origin needs and a follower cannot build, such as a script's reply. Only the server layer reads
-    /// it. `None` if it was too large.
+    /// Anything else that the origin needs and a follower cannot build, such as a script's reply. Only the server layer
+    /// reads it. `None` if it was too large.
     pub note: Option<Bytes>,
 }
 
@@ -34,7 +35,7 @@ pub enum MarkerKind {
     Attempt(Option<Box<Awaited>>),
 }
 
-/// The keys of a waiting command that goes on waiting when they get another type than it needs.
+/// The keys of a blocking command that keeps waiting when one of them gets a value of the wrong type.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Awaited {
     pub keys: Vec<Bytes>,

@@ -2,7 +2,8 @@
 //!
 //! The node that forwards a call, its *origin*, sends a `ticket` with it. The leader logs a `marker` beside the call's
 //! ops, from which every replica builds the call's replies. They stay in the replica's `table` for a while, so that the
-//! origin can ask a later leader for them. `fences` stop a call that its origin has asked about from being proposed late.
+//! origin can ask a later leader for them. `fences` stop a call that its origin has asked about from being proposed
+//! late.
 //!
 //! `raft/group/inquiry.rs` answers the origin's question, and `server/leader/inquiry.rs` asks it.
 //!

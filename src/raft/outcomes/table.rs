@@ -17,17 +17,17 @@ use crate::planted::{self, Bug};
 use crate::protocol::Replies;
 use crate::raft::outcomes::ticket::{CallId, CallTicket};
 
-/// The most that is kept of one call's replies, and the largest note.
+/// Limit on the replies that are kept for one call, and on a note.
 pub const OUTCOME_BYTES_MAX: usize = 4 << 20;
-/// Beyond this the largest outcomes are emptied, and become unknown.
+/// When the table exceeds this size, the largest outcomes are emptied and become unknown.
 const TABLE_BYTES_MAX: usize = 16 << 20;
-/// Beyond this the oldest outcomes are forgotten.
+/// When the table holds more outcomes than this, the oldest are forgotten.
 const OUTCOME_COUNT_MAX: usize = 1 << 16;
-/// By the log's stamps. An origin stops asking long before.
+/// How long an outcome is kept, measured by the log's stamps. An origin stops asking much earlier.
 const AGE_MS_MAX: i64 = 60_000;
 const SWEEP_INTERVAL_MS: i64 = 5_000;
 
-/// The default value says nothing but that the call was logged.
+/// The replies of a logged call. The default value says only that the call was logged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallOutcome {
     /// See `Marker::note`.
@@ -39,12 +39,12 @@ pub struct CallOutcome {
     pub is_complete: bool,
 }
 
-/// What a replica can tell of a call. § All but `Undecided` are final.
+/// What a replica knows about a call. § Every variant but `Undecided` is final.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Finding {
     Logged(CallOutcome),
     NotDone,
-    /// Another replica may know more.
+    /// This replica cannot tell, but another replica may know.
     Unknown,
     /// The call may yet be applied.
     Undecided,
@@ -58,12 +58,12 @@ pub struct OutcomeTable {
 
 #[derive(Debug, Default)]
 struct State {
-    /// By origin and cell.
+    /// The outcomes, keyed by origin and cell.
     cells: BTreeMap<(u64, u32), Kept>,
     bytes: usize,
     /// Outcomes of the entries up to this index may be missing.
     horizon: u64,
-    /// The entries up to this index are applied, if at all, to data that is newer than they are.
+    /// The loaded snapshot may already reflect the entries up to this index, so replaying them records no outcome.
     snapshot_index: u64,
 }
 
@@ -76,7 +76,7 @@ struct Kept {
 }
 
 impl CallOutcome {
-    /// Keeps those of the first replies that fit the limit. A complete outcome has `count` replies.
+    /// Keeps as many of the first replies as fit in `OUTCOME_BYTES_MAX`. A complete outcome has `count` replies.
     pub(in crate::raft) fn new(note: Option<Bytes>, replies: &Replies, ends: &[u32], count: usize) -> Self {
         let Some(note) = note else { return Self::default() };
         let (mut start, mut bytes, mut kept_ends) = (0, 0, Vec::with_capacity(count));
@@ -88,7 +88,7 @@ impl CallOutcome {
             kept_ends.push(bytes as u32);
             start = end;
         }
-        // A copy, because a large value could keep much more memory alive than its own.
+        // Copy the replies, because a shared value could keep a much larger allocation alive.
         let mut kept = BytesMut::with_capacity(kept_ends.last().map_or(0, |end| *end as usize));
         replies.append_to(&mut kept, 0..start);
         Self { note, replies: kept.freeze(), is_complete: kept_ends.len() == count, ends: kept_ends }
@@ -100,7 +100,7 @@ impl CallOutcome {
 }
 
 impl OutcomeTable {
-    /// To be called while the entry `index` is applied.
+    /// Records a call's outcome. Call this while entry `index` is applied.
     pub fn record(&self, call: CallId, index: u64, stamp: Timestamp, outcome: CallOutcome) {
         let (mut state, cell) = (self.state.lock(), (call.origin, call.cell));
         // A call that its origin has given up on may come after the cell's next call.
@@ -120,7 +120,7 @@ impl OutcomeTable {
         }
     }
 
-    /// To be called with each entry's stamp.
+    /// Forgets old outcomes from time to time. Call this with each entry's stamp.
     #[inline]
     pub fn expire(&self, stamp: Timestamp) {
         if stamp.0 >= self.next_sweep_ms.load(Ordering::Relaxed) {
@@ -129,14 +129,14 @@ impl OutcomeTable {
         }
     }
 
-    /// § To be called before a snapshot counts as applied, with the newest entry that any part of it reflects. Replies
-    /// that are built while those entries are replayed could be wrong.
+    /// § Call this before a snapshot counts as applied. `index` is the newest entry that any part of the snapshot
+    /// reflects. Replies that are built while entries up to `index` are replayed could be wrong.
     pub fn note_snapshot(&self, index: u64) {
         let mut state = self.state.lock();
         (state.horizon, state.snapshot_index) = (state.horizon.max(index), index);
     }
 
-    /// What the entries applied so far say. The caller decides whether `NotDone` is final.
+    /// Looks the call up in the entries applied so far. The caller decides whether `NotDone` is final.
     pub fn find(&self, CallTicket { id, floor, .. }: &CallTicket) -> Finding {
         let state = self.state.lock();
         match state.cells.get(&(id.origin, id.cell)).filter(|kept| kept.number >= id.number) {
@@ -155,8 +155,8 @@ impl State {
         }
     }
 
-    /// The cells stay, so one client's large replies cost other clients neither their outcomes nor their proofs. Of
-    /// outcomes of about the same size, the oldest go first.
+    /// Empties the largest outcomes, and the oldest first among those of similar size. Their cells stay, so one
+    /// client's large replies cost other clients neither their outcomes nor their proofs of `NotDone`.
     #[cold]
     fn empty_largest(&mut self) {
         let mut all: Vec<&mut Kept> = self.cells.values_mut().collect();

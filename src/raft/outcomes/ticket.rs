@@ -19,12 +19,12 @@ pub struct CallTicket {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CallId {
-    /// Drawn at each start of the origin.
+    /// A random id, drawn each time the origin starts.
     pub origin: u64,
     /// Replicas keep one outcome for each cell of an origin. By using a cell again, the origin says that it no longer
     /// needs the outcome of the cell's last call.
     pub cell: u32,
-    /// Ascends over all calls of the origin.
+    /// Increases with each call of the origin.
     pub number: u64,
 }
 
