@@ -25,21 +25,24 @@ use crate::raft::lease::{Acks, Progress};
 use crate::raft::log::tail::entry_bytes;
 use crate::raft::types::{LeaderId, LogId};
 
-/// How long a commit index may wait for entries to travel with. Followers only apply later by it.
+/// How long a commit index may wait for entries to travel with. The wait only delays the follower's apply.
 const COMMIT_HOLD_MAX: Duration = Duration::from_millis(5);
-/// How long entries may wait for others, and how often it is looked whether the front still commits.
+/// Entries are held back for at most this many steps. After each step, the pacer checks that the front still
+/// acknowledges.
 const ENTRIES_HOLD_STEPS: u32 = 2;
 const ENTRIES_HOLD_STEP: Duration = Duration::from_millis(3);
-/// A step is twice what the front usually takes, up to this. Where processors are short it would else seem to have stopped at each entry, and nothing be spared.
+/// A step lasts twice the front's usual response time, up to this limit. With a fixed step, a front that is short of
+/// CPU would seem to stall at every entry, and nothing would be batched.
 const ENTRIES_HOLD_STEP_MAX: Duration = Duration::from_millis(10);
-/// What is as large as this has waited enough.
+/// After a request of this size, the next request is not held back.
 const FULL_BYTES: u64 = 64 * 1024;
 
-/// The requests of `input`, merged.
+/// Returns the requests of `input`, delayed and merged.
 ///
-/// A request with nothing but a commit index that is overtaken here is never sent and never answered. openraft does not count answers: the answer
-/// to a later request says all that an earlier one's would, and is credited with the time at which the last of them was made, which is before it
-/// was sent. Entries are merged by openraft itself, which makes a request of all that there are when it is asked for the next one.
+/// A request that holds only a commit index is dropped, and never answered, if a later request overtakes it. That is
+/// safe because openraft does not count answers. The answer to the later request says all that the earlier answer
+/// would, and is credited with the time at which the last of the requests was made, which is before it was sent.
+/// openraft merges entries by itself: when it is asked for the next request, it includes all available entries.
 pub fn paced<S>(
     input: S,
     acks: Arc<Acks>,
@@ -78,12 +81,14 @@ struct Pace {
     last: u64,
     /// The last entry that the follower was sent and was told is committed.
     told: u64,
-    /// What others may wait behind: who sends it, the last entry of the request before it and its own.
+    /// Set if the next request may be held back: the leader, and the range from the previous request's last entry to
+    /// the latest request's last entry.
     held: Option<(LeaderId, RangeInclusive<u64>)>,
 }
 
 impl Pace {
-    /// Sleeps, unless reads at the follower wait for more than it was told. True if they do.
+    /// Sleeps until `until`. Returns true, and early, if reads at the follower wait for a higher commit index than it
+    /// was told.
     async fn is_awaited_before(&self, until: Instant) -> bool {
         let Some(progress) = &self.progress else {
             tokio::time::sleep_until(until).await;
@@ -92,8 +97,8 @@ impl Pace {
         tokio::time::timeout_at(until, progress.awaited_beyond(self.target, self.told)).await.is_ok()
     }
 
-    /// Returns when a commit index is to go without entries. openraft offers each commit index once, so this one waits
-    /// until the leader has applied it and the follower may be told all of it.
+    /// Returns when a commit index should be sent without entries. openraft offers each commit index only once, so this
+    /// also waits until the leader has applied that far and may tell the follower the whole index.
     async fn hold_commit(&self, committed: Option<LogId>, until: Instant) {
         self.is_awaited_before(until).await;
         if let Some(progress) = &self.progress {
@@ -101,8 +106,9 @@ impl Pace {
         }
     }
 
-    /// The same for entries that are committed already, after which no other commit index need follow. If the leader
-    /// takes long to apply them they go anyway, and a heartbeat tells the rest.
+    /// Waits until the leader has applied the request's entries, if they are already committed, because no further
+    /// commit index may follow them. If applying takes long, the entries are sent anyway, and a heartbeat carries the
+    /// commit index.
     async fn apply_before(&self, request: &AppendRequest) {
         let last = request.entries.last().map(|entry| entry.log_id).filter(|last| Some(*last) <= request.leader_commit);
         if let Some(progress) = self.progress.as_ref().filter(|_| last.is_some()) {
@@ -118,15 +124,17 @@ impl Pace {
         let Some(last) = request.entries.last().map(|entry| entry.log_id.index) else { return };
         let before = std::mem::replace(&mut self.last, last);
         let bytes: u64 = request.entries.iter().map(entry_bytes).sum();
-        // The first may be all there is: openraft finds out with one request to a stream how far a follower is, and waits for the stream's end.
+        // Never hold after a stream's first request, which may be its only one: openraft probes a follower's position
+        // with a single request, and waits for the stream to end.
         self.held = (before > 0 && bytes < FULL_BYTES).then_some((request.vote.leader_id, before..=last));
     }
 
-    /// Returns when the next request may be asked for.
+    /// Returns when the next request may be taken from openraft.
     async fn hold(&mut self) {
         let is_eager = self.progress.as_ref().is_some_and(|progress| progress.is_eager());
         let Some((leader, sent)) = self.held.take().filter(|_| !is_eager) else { return };
-        // A front that is ahead of all that this follower was sent says that it has to catch up.
+        // If the front is ahead of everything sent to this follower, the follower has to catch up, so nothing is held
+        // back.
         let acked = self.acks.acked_without(self.target, leader).filter(|acked| sent.contains(acked));
         let Some(mut acked) = acked else { return };
         let step = self.acks.front_takes().saturating_mul(2).clamp(ENTRIES_HOLD_STEP, ENTRIES_HOLD_STEP_MAX);
@@ -174,7 +182,7 @@ mod tests {
         append_of(commit, entries, 10)
     }
 
-    /// Of a group of three whose front is the second.
+    /// The acks of a group of three, whose front is the second replica.
     fn acks() -> Arc<Acks> {
         let acks = Acks::default();
         acks.form_front(&membership(&[&[1, 2, 3]]), vec![FRONT, REAR]);
@@ -226,11 +234,11 @@ mod tests {
         assert!(hold.now_or_never().is_some());
     }
 
-    /// Milliseconds until there is an entry, and this is noticed.
+    /// Milliseconds until the next entry exists and is noticed.
     const AT_ONCE: u128 = 2;
 
-    /// How many milliseconds it took to get each of eight requests, while the leader appends an entry each millisecond and the front acknowledges
-    /// it a millisecond later, up to entry `front`.
+    /// How many milliseconds it took to get each of eight requests, while the leader appends an entry each millisecond
+    /// and the front acknowledges it a millisecond later, up to entry `front`.
     async fn waits(target: ReplicaId, front: u64, bytes: usize) -> [u128; 8] {
         let (acks, appended) = (acks(), Arc::new(AtomicU64::new(1)));
         let (acknowledged, newest) = (acks.clone(), appended.clone());
