@@ -69,7 +69,8 @@ pub enum Dispatch {
     Paused(&'static Row),
     /// A script, or a request that opens, joins or closes a transaction.
     Transactional(&'static Row),
-    /// A browser's request, which a web page made: the connection is closed without a word, before what it smuggled in can run.
+    /// An HTTP request that a web page made a browser send. The connection is closed without a reply, before any
+    /// command hidden in the request can run.
     CrossProtocol,
 }
 
@@ -146,7 +147,8 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
             match route_shard_command(row, command, args, shared, &session.client) {
                 ShardRoute::Refused(error) => Dispatch::Refused { row: Some(row), error },
                 ShardRoute::Park(key_slot) => Dispatch::Park(key_slot),
-                // A subscriber gets its own message before the next reply, and earlier messages may have to be waited for.
+                // A subscriber gets its own message before the next reply, and earlier messages may have to be waited
+                // for.
                 ShardRoute::Here
                     if commands::runs_inline(command)
                         && !session.client.is_listener()
@@ -164,7 +166,7 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
     }
 }
 
-/// As in Redis only what would run here waits for the end of the pause: who has to go to another node, or is refused, is told at once.
+/// As in Redis, only a command that would run here waits for the pause to end. A redirect or a refusal is sent at once.
 #[cold]
 fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
     let outcome = dispatch_row(row, args, shared, session);

@@ -1,4 +1,5 @@
-//! Clients: accepting them, their connections, what becomes of each request, and the commands that a node answers itself.
+//! Clients: accepting them, their connections, what becomes of each request, and the commands that a node answers
+//! itself.
 //!
 //! Each folder imports only from those below it in this table; `tests/tidy/layers.rs` checks that.
 //!

@@ -69,8 +69,8 @@ async fn write_file(path: &Path, shared: &Shared) -> Result<(), BackupError> {
     Err(error)
 }
 
-/// § A save never replaces a dump of Redis, which may not have been imported yet, and never takes the name of one of the
-/// node's own files.
+/// § A save never replaces a dump of Redis, which may not have been imported yet, and never takes the name of one of
+/// the node's own files.
 fn create(path: PathBuf, data_dir: &Path) -> io::Result<PartialFile> {
     let is_in_data_dir = path.parent().and_then(|parent| parent.canonicalize().ok()) == data_dir.canonicalize().ok();
     if is_in_data_dir && path.extension().is_none_or(|extension| extension != "rdb") {

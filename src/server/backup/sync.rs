@@ -5,8 +5,8 @@
 //! ```
 //! The connection is then closed. § A backup that fails ends without the mark, so no client takes it for complete.
 //!
-//! Two options are Kvorum's own. `rdb-settings 1` adds users and settings to the file. `rdb-stored 1` reports that a file
-//! has been verified and stored; as an option of REPLCONF it needs no permission that a backup's user lacks.
+//! Two options are Kvorum's own. `rdb-settings 1` adds users and settings to the file. `rdb-stored 1` reports that a
+//! file has been verified and stored; as an option of REPLCONF it needs no permission that a backup's user lacks.
 
 use std::io;
 use std::time::Duration;
@@ -120,9 +120,9 @@ fn wanted_slots(session: &Session) -> Option<SlotSet> {
         (true, true) => SlotSet::ALL,
         // § A Redis replica would load the file and then serve it for ever, since no changes follow.
         (true, false) => return None,
-        // `redis-cli --cluster backup` reads to the mark without saying so. It asks every node for CLUSTER NODES, checks
-        // that the slots add up, and then fetches one file after the other. § Each file has the slots that the tool
-        // was shown, wherever they are by now, or a failover between two files would lose keys.
+        // `redis-cli --cluster backup` reads up to the end mark without announcing that it can. It asks every node for
+        // CLUSTER NODES, checks that the slots add up, and then fetches one file after the other. § Each file has the
+        // slots that the tool was shown, wherever they are by now, or a failover between two files would lose keys.
         (false, _) => *session.shown_slots.as_deref()?,
     };
     Some(if omits_keys { SlotSet::default() } else { slots })

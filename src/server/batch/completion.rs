@@ -69,8 +69,8 @@ impl RequestBatch {
         self.finish_jobs(pass).await;
     }
 
-    /// § One ReadIndex per doubtful group, *before* its chunk is submitted: reads that stand before the pipeline's own writes must
-    /// not see them. False if a group has refused it.
+    /// § Runs one ReadIndex per doubtful group *before* its chunk is submitted, because reads that precede the
+    /// pipeline's own writes must not see those writes. False if a group has refused the ReadIndex.
     async fn dispel_doubts(&mut self, pass: &mut Pass<'_>, deadline: &mut Deadline) -> bool {
         let doubtful: Vec<usize> =
             (0..self.loads.len()).filter(|load| self.loads[*load].trust == Trust::Doubtful).collect();
@@ -168,7 +168,8 @@ impl RequestBatch {
         self.buffers.push(replies);
     }
 
-    /// Gives each of these steps a new route, waiting where there is none yet. A step that now belongs elsewhere is answered.
+    /// Gives each of these steps a new route, waiting where there is none yet. A step that now belongs elsewhere is
+    /// answered.
     async fn route_again(&mut self, again: &[usize], pass: &mut Pass<'_>, deadline: &mut Deadline) {
         self.close_loads();
         pass.session.refresh_permissions(pass.shared);
@@ -182,10 +183,11 @@ impl RequestBatch {
         }
     }
 
-    /// Ends the batch ahead of a pending step that was taken in while the cluster had one group, and has to be split now.
-    /// The pipeline then dispatches it again. Returns whether the batch was cut.
+    /// Ends the batch ahead of a pending step that was taken in while the cluster had one group, and has to be split
+    /// now. The pipeline then dispatches it again. Returns whether the batch was cut.
     ///
-    /// § It is not cut if a later write has happened, which the split command would overtake. The step gets CROSSSLOT then.
+    /// § It is not cut if a later write has happened, which the split command would overtake. The step gets CROSSSLOT
+    /// then.
     fn cut_for_split(&mut self, step: usize, target: Target, shared: &Shared) -> bool {
         let is_joint = target.is_joint && !shared.config.cluster_enabled && Merge::of(target.row).is_some();
         let cuts = is_joint && !shared.has_single_group() && self.can_be_repeated_from(step);

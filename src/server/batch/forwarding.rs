@@ -1,7 +1,7 @@
 //! The commands of a request batch whose leaders are other nodes. Hot path.
 //!
-//! Each such node gets one call for each group that the batch writes to, and one for the reads of its other groups. What
-//! it has not done stays pending, and is routed again like a chunk that a local group has refused.
+//! Each such node gets one call for each group that the batch writes to, and one for the reads of its other groups.
+//! What it has not done stays pending, and is routed again like a chunk that a local group has refused.
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
@@ -112,8 +112,8 @@ impl RequestBatch {
         has_answers
     }
 
-    /// Ends the batch ahead of a pending step, if no step from there on has had an effect. The replies so far can then be
-    /// sent, instead of piling up while a leader answers large reads a few at a time.
+    /// Ends the batch ahead of a pending step, if no step from there on has had an effect. The replies so far can then
+    /// be sent, instead of piling up while a leader answers large reads a few at a time.
     pub fn cut_at(&mut self, pending: usize) -> bool {
         let can_cut = pending > 0 && self.can_be_repeated_from(pending);
         if can_cut {

@@ -23,8 +23,9 @@ impl RequestBatch {
         }
     }
 
-    /// Takes back the last of the `ran` steps if it is a read whose reply has no room. A large reply ends its pass, so no
-    /// earlier step can have one. Returns how many steps remain, which is never none: a lone read waits and runs again.
+    /// Takes back the last of the `ran` steps if it is a read whose reply has no room. A large reply ends its pass, so
+    /// no earlier step can have one. Returns how many steps remain, which is at least one: a lone read waits and runs
+    /// again.
     pub async fn admit_last_read(&mut self, ran: usize, pass: &mut Pass<'_>) -> usize {
         let (step, account) = (&mut self.steps[ran - 1], &pass.session.client.account);
         let ReplyLocation::Own { start, end } = step.location else { return ran };

@@ -1,7 +1,7 @@
 //! Forwarded replies that are too long for one response, on their way from the leader to the client.
 //!
-//! The response holds the first byte of such a reply, which gives the step its place. The remaining bytes, its *tail*, are
-//! pulled as the client reads. § If the leader is lost halfway through a reply, the client's connection is closed.
+//! The response holds the first byte of such a reply, which gives the step its place. The remaining bytes, its *tail*,
+//! are pulled as the client reads. § If the leader is lost halfway through a reply, the client's connection is closed.
 
 use std::io;
 

@@ -1,7 +1,7 @@
 //! A request batch that another node has forwarded to this leader. Hot path.
 //!
-//! § It gets one attempt and is never forwarded further. The origin routes again whatever has not happened, so the order
-//! of a client's commands is kept in one place.
+//! § It gets one attempt and is never forwarded further. The origin routes again whatever has not happened, so the
+//! order of a client's commands is kept in one place.
 
 use bytes::BytesMut;
 

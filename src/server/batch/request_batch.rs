@@ -27,11 +27,11 @@ use crate::slot::KeySlot;
 pub const STEP_COUNT_MAX: usize = 1024;
 /// ... its local replies this many bytes, ...
 pub const LOCAL_BYTES_MAX: usize = 256 << 10;
-/// ... or this many words of reads whose replies come later, of a size that is not known yet. Large values among them are copied as the
-/// client takes them.
+/// ... or it has this many words of reads whose replies come later and are of unknown size. Large values in those
+/// replies are copied as the client reads them.
 const LATER_WORDS_MAX: usize = 256;
-/// A chunk's replies are all built at apply, where they cannot wait for the client. So this part of the collections that
-/// its writes list counts towards the chunk's size.
+/// A chunk's replies are all built at apply, where they cannot wait for the client. So the size of the collections that
+/// its writes return, divided by this, counts towards the chunk's size.
 const LISTED_PART: usize = 8;
 /// The memory of more keys would leave the processor's cache before its turn.
 const WARMED_STEPS_MAX: usize = 128;
@@ -307,8 +307,8 @@ impl RequestBatch {
         }
     }
 
-    /// Runs all of these steps, whatever the bounds: what stands behind them in the batch may have been answered already. The
-    /// pass that took them in first kept to the bounds.
+    /// Runs all of these steps regardless of the bounds, because later steps of the batch may have been answered
+    /// already. The pass that first took them in kept to the bounds.
     pub fn execute_all(&mut self, steps: &[usize], pass: &mut Pass<'_>) {
         let mut ran = 0;
         while ran < steps.len() {
@@ -355,8 +355,8 @@ impl RequestBatch {
         }
     }
 
-    /// § Forgets what the pass did for this group, so that after a ReadIndex all of it is done again in order. Planning has
-    /// no effects, so nothing else has to be undone.
+    /// § Forgets what the pass did for this group, so that after a ReadIndex all of it is done again in order. Planning
+    /// has no effects, so nothing else has to be undone.
     fn doubt(&mut self, doubtful: usize) {
         let load = &mut self.loads[doubtful];
         load.trust = Trust::Doubtful;
@@ -406,8 +406,8 @@ impl Load {
         self.group.new_chunk(self.protocol).in_database(self.database)
     }
 
-    /// § A key is registered before it is read. For a read that will ride along, that happens at its turn in the log, or
-    /// the connection's own earlier write would undo it.
+    /// § A key is registered before it is read. For a read that will ride along, that happens at its turn in the log,
+    /// or the connection's own earlier write would undo it.
     #[cold]
     fn add_cues(&mut self, cueing: &Cueing, row: &'static Row, args: &Args<'_>) {
         let is_local = self.chunk.is_empty() && !self.logs_reads;
@@ -512,8 +512,8 @@ fn run_keyed<'g>(
                     load.items.push(keyed.index);
                     KeyedOutcome::InChunk
                 }
-                // The level may be about to rise. As with a missing lease, the group's requests are run again, in order,
-                // and only that second pass refuses the write.
+                // The level may be about to rise. As with a missing lease, the group's requests are run again, in
+                // order, and only that second pass refuses the write.
                 Err(WireError::FeatureLevel { .. }) if load.trust != Trust::Indexed => {
                     (load.needs_level, *lease) = (true, Lease::Missing);
                     KeyedOutcome::Pending
@@ -525,7 +525,8 @@ fn run_keyed<'g>(
             }
         }
         Run::Read(_) => {
-            // § A read behind a write of the same pipeline to the same group rides along with it, answered at apply in order.
+            // § A read that follows a write of the same pipeline to the same group rides along with the write, and is
+            // answered in order at apply.
             if load.logs_reads || (!load.chunk.is_empty() && !planted::is(Bug::ReadOvertakesWrite)) {
                 return ride_along(keyed, load);
             }
@@ -555,8 +556,8 @@ fn ride_along(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
     KeyedOutcome::InChunk
 }
 
-/// § A read that finds a key past due by the clock does not answer "expired" by itself: the log deletes the key, and the read is
-/// answered behind that.
+/// § A read that finds a key expired by the clock does not decide that by itself. The log deletes the key, and the read
+/// is answered after the deletion.
 fn ask_the_log(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
     for key in command::keys_of(keyed.target.row, &keyed.args) {
         let body = |writer: &mut OpWriter<'_>| command::plan_expire_due([key], writer);

@@ -47,7 +47,8 @@ pub enum Waited {
 }
 
 impl<'g> Waiter<'g> {
-    /// Makes the first attempt on this node. If the command has to wait, `request` becomes what is to be tried elsewhere.
+    /// Makes the first attempt on this node. If the command has to wait, `request` is updated to the form in which it
+    /// would be retried on another leader.
     pub async fn begin_here(
         group: &'g Arc<Group>,
         request: &mut BlockingRequest,

@@ -1,16 +1,18 @@
-//! Pushes for clients that asked to be told of slots that move (CLIENT MAINT_NOTIFICATIONS, RESP3): they read the slot map again before they would be
-//! sent elsewhere by MOVED.
+//! Pushes for clients that asked to be told of slot moves (CLIENT MAINT_NOTIFICATIONS, RESP3). Such clients reload the
+//! slot map before they would get MOVED.
 //!
 //! ```text
 //! >3 +SMIGRATING :<number> "<ranges>"
 //! >3 +SMIGRATED  :<number> *n( *3 "<host:port before>" "<host:port now>" "<ranges>" )
 //! ```
-//! Ranges are of key slots: `1,5-9`. Every node tells its clients of all moves; the number, which rises with the topology's epoch, lets a client recognize
-//! what it has been told by another node, and is another one for each of the two. What moves within half a second is told together, so that a large move does
-//! not make every client read the map for every slot.
+//! Ranges are of key slots: `1,5-9`. Every node tells its clients of all moves. The number rises with the topology's
+//! epoch and differs between the two kinds of push, so a client can recognize a push that it already got from another
+//! node. Moves within half a second are reported together, so that a large move does not make every client reload the
+//! map for every slot.
 //!
-//! Clients wait longer for answers from SMIGRATING on and until SMIGRATED (go-redis's `handleSMigrating`, redis-py's relaxed timeout). So each slot gets both,
-//! in this order: one that has moved between two looks, and one whose move was given up, which is told as moved to where it was.
+//! Clients extend their timeouts from SMIGRATING until SMIGRATED (go-redis's `handleSMigrating`, redis-py's relaxed
+//! timeout). So every slot gets both pushes, in this order, even if its whole move fell between two checks. An aborted
+//! move is reported as a move to the slot's old node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! What a connection has to send, and how much of it may wait. Hot path.
 //!
-//! Most replies leave with one `try_write` right after their pipeline. What the socket does not take waits here while the
-//! connection goes on reading, since a client may well send its whole pipeline before it reads the first reply. Beyond
-//! the limits the connection runs nothing further until the client reads.
+//! Most replies leave with one `try_write` right after their pipeline. What the socket does not take waits here while
+//! the connection goes on reading, since a client may well send its whole pipeline before it reads the first reply.
+//! Beyond the limits the connection runs nothing further until the client reads.
 
 use std::collections::VecDeque;
 use std::io;
@@ -35,7 +35,8 @@ pub struct Output<'a> {
     stream: WriteHalf<'a>,
     /// Replies of the pipeline under way.
     pub reply: Reply,
-    /// Replies of earlier pipelines that the socket has not taken yet, in parts: one buffer would be copied each time that it grows.
+    /// Replies of earlier pipelines that the socket has not taken yet. They are kept in parts, because a single buffer
+    /// would be copied each time it grew.
     waiting: VecDeque<Part>,
     /// How much of the first part was sent. Its memory is freed only when all of it is.
     sent_bytes: usize,
@@ -102,8 +103,8 @@ impl<'a> Output<'a> {
         last.append_to(self.reply.buffer_mut(), 0..last.bytes().len());
     }
 
-    /// Takes a part of the client's pushes if the socket has taken all earlier output. Until then they stay in the mailbox,
-    /// where large ones share their memory with other clients'. § Only between two replies.
+    /// Takes a part of the client's pushes if the socket has taken all earlier output. Until then they stay in the
+    /// mailbox, where large ones share their memory with other clients'. § Only between two replies.
     pub fn take_some_pushes(&mut self, client: &Client) {
         if self.waiting.is_empty() {
             if let Some(large) = client.mailbox.take_until_large(&mut self.reply, PART_BYTES) {
@@ -299,8 +300,8 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Sends until the next part of a long reply may be copied. That is when the socket has taken all earlier parts, unless
-    /// further requests wait: those run as long as there is room, whether or not the client reads. Cancel-safe.
+    /// Sends until the next part of a long reply may be copied. That is when the socket has taken all earlier parts,
+    /// unless further requests wait: those run as long as there is room, whether or not the client reads. Cancel-safe.
     pub async fn pace(&mut self, bytes_max: usize) -> io::Result<()> {
         self.send()?;
         let account = self.account();
@@ -320,8 +321,8 @@ impl<'a> Output<'a> {
 
     /// Sends until there is room again. Cancel-safe.
     ///
-    /// § What a client does not read may come to as much as the limit, and making a gigabyte takes seconds: others get their turn after each part, the
-    /// groups' heartbeats and the peers among them.
+    /// § A client's unread output may grow to the limit, and building a gigabyte takes seconds. So this yields after
+    /// each part, which lets heartbeats, peers and other tasks run.
     pub async fn make_room(&mut self, bytes_max: usize) -> io::Result<()> {
         self.send()?;
         if !self.waiting.is_empty() {
@@ -352,7 +353,8 @@ impl Drop for Output<'_> {
     }
 }
 
-/// How large a reply may be that is made whole before any of it is sent. § Else each client that reads nothing could keep a gigabyte, whatever the limits.
+/// Limit on a reply that is built whole before any of it is sent. § Without it, each client that reads nothing could
+/// hold a gigabyte, whatever the other limits are.
 pub fn whole_reply_bytes_max(shared: &Shared) -> usize {
     let left = NODE_BYTES_MAX.saturating_sub(shared.output_bytes.load(Ordering::Relaxed));
     left.min(shared.parameters.tunables().client_output_limit).max(SMALL_BYTES)
@@ -360,8 +362,8 @@ pub fn whole_reply_bytes_max(shared: &Shared) -> usize {
 
 /// Ends when the client has closed its side.
 ///
-/// Requests that were not read yet keep a socket readable. A wait for priority data, which is never registered, ends only
-/// on the close. § So a closed waiter leaves its queue before it can take an element.
+/// Requests that were not read yet keep a socket readable. A wait for priority data, which is never registered, ends
+/// only on the close. § So a closed waiter leaves its queue before it can take an element.
 #[cfg(target_os = "linux")]
 async fn hung_up(stream: &WriteHalf<'_>) {
     let _closed_or_failed = stream.ready(Interest::PRIORITY).await;

@@ -1,9 +1,10 @@
 //! Where the replies of a batch lie, and in which order they leave. Pure. Hot path.
 //!
-//! Replies come from two kinds of buffers: the connection's own reply buffer, where local reads and errors are written as
-//! they are found, and the buffers that groups filled while they applied chunks. A batch of local replies only is in
-//! order as it stands; otherwise everything from the first reply that is out of place is copied once, as are large values: a part
-//! at a time (`output.rs`), for what they come to in all may be more than the connection has room for.
+//! Replies come from two kinds of buffers: the connection's own reply buffer, where local reads and errors are written
+//! as they are found, and the buffers that groups filled while they applied chunks. A batch of local replies only is in
+//! order as it stands; otherwise everything from the first reply that is out of place is copied once, as are large
+//! values. The copy is made a part at a time (`output.rs`), because the total may be more than the connection has room
+//! for.
 
 use bytes::BytesMut;
 
@@ -115,8 +116,8 @@ impl Rest<'_> {
     }
 }
 
-/// A large buffer that holds all these replies in order and nothing else is used as it is. Small ones are cheaper copied, since
-/// the connection's own buffer is there already.
+/// Takes over a large buffer that holds exactly these replies, in order. Copying a small buffer is cheaper, since the
+/// connection's own buffer already exists.
 fn sole_buffer(places: &[ReplyLocation], buffers: &mut [Replies]) -> Option<BytesMut> {
     let [buffer] = buffers else { return None };
     if buffer.bytes().len() < ADOPTED_BYTES_MIN {

@@ -123,8 +123,8 @@ impl Session {
         }
     }
 
-    /// Whether AUTH has to come first. Asked at each request, as in Redis: who came while there was a password is let in once there is none, unless protected
-    /// mode would keep it out.
+    /// Whether the client must send AUTH first. As in Redis, this is checked at each request: a client that connected
+    /// while there was a password is let in once the password is removed, unless protected mode keeps it out.
     pub fn must_authenticate(&self, shared: &Shared) -> bool {
         !self.authenticated && !shared.is_open_to(self.client.addr.ip())
     }

@@ -1,4 +1,5 @@
-//! CONFIG: Redis's names for what a node was started with, and for parameters that tools set and Kvorum merely remembers.
+//! CONFIG: Redis's names for what a node was started with, and for parameters that tools set and Kvorum merely
+//! remembers.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -47,8 +48,8 @@ pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandC
     }
 }
 
-/// § An unknown name is an empty map, never an error: clients ask for what they would like to know.
-/// What is the cluster's own is answered as it is there, whatever this node was started with. A name is answered as it was asked for.
+/// § An unknown name gives an empty map, never an error, because clients probe for parameters. A cluster-wide parameter
+/// shows the cluster's value, whatever this node was started with. A name is echoed as the client spelled it.
 fn get(args: &Args<'_>, parameters: &ConfigTable, topology: &Topology, reply: &mut Reply) {
     let mut found: BTreeMap<&'static str, (String, String)> = BTreeMap::new();
     for pattern in args.iter().skip(2).map(String::from_utf8_lossy) {
@@ -163,8 +164,8 @@ fn reset_statistics(shared: &Shared) {
     });
 }
 
-/// Records in the data directory whether the node has a password now, before the client gets its reply. The new password
-/// is in force even if this fails, so a failure is logged and the reply stays OK.
+/// Records in the data directory whether the node has a password now, before the client gets its reply. The new
+/// password is in force even if this fails, so a failure is logged and the reply stays OK.
 async fn update_password_record(shared: Arc<Shared>) {
     let updated = raft::blocking(move || {
         let _one_at_a_time = shared.rewriting.lock();
@@ -178,8 +179,8 @@ async fn update_password_record(shared: Arc<Shared>) {
     }
 }
 
-/// § A redis.conf gets the current users, as in Redis. An old line would bring a withdrawn password back when the file is
-/// next loaded.
+/// § A redis.conf gets the current users, as in Redis. An old line would bring a withdrawn password back when the file
+/// is next loaded.
 async fn rewrite(shared: Arc<Shared>) -> Result<(), Failure> {
     let path = shared.config_file.clone().ok_or(WireError::NoConfigFile)?;
     // The record of this start's flags is written first.

@@ -23,7 +23,8 @@ pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
 }
 
-/// The source that the words behind REPLICAOF name; `None` for NO ONE. What they leave out comes from this node's settings.
+/// Parses the source that REPLICAOF's arguments name, or `None` for NO ONE. Omitted values come from this node's
+/// settings.
 pub(crate) fn parse_replica_of(args: &Args<'_>, shared: &Shared) -> Result<Option<FollowSource>, WireError> {
     let is = |word: &str, keyword| word.eq_ignore_ascii_case(keyword);
     let setting = |name| shared.parameters.get(name).pop().map(|(_, value)| value).unwrap_or_default();

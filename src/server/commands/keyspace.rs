@@ -47,8 +47,9 @@ pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
 
 /// Runs `read` on the groups that this node leads, and repeats it, within bounds, if a slot has left one of them.
 ///
-/// § A slot that moves between two of these groups may be found in both or in neither. Its new group may serve it before
-/// the old one has counted the departure, so the count is taken by `read_led`, which waits for the outcome of moves.
+/// § A slot that moves between two of these groups may be found in both or in neither. Its new group may serve it
+/// before the old one has counted the departure, so the count is taken by `read_led`, which waits for the outcome of
+/// moves.
 async fn read_whole<T, F>(shared: &Shared, read: impl Fn(Vec<Arc<Group>>) -> F) -> Result<T, WireError>
 where
     F: Future<Output = Result<T, ReadAllError>>,
@@ -196,9 +197,9 @@ enum Flush {
 
 /// Empties every group that this node leads, exactly once. Only an op that did nothing is submitted again.
 ///
-/// § A second flush of a key would delete writes that were acknowledged after the first. So no slot may change its group
-/// unnoticed between two ops. While no slot is unsettled and none has departed, any move is frozen and adopted by ops
-/// that are queued behind the flushes.
+/// § A second flush of a key would delete writes that were acknowledged after the first. So no slot may change its
+/// group unnoticed between two ops. While no slot is unsettled and none has departed, any move is frozen and adopted by
+/// ops that are queued behind the flushes.
 async fn flush_led(shared: &Shared, database: Option<u8>, protocol: Protocol) -> Flush {
     let mut deadline = Deadline::default();
     // Each group's count of departed slots when the first ops were submitted.

@@ -21,8 +21,8 @@ pub async fn route_in_time(key_slot: KeySlot, shared: &Shared) -> Result<Option<
     }
 }
 
-/// The groups that this node leads, in the order of their ids. Waits until every group with a replica here has a leader,
-/// within bounds.
+/// The groups that this node leads, in the order of their ids. Waits until every group with a replica here has a
+/// leader, within bounds.
 async fn led_groups(shared: &Shared, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
     let replication = &shared.replication;
     let mut led = Vec::new();

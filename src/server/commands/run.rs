@@ -46,7 +46,8 @@ fn inline_function(command: NodeCommand) -> Option<fn(&Args<'_>, &mut CommandCon
     })
 }
 
-/// [`run_barrier`] for a command outside a transaction. Only there are subscriptions confirmed by pushes, and is MONITOR allowed.
+/// [`run_barrier`] for a command outside a transaction. Only such a command may be MONITOR, or confirm subscriptions by
+/// pushes.
 pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     if let NodeCommand::Pubsub(which) = command {
         pubsub::run(which, Setting::TopLevel, args, context).await;

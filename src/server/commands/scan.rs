@@ -1,4 +1,5 @@
-//! SCAN and CLUSTERSCAN: their arguments, their cursor, and in cluster mode the scan of the groups that this node leads.
+//! SCAN and CLUSTERSCAN: their arguments, their cursor, and in cluster mode the scan of the groups that this node
+//! leads.
 //!
 //! A cursor holds a position, which is valid on every replica of every group (see `keyspace/scan.rs`):
 //!
@@ -12,9 +13,9 @@
 //! by now, or has given a slot away, keys would be missing, so the answer is an error. Groups that this node has taken
 //! over since are scanned from the cursor on.
 //!
-//! § With `--cluster-enabled no` a scan covers all groups, and its cursor may be taken to any node. The mark is then the
-//! cursor tag of the leader that chose the place, so that a leader that hashes differently starts the key slot again.
-//! CLUSTERSCAN is that scan in cluster mode.
+//! § With `--cluster-enabled no` a scan covers all groups, and its cursor may be taken to any node. The mark is then
+//! the cursor tag of the leader that chose the place, so that a leader that hashes differently starts the key slot
+//! again. CLUSTERSCAN is that scan in cluster mode.
 
 use std::sync::Arc;
 

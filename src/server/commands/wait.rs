@@ -2,7 +2,8 @@
 //!
 //! An acknowledged write is on a majority already, so these commands tell about the other replicas. They run after all
 //! earlier requests of the connection have been answered, so a log index that a group's leader chooses now covers the
-//! connection's writes to that group. A connection that has not written asks about all groups that the node answers for.
+//! connection's writes to that group. A connection that has not written asks about all groups that the node answers
+//! for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,7 +180,8 @@ impl Watched {
     }
 }
 
-/// A majority of the voters, less the leader. It is rounded down for an even number, such as a joint membership may have.
+/// A majority of the voters, less the leader. It is rounded down for an even number, such as a joint membership may
+/// have.
 fn count_implied_by_quorum(status: &MembershipStatus) -> i64 {
     i64::try_from(status.voters.len().saturating_sub(1) / 2).expect("few replicas")
 }

@@ -40,7 +40,8 @@ pub fn encode_requests(series: &Series) -> (Call, CallWriter) {
     (call, CallWriter::of(series.all().flat_map(Request::commands).map(|command| command.args.args())))
 }
 
-/// Takes `watched` if the first request needs it. `None` if the call is damaged, or names a command that is unknown here.
+/// Takes `watched` if the first request needs it. `None` if the call is damaged, or names a command that is unknown
+/// here.
 pub fn decode_requests(
     outlines: &Bytes,
     data: &[u8],

@@ -1,7 +1,8 @@
 //! PUBLISH and SPUBLISH inside a transaction or script.
 //!
-//! § A message goes out only after the request's writes have been committed, and not at all if the request is discarded.
-//! The leader publishes it when it applies the entry, so messages leave in the order of the writes that they announce.
+//! § A message goes out only after the request's writes have been committed, and not at all if the request is
+//! discarded. The leader publishes it when it applies the entry, so messages leave in the order of the writes that they
+//! announce.
 
 use std::ops::RangeFrom;
 use std::sync::Arc;

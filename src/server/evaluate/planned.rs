@@ -1,8 +1,9 @@
 //! Transactions that need no evaluation. Hot path.
 //!
-//! A transaction of writes with short replies, and without WATCH, logs the same ops whatever the data is. So its ops are
-//! proposed as they are, and its replies are built when they are applied, like those of a pipeline. If anything stands
-//! in the way, such as a syntax error or a lack of memory, it is evaluated after all, which finds the right error.
+//! A transaction of writes with short replies, and without WATCH, logs the same ops whatever the data is. So its ops
+//! are proposed as they are, and its replies are built when they are applied, like those of a pipeline. If anything
+//! stands in the way, such as a syntax error or a lack of memory, it is evaluated after all, which finds the right
+//! error.
 //!
 //! The same goes for such writes beside the transactions. If any request of a series needs an evaluation, all are
 //! evaluated, so that they share one entry.
@@ -25,8 +26,8 @@ use crate::server::state::Shared;
 /// Of one connection's transactions in one entry. The proposer plans them on its worker.
 const BYTES_MAX: usize = 128 << 10;
 
-/// Proposes the first requests if the series needs no evaluation, and is `NotDone` if it does. Sets `logged` if an entry
-/// has answered.
+/// Proposes the first requests if the series needs no evaluation, and returns `NotDone` if it needs one. Sets `logged`
+/// if an entry has answered.
 pub async fn propose_planned(
     group: &Arc<Group>,
     series: &Arc<Series>,

@@ -106,8 +106,8 @@ pub fn answer_all(series: &Series, caller: &Caller, group: &Group, evaluation: &
     answers
 }
 
-/// Answers a request that names no key, or returns the key slot that it has turned out to need. `Err(None)` if the node has
-/// no room for its reply.
+/// Answers a request that names no key, or returns the key slot that it has turned out to need. `Err(None)` if the node
+/// has no room for its reply.
 pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer, Option<KeySlot>> {
     answer(request, caller, None)
 }

@@ -164,7 +164,8 @@ impl Exchange {
         }
     }
 
-    /// Waits for the call's only response. One that never comes counts as `NotDone` for a read, and `Unknown` for a write.
+    /// Waits for the call's only response. A response that never comes counts as `NotDone` for a read, and `Unknown`
+    /// for a write.
     pub async fn complete(
         mut self,
         subjects: impl Iterator<Item = Subject> + Clone,

@@ -33,8 +33,8 @@ impl Incoming {
 
     /// The next bytes, `bytes_max` at most. `None` if the leader has gone, or has evicted the client.
     ///
-    /// Large pieces save round trips, but a client that stops reading keeps its last piece. So they are pulled only while
-    /// the node holds little for its clients, or once this client has read much.
+    /// Large pieces save round trips, but a client that stops reading keeps its last piece. So they are pulled only
+    /// while the node holds little for its clients, or once this client has read much.
     pub async fn take(&mut self, bytes_max: usize, channel: &mut Channel, account: &Account) -> Option<Bytes> {
         let budget = account.budget();
         let spare_bytes = (budget.bytes_max() / 16).saturating_sub(budget.bytes());

@@ -1,7 +1,7 @@
 //! Finds out what has become of a forwarded write whose response was lost. `raft/outcomes/` has the replicas' side.
 //!
-//! The origin asks the leader of the group that the call was meant for, even if the call's slots have moved since. If that
-//! leader cannot tell, the group's other replicas are asked. Asking changes no key, so it can be repeated freely.
+//! The origin asks the leader of the group that the call was meant for, even if the call's slots have moved since. If
+//! that leader cannot tell, the group's other replicas are asked. Asking changes no key, so it can be repeated freely.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,11 +8,11 @@
 //! [`CallHead`]. The leader sends responses, whose data is replies in RESP and whose trailer is a [`Response`] and a
 //! `FeedMark`.
 //!
-//! From protocol 8 on, a response may announce more bytes than it holds. The origin then asks for them with [`Pull`], and
-//! each piece comes as a bare message, without a trailer.
+//! From protocol 8 on, a response may announce more bytes than it holds. The origin then asks for them with [`Pull`],
+//! and each piece comes as a bare message, without a trailer.
 //!
-//! Also from protocol 8 on, a trailer may be followed by an *extension*, which counts towards its length: the [`Terms`] of
-//! a call, or the leader's present `Floor` in the response to a call with a ticket.
+//! Also from protocol 8 on, a trailer may be followed by an *extension*, which counts towards its length: the [`Terms`]
+//! of a call, or the leader's present `Floor` in the response to a call with a ticket.
 
 use std::net::SocketAddr;
 
@@ -129,8 +129,8 @@ pub enum Response {
     Batch { ends: Vec<u32>, remainder: Remainder, written: Written },
     /// The data holds the answers to the first requests (`server/evaluate/forwarded.rs`). The others have not run.
     Evaluated { written: Written },
-    /// A blocking command has found nothing and waits; a second response follows. The data is the command as it is to be
-    /// tried elsewhere.
+    /// A blocking command has found nothing and waits; a second response follows. The data is the command as it is to
+    /// be tried elsewhere.
     Waiting { timeout_ms: u64 },
     /// A blocking command has stopped waiting, and has taken nothing. The data is its reply for a timeout.
     FoundNothing,

@@ -1,4 +1,5 @@
-//! The leader's end of a long response: replies that it keeps until the origin pulls them. `incoming.rs` is the other end.
+//! The leader's end of a long response: replies that it keeps until the origin pulls them. `incoming.rs` is the other
+//! end.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -77,8 +78,8 @@ impl Outgoing {
         Some(())
     }
 
-    /// § A node that stops gets no more pulls. It sends the rest unasked, as far as its budget allows, so that a planned
-    /// restart cuts no reply short. If the origin has gone instead, the first byte is refused.
+    /// § A node that stops gets no more pulls. It sends the rest unasked, as far as its budget allows, so that a
+    /// planned restart cuts no reply short. If the origin has gone instead, the first byte is refused.
     async fn flush(mut self, channel: &Channel, account: &Account) -> Option<()> {
         (channel.sender().send(self.next_piece(1)) && account.try_admit(self.bytes)).then_some(())?;
         let rest = crate::raft::blocking(move || self.next_piece(usize::MAX)).await.ok()?;

@@ -36,8 +36,8 @@ impl Session {
         *was_redirected = *was_redirected && !is_pipeline_over();
     }
 
-    /// § Not behind a redirect. A client with an old slot map sends the write again later, and a read that was pipelined
-    /// behind the write must not overtake it.
+    /// § False after a redirect. A client with an old slot map sends the write again later, and a read that was
+    /// pipelined behind the write must not overtake it.
     #[inline]
     fn is_offered_followers(&self, shared: &Shared) -> bool {
         shared.config.cluster_list_replicas && !self.was_redirected.load(Ordering::Relaxed)

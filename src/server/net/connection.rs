@@ -1,8 +1,9 @@
 //! One client's connection: read, decode, answer one pipeline, write. Hot path.
 //!
-//! One task per connection, which owns all of this; others reach it through `server/state/clients.rs`. What a client can make it hold is
-//! bounded: the read buffer by `client-query-buffer-limit`, and grown as bytes arrive or have arrived before, never by an announced length alone;
-//! replies by `server/client/output.rs`; requests per pipeline by `REQUEST_COUNT_MAX`; all clients together by
+//! Each connection has one task, which owns all its state. Other tasks reach it through `server/state/clients.rs`. The
+//! memory that a client can make it hold is bounded. The read buffer is limited by `client-query-buffer-limit`, and
+//! grows with the bytes that arrive or have arrived before, never by an announced length alone. Replies are limited by
+//! `server/client/output.rs`, the requests per pipeline by `REQUEST_COUNT_MAX`, and all clients together by
 //! `server/state/budget/`.
 //!
 //! § A client that has not authenticated can hold one request of 20 KiB (`protocol/limits.rs`) and
@@ -44,9 +45,10 @@ const UNREAD_BYTES_MAX_UNAUTHENTICATED: usize = 4 << 10;
 const KEPT_BYTES_MAX: usize = 64 << 10;
 /// Beyond this, doubling costs little.
 const BROUGHT_BYTES_MAX: usize = 8 << 20;
-/// § A connection that a stopping node closes must have been silent for so long: a client never learns what became of a request that is on
-/// its way then. Clients with a slot map notice by their next requests that this node leads nothing any more, and leave by
-/// themselves; one that was not told in time fails at the closed port (redis-rs's synchronous one does not ask for a new map there).
+/// § A stopping node closes a connection only after it has been silent for this long, because a client never learns the
+/// outcome of a request that is in transit at the close. Clients with a slot map learn from their next requests that
+/// this node leads nothing, and leave by themselves. A client that was not told in time fails at the closed port (the
+/// synchronous client of redis-rs does not fetch a new map then).
 const QUIET: Duration = Duration::from_secs(1);
 /// For what has already arrived at a connection that is closed in spite of its client.
 const LAST_LOOK: Duration = Duration::from_millis(5);
@@ -267,8 +269,8 @@ impl Connection<'_> {
         }
     }
 
-    /// Reads what has arrived behind a large request, so that a pipeline of such requests shares its log entries. Returns
-    /// how many bytes that was. An error or the end of the stream shows again at the next read.
+    /// Reads what has arrived behind a large request, so that a pipeline of such requests shares its log entries.
+    /// Returns how many bytes that was. An error or the end of the stream shows again at the next read.
     fn gather(&mut self) -> usize {
         let (before, awaited) = (self.buffer.len(), self.reader.wanted());
         if !(GATHERED_REQUEST_BYTES_MIN..=before).contains(&awaited)
@@ -380,7 +382,8 @@ impl Connection<'_> {
         next_read_bytes(self.reader.wanted(), self.buffer.len(), self.brought).max(self.read_bytes)
     }
 
-    /// § What is unread when a socket is closed makes the kernel reset it, and replies on their way may be lost with it.
+    /// § Answers the requests that have already arrived. Closing a socket with unread data makes the kernel reset it,
+    /// which can lose replies in transit.
     async fn answer_arrived(&mut self) -> io::Result<Flow> {
         let wanted = self.next_read_bytes();
         let arrived = fill(&mut self.input, &mut self.buffer, wanted);
@@ -419,8 +422,8 @@ impl Connection<'_> {
             bytes: &self.buffer,
             batch: &mut self.batch,
         };
-        // The pipeline first: one that never waits does not even look whether it was killed. Dropping it abandons replies, and of the ops only those
-        // that are not proposed yet.
+        // Poll the pipeline first, so that a pipeline that never waits skips the check for a kill. Dropping the
+        // pipeline abandons its replies, but only those ops that are not proposed yet.
         tokio::select! {
             biased;
             flow = pipeline.run() => flow,
@@ -502,10 +505,11 @@ impl Connection<'_> {
     }
 }
 
-/// How much to read towards a buffer of `announced` bytes, of which `arrived` are there.
+/// How much to read towards a buffer of `announced` bytes, of which `arrived` are present.
 ///
-/// § Memory follows what has arrived: a large word at most doubles the buffer each time, whatever length it announced; to begin with it may get as much as
-/// the connection has brought before, within bounds.
+/// § Memory grows with the bytes that have arrived. A large word at most doubles the buffer at each read, whatever
+/// length it announced. Its first read may be as large as what the connection has sent before (`brought`), within
+/// bounds.
 fn next_read_bytes(announced: usize, arrived: usize, brought: usize) -> usize {
     announced.saturating_sub(arrived).min(arrived.max(brought.min(BROUGHT_BYTES_MAX)))
 }
@@ -523,8 +527,8 @@ async fn notified(notifications: &mut Option<broadcast::Receiver<Bytes>>) -> Byt
     std::future::pending().await
 }
 
-/// Reads what has arrived. The buffer is empty-handed until there is something to read, so that idle connections that were
-/// trimmed stay small. Cancel-safe.
+/// Reads what has arrived. The buffer is not allocated until there is something to read, so that idle connections that
+/// were trimmed stay small. Cancel-safe.
 async fn fill(input: &mut Input<'_>, buffer: &mut BytesMut, wanted: usize) -> io::Result<usize> {
     if buffer.capacity() == 0 {
         input.readable().await?;

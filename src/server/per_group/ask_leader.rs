@@ -43,8 +43,8 @@ pub async fn ask_leader(
     }
 }
 
-/// The answer to a write whose note holds the covered slots. The answer to a flush has no value, and the decoder ignores
-/// the reply that stands in its place.
+/// The answer to a write whose note holds the covered slots. The answer to a flush has no value, and the decoder
+/// ignores the reply that stands in its place.
 fn recovered_answer(CallOutcome { note, replies, is_complete, .. }: CallOutcome) -> Attempt<BytesMut> {
     match postcard::from_bytes(&note).ok().filter(|_| is_complete) {
         None => Attempt::Unknown,

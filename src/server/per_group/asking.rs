@@ -91,8 +91,8 @@ impl Lane {
         borrowed
     }
 
-    /// § A channel that was opened to another node, because a leader has changed, is closed. The session may have one to
-    /// that node already, and its watches depend on that one.
+    /// § A channel that was opened to another node, because a leader has changed, is closed. The session may have one
+    /// to that node already, and its watches depend on that one.
     fn give_back(self, borrowed: Session, session: &mut Session) {
         session.channels.extend(borrowed.channels.into_iter().filter(|(node, _)| self == Self::Node(*node)));
         for (group, entry) in borrowed.written {

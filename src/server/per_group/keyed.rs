@@ -1,6 +1,7 @@
 //! One group's part of MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
 //!
-//! The part is the same command with only this group's keys. It runs as one joint op or one joint read, so it is atomic.
+//! The part is the same command with only this group's keys. It runs as one joint op or one joint read, so it is
+//! atomic.
 
 use std::sync::atomic::Ordering;
 
@@ -169,7 +170,8 @@ async fn read(
         }
         (Some(ReadOutcome::Compute(_)), _) => unreachable!("no command that is split computes"),
         (Some(ReadOutcome::Due), _) if group.refuses_expiry() => return Err(WireError::DiskFull.into()),
-        // § The clock alone expires no key. The log deletes the keys that are due, and the read is answered behind that.
+        // § The clock alone expires no key. The log deletes the keys that are due, and the read is answered after the
+        // deletion.
         (Some(ReadOutcome::Due), _) => {
             for key in command::keys_of(target.row, args) {
                 let body = |writer: &mut OpWriter<'_>| command::plan_expire_due([key], writer);

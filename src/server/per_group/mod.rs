@@ -1,8 +1,8 @@
 //! Commands over several groups or over all keys, group by group.
 //!
 //! With `--cluster-enabled no`, the client's node sends a [`Question`] to each group's leader (`ask_leader`, `asking`,
-//! `gather`), where `answer` runs it. `server/commands/across/` merges the answers. In cluster mode the commands use the
-//! reads of this folder directly.
+//! `gather`), where `answer` runs it. `server/commands/across/` merges the answers. In cluster mode the commands use
+//! the reads of this folder directly.
 
 mod answer;
 mod ask_leader;

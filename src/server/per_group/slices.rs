@@ -1,7 +1,7 @@
 //! Slices: the runs of keys that SCAN and KEYS are made of.
 //!
-//! A position is a `ScanCursor` of the keyspace: a key slot, and a hash within it. All groups are scanned side by side in
-//! the order of key slots, so one position serves them all.
+//! A position is a `ScanCursor` of the keyspace: a key slot, and a hash within it. All groups are scanned side by side
+//! in the order of key slots, so one position serves them all.
 
 use std::sync::Arc;
 
@@ -137,8 +137,8 @@ pub fn read_part(
     Slice { keys, next: next.0 }
 }
 
-/// Joins slices that begin at the same position and share no key slot. The result ends where the shortest one ends. Keys
-/// behind that position are dropped, because the next slice finds them again.
+/// Joins slices that begin at the same position and share no key slot. The result ends where the shortest one ends.
+/// Keys behind that position are dropped, because the next slice finds them again.
 pub fn merge(parts: Vec<Slice>) -> Slice {
     let end = |next: u64| if next == 0 { u64::MAX } else { next };
     let first = parts.iter().map(|part| end(part.next)).min().unwrap_or(u64::MAX);

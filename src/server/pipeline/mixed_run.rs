@@ -1,13 +1,13 @@
 //! A run: consecutive scripts and transactions of a pipeline, and the plain commands among them. Hot path.
 //!
 //! A client library that shares one connection mixes all of these freely. They are evaluated together
-//! (`server/evaluate/`), so the run takes one commit in each group. It stands between two request batches, and ends at a
-//! barrier, a blocking command or a command that is split among groups.
+//! (`server/evaluate/`), so the run takes one commit in each group. It stands between two request batches, and ends at
+//! a barrier, a blocking command or a command that is split among groups.
 //!
 //! * § A plain command stays a plain command. It has its own permission check, reply and error, and its failure does
 //!   not affect its neighbours.
-//! * § Replies are sent in order. A command without keys, such as PUBLISH, runs on this node when its turn comes, and so
-//!   after everything ahead of it has committed in all groups.
+//! * § Replies are sent in order. A command without keys, such as PUBLISH, runs on this node when its turn comes, and
+//!   so after everything ahead of it has committed in all groups.
 
 use std::collections::VecDeque;
 use std::io;

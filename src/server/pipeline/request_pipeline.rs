@@ -1,7 +1,7 @@
 //! One pipeline: all requests that a read of the socket completed, answered in order. Hot path.
 //!
-//! § While a pipeline is unanswered its connection parses nothing further. So a later command can never overtake one that waits
-//! for a commit or for a leader, whichever packet it came in, and replies leave strictly in order.
+//! § While a pipeline is unanswered its connection parses nothing further. So a later command can never overtake one
+//! that waits for a commit or for a leader, whichever packet it came in, and replies leave strictly in order.
 //!
 //! A pipeline runs in batches. A command that looks at the node as a whole (SCAN, INFO, CLIENT PAUSE) is a *barrier*
 //! between two batches: everything before it is complete when it runs.
@@ -137,8 +137,8 @@ impl Pipeline<'_, '_> {
 
     /// Takes requests into the batch until one cannot be part of it. Returns how many were taken.
     ///
-    /// § All of it by the same routes: of two commands for a slot that moves from one group of this node to another, the later must not go to the
-    /// new group while the earlier is refused by the old one.
+    /// § All requests are routed by the same version of the routes. Otherwise, when a slot moves between two groups of
+    /// this node, a later command could go to the new group while the old group refuses an earlier command.
     fn collect(&mut self, from: usize) -> (Stop, usize) {
         loop {
             let version = self.shared.replication.version();
@@ -463,8 +463,8 @@ impl Pipeline<'_, '_> {
         Ok(Flow::Continue)
     }
 
-    /// Runs a command that may wait, and returns where its reply begins. WAIT may wait for ever, so it lets pushes pass and
-    /// ends when its client hangs up.
+    /// Runs a command that may wait, and returns where its reply begins. WAIT may wait for ever, so it lets pushes pass
+    /// and ends when its client hangs up.
     async fn run_watched(&mut self, args: &Args<'_>, command: NodeCommand) -> (Flow, usize) {
         let (shared, session) = (self.shared, &mut *self.session);
         if command == NodeCommand::Sync {

@@ -6,7 +6,8 @@
 //! * § All calls of a round are formed by the same routes, so the requests for one key are in one call and keep their
 //!   order.
 //! * § A leader publishes the messages of a script or transaction when it applies the writes. So a request may publish
-//!   only if nothing ahead of it is still to be done outside its own call. Any other that tries is left for a later round.
+//!   only if nothing ahead of it is still to be done outside its own call. Any other that tries is left for a later
+//!   round.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,8 +36,8 @@ pub(super) struct Rounds<'a> {
     shared: &'a Arc<Shared>,
     retry: Retry<'a>,
     has_several_calls: bool,
-    /// A request may have been left over because it published too early. Those that might do so now wait for their turn,
-    /// instead of being evaluated in vain.
+    /// A request may have been left over because it published too early. Requests that might publish now wait for their
+    /// turn, instead of being evaluated in vain.
     is_publishing: bool,
 }
 
@@ -150,7 +151,8 @@ impl<'a> Rounds<'a> {
             // With one group, whichever keys a script without declared keys may use are in that group.
             let beside = calls.first().filter(|_| has_single_group).map(|call| call.series.requests[0].1);
             let Some(key_slot) = key_slot.or(beside) else { break };
-            // § Only a node's oldest channel reaches the remote session that holds the watches, and the first call gets it.
+            // § Only a node's oldest channel reaches the remote session that holds the watches, and the first call gets
+            // it.
             if (request.watched().is_some() && !calls.is_empty()) || (*is_joint && !has_single_group) {
                 break;
             }

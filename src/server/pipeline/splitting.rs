@@ -1,7 +1,7 @@
 //! Commands that are split among several groups, with `--cluster-enabled no`. `server/commands/across/` does the work.
 //!
-//! Such a command stands between two request batches, so its parts can neither overtake earlier requests nor be overtaken.
-//! While the cluster has one group it is an ordinary joint op instead.
+//! Such a command stands between two request batches, so its parts can neither overtake earlier requests nor be
+//! overtaken. While the cluster has one group it is an ordinary joint op instead.
 
 use std::time::Duration;
 

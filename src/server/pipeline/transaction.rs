@@ -99,7 +99,8 @@ impl Pipeline<'_, '_> {
         if row.has(Flag::NoMulti) {
             return Err(TransactionError::NotAllowed.into());
         }
-        // § A transaction is forwarded whole, and a leader of an earlier release cannot decode the commands of later ones.
+        // § A transaction is forwarded whole, and a leader of an earlier release cannot decode the commands of later
+        // ones.
         if let needed @ 3.. = row.docs.level()
             && let current = self.shared.replication.topology().level()
             && current < needed

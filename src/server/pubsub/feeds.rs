@@ -21,8 +21,8 @@ use crate::server::state::{
 
 /// How often an idle feed between two proxies gets an update. There is one for each pair, and servers carry them all.
 const RELAYED_INTERVAL_US: u64 = 450_000;
-/// While echoes are late, the interval grows up to this, so that overloaded servers can catch up. The peer keeps a silent
-/// feed for longer.
+/// While echoes are late, the interval grows up to this, so that overloaded servers can catch up. The peer keeps a
+/// silent feed for longer.
 const RELAYED_INTERVAL_US_MAX: u64 = 4_000_000;
 
 pub struct Feeds {

@@ -1,7 +1,7 @@
 //! Which nodes serve a shard channel: those with a replica of the group that owns the channel's slot.
 //!
-//! Clients are sent to the group's leader, as for a key. Messages go to all replicas, so a subscription survives a change of
-//! leader. It ends with `sunsubscribe` once this node has no replica of the slot.
+//! Clients are sent to the group's leader, as for a key. Messages go to all replicas, so a subscription survives a
+//! change of leader. It ends with `sunsubscribe` once this node has no replica of the slot.
 //!
 //! In plain mode every node serves every shard channel.
 

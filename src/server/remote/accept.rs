@@ -15,8 +15,8 @@ const STEP_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Serves the clients of other nodes, on `runtimes` in turn, until `stop`.
 ///
-/// § At the end every call that a reachable origin has sent gets its response before the links close. Otherwise a planned
-/// restart would leave writes with an unknown outcome.
+/// § At the end every call that a reachable origin has sent gets its response before the links close. Otherwise a
+/// planned restart would leave writes with an unknown outcome.
 pub async fn serve_peers(shared: Arc<Shared>, runtimes: Vec<Handle>, stop: impl Future<Output = ()>) {
     let (replication, mut sessions, mut runtimes) = (&shared.replication, JoinSet::new(), runtimes.iter().cycle());
     let mut start = |channel, sessions: &mut JoinSet<()>| {

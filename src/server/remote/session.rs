@@ -1,7 +1,7 @@
 //! One remote session: it answers the calls that an origin sends for one of its clients. Hot path.
 //!
-//! The session holds what must live at the leader, which is the client's watches and its place among the waiters. It ends
-//! with its channel. § It never waits for a route and never forwards: what this node does not lead is `NotDone`.
+//! The session holds what must live at the leader, which is the client's watches and its place among the waiters. It
+//! ends with its channel. § It never waits for a route and never forwards: what this node does not lead is `NotDone`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -24,7 +24,8 @@ use crate::server::state::{Shared, Signal};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Election timeouts for which a node must be cut off before its Sentinel port stops answering.
 const SILENT_AFTER_TIMEOUTS: u32 = 2;
-/// The same before its data connections are closed. This comes later, to include the last clients that it sent to itself.
+/// Election timeouts for which a node must be cut off before its data connections are closed. This comes after
+/// `SILENT_AFTER_TIMEOUTS`, to include the last clients that the node sent to itself.
 const CLOSE_AFTER_TIMEOUTS: u32 = 3;
 
 /// A proxy always names itself and lists no other Sentinel, or its clients would drift to servers that can fail.

@@ -212,8 +212,8 @@ impl Client {
 
     /// Posts a push, from any thread. A RESP2 client ignores it unless it is a subscriber.
     ///
-    /// § The push leaves ahead of the replies to request batches that begin later, and behind the replies of the batch that
-    /// is running. Only a blocking command, WAIT or a paused command lets it pass.
+    /// § The push leaves ahead of the replies to request batches that begin later, and behind the replies of the batch
+    /// that is running. Only a blocking command, WAIT or a paused command lets it pass.
     pub fn push<F: Fn(&mut Reply)>(&self, push: &mut Push<F>) {
         self.post(push, || if self.is_subscriber() { Audience::Listener } else { Audience::Other });
     }

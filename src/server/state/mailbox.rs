@@ -1,11 +1,11 @@
 //! Pushes that wait for one connection: messages, invalidations and MONITOR lines. Hot path.
 //!
 //! Any thread may add a push. Only the connection's own task takes pushes out, and only between two replies
-//! (`server/client/output.rs`). The task is woken when the mailbox stops being empty, so pushes that arrive before it runs
-//! share one wake-up and one write.
+//! (`server/client/output.rs`). The task is woken when the mailbox stops being empty, so pushes that arrive before it
+//! runs share one wake-up and one write.
 //!
-//! § No push is dropped silently for lack of room. A mailbox that passes its limit closes the connection, which tells the
-//! client that it has missed something.
+//! § No push is dropped silently for lack of room. A mailbox that passes its limit closes the connection, which tells
+//! the client that it has missed something.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -126,8 +126,8 @@ impl Mailbox {
         self.queue.lock().has_overflowed
     }
 
-    /// `unsent_bytes` is what the connection has taken or answered but could not write yet. `audience` is asked under the
-    /// lock, so that no push gets in after a client has stopped listening and emptied its mailbox.
+    /// `unsent_bytes` is what the connection has taken or answered but could not write yet. `audience` is asked under
+    /// the lock, so that no push gets in after a client has stopped listening and emptied its mailbox.
     pub fn post<F: Fn(&mut Reply)>(
         &self,
         push: &mut Push<F>,
@@ -169,7 +169,8 @@ impl Mailbox {
         }
     }
 
-    /// Like `take`, but a push of more than `bytes_max` is returned instead of being copied. It follows those in `reply`.
+    /// Like `take`, but a push of more than `bytes_max` is returned instead of being copied. It follows those in
+    /// `reply`.
     pub(crate) fn take_until_large(&self, reply: &mut Reply, bytes_max: usize) -> Option<Bytes> {
         // Pushes that arrive meanwhile are left for the next call, or a fast publisher could keep this one going.
         let mut wanted = self.bytes().min(bytes_max);

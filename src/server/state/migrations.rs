@@ -1,8 +1,9 @@
-//! Moves of slots that clients asked this node for by CLUSTER MIGRATESLOTS or CLUSTER MIGRATION IMPORT, each request a job that they can ask about.
+//! !Jobs: the slot moves that clients have asked this node for with CLUSTER MIGRATESLOTS or CLUSTER MIGRATION IMPORT.
+//! Each request is one job, whose status clients can query.
 //!
-//! A job is looked at when somebody asks: what became of it is read off the topology. As in Valkey and Redis, jobs are kept in memory only,
-//! and the oldest that are over go first. The moves themselves are the meta group's, and go on without their job: a node at either end that finds some under
-//! way, as after a restart, makes a job of them.
+//! A job's status is read from the topology when a client asks. As in Valkey and Redis, jobs are kept only in memory,
+//! and the oldest finished jobs are dropped first. The moves themselves belong to the meta group and continue without
+//! their job. A node at either end that finds moves without a job, as after a restart, creates a job for them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Bounds on requests that wait for a group's leader or a slot's move: how many bytes wait on this node, and how long the worst waited.
+//! Bounds on requests that wait for a group's leader or a slot's move: how many bytes wait on this node, and the
+//! longest wait so far.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -57,10 +58,11 @@ impl Parking {
 }
 
 impl Parked<'_> {
-    /// When it gets CLUSTERDOWN for being beyond the bound; `None` if it is within.
+    /// When this request gets CLUSTERDOWN for exceeding the bound, or `None` if it is within the bound.
     ///
-    /// § Not at once: a move or a hand-over is at most a pause, however much is written meanwhile. But at once when all have waited for half of their
-    /// `wait_max`: in an outage, or behind a move that is stuck, what clients send again and again must not pile up.
+    /// § The request is not refused at once, because a move or a hand-over must be only a pause, however much is
+    /// written meanwhile. It is refused at once when all parked requests have waited for half of `wait_max`: in an
+    /// outage or behind a stuck move, clients' retries must not pile up.
     pub fn shed_at(&self, wait_max: Duration) -> Option<Instant> {
         self.is_excess.then(|| *self.parking.stalled.lock() + wait_max / 2)
     }

@@ -184,8 +184,8 @@ impl Shared {
         self.replication.topology().groups().len() == 1
     }
 
-    /// Whether a command without keys that adds `bytes` gets OOM. A plain node answers for the whole cluster, so there the
-    /// groups that it follows count too.
+    /// Whether a command without keys that adds `bytes` gets OOM. A plain node answers for the whole cluster, so there
+    /// the groups that it follows count too.
     pub fn lacks_memory(&self, bytes: u64) -> bool {
         let counts = |group: &Group| group.leads() || !self.config.cluster_enabled;
         self.replication.groups().iter().any(|group| counts(group) && group.lacks_memory(|| Some(bytes)))
@@ -199,7 +199,8 @@ impl Shared {
             .or_else(|| client_ids::node_of(id, own, &self.replication.newest_topology()))
     }
 
-    /// The error for a request that needs a single group. A client that knows nothing of clusters is told how to get one.
+    /// The error for a request that needs a single group. A client that knows nothing of clusters is told how to get
+    /// one.
     #[cold]
     pub fn advise(&self, error: WireError) -> WireError {
         if self.config.cluster_enabled { error } else { WireError::SeveralGroups(error.into()) }

@@ -1,7 +1,8 @@
-//! What `CLUSTER SETSLOT n MIGRATING id` announced on this node: `redis-cli --cluster reshard` says so before it asks for a slot's keys, to migrate them one
-//! by one. Here the slot moves as a whole when `SETSLOT n NODE id` comes, so of an announced slot it is told that there are no keys.
+//! !The moves that `CLUSTER SETSLOT n MIGRATING id` has announced on this node. `redis-cli --cluster reshard` sends
+//! that command before it asks for a slot's keys to migrate them one by one. Here the slot moves as a whole at
+//! `SETSLOT n NODE id`, so the tool is told that an announced slot has no keys.
 //!
-//! Nothing is decided by an intent and nothing but that answer hangs on it, so it is kept in memory, and on the node that was told alone.
+//! An intent affects nothing but that answer, so it is kept only in memory, and only on the node that received it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::slot::KeySlot;
 /// The tool asks for the keys at once. One that ended meanwhile must not hide them for long.
 const INTENT_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Which of the slot's stays in this node's groups the intent is about: once the slot has moved, it says nothing any more, also if the slot comes back.
+/// The stay of a slot in one of this node's groups that an intent refers to. Once the slot has moved, the intent is
+/// void, even if the slot comes back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stay {
     pub group: GroupId,

@@ -3,8 +3,8 @@
 //! Messages for other nodes and the routing of shard channels are in `server/pubsub/`. The counts that clients ask for
 //! include the subscribers of peers in plain mode (`feeds/`).
 //!
-//! § Messages are posted under the registry's read lock, and confirmations under its write lock. So a client gets no message
-//! before `subscribe` or after `unsubscribe`, where a RESP2 client would take the message for a reply.
+//! § Messages are posted under the registry's read lock, and confirmations under its write lock. So a client gets no
+//! message before `subscribe` or after `unsubscribe`, where a RESP2 client would take the message for a reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -233,7 +233,8 @@ impl Subscriptions {
         Ok(names)
     }
 
-    /// Passes on this node's counts that have changed, for as long as `take` returns true. False if it has stopped early.
+    /// Passes on this node's counts that have changed, for as long as `take` returns true. False if `take` stopped it
+    /// early.
     pub fn take_changed_counts(&self, mut take: impl FnMut(SubscriptionKind, &[u8], usize) -> bool) -> bool {
         if self.registry.read().changed.iter().all(BTreeSet::is_empty) {
             return true;

@@ -186,7 +186,8 @@ impl Tracker {
         redirected.for_each(|tracking| tracking.send(&mut push, parameters));
     }
 
-    /// Tells the clients that redirect to this client of the peer, or without a `target` to any, that it is out of reach.
+    /// Tells the clients that redirect to the peer's client `target` that it is unreachable. Without a `target`, this
+    /// applies to all of the peer's clients.
     pub fn break_redirects(&self, node: NodeId, target: Option<u64>) {
         let state = self.state.lock();
         for tracking in state.clients.values() {
@@ -356,7 +357,8 @@ impl Tracking {
     }
 }
 
-/// Who has caused an event of `author`'s op. An op may come across a key that has expired, but has not deleted that key.
+/// The client that caused an event of `author`'s op. An expiry has no author, since the op only came across the expired
+/// key.
 pub fn author_of(event: Event, author: Option<u64>) -> Option<u64> {
     author.filter(|_| !matches!(event, Event::Expired | Event::Hexpired))
 }

@@ -1,4 +1,5 @@
-//! Latency events (LATENCY LATEST, HISTORY, RESET): the last 160 spikes of each kind, as Redis's latency monitor keeps them.
+//! Latency events (LATENCY LATEST, HISTORY, RESET): the last 160 spikes of each kind, as Redis's latency monitor keeps
+//! them.
 
 use std::collections::{BTreeMap, VecDeque};
 

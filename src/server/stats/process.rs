@@ -1,6 +1,7 @@
-//! What the kernel says about this process: memory and CPU time, for INFO and MEMORY. Linux's /proc; zeros where it is silent.
+//! What the kernel says about this process: memory and CPU time, for INFO and MEMORY. The figures come from Linux's
+//! /proc, and missing figures are zero.
 //!
-//! Reads a few hundred bytes that the kernel makes up on the spot; no disk is touched.
+//! Reads a few hundred bytes that the kernel generates on demand; no disk is touched.
 
 use crate::platform::proc_text as text;
 

@@ -1,4 +1,5 @@
-//! How much a node does per second now (INFO's `instantaneous_*`), and what its counters stood at when CONFIG RESETSTAT was sent.
+//! !A node's current rates per second (INFO's `instantaneous_*`), and the values of its counters at the last CONFIG
+//! RESETSTAT.
 
 use std::time::Duration;
 

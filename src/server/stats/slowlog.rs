@@ -1,7 +1,7 @@
 //! The slow log: the last commands that took long, newest first (SLOWLOG GET).
 //!
-//! The time counted is what this node spent on the command, not what its group took to commit it: as in Redis, waiting is not
-//! work. Arguments are cut as Redis cuts them, so the log's memory is bounded.
+//! The time counted is what this node spent on the command, not what its group took to commit it: as in Redis, waiting
+//! is not work. Arguments are cut as Redis cuts them, so the log's memory is bounded.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

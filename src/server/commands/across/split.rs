@@ -1,4 +1,5 @@
-//! MGET, MSET, DEL, UNLINK, EXISTS and TOUCH with keys in several groups: one part for each group, and one merged reply.
+//! MGET, MSET, DEL, UNLINK, EXISTS and TOUCH with keys in several groups: one part for each group, and one merged
+//! reply.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
-//! Finds the clients that CLIENT LIST, KILL and UNBLOCK mean: this node's, and with `--cluster-enabled no` those of every
-//! reachable node in that mode.
+//! Finds the clients that CLIENT LIST, KILL and UNBLOCK refer to: this node's clients, and with `--cluster-enabled no`
+//! those of every reachable node in that mode.
 
 use std::collections::BTreeSet;
 

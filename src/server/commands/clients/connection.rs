@@ -134,7 +134,8 @@ impl<'a> Hello<'a> {
     }
 }
 
-/// Fit to stand in a line of CLIENT LIST: no spaces, line ends or other special characters, and not longer than is kept.
+/// Whether `text` may appear in a line of CLIENT LIST: it has no spaces, line ends or other special characters, and is
+/// within the length limit.
 pub fn is_client_text(text: &[u8]) -> bool {
     text.len() <= CLIENT_TEXT_BYTES_MAX && text.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }

@@ -1,6 +1,7 @@
 //! The filters of CLIENT LIST and CLIENT KILL.
 //!
-//! Peers of every release evaluate a [`ClientFilter`]. This node tests all other conditions on the lines that they list.
+//! Peers of every release evaluate a [`ClientFilter`]. This node tests all other conditions on the lines that they
+//! list.
 
 use std::collections::{BTreeMap, BTreeSet};
 

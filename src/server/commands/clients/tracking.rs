@@ -38,7 +38,8 @@ pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resu
         session.stop_tracking(shared);
     } else if args[2].eq_ignore_ascii_case(b"on") {
         let options = TrackingOptions { redirect, ..request.added_to(shared.tracker.options(&session.client))? };
-        // § The peers report before the client starts. If a leader's reports begin later, the client drops all keys then.
+        // § The peers must be reporting changes before the client starts tracking. If a leader's reports begin later,
+        // the client drops all keys at that point.
         let _starting = shared.relay.start_tracker();
         shared.tell_peers().await;
         let TrackingOptions { mode, skips_own_writes, .. } = options;

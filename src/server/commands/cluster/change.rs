@@ -1,7 +1,9 @@
-//! CLUSTER's subcommands that change the cluster's nodes: Redis's own, where they mean something here, and what the `kvorum` program asks for.
+//! !The CLUSTER subcommands that change the cluster's nodes: those of Redis that have a meaning here, and those that
+//! the `kvorum` program uses.
 //!
-//! MEET takes a node in, FORGET has one leave after what it holds has moved to the others. Replicas, epochs and the configuration file
-//! look after themselves here, so what Redis offers for them is answered as a Redis in the same state would.
+//! MEET adds a node. FORGET removes a node after its data has moved to the others. Replicas, epochs and the
+//! configuration file are managed automatically, so Redis's commands for them get the answer of a Redis in the same
+//! state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +42,8 @@ pub async fn run(change: ClusterChange, args: &Args<'_>, context: &mut CommandCo
     Ok(())
 }
 
-/// `CLUSTER MEET host port [bus port]`: the other joins this node's cluster; or, if this node is alone and empty, this one joins the other's.
+/// `CLUSTER MEET host port [bus port]`: the named node joins this node's cluster. If this node is alone and empty, it
+/// joins the named node's cluster instead.
 async fn meet(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     if args.len() > 5 {
         return Err(WireError::subcommand_or_arity("CLUSTER", &args[1]));
@@ -102,8 +105,8 @@ async fn forget(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(),
     Ok(())
 }
 
-/// A node that is to leave, or is alone and empty, has nothing to be reset. That it is to leave others may know a moment before it does: redis-cli sends
-/// this right after they have answered CLUSTER FORGET.
+/// A node that is leaving, or is alone and empty, has nothing to reset. Other nodes may learn that this node is leaving
+/// a moment before it does, and redis-cli sends RESET right after they have answered CLUSTER FORGET.
 async fn check_reset(args: &Args<'_>, replication: &Replication) -> Result<(), WireError> {
     check_reset_words(args)?;
     let node = replication.node();
@@ -124,7 +127,8 @@ async fn check_reset(args: &Args<'_>, replication: &Replication) -> Result<(), W
     Err(if topology.nodes().len() == 1 { WireError::ResetWithKeys } else { WireError::ResetMember })
 }
 
-/// RESET is the last word of `redis-cli --cluster del-node`. A tool that is run next would find this node listed, and lose it half-way.
+/// Waits for this node to leave. RESET is the last command of `redis-cli --cluster del-node`, and a tool that ran next
+/// would otherwise find this node listed and lose it halfway.
 async fn wait_left(replication: &Replication) -> Result<(), WireError> {
     let (node, mut topologies) = (replication.node(), replication.newest_topologies());
     let stays = |now: &Topology| now.node(node).is_some() && now.draining(node).is_none();
@@ -161,7 +165,8 @@ fn check_config_epoch(args: &Args<'_>, replication: &Replication) -> Result<(), 
     })
 }
 
-/// What the `kvorum` program asks for; see `admin/operate.rs`. Answers as JSON, a node's id or OK. `None`: not a question of this file.
+/// Answers a request of the `kvorum` program (see `admin/operate.rs`) with JSON, a node's id or OK. `None` if this file
+/// does not handle the request.
 pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandContext<'_>) -> Option<()> {
     let replication = context.shared.replication.clone();
     let texts: Vec<&str> = words.iter().map(|word| std::str::from_utf8(word)).collect::<Result<_, _>>().ok()?;

@@ -1,8 +1,11 @@
-//! Valkey 9's CLUSTER MIGRATESLOTS and its kin, and Redis 8.4's CLUSTER MIGRATION: they start the same moves as CLUSTER SETSLOT, and return at once.
+//! Valkey 9's CLUSTER MIGRATESLOTS and related commands, and Redis 8.4's CLUSTER MIGRATION: they start the same moves
+//! as CLUSTER SETSLOT, and return at once.
 //!
-//! Slots move in blocks of sixteen: those of a block that were not named come along, and a job for them finds them there, or under way.
+//! Key slots move in blocks of sixteen. The key slots of a block that were not named move too, and a later job for them
+//! finds them moved or moving.
 //!
-//! Sources: <https://valkey.io/commands/cluster-migrateslots/>, <https://redis.io/docs/latest/commands/cluster-migration/>.
+//! Sources: <https://valkey.io/commands/cluster-migrateslots/>,
+//! <https://redis.io/docs/latest/commands/cluster-migration/>.
 
 use std::collections::{BTreeMap, BTreeSet};
 

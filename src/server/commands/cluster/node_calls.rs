@@ -1,7 +1,8 @@
 //! Answers the questions that other nodes ask at the client port (`raft/calls/`), and decides who may ask them.
 //!
-//! § A node that joins is handed all data and the cluster key. It must prove the key or the password. Without a password,
-//! protected mode admits only nodes on this host. A client that ACL restricts must not get around its rules by joining.
+//! § A node that joins is handed all data and the cluster key. It must prove the key or the password. Without a
+//! password, protected mode admits only nodes on this host. A client that ACL restricts must not get around its rules
+//! by joining.
 
 use std::sync::atomic::Ordering;
 

@@ -1,5 +1,5 @@
-//! Connections from other hosts while protected mode is on. Nodes find each other at the client port, so their calls are
-//! passed to `node_calls.rs`, which decides what they may ask. Everything else gets Redis's refusal.
+//! Connections from other hosts while protected mode is on. Nodes find each other at the client port, so their calls
+//! are passed to `node_calls.rs`, which decides what they may ask. Everything else gets Redis's refusal.
 
 use std::io;
 use std::sync::Arc;

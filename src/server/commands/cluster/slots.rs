@@ -1,11 +1,13 @@
-//! The commands by which Redis's tools give slots to nodes: CLUSTER SETSLOT moves one, with all its keys, at one instant.
+//! The commands by which Redis's tools give slots to nodes: CLUSTER SETSLOT moves one, with all its keys, at one
+//! instant.
 //!
-//! `redis-cli --cluster reshard` moves key slot by key slot: IMPORTING on the new node, MIGRATING on the old one, then it asks the old one for the slot's keys and
-//! migrates them until there are none, then NODE on all nodes, the new one first. Here the first two are taken as an intent, of which nothing is
-//! shown; of an announced slot the tool is told that it has no keys; and the first NODE moves the slot and returns when it has moved.
+//! `redis-cli --cluster reshard` moves one key slot at a time. It sends IMPORTING to the new node and MIGRATING to the
+//! old node, migrates the old node's keys until there are none, and then sends NODE to all nodes, the new node first.
+//! Here the first two commands only record an intent, which is not shown anywhere. The tool is told that an announced
+//! key slot has no keys. The first NODE moves the slot, and returns when it has moved.
 //!
-//! A slot is a block of 16 key slots: the fifteen others come along, and what a tool then says about them finds them there. A tool that has planned
-//! with the block's old place goes on as well: see `check_source`.
+//! A slot is a block of 16 key slots. The other fifteen move too, and the tool's later commands find them already
+//! moved. A tool whose plan assumes the block's old place can also continue; see `check_source`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,8 +101,8 @@ async fn set_slot(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(
     Ok(())
 }
 
-/// The group that the node leads and that gets the slot. A tool is told before it begins that there is none; for a node that has only just joined one is on
-/// its way, since a tool that adds a node may give it slots at once.
+/// Picks the group, led by `node`, that receives the slot. If there is none, a tool gets the error before it begins.
+/// For a node that has just joined, this waits for its group, since a tool that adds a node may give it slots at once.
 async fn receiver(slot: Slot, node: NodeId, replication: &Replication) -> Result<GroupId, WireError> {
     let give_up = Instant::now() + RECEIVER_WAIT_MAX;
     loop {
@@ -119,8 +121,9 @@ async fn receiver(slot: Slot, node: NodeId, replication: &Replication) -> Result
     }
 }
 
-/// The group here that has the slot. `None`: it has left this node since the tool made its plan, with others of its block or with its group's leadership. It may
-/// have gone to another node than the one that is named: the tool knows nothing of either, and goes on with what it had planned.
+/// The group on this node that has the slot. `None` if the slot has left this node since the tool made its plan, with
+/// the rest of its block or with its group's leadership. The slot may then be on another node than `target`. The tool
+/// knows of neither change, and continues with its plan.
 fn check_source(
     key_slot: KeySlot,
     target: NodeId,
@@ -156,7 +159,8 @@ pub fn is_announced(key_slot: KeySlot, context: &CommandContext<'_>) -> bool {
         .is_some_and(|group| context.shared.slot_intents.is_open(key_slot, stay(group, slot), Instant::now()))
 }
 
-/// Moves the slot to a group that the node leads, unless it is there. Any node can be asked, and several can be at once.
+/// Moves the slot to a group that `node` leads, unless it is already there. Any node can be asked to do this, and
+/// several nodes at once.
 async fn give(slot: Slot, node: NodeId, replication: &Replication) -> Result<Result<(), String>, WireError> {
     let to = receiver(slot, node, replication).await?;
     Ok(replication.move_slots(to, &[slot].into(), BY_OPERATOR, MOVE_WAIT_MAX).await)

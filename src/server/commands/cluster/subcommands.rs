@@ -45,8 +45,8 @@ pub async fn run(command: ClusterCommand, args: &Args<'_>, context: &mut Command
     answer(report.map_or(command, |(_, report)| report), args, context).await;
 }
 
-/// Whether a node with `--cluster-enabled no` answers it. § Clients probe with the other subcommands, and take any answer
-/// but Redis's error for a cluster.
+/// Whether a node with `--cluster-enabled no` answers this subcommand. § Clients probe with the other subcommands, and
+/// take any answer but Redis's error to mean that the node is part of a cluster.
 fn is_for_operators(command: ClusterCommand) -> bool {
     matches!(
         command,
@@ -207,8 +207,9 @@ fn key_slot_argument(text: &[u8]) -> Result<Option<KeySlot>, WireError> {
     Ok(u16::try_from(integer_argument(text)?).ok().and_then(KeySlot::new))
 }
 
-/// Reads the keyspace of a key slot, as it is when this node has its lease; `None` if another node serves it. As in Redis, there are no keys here then,
-/// nor in one that a tool has announced to move. A tool would stop halfway at an error, so a change of leaders in between is waited for.
+/// Reads the keyspace of a key slot under this node's lease. `None` if another node serves the key slot. As in Redis,
+/// it then has no keys here, and neither has a key slot whose move a tool has announced. A change of leader is waited
+/// out, because a tool would stop halfway at an error.
 async fn read_key_slot<T>(
     key_slot: KeySlot,
     context: &CommandContext<'_>,
@@ -296,8 +297,9 @@ fn node(id: &str, info: &NodeInfo, form: PortForm, reply: &mut Reply) {
     reply.map(0);
 }
 
-/// A node that listens on all addresses and was not told its own is registered under a loopback address, which a client on
-/// another machine cannot use. Such a client, and every client of a lone node, is told the address that it connected to.
+/// A node that listens on all addresses and was not told its own is registered under a loopback address, which a client
+/// on another machine cannot use. Such a client, and every client of a lone node, is told the address that it connected
+/// to.
 fn as_reached(topology: &Topology, own: NodeId, reached: IpAddr) -> Option<Topology> {
     let registered = topology.node(own)?.host.parse::<IpAddr>().ok()?;
     let is_better = !reached.is_loopback() || topology.nodes().len() == 1;

@@ -75,7 +75,8 @@ pub async fn role(context: &mut CommandContext<'_>) {
     context.reply.array(0);
 }
 
-/// The arguments choose a picture in Redis. Here there is only the version line, in which clients look for `Redis ver.`.
+/// The arguments choose a picture in Redis. Here there is only the version line, in which clients look for
+/// `Redis ver.`.
 pub fn lolwut(args: &Args<'_>, context: &mut CommandContext<'_>) {
     if args.len() > 2 && args[1].eq_ignore_ascii_case(b"version") && parse_integer(&args[2]).is_none() {
         return WireError::NotAnInteger.reply(context.reply);

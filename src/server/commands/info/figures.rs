@@ -293,7 +293,8 @@ impl Figures {
         self.process.allocated_bytes.saturating_sub(self.startup_bytes).max(self.used_bytes())
     }
 
-    /// The memory whose use is known. Redis's `used_memory` covers these parts, so fragmentation is measured against it.
+    /// The memory whose use is known. Redis's `used_memory` covers these parts, so fragmentation is measured against
+    /// it.
     pub fn accounted_bytes(&self) -> u64 {
         self.used_bytes() + self.log_memory_bytes + self.clients.bytes + self.startup_bytes
     }

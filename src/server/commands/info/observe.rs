@@ -228,7 +228,8 @@ fn parse_debug(args: &Args<'_>) -> Result<Debug, WireError> {
 /// What SHUTDOWN asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Shutdown {
-    /// SAVE, NOSAVE, NOW and FORCE change nothing here: every acknowledged write is on disk, and the stop has a deadline.
+    /// SAVE, NOSAVE, NOW and FORCE change nothing here: every acknowledged write is on disk, and the stop has a
+    /// deadline.
     Stop,
     Abort,
 }

@@ -1,5 +1,5 @@
-//! INFO's text: a pure function of the figures. Names and order are those of Redis 7.4, since clients and exporters read them; a
-//! field about something that Kvorum does not have says so with the value that an idle Redis shows.
+//! INFO's text: a pure function of the figures. Names and order are those of Redis 7.4, since clients and exporters
+//! read them. A field for a feature that Kvorum lacks has the value that an idle Redis shows.
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
@@ -336,7 +336,8 @@ fn stats(figures: &Figures, text: &mut Text) {
     text.field("slowlog_entries", stats.slowlog_entries);
 }
 
-/// A node may lead some groups and follow in others, which clients cannot express: each is shown as a master without replicas.
+/// A node may lead some groups and follow in others, which Redis's fields cannot express. So each node is shown as a
+/// master without replicas.
 fn replication(figures: &Figures, text: &mut Text) {
     match &figures.following {
         Some(following) => source_link(following, text),
@@ -418,7 +419,8 @@ fn latency_stats(figures: &Figures, text: &mut Text) {
     }
 }
 
-/// In cluster mode, the keys of the groups that this node leads, so that the nodes add up. Empty databases are left out.
+/// In cluster mode, the keys of the groups that this node leads, so that the nodes add up. Empty databases are left
+/// out.
 fn keyspace(figures: &Figures, text: &mut Text) {
     let led: Vec<_> = figures.led().map(|group| group.databases).collect();
     let parts = figures.cluster_keys.as_ref().map_or(&led[..], std::slice::from_ref);

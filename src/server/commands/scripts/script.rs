@@ -1,5 +1,5 @@
-//! SCRIPT: this node's cache of scripts, which `script_sharing.rs` joins with those of the other nodes. EVAL and EVALSHA
-//! are not here; they run on a group's leader.
+//! SCRIPT: this node's cache of scripts, which `script_sharing.rs` joins with those of the other nodes. EVAL and
+//! EVALSHA are not here; they run on a group's leader.
 
 use std::sync::Arc;
 

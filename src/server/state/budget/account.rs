@@ -236,7 +236,8 @@ impl Account {
         true
     }
 
-    /// Waits for room for the reply that `try_admit` has refused, so that the next try succeeds. False if there is none.
+    /// Waits for room for the reply that `try_admit` has refused, so that the next try succeeds. False if there is
+    /// none.
     pub async fn reserve_deferred(&self) -> bool {
         let bytes = self.deferred_bytes.swap(0, Relaxed);
         if bytes > 0 {

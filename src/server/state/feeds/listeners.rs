@@ -268,7 +268,8 @@ impl Feed {
     /// Passes on what the origin's tracker needs of an observation.
     fn translate(&self, observation: &Observation, shared: &Shared, add: &mut impl FnMut(FeedItem<'_>)) {
         match observation {
-            // § A client's node may be too new for this node's topology. An origin ignores the reads of others' clients.
+            // § A client's node may be missing from this node's topology if it is new. Sending its reads is harmless,
+            // because an origin ignores the reads of other nodes' clients.
             Observation::Read { client, keys }
                 if shared.node_of_client(*client).is_none_or(|node| node == self.origin) =>
             {

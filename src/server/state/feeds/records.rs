@@ -1,7 +1,7 @@
 //! The records of a feed. They share the link's stream with published messages, whose bodies begin with 0, 1 or 128.
 //!
 //! ```text
-//! kind u8 (2 update, 3 report, 4 refusal) | sender's node id, 20 bytes | feed u64 | number u64 | items    little-endian
+//! kind u8 (2 update, 3 report, 4 refusal) | sender's node id, 20 bytes | feed u64 | number u64 | items   little-endian
 //! ```
 //! The items are [`FeedItem`]s in postcard's encoding, one after the other.
 

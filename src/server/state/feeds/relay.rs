@@ -109,7 +109,8 @@ impl Shared {
         let _ = tokio::time::timeout(Relay::WAIT_MAX, echoed.wait_for(|echoed| *echoed >= ticket)).await;
     }
 
-    /// In plain mode, the other node that has a client with this id. Invalidations can then be redirected to the client.
+    /// In plain mode, the other node that has a client with this id. Invalidations can then be redirected to the
+    /// client.
     pub async fn find_target(&self, id: u64) -> Option<NodeId> {
         if self.config.cluster_enabled {
             return None;
@@ -119,10 +120,10 @@ impl Shared {
         self.relay.targets.lock().get(&id).copied()
     }
 
-    /// To be called with the leader's mark before the response to a forwarded request is used. Waits until the request's
+    /// Call this with the leader's mark before the response to a forwarded request is used. Waits until the request's
     /// invalidations, notifications and MONITOR lines are in the mailboxes, as they would be at the leader.
     ///
-    /// § If the leader does not report to this node's tracker, the client drops all keys behind its replies.
+    /// § If the leader does not report to this node's tracker, the client drops all keys after its replies.
     pub async fn catch_up(&self, leader: NodeId, mark: FeedMark, client: &Client) {
         let is_behind = |all: &BTreeMap<NodeId, FeedProgress>| {
             all.get(&leader).is_some_and(|known| known.mark.feed == mark.feed && known.mark.number < mark.number)
