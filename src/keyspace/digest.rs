@@ -10,7 +10,8 @@ use crate::keyspace::terms::{SlotState, Value};
 use crate::slot::KeySlot;
 
 impl Keyspace {
-    /// Of what is owned, bucket by bucket, outside the locks; takes about as long as a snapshot. Of one state only if nothing is applied meanwhile.
+    /// A digest of the owned data, computed bucket by bucket outside the locks. It takes about as long as a snapshot,
+    /// and describes a single state only if nothing is applied meanwhile.
     pub fn digest(&self) -> u64 {
         KeySlot::all().fold(0u64, |sum, key_slot| {
             let export = self.export(key_slot);

@@ -68,8 +68,8 @@ impl<'a> Entry<'a> {
         self.record.shared_key()
     }
 
-    /// The string, if `is_string`. § A large one comes by reference count: reply with it instead of copying it under the
-    /// lock.
+    /// The string value, if `is_string`. § A large string is reference-counted: put it in the reply as it is, instead
+    /// of copying it under the lock.
     #[inline]
     pub fn value(&self) -> Value<'a> {
         self.record.value()

@@ -1,8 +1,8 @@
 //! Hiding a transaction from readers while its ops are applied one by one.
 //!
-//! § Readers see all of a transaction or none of it. All of its buckets are marked busy before the first op, and the marks
-//! are cleared after the last. A read that meets a busy bucket goes through the log instead, so no lock is held for the
-//! whole transaction. Snapshots and slot moves ignore the marks: they go by each op's own position.
+//! § Readers see all of a transaction or none of it. All of its buckets are marked busy before the first op, and the
+//! marks are cleared after the last. A read that meets a busy bucket goes through the log instead, so no lock is held
+//! for the whole transaction. Snapshots and slot moves ignore the marks: they go by each op's own position.
 
 use crate::keyspace::store::Keyspace;
 use crate::planted::{self, Bug};

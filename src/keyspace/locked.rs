@@ -3,8 +3,8 @@
 //! § Readers see all of an op or none of it: the op holds the write locks of all its buckets, and a reader holds its
 //! read locks together. Both take them in ascending order.
 //!
-//! § A bulk write changes its value in place, and so holds its locks for milliseconds. A client's read does not wait for
-//! them, since its thread also answers heartbeats: it goes through the log, as it does behind a transaction.
+//! § A bulk write changes its value in place, and so holds its locks for milliseconds. A client's read does not wait
+//! for them, since its thread also answers heartbeats: it goes through the log, as it does behind a transaction.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -51,7 +51,8 @@ impl Keyspace {
         self.apply_together_at(key_slots, |_| position, run)
     }
 
-    /// The same for several ops at once. `position_of` returns the position of the last one for each index of `key_slots`.
+    /// Like `apply_together`, for several ops at once. For each index of `key_slots`, `position_of` returns the
+    /// position of the last op on that bucket.
     #[inline(always)]
     pub(super) fn apply_together_at<R>(
         &self,
@@ -128,9 +129,9 @@ impl<'a> LockedBuckets<'a> {
         self.keyspace
     }
 
-    /// Runs `work` with the locks released. § Only before the op's first change: the position is set at the op's end, so
-    /// a snapshot taken meanwhile must find the buckets as they were. Removing what is due at the op's stamp is no such
-    /// change, since the op does the same when it is replayed.
+    /// Runs `work` with the locks released. § Only before the op's first change: the position is set at the op's end,
+    /// so a snapshot taken meanwhile must find the buckets as they were. Removing what is due at the op's stamp is no
+    /// such change, since the op does the same when it is replayed.
     pub fn unlocked<T>(&mut self, work: impl FnOnce() -> T) -> T {
         self.guards.drain(..).for_each(RwLockWriteGuard::unlock_fair);
         let result = work();

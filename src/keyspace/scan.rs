@@ -1,12 +1,13 @@
 //! SCAN, KEYS, RANDOMKEY and the listing of a key slot.
 //!
-//! A cursor is (key slot, hash) in ascending order and says nothing of tables, so it stays true through inserts, splits
-//! and merges: a key that is there from start to end of a scan is passed exactly once. The lock is let go after each
+//! A cursor is (key slot, hash) in ascending order and does not refer to tables, so it stays valid through inserts,
+//! splits and merges: a key that exists throughout a scan is visited exactly once. The lock is released after each
 //! sub-table.
 //!
 //! § The hash differs between builds, and a client may bring its cursor to another node or to a restarted one. A scan
 //! therefore stops only at hashes whose low bits equal a tag that the hash function determines. A cursor with another
-//! tag starts its key slot again, which repeats keys and misses none. Two builds share a tag with a chance of 1 in 4096.
+//! tag starts its key slot again, which repeats keys and misses none. Two builds share a tag with a chance of 1
+//! in 4096.
 
 use std::ops::ControlFlow;
 

@@ -1,7 +1,7 @@
 //! A private copy of the keys that transactions and scripts touch, on which a leader evaluates them.
 //!
-//! The copy is a keyspace of its own, so commands run on it unchanged. A key's record is cloned into it before the first
-//! write, which takes constant time for large values too. The source is only read. § While a key is loaded, the
+//! The copy is a keyspace of its own, so commands run on it unchanged. A key's record is cloned into it before the
+//! first write, which takes constant time for large values too. The source is only read. § While a key is loaded, the
 //! source may change it only by the ops that were run on the copy.
 
 use std::collections::{BTreeMap, HashMap};

@@ -113,7 +113,8 @@ impl Keyspace {
         read(&self.cells[key_slot.index()].bucket.read())
     }
 
-    /// Fetches what applying to these keys will need. Their waits for memory overlap: a fetch holds up nothing, a lock would, so all are taken first.
+    /// Prefetches the memory that applying ops to these keys will need, so that the waits for memory overlap. A
+    /// prefetch does not stall the CPU but taking a lock does, so all locks are taken first.
     pub fn warm(&self, keys: &[(KeySlot, &[u8])]) {
         let mut hashes = [0; WARMED_AT_ONCE];
         let keys = &keys[..keys.len().min(WARMED_AT_ONCE)];
@@ -121,7 +122,8 @@ impl Keyspace {
             prefetch(&self.cells[key_slot.index()], CELL_LINES);
             *hash = self.context.hash(key);
         }
-        // § Tried only: who holds one bucket's lock must not wait for another's, nor for the same again behind a writer.
+        // § Only try the locks: a thread that holds a bucket's lock must not wait for another bucket, or for the same
+        // bucket again behind a writer.
         let buckets: [_; WARMED_AT_ONCE] =
             std::array::from_fn(|at| self.cells[keys.get(at)?.0.index()].bucket.try_read());
         for step in [WarmStep::Table, WarmStep::Records, WarmStep::Body] {
@@ -133,8 +135,8 @@ impl Keyspace {
         }
     }
 
-    /// Runs one op on a bucket. § Replay skips an op at or below the bucket's position, and the position is set under the
-    /// same lock as the op's effect, so that an export can never show one without the other.
+    /// Runs one op on a bucket. § Replay skips an op at or below the bucket's position, and the position is set under
+    /// the same lock as the op's effect, so that an export can never show one without the other.
     pub fn apply<R>(&self, key_slot: KeySlot, position: Position, run: impl FnOnce(&mut Bucket) -> R) -> Applied<R> {
         self.change(key_slot, |bucket| {
             if bucket.position >= position {
@@ -199,7 +201,8 @@ impl Keyspace {
         std::array::from_fn(|word| self.owned[word].load(Acquire))
     }
 
-    /// Empties a slot that is not owned, in one step per bucket that is skipped like any op. The buckets keep their positions.
+    /// Empties a slot that is not owned. Each bucket is one step, which replay skips like any op. The buckets keep
+    /// their positions.
     pub fn clear_slot(&self, slot: Slot, position: Position) {
         for key_slot in slot.key_slots() {
             self.change(key_slot, |bucket| {

@@ -92,7 +92,8 @@ impl Time {
     }
 }
 
-/// A value to store, or one read. Give large values as `Shared`: they are kept by refcount instead of being copied under the lock.
+/// A value to store, or a value that was read. Pass large values as `Shared`, which keeps them by reference count
+/// instead of copying them under the lock.
 #[derive(Debug, Clone)]
 pub enum Value<'a> {
     Slice(&'a [u8]),

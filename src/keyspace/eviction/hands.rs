@@ -1,8 +1,8 @@
 //! Sampling keys: sixteen hands sweep the records in the order of their addresses.
 //!
-//! Sweeping reads neighbouring records and sees each key once per lap. A single hand would take all its samples from one
-//! bucket while it crosses a large hash tag, and evict that tag's keys however hot they are. So each lap is cut into
-//! sixteen stretches of equally many keys, and every sample draws on all of them.
+//! Sweeping reads neighbouring records and sees each key once per lap. A single hand would take all its samples from
+//! one bucket while it crosses a large hash tag, and evict that tag's keys however hot they are. So each lap is cut
+//! into sixteen stretches of equally many keys, and every sample draws on all of them.
 
 use std::sync::atomic::Ordering::Relaxed;
 

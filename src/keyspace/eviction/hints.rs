@@ -1,4 +1,5 @@
-//! What the layer above does with a keyspace's access marks: sets their form and tick, and copies them to other replicas.
+//! !The upper layers' interface to a keyspace's access marks: setting their form and tick, and copying them to other
+//! replicas.
 
 use serde::{Deserialize, Serialize};
 

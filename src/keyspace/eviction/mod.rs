@@ -1,8 +1,8 @@
 //! Choosing and removing keys when memory is full. How much to evict is decided in `raft/memory/`.
 //!
 //! § The leader picks victims with `picker`, from the samples that `hands` takes and `policy` ranks. Only the logged op
-//! removes a key (`removal`), and it depends on nothing that the leader alone knows. `ghosts` remembers evicted keys for
-//! the weighted policies, and `hints` carries the leader's access marks to its followers.
+//! removes a key (`removal`), and it depends on nothing that the leader alone knows. `ghosts` remembers evicted keys
+//! for the weighted policies, and `hints` carries the leader's access marks to its followers.
 
 mod ghosts;
 mod hands;

@@ -7,8 +7,8 @@
 //! A timed mark serves LRU and LFU as in Redis, with `lfu-log-factor` 10 and `lfu-decay-time` 1. A tick is the time in
 //! which a sixteenth of the cache is replaced, and the count is the number of ticks in which the key was used.
 //!
-//! A mark shows its own form, so the policy can change at any time: a key gets the new form when it is next used.
-//! Marks are read and written relaxed under the read lock. § They are no replicated state, and apply never depends on them.
+//! A mark shows its own form, so the policy can change at any time: a key gets the new form when it is next used. Marks
+//! are read and written relaxed under the read lock. § They are not replicated state, and apply never depends on them.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};

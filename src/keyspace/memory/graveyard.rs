@@ -1,11 +1,11 @@
-//! What has left the keyspace and is not freed yet.
+//! Holds memory that has left the keyspace and is not freed yet.
 //!
 //! § Nothing large is freed under a bucket's lock, and a delete frees nothing huge in one go: unmapping 512 MB takes
 //! milliseconds, and freeing millions of keys takes seconds.
 //!
-//! § Freeing keeps pace with writing. While the graveyard holds more than [`GARBAGE_BYTES_MAX`], every op frees at least
-//! as much as it has allocated. So data and garbage together never exceed the data's own peak by more than that bound,
-//! even in a replay, where no background task runs.
+//! § Freeing keeps pace with writing. While the graveyard holds more than [`GARBAGE_BYTES_MAX`], every op frees at
+//! least as much as it has allocated. So data and garbage together never exceed the data's own peak by more than that
+//! bound, even in a replay, where no background task runs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -7,8 +7,8 @@
 //! Big      key and value apart: a string as `rope.rs` says, or a collection's trees
 //! ```
 //! The value of an inline or packed record is a string's bytes or a small collection's only leaf. Everything ahead of a
-//! packed value is its *head*. A leaf can carry such a head (`tree/leaf.rs`), so a packed collection is read and changed
-//! where it lies.
+//! packed value is its *head*. A leaf can carry such a head (`tree/leaf.rs`), so a packed collection is read and
+//! changed where it lies.
 
 use std::sync::Arc;
 

@@ -270,8 +270,8 @@ impl Bucket {
         true
     }
 
-    /// Sets the key to a value that is due at `stamp` already. Nothing is stored, but the events are those of a key that
-    /// is set and then expires: a short time to live may have passed while the op waited for its entry.
+    /// Sets the key to a value that is due at `stamp` already. Nothing is stored, but the events are those of a key
+    /// that is set and then expires: a short time to live may have passed while the op waited for its entry.
     pub fn set_expired(&mut self, key: &[u8], stamp: Timestamp) {
         if !self.remove(key, stamp) {
             self.notify(Event::New, key);

@@ -73,8 +73,8 @@ impl Bucket {
 }
 
 impl Entry<'_> {
-    /// A bucket outside the keyspace that holds clones of these entries, at least one. A long read works on it without a
-    /// lock.
+    /// A bucket outside the keyspace that holds clones of these entries, at least one. A long read works on it without
+    /// a lock.
     pub fn detach(entries: &[Self]) -> Bucket {
         let first = entries[0].bucket();
         let mut detached = Bucket::new(first.context.clone(), first.key_slot, first.database);

@@ -1,16 +1,17 @@
-//! Values apart from their records, by reference count. One that was edited lies in pieces.
+//! Values that are stored apart from their records, by reference count. An edited value is stored in pieces.
 //!
 //! ```text
 //! whole    one run of bytes, of any length, as it came
-//! pieces   128 KiB each but the last, so that division finds the piece of an offset; a piece is a slice of the run the value
-//!          came in, or of zeros, or has its own memory and, if it is the last, room to grow
+//! pieces   128 KiB each but the last, so that division finds the piece of an offset; a piece is a slice of the run
+//!          the value came in, or of zeros, or has its own memory and, if it is the last, room to grow
 //! ```
-//! § Under a bucket's lock an edit copies at most the two pieces at its ends. The whole pieces between them are copied into
-//! the [`Patch`] before the lock is taken, and what they replace is dropped after it.
+//! § Under a bucket's lock an edit copies at most the two pieces at its ends. The whole pieces between them are copied
+//! into the [`Patch`] before the lock is taken, and what they replace is dropped after it.
 //!
-//! Pieces never keep what an edit brought, only copies, or a few left of many edits could each hold on to 512 MB. The run that
-//! a value came in stays until its last slice goes: at most once the value's length. It does not count as the value's
-//! memory, or flipping bits could evict a bitmap that fits the limit.
+//! Pieces hold copies of an edit's bytes, never the edit's own buffer. Otherwise a few pieces left from many edits
+//! could each keep 512 MB alive. The run that a value came in stays until its last slice is dropped, which costs at
+//! most the value's length again. That run does not count as the value's memory, or flipping bits could evict a bitmap
+//! that fits the limit.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -153,7 +154,8 @@ impl SharedValue {
         }
     }
 
-    /// Writes the patch, over a gap of zeros if it begins past the end. What it replaced, for the caller to drop outside the lock.
+    /// Writes the patch, after a gap of zeros if it begins past the end. Returns the replaced pieces, for the caller to
+    /// drop outside the lock.
     pub(in crate::keyspace) fn write(&mut self, patch: Patch<'_>) -> Vec<Piece> {
         if let Form::Whole(bytes) = &self.0 {
             self.0 = Form::Pieces(Arc::new(cut(bytes)));
@@ -302,8 +304,8 @@ impl Piece {
         }
     }
 
-    /// The bytes, to be changed and to become `length` at least: a copy of them if others hold them, and then the old ones go to
-    /// `replaced`.
+    /// Returns the piece's bytes for an edit that makes them at least `length` long. Shared bytes are copied first, and
+    /// the old piece goes to `replaced`.
     fn edit(&mut self, length: usize, replaced: &mut Vec<Self>) -> &mut Vec<u8> {
         let alone = match self {
             Self::Slice(_) => false,

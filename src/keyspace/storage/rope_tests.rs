@@ -16,7 +16,8 @@ fn addresses(value: &SharedValue) -> Vec<*const u8> {
     value.pieces(0..value.len()).map(|piece| piece.as_ptr()).collect()
 }
 
-/// Which pieces a write to `value` copied: those that stay where they were, were made before, or are common zeros are not.
+/// Returns the pieces that a write to `value` copied. Pieces that did not move, were prepared beforehand, or are the
+/// shared zeros do not count.
 fn copied(value: &mut SharedValue, offset: usize, bytes: &[u8]) -> Vec<usize> {
     // Cut it first, or all of it is one piece.
     value.write(Patch::new(0, b""));

@@ -1,8 +1,8 @@
 //! A sub-table: up to 1,000 records in ascending order of hash.
 //!
-//! Hot path. A sorted vector instead of a hash table: hashes are uniform, so interpolation lands within a few records of
-//! the right one; SCAN and splits need the order anyway; and there are no empty slots to pay for (the spare places are
-//! those that the allocator's size class has anyway).
+//! Hot path. A sorted vector instead of a hash table: hashes are uniform, so interpolation lands within a few records
+//! of the right one; SCAN and splits need the order anyway; and there are no empty slots to pay for (the spare places
+//! are those that the allocator's size class has anyway).
 
 use std::sync::{Arc, Weak};
 
@@ -21,7 +21,8 @@ const _: () = assert!(RECORDS_MAX * super::body::INLINE_BYTES_MAX <= 256 * 1024)
 #[derive(Debug, Clone, Default)]
 pub struct SubTable {
     records: Vec<Record>,
-    /// `None`: not known. § Whatever changes `records` notes it here, or forgets all: a slot that moves would arrive without that write.
+    /// How this copy differs from the exported sub-table, or `None` if that is unknown. § Code that changes `records`
+    /// must record the change here or reset this to `None`. Otherwise a moving slot would arrive without that write.
     changes: Option<Box<Changes>>,
 }
 

@@ -2,8 +2,9 @@
 //!
 //! § A snapshot shows each bucket exactly as of one position. A small bucket is exported in one step. A large one is
 //! read in steps behind a hash cursor, since an export of the whole would make writers copy all of it. Before a writer
-//! first changes a hash at or above the cursor, it saves the records with that hash, possibly none, and the cursor later
-//! skips that hash. Pieces may be imported in any order, so saved records are written out, and freed, ahead of the rest.
+//! first changes a hash at or above the cursor, it saves the records with that hash, possibly none, and the cursor
+//! later skips that hash. Pieces may be imported in any order, so saved records are written out, and freed, ahead of
+//! the rest.
 //!
 //! § Replay skips an op by its buckets' positions. An op whose effect on one bucket depends on another cannot be
 //! replayed if the snapshot has one of them from before it and the other from after it. So if a snapshot has begun any

@@ -1,7 +1,8 @@
 //! What has changed in a bucket between two exports: what a slot that moves sends to its new group.
 //!
 //! ```text
-//! change:  flags u8 | database << 28 + key length u32 | mark u32 | offset u32 | length u32 | [expire_at i64] | key | bytes
+//! change:  flags u8 | database << 28 + key length u32 | mark u32 | offset u32 | length u32 |
+//!          [expire_at i64] | key | bytes
 //! flags:   1 expires, 2 edited, 4 removed, 8 part, shape << 4
 //! ```
 //! Integers are little-endian. A string longer than [`PIECE_BYTES`] comes as its first piece, then as parts that are
@@ -9,9 +10,9 @@
 //! there, and any other change to an empty one. An empty part carries nothing but the key's access mark and expiry.
 //! `stage.rs` reads this back.
 //!
-//! The older export holds what was sent. Whatever nobody has written since is still the same memory, and is passed over
-//! without a look: sub-tables, the pieces of a long string, the subtrees of a collection. So a bucket of millions of
-//! keys, or a list of millions of items, costs what was changed in it.
+//! The older export holds what was sent. Data that has not been written since is still the same memory, and is skipped
+//! without being read. That applies to sub-tables, the pieces of a long string and the subtrees of a collection. So a
+//! bucket of millions of keys, or a list of millions of items, costs only as much as was changed in it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
@@ -82,7 +83,8 @@ impl Delta {
         Self { older, newer, database: 0, older_at, newer_at, found, offset: 0, splices: None, used_since: None }
     }
 
-    /// Also the access marks of keys that were read since then, if that is given. Reads leave no other trace, so this looks at every record.
+    /// Also includes the access marks of keys that were read since `used_since`, if it is given. Reads leave no other
+    /// trace, so every record is then examined.
     pub fn with_marks(self, used_since: Option<Timestamp>) -> Self {
         Self { used_since, ..self }
     }
@@ -331,8 +333,8 @@ fn run(tables: &[Arc<SubTable>], at: Cursor, hash: u32) -> impl Iterator<Item = 
     (at.record..at.record + count).map(move |record| Cursor { table: at.table, record })
 }
 
-/// Access marks apart, which change without a write. A large value is the same if it is the same memory: neither is changed in place while the
-/// exports live.
+/// Whether two records are equal, ignoring access marks, which change without a write. Large values are equal if they
+/// share their memory, since neither is changed in place while the exports exist.
 fn is_same(older: &Record, newer: &Record) -> bool {
     let same_value = || match (older.value(), newer.value()) {
         (Value::Slice(older), Value::Slice(newer)) => older == newer,

@@ -5,9 +5,9 @@
 //! record:  flags u8 | key length u32 | value length u32 | mark u32 | [expire_at i64] | key | value
 //! flags:   1 expires, 2 edited, 8 part, shape << 4
 //! ```
-//! Integers are little-endian. A bucket is one piece or several. The value of a collection is splices (`splice.rs`), and
-//! a large one goes on in further records that are flagged as parts. Hashes of keys are not stored, since they differ
-//! between builds. Below feature level 2 all databases and shapes are 0, and there are no parts.
+//! Integers are little-endian. A bucket is one piece or several. The value of a collection is splices (`splice.rs`),
+//! and a large one goes on in further records that are flagged as parts. Hashes of keys are not stored, since they
+//! differ between builds. Below feature level 2 all databases and shapes are 0, and there are no parts.
 
 use std::sync::Arc;
 

@@ -11,8 +11,8 @@ use crate::keyspace::transfer::restore::{Fields, Restored};
 use crate::slot::KeySlot;
 
 impl Keyspace {
-    /// Adds one piece to its bucket and sets the bucket's position. § Ownership is the group's, and the importer sets it
-    /// at the end. Until then the bucket stays absent, and refuses reads of its incomplete data.
+    /// Adds one piece to its bucket and sets the bucket's position. § Ownership is the group's, and the importer sets
+    /// it at the end. Until then the bucket stays absent, and refuses reads of its incomplete data.
     pub fn import(&self, piece: &[u8]) -> Result<(), ImportError> {
         let mut bytes = Cursor(piece);
         let number = u16::from_le_bytes(bytes.array()?);

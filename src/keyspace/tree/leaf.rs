@@ -5,9 +5,9 @@
 //! ```
 //! Integers are little-endian, and ends count from the first element. The layout is never stored or sent.
 //!
-//! The head is usually empty. The only leaf of a small collection carries its record's key there, so that one allocation
-//! is both the record's body and the leaf, and a write changes it in place (`storage/record.rs`). A head means nothing
-//! to the tree, which may drop it at any write.
+//! The head is usually empty. The only leaf of a small collection carries its record's key there, so that one
+//! allocation is both the record's body and the leaf, and a write changes it in place (`storage/record.rs`). A head
+//! means nothing to the tree, which may drop it at any write.
 
 use std::ops::Range;
 use std::sync::Arc;

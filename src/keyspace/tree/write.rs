@@ -132,8 +132,8 @@ impl Tree {
         });
     }
 
-    /// Lets `change` edit the lowest node behind `turns`, which must not become empty. Returns what `change` does: false
-    /// if the write needs other nodes, and so was not made.
+    /// Lets `change` edit the lowest node on the path `turns`. The node must not become empty. Returns the result of
+    /// `change`, which is false if the write needs other nodes and so was not made.
     fn edit(&mut self, turns: &[u8], change: &mut impl FnMut(&mut Node) -> bool) -> bool {
         let (Node::Inner(children), Some((turn, rest))) = (&mut self.node, turns.split_first()) else {
             let is_done = change(&mut self.node);

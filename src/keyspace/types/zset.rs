@@ -56,7 +56,8 @@ impl SortedSet {
         self.work_bytes(count).saturating_add(count.saturating_mul(SEARCH_WORK_BYTES))
     }
 
-    /// Like [`Self::search_work_bytes`], and among a few members it also notices one that is far above the average size.
+    /// Like [`Self::search_work_bytes`], but also measures the first few members, to notice a member far above the
+    /// average size.
     pub fn range_work_bytes(&self, ranks: Range<usize>) -> usize {
         let measured: usize = self.by_score().range(ranks.clone()).take(MEASURED_MAX).map(<[u8]>::len).sum();
         self.search_work_bytes(ranks.len()).saturating_add(measured)

@@ -1,7 +1,7 @@
 //! Receipts, by which a stream recognizes an XADD that a producer has sent before. They need feature level 3.
 //!
-//! A receipt's age is that of its entry's id. § It expires by the log's stamp, and later writes to the stream remove it,
-//! so all replicas agree. Each receipt is in three parts: by request, by producer and by age.
+//! A receipt's age is that of its entry's id. § It expires by the log's stamp, and later writes to the stream remove
+//! it, so all replicas agree. Each receipt is in three parts: by request, by producer and by age.
 
 use std::ops::Range;
 
