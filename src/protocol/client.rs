@@ -1,7 +1,8 @@
 //! The client's side of RESP2: what operator commands and cluster formation send to a node, and read from it.
 //!
-//! redis-protocol decodes; the bounds are ours, because its decoder recurses as deep as the bytes nest, and begins anew at
-//! every call. Bytes here come from a node, or from whatever listens where a node was expected: they never panic.
+//! redis-protocol does the decoding. This file adds the bounds, because that decoder recurses as deeply as the input
+//! nests, and starts over at every call. The bytes come from a node, or from whatever listens where a node was
+//! expected, and must never cause a panic.
 
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;

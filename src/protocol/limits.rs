@@ -7,7 +7,8 @@ use crate::protocol::reply::byte_char;
 /// Longest string, Redis's default `proto-max-bulk-len`. It is a constant rather than the setting, because apply must
 /// give the same result on every replica.
 pub const STRING_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// Words of one request. Redis had this limit up to 6.2; since 7.0 it takes 2^31, which would be 16 GiB of offsets here.
+/// Limit on the words of one request. Redis had this limit up to 6.2. Since 7.0 it accepts 2^31, which would need 16
+/// GiB of offsets here.
 pub const WORD_COUNT_MAX: usize = 1024 * 1024;
 /// The same before AUTH, where a stranger must not make the server work.
 pub const WORD_COUNT_MAX_UNAUTHENTICATED: usize = 10;

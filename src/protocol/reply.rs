@@ -1,9 +1,10 @@
 //! Writes replies, in RESP2 or RESP3, straight into a connection's or a chunk's buffer. Hot path.
 //!
-//! Aggregates are written as a header and then their elements, so no frame is built in memory first; redis-protocol's
-//! encoders want the whole frame, and cost more besides: 42 ns against 12 for a bulk string of 64 bytes, 43 against 11 for an
-//! integer, 15 against 7 for a simple string (`extend_encode_borrowed` into the same reused buffer). That crate is the tests'
-//! oracle instead: its encoders must write the same bytes, and its decoders must read back what is written here.
+//! Aggregates are written as a header and then their elements, so no frame is built in memory first. redis-protocol's
+//! encoders need the whole frame, and are also slower: 42 ns against 12 for a bulk string of 64 bytes, 43 against 11
+//! for an integer, 15 against 7 for a simple string (`extend_encode_borrowed` into the same reused buffer). That crate
+//! is the tests' oracle instead: its encoders must write the same bytes, and its decoders must read back what is
+//! written here.
 
 use std::ops::Range;
 
@@ -23,11 +24,12 @@ const LARGE_BYTES_MIN: usize = 16 * 1024;
 const LONG_BYTES_MIN: usize = 1 << 20;
 /// ... from this size on.
 const LARGE_BYTES_MIN_IN_LONG: usize = 1024;
-/// What the replies of one command, or of the commands that are answered together, may come to. Redis has no such limit and
-/// dies of it: `MGET k k k ..` of one large value answers with as much as the client likes.
+/// Limit on the replies of one command, or of the commands that are answered together. Redis has no such limit and can
+/// run out of memory: `MGET k k k ..` of one large value makes a reply as large as the client likes.
 pub const REPLY_BYTES_MAX: usize = 1 << 30;
 
-/// Private characters that stand for bytes of clients in the texts of errors: Redis repeats any byte, and a `str` holds no others.
+/// The start of the private-use characters that stand for a client's bytes in error texts. Redis echoes any byte, but a
+/// `str` holds only UTF-8.
 const BYTE_CHARS: u32 = 0x10_FE00;
 
 /// The character for a client's byte in the text of an error, from which [`Reply::error`] makes the byte again.
@@ -64,7 +66,8 @@ pub struct Replies {
     large: Vec<Large>,
 }
 
-/// How far replies were appended: where in their buffer, how many large values lie before, and how much of the next of them is done.
+/// How far the replies have been appended: the offset in their buffer, the number of large values before it, and how
+/// much of the next large value is done.
 #[derive(Debug, Clone, Copy)]
 pub struct Cursor {
     at: usize,
@@ -114,7 +117,8 @@ impl Replies {
         Cursor { at: start, large: self.large_before(start), of_value: 0 }
     }
 
-    /// Appends so many of the bytes from `cursor` on, large values filled in, and moves it behind them. True if it has come to `end`.
+    /// Appends up to `bytes_max` bytes from `cursor` on, with large values filled in, and advances the cursor. True if
+    /// the cursor has reached `end`.
     pub fn append_some(&self, out: &mut BytesMut, cursor: &mut Cursor, end: usize, bytes_max: usize) -> bool {
         let mut room = bytes_max;
         loop {
@@ -270,7 +274,8 @@ impl Reply {
         self.line(b'+', text.as_bytes());
     }
 
-    /// `text` starts with the error's code, without the minus sign. What [`byte_char`] made becomes the client's byte again.
+    /// Writes an error. `text` starts with the error's code, without the minus sign. Characters from [`byte_char`] are
+    /// turned back into the client's bytes.
     pub fn error(&mut self, text: &str) {
         if text.is_ascii() {
             return self.line(b'-', text.as_bytes());
@@ -299,7 +304,8 @@ impl Reply {
         self.buffer.put_slice(b"\r\n");
     }
 
-    /// A bulk of `length` bytes that come in pieces; a large one is kept by reference count until the reply is filled in.
+    /// Writes a bulk string of `length` bytes that come in pieces. A large string is kept by reference count until the
+    /// reply is filled in.
     pub fn bulk_pieces(&mut self, length: usize, pieces: impl IntoIterator<Item = Bytes>) {
         if self.discarded {
             return;

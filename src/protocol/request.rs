@@ -1,11 +1,12 @@
 //! Decodes requests: arrays of bulk strings, and inline commands. Hot path.
 //!
-//! A direct reader of this small grammar costs a fraction of a general frame decoder (31 ns against redis-protocol's 104,
-//! or 175 with frames built, for a SET of 64 bytes); tests hold it equal to that decoder. It copies nothing but the words of
-//! inline requests, allocates nothing by an announced length, and looks at no byte twice when a request arrives in pieces.
+//! A direct reader of this small grammar costs a fraction of a general frame decoder (31 ns against redis-protocol's
+//! 104, or 175 with frames built, for a SET of 64 bytes); tests check that the two agree. It copies nothing but the
+//! words of inline requests, allocates nothing by an announced length, and looks at no byte twice when a request
+//! arrives in pieces.
 //!
-//! Limits are checked when a count or length is announced. Those that depend on the command are the caller's: it asks
-//! for the [`AwaitedWord`] and may have the rest of the request discarded.
+//! Limits are checked when a count or length is announced. The caller checks the limits that depend on the command: it
+//! asks for the [`AwaitedWord`] and may have the rest of the request discarded.
 
 use crate::protocol::args::{ArgRange, Args};
 use crate::protocol::inline;
@@ -58,8 +59,8 @@ impl Requests {
         self.ends[index].1 as usize
     }
 
-    /// Replaces the first word of each request for which `replacement` returns one. Such a request is copied, and is then
-    /// held like an inline one. After an error no request is left.
+    /// Replaces the first word of each request for which `replacement` returns one. Such a request is copied, and is
+    /// then held like an inline one. After an error no request is left.
     pub(crate) fn replace_names(
         &mut self,
         bytes: &[u8],
@@ -169,11 +170,11 @@ impl RequestReader {
         self.limits = limits;
     }
 
-    /// Decodes every complete request at the start of `bytes` and returns how many bytes they took. The caller drops those
-    /// before the next call and keeps the rest in front of what arrives; `out` refers to `bytes` as it is now.
+    /// Decodes every complete request at the start of `bytes` and returns how many bytes they took. The caller drops
+    /// those before the next call and keeps the rest in front of what arrives; `out` refers to `bytes` as it is now.
     ///
-    /// On an error, `out` holds the requests before the malformed one, and the reader is of no further use: where the next request
-    /// would begin is unknown, so the connection must close.
+    /// On an error, `out` holds the requests before the malformed one, and the reader is of no further use: where the
+    /// next request would begin is unknown, so the connection must close.
     pub fn decode(&mut self, bytes: &[u8], out: &mut Requests) -> Result<usize, ProtocolError> {
         // What lies past the reach of an offset is looked at once the requests before it are gone.
         let bytes = &bytes[..bytes.len().min(REQUEST_BYTES_MAX)];
@@ -251,8 +252,8 @@ impl RequestReader {
         Ok(consumed)
     }
 
-    /// The caller is about to drop `consumed` bytes from the front. Touches the words of a long array once, not at every packet:
-    /// nothing is consumed while it is incomplete.
+    /// Adjusts the offsets before the caller drops `consumed` bytes from the front. The words of a long array are
+    /// adjusted once, not for every packet, because nothing is consumed while the array is incomplete.
     fn rebase(&mut self, consumed: usize) {
         if consumed == 0 {
             return;
@@ -362,8 +363,8 @@ impl RequestReader {
         Ok(Some((length, next)))
     }
 
-    /// The line at `start` without its CRLF, and the offset past it; `None` while it is incomplete. As in Redis, a CR ends it
-    /// and the byte after that is not looked at.
+    /// The line at `start` without its CRLF, and the offset past it; `None` while it is incomplete. As in Redis, a CR
+    /// ends it and the byte after that is not looked at.
     fn line<'a>(&mut self, bytes: &'a [u8], start: usize) -> Result<Option<(&'a [u8], usize)>, TooLong> {
         let rest = &bytes[start.min(bytes.len())..];
         let window = &rest[..rest.len().min(LINE_BYTES_MAX + 1)];
