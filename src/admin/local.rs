@@ -302,8 +302,9 @@ fn tls_flags(given: &Config) -> String {
     format!(" --tls --cacert {}{}", authorities.display(), identity.unwrap_or_default())
 }
 
-/// Until the cluster is ready any death is fatal; after that it is told, and the rest goes on: killing a node is a thing
-/// one does to a local cluster. `removed`: numbers of the nodes that are no members any more.
+/// Watches the node processes. Until the cluster is ready, the exit of any node is fatal. After that an exit is only
+/// reported, since users kill nodes of a local cluster on purpose. `removed` gives the numbers of the nodes that are no
+/// longer members.
 async fn watch_nodes(
     plans: &[NodePlan],
     nodes: &mut JoinSet<(u16, io::Result<ExitStatus>)>,

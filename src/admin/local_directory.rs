@@ -1,7 +1,8 @@
-//! What a directory of `kvorum local` already holds: a cluster keeps the node count and the ports that it was made with.
+//! What a directory of `kvorum local` already holds: a cluster keeps the node count and the ports that it was made
+//! with.
 //!
-//! Further nodes would join it for good, and a cluster that forgets all its addresses at once cannot find itself again, so
-//! both are refused before anything is started. Nothing is written here.
+//! Further nodes would join it for good, and a cluster that forgets all its addresses at once cannot find itself again,
+//! so both are refused before anything is started. Nothing is written here.
 
 use std::io;
 use std::path::Path;

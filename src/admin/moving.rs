@@ -170,8 +170,8 @@ impl Journey {
         (!self.seen || own().next().is_some()).then(|| (self.position(done), line))
     }
 
-    /// Progress is measured in bytes. It is measured in slots if their size is unknown, or if writes during the move have
-    /// made the groups send more than that size.
+    /// Progress is measured in bytes. It is measured in slots if their size is unknown, or if writes during the move
+    /// have made the groups send more than that size.
     fn position(&self, slots_done: usize) -> u64 {
         match self.bytes {
             Some(bytes) if self.sent.bytes < bytes && slots_done < self.slots.len() => {

@@ -1,8 +1,8 @@
 //! `kvorum cluster add-node`, `remove-node`, `replace-node`, `rebalance`, `pause-rebalance`, `resume-rebalance`,
 //! `set-groups` and `events`.
 //!
-//! Any member can be asked. What is asked for is written down by the cluster, which then sees to it by itself: these commands only watch, and
-//! one that is stopped, or loses its node, changes nothing.
+//! Any member can be asked. The cluster records the request and then carries it out by itself. These commands only
+//! watch, so stopping a command, or losing its node, changes nothing.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,8 @@ pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 const STALL: Duration = Duration::from_secs(30);
 /// No member answers for so long: nothing can be watched any more.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Longer than the scheduler rests between two batches of slots: once begun, it goes on to a closer evenness than a new plan asks for.
+/// Longer than the scheduler's rest between two batches of slots. Once it has begun, the scheduler balances more
+/// closely than a new plan would require.
 const SETTLED_AFTER: Duration = REST_MAX.saturating_add(Duration::from_secs(1));
 const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
 /// For all members together to learn of a change that one of them knows.
