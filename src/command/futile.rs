@@ -1,4 +1,5 @@
-//! Writes that change nothing when they fail in the usual way: a lock that is taken, and a poll of an empty queue. Hot path.
+//! Writes that change nothing when they fail in the usual way: a lock that is taken, and a poll of an empty queue. Hot
+//! path.
 //!
 //! Such a write is answered like a read, without the log. § Its reply is the one that its op would give, and the caller
 //! treats it as a read in every way: under the lease, and not ahead of its connection's earlier writes.

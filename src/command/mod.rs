@@ -1,7 +1,7 @@
 //! Commands: one line of a table and one function each. `spec/declare.rs` shows the form.
 //!
-//! A read answers from one bucket. A write is first *planned*, which encodes it as an op for the log, and then *applied*
-//! on every replica. Nothing here is async or reads a clock, a socket or a file.
+//! A read answers from one bucket. A write is first *planned*, which encodes it as an op for the log, and then
+//! *applied* on every replica. Nothing here is async or reads a clock, a socket or a file.
 //!
 //! § A plan never reads the keyspace: what it saw could be gone when the op is applied, so conditions are decided at
 //! apply. § Apply is deterministic: its time is the entry's stamp, and a key that is due at the stamp counts as absent.

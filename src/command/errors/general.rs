@@ -324,7 +324,7 @@ pub enum WireError {
     TryAgain,
     #[error("LOADING Redis is loading the dataset in memory")]
     Loading,
-    /// As Redis when its log cannot be written, for the same reason. Clients show it to their caller and do not try again.
+    /// The error that Redis gives when its log cannot be written. Clients pass it to their caller and do not retry.
     #[error("MISCONF Errors writing to the AOF file: No space left on device")]
     DiskFull,
     #[error("NOREPLICAS Not enough good replicas to write.")]

@@ -1,8 +1,9 @@
 //! The x87 `long double` arithmetic of INCRBYFLOAT, in integers: parse, add, print.
 //!
-//! Redis computes INCRBYFLOAT in `long double` (64-bit significand) and prints `%.17Lf` without trailing zeros. With f64
-//! 3.0 + 1.1 would print 4.09999999999999964 instead of 4.1, and other CPUs have other `long double`s; replicas must
-//! agree to the bit, so the arithmetic is done here on integers, rounding to nearest even at every step as x87 does.
+//! Redis computes INCRBYFLOAT in `long double` (64-bit significand) and prints `%.17Lf` without trailing zeros. With
+//! f64 3.0 + 1.1 would print 4.09999999999999964 instead of 4.1, and other CPUs have other `long double`s; replicas
+//! must agree to the bit, so the arithmetic is done here on integers, rounding to nearest even at every step as x87
+//! does.
 //!
 //! Accepted texts are those of `strtold` in the C locale: decimal or hexadecimal digits with one optional point and
 //! exponent, sign, and `inf` (which INCRBYFLOAT then refuses as a result).

@@ -1,18 +1,20 @@
 //! Glob patterns of KEYS, SCAN MATCH and COMMAND LIST FILTERBY PATTERN, with the meaning of Redis's `stringmatchlen`.
 //!
-//! `*` any run, `?` one byte, `[abc]`, `[^a]`, `[a-c]` classes, `\x` the byte x. Odd forms mean what they mean there: an
-//! unclosed class ends with the pattern, `[z-a]` is `[a-z]`, a trailing `\` is itself.
+//! `*` any run, `?` one byte, `[abc]`, `[^a]`, `[a-c]` classes, `\x` the byte x. Odd forms mean what they mean in
+//! Redis: an unclosed class ends with the pattern, `[z-a]` is `[a-z]`, a trailing `\` is itself.
 //!
 //! Unlike Redis's, this matcher cannot take exponential time: it remembers only the last `*`, since a later `*` can
-//! absorb whatever an earlier one could have. Its cost is at most pattern length times string length. § That can still be
-//! minutes, on a thread that serves groups: so steps are counted, and matching ends with an error when they are used up.
+//! absorb whatever an earlier one could have. Its cost is at most pattern length times string length. § That can still
+//! be minutes, on a thread that serves groups: so steps are counted, and matching ends with an error when they are used
+//! up.
 
 use crate::command::errors::WireError;
 
 /// What one string may take: some tens of milliseconds, and enough for the longest key with a short pattern.
 pub const STEPS_MAX: usize = 1 << 25;
 
-/// Whether `string` as a whole matches `pattern`. Takes a step off `steps` for each byte of the pattern that it looks at.
+/// Whether `string` as a whole matches `pattern`. Takes a step off `steps` for each byte of the pattern that it looks
+/// at.
 pub fn matches(pattern: &[u8], string: &[u8], steps: &mut usize) -> Result<bool, WireError> {
     matches_by(pattern, string, steps, |byte| byte)
 }

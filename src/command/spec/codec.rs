@@ -9,10 +9,10 @@
 //! A joint op has several buckets. Its body begins with `count u16 | key slot u16 ...`, ascending, where a count of 0
 //! stands for all. Databases other than 0, and joint ops, need feature level 2.
 //!
-//! Inside a body, a byte string is `length u32 | bytes`, a time is `i64` milliseconds, and an absent time is `i64::MIN`.
-//! Ops 1 to 30 each have a body of their own, which a `plan` function writes with [`OpWriter`] and an `apply` function
-//! reads with [`OpReader`]. The body of every later op is the request without its first word, as a run of byte strings
-//! ([`plan_arguments`]). A code is never reused, because logs outlive releases.
+//! Inside a body, a byte string is `length u32 | bytes`, a time is `i64` milliseconds, and an absent time is
+//! `i64::MIN`. Ops 1 to 30 each have a body of their own, which a `plan` function writes with [`OpWriter`] and an
+//! `apply` function reads with [`OpReader`]. The body of every later op is the request without its first word, as a run
+//! of byte strings ([`plan_arguments`]). A code is never reused, because logs outlive releases.
 //!
 //! § Applying an op needs no clock: its times are absolute, or relative to the entry's stamp.
 
@@ -31,8 +31,8 @@ use crate::slot::{KEY_SLOT_COUNT, KeySlot};
 pub const HEADER_BYTES: usize = 8;
 /// Longest key. Redis allows 512 MB; a record of a key and a value must fit one block of a snapshot.
 pub const KEY_BYTES_MAX: usize = 16 << 20;
-/// What all arguments of one command may come to: the longest value, the longest key and some options. Redis has no such limit; an op
-/// must fit one message to a follower.
+/// Limit on the total size of one command's arguments: the longest value, the longest key and some options. Redis has
+/// no such limit, but an op must fit in one message to a follower.
 pub const ARGUMENT_BYTES_MAX: usize = 544 << 20;
 /// Longest body: every argument may carry its length, and a joint op names its key slots.
 pub const BODY_BYTES_MAX: usize = ARGUMENT_BYTES_MAX + 4 * ARGUMENT_COUNT_MAX + 2 * KEY_SLOT_COUNT;
@@ -96,8 +96,8 @@ impl OpCode {
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 
-    /// The lowest feature level at which the op may be logged. § A release stops at a code that it does not know, so the
-    /// codes of a released level never change, gaps included. The table refuses a code that has no level here.
+    /// The lowest feature level at which the op may be logged. § A release stops at a code that it does not know, so
+    /// the codes of a released level never change, gaps included. The table refuses a code that has no level here.
     pub fn level(self) -> u16 {
         match self.0 {
             0..=30 => 1,
@@ -166,8 +166,8 @@ pub struct Apply<'a> {
 }
 
 impl Apply<'_> {
-    /// The key's entry, for a write that answers with its value: a read as well. § It counts on the node that answers, once, and not on each replica; no
-    /// replicated state depends on that.
+    /// The key's entry, for a write that answers with the value and so also counts as a read. § The read is counted
+    /// once, on the node that answers, and not on each replica. No replicated state depends on it.
     pub fn read(&mut self, key: &[u8], reply: &Reply) -> Option<Entry<'_>> {
         if reply.is_discarded() { self.bucket.live(key, self.stamp) } else { self.bucket.live_read(key, self.stamp) }
     }

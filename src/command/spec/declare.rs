@@ -14,7 +14,7 @@
 //! | `counted_keys(index, step, Access, check)` | a count and that many keys; `check` refuses a malformed count |
 //! | `keyword_keys("WORD", from, KeyFind, Access, check)` | keys behind a keyword |
 //! | `access_by(function)` | what the command does to the preceding keys depends on its options |
-//! | `found_by(function)` | the function finds the preceding clause's first key; the keyword is only a hint to clients |
+//! | `found_by(function)` | the function finds the preceding clause's first key; the keyword only guides clients |
 //! | `acl(Category ..)`, `tips(Tip ..)` | ACL categories beside the block's and those that the flags imply; tips |
 //! | `read(function)` | `fn(Argv, &mut Db, &mut Reply) -> Result<(), WireError>` answers it |
 //! | `write(code, function)` | `fn(Argv, &mut DbMut, &mut Reply) -> Result<(), WireError>` applies it |
@@ -28,8 +28,8 @@
 //! | `joint(code, function)` | beside `planned`: a `write` function for keys of several key slots |
 //! | `node(NodeCommand)` | the server layer answers it |
 //!
-//! A line without a function is a container, and `"object|freq"` is a subcommand of `"object"`. Every command also has a
-//! line in its family's `docs.txt` (see `docs.rs`).
+//! A line without a function is a container, and `"object|freq"` is a subcommand of `"object"`. Every command also has
+//! a line in its family's `docs.txt` (see `docs.rs`).
 
 use crate::command::spec::codec::OpCode;
 use crate::command::spec::docs::DocsLine;

@@ -90,8 +90,8 @@ pub enum KeyBegin {
 /// Which words are keys, counted from where the search begins.
 #[derive(Debug, Clone, Copy)]
 pub enum KeyFind {
-    /// Every `step`-th word up to `last`, which counts from the request's end when negative. A `limit` above 1 keeps only
-    /// that part of the remaining words: with 2, the first half.
+    /// Every `step`-th word up to `last`, which counts from the request's end when negative. A `limit` above 1 keeps
+    /// only that part of the remaining words: with 2, the first half.
     Range { last: i16, step: i16, limit: i16 },
     /// The first word is the number of keys. They follow it, one every `step` words.
     Counted { step: i16 },

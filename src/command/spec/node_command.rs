@@ -1,4 +1,5 @@
-//! The commands that are answered by the server layer, as closed enums: the server matches them without reading names again.
+//! The commands that are answered by the server layer, as closed enums: the server matches them without reading names
+//! again.
 
 use crate::command::spec::pubsub_command::{ChannelKind, PubsubCommand};
 

@@ -146,8 +146,8 @@ impl<'a> Db<'a> {
         self.unless_due(self.bucket_of(key).peek(key, self.time))
     }
 
-    /// Announces work on collections that takes about as long as copying `bytes` bytes (see `Tree::work_bytes`). If that
-    /// is too long for the lock, this fails, and the function is run again without the lock.
+    /// Announces work on collections that takes about as long as copying `bytes` bytes (see `Tree::work_bytes`). If
+    /// that is too long for the lock, this fails, and the function is run again without the lock.
     ///
     /// The second run sees only the collections that were fetched before this call, so fetch all keys first.
     pub fn work(&mut self, bytes: usize) -> Result<(), WireError> {
@@ -158,8 +158,8 @@ impl<'a> Db<'a> {
         if self.work_bytes > LOCKED_BYTES_MAX { Err(WireError::TryAgain) } else { Ok(()) }
     }
 
-    /// Lets `work`, which takes about as long as reading `bytes` bytes, write the whole reply: at once if that is short,
-    /// else after the lock is released. It must be the function's last step.
+    /// Lets `work`, which takes about as long as reading `bytes` bytes, write the whole reply: at once if that is
+    /// short, else after the lock is released. It must be the function's last step.
     pub fn compute(&mut self, bytes: usize, reply: &mut Reply, work: impl FnOnce(&mut Reply) + Send + Sync + 'static) {
         if bytes <= LOCKED_BYTES_MAX {
             work(reply);

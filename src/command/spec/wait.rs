@@ -21,8 +21,8 @@ pub struct Wait {
     pub timeout_ms: u64,
     /// The wait also ends, with the command's own error, when a key is deleted or becomes another type.
     pub needs_keys: bool,
-    /// Words of the request to replace before it is run again, each with its index counted from the request's end, where
-    /// 0 is the last word. XREAD turns `$` into an id this way.
+    /// Words of the request to replace before it is run again, each with its index counted from the request's end,
+    /// where 0 is the last word. XREAD turns `$` into an id this way.
     pub replaced_words: Vec<(usize, Bytes)>,
     /// The most elements that the command takes from one key.
     pub count_max: usize,

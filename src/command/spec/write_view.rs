@@ -112,9 +112,9 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         self.buckets.keyspace().is_expiry_suspended()
     }
 
-    /// Fails if the op's entry was logged below this feature level. § Older releases log any arguments, and their ops must
-    /// replay to the same state. So call this for a new option or payload at the point where they refuse it, and keep
-    /// their behaviour wherever it fails.
+    /// Fails if the op's entry was logged below this feature level. § Older releases log any arguments, and their ops
+    /// must replay to the same state. So call this for a new option or payload at the point where they refuse it, and
+    /// keep their behaviour wherever it fails.
     pub fn require_level(&self, needed: u16) -> Result<(), WireError> {
         if needed <= self.level { Ok(()) } else { Err(WireError::FeatureLevel { needed, current: self.level }) }
     }
@@ -180,8 +180,8 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         Ok(())
     }
 
-    /// Pads the key's string to `length` like [`Self::edit_string`], ahead of edits at `offsets`. Each of them may have to
-    /// copy a piece of the string, so if there are many, those copies are made here with the lock released.
+    /// Pads the key's string to `length` like [`Self::edit_string`], ahead of edits at `offsets`. Each of them may have
+    /// to copy a piece of the string, so if there are many, those copies are made here with the lock released.
     pub(crate) fn prepare_edits(
         &mut self,
         key: &[u8],
@@ -382,8 +382,8 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         self.buckets.of(key, self.database).remove(key, self.due_at)
     }
 
-    /// Runs `work`, which takes about as long as reading `bytes` bytes. Once such work adds up to more than a moment, it
-    /// runs with the lock released, so that reads go on. Only apply changes data, so nothing has changed afterwards.
+    /// Runs `work`, which takes about as long as reading `bytes` bytes. Once such work adds up to more than a moment,
+    /// it runs with the lock released, so that reads go on. Only apply changes data, so nothing has changed afterwards.
     ///
     /// § After the command's first change the lock is kept: readers and snapshots must not see half of an op.
     pub fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> T {

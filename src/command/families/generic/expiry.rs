@@ -1,6 +1,6 @@
-//! Expire times: EXPIRE and kin, TTL and kin, PERSIST, and the leaders' op that deletes due keys.
+//! Expire times: the EXPIRE and TTL families, PERSIST, and the leaders' op that deletes due keys.
 //!
-//! § Times are made absolute by `plan` with the group's clock and carried in the op, so no replica's own clock has a say.
+//! § Times are made absolute by `plan` with the group's clock and carried in the op, so no replica's own clock matters.
 //! Body of an EXPIRE op: `key bytes | expire time i64 | condition u8`; of PERSIST: `key bytes`; of EXPIRE_DUE: a run of
 //! `key bytes`.
 

@@ -12,7 +12,8 @@ use crate::command::families::geo::polygon::Polygon;
 
 /// Half of the equator on the Mercator map.
 const HALF_MAP_METERS: f64 = 20_037_726.37;
-/// The center's cell and its neighbours, as steps north and east. An unsorted search answers in this order, as Redis does.
+/// The center's cell and its neighbours, as steps north and east. An unsorted search answers in this order, as Redis
+/// does.
 const STEPS: [(i64, i64); 9] = [(0, 0), (1, 0), (-1, 0), (0, 1), (0, -1), (1, 1), (1, -1), (-1, 1), (-1, -1)];
 
 #[derive(Debug, Clone)]
@@ -56,7 +57,8 @@ impl Area {
         };
         let is_near = |steps: RangeInclusive<i64>| -1 <= *steps.start() && *steps.end() <= 1;
         let covers = |level: &u32| is_near(reach(&rows, row, *level)) && is_near(reach(&columns, column, *level));
-        // Redis starts a level coarser in a cell on the map's border. The level decides the order of an unsorted search.
+        // Redis starts a level coarser in a cell on the map's border. The level decides the order of an unsorted
+        // search.
         let finest = self.finest_level();
         let is_on_border =
             [row, column].iter().any(|index| [0, (1 << finest) - 1].contains(&(index >> (LEVEL_MAX - finest))));

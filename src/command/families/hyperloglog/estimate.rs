@@ -1,7 +1,7 @@
 //! The number of distinct elements, estimated from how many registers hold each value.
 //!
-//! This is the improved estimator of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches", which
-//! Redis uses too. Its standard error is 0.81 %.
+//! This is the improved estimator of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches",
+//! which Redis uses too. Its standard error is 0.81 %.
 
 use std::f64::consts::LN_2;
 

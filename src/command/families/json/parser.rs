@@ -7,7 +7,8 @@
 //! filter     filter || filter   filter && filter   !filter   (filter)   operand   operand operator operand
 //! operand    @ step...   $ step...   a string, a number, true, false or null
 //! ```
-//! This is Redis's dialect. Crates for RFC 9535 lack its legacy paths, bare names and `=~`, and cannot limit their work.
+//! This is Redis's dialect. Crates for RFC 9535 lack its legacy paths, bare names and `=~`, and cannot limit their
+//! work.
 
 use std::cmp::Ordering;
 

@@ -127,8 +127,8 @@ fn ltrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
     Ok(())
 }
 
-/// The work of finding `count` copies of `element` from `end`. Queues remove what they have just pushed, and counting the
-/// whole list for that would make a snapshot due every few commands.
+/// The work of finding `count` copies of `element` from `end`. Queues remove what they have just pushed, and counting
+/// the whole list for that would make a snapshot due every few commands.
 fn search_bytes(list: &List, element: &[u8], end: End, count: usize) -> usize {
     const NEAR: usize = 256;
     let len = list.len();

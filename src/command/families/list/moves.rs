@@ -66,8 +66,8 @@ impl<'a> Move<'a> {
 
     /// If there is no source, this returns false and writes no reply.
     ///
-    /// § The push comes before the pop. A destination of another type then fails before anything has changed, and a list
-    /// that is rotated onto itself is never empty, so it keeps its expiry.
+    /// § The push comes before the pop. A destination of another type then fails before anything has changed, and a
+    /// list that is rotated onto itself is never empty, so it keeps its expiry.
     fn make(self, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<bool, WireError> {
         let Some(source) = db.get::<List>(self.source)? else { return Ok(false) };
         let Some(item) = source.get(source.ranks_at(self.from, 1).start) else { return Ok(false) };
