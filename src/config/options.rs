@@ -51,7 +51,8 @@ pub struct Config {
     /// Whether a `user` directive gives the unrestricted default user. That directive is not among `users`.
     #[arg(skip)]
     pub has_stock_user: bool,
-    /// Whether a flag, a variable or a password file gives `requirepass`, so that the config file's value does not count.
+    /// Whether a flag, a variable or a password file gives `requirepass`, so that the config file's value does not
+    /// count.
     #[arg(skip)]
     pub overrides_password: bool,
     /// The old and the new name of each `rename-command`, in order.
@@ -205,7 +206,8 @@ pub struct Config {
     /// Not available as a variable or a TOML key.
     #[arg(long, value_name = "DIR", help_heading = "Storage")]
     pub dir: Option<PathBuf>,
-    /// Redis's `appendonly`, if a directive or a redis.conf's default sets it. It says which of Redis's files has the data.
+    /// Redis's `appendonly`, if a directive or a redis.conf's default sets it. It says which of Redis's files has the
+    /// data.
     #[arg(skip)]
     pub appendonly: Option<bool>,
     /// Where the cluster keeps its keys. Fixed when the cluster is founded [default: disk, or memory with both
@@ -231,8 +233,8 @@ pub struct Config {
     /// short of space, the group refuses writes.
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Storage")]
     pub disk_free_min: ByteSize,
-    /// Keep old snapshots and log files for this long, such as 6h, so that `kvorum backup --until` can go back that far.
-    /// They are deleted earlier if the disk runs short. 0 keeps none.
+    /// Keep old snapshots and log files for this long, such as 6h, so that `kvorum backup --until` can go back that
+    /// far. They are deleted earlier if the disk runs short. 0 keeps none.
     #[arg(long, default_value = "0", value_name = "DURATION", help_heading = "Storage")]
     pub history: TimeSpan,
 
@@ -314,8 +316,9 @@ pub struct Config {
     /// Pause a client whose unsent replies exceed this size, until it reads some of them.
     #[arg(long, default_value = "1gb", value_name = "SIZE", help_heading = "Limits")]
     pub client_output_limit: ByteSize,
-    /// Most memory for the buffers of all clients of this node: a size, or a percentage (10%) of --maxmemory; 0 means no
-    /// limit. At the limit, large requests and replies wait, and the largest clients that make no progress are closed.
+    /// Most memory for the buffers of all clients of this node: a size, or a percentage (10%) of --maxmemory; 0 means
+    /// no limit. At the limit, large requests and replies wait, and the largest clients that make no progress are
+    /// closed.
     #[arg(long, default_value = "256mb", value_name = "SIZE|PERCENT", help_heading = "Limits")]
     pub maxmemory_clients: MemoryLimit,
     /// Most memory that data may take on each node: a size, or a percentage (60%) of the container's or machine's
@@ -483,7 +486,8 @@ impl Config {
         self.announce_peer_port.unwrap_or_else(|| self.peer_port())
     }
 
-    /// The sockets to open for one port: the --bind addresses, without repeats and without those that a wildcard covers.
+    /// The sockets to open for one port: the --bind addresses, without repeats and without those that a wildcard
+    /// covers.
     pub fn listen_addresses(&self, port: u16) -> Vec<SocketAddr> {
         let mut addresses = Vec::new();
         if port == 0 && self.is_socket_only() {
@@ -512,8 +516,9 @@ impl Config {
         HostPort { host: host.unwrap_or_else(|| self.local_host().to_string()), port: self.announced_port() }
     }
 
-    /// What a member announces that the others know by the host `registered`: --announce-host or its entry in --initial-cluster, if they are
-    /// given; else the host it has, unless --bind says that it is elsewhere. § A restart with fewer flags must not take the others the way to it.
+    /// The address that a restarted member announces, if the others know it by the host `registered`. That is
+    /// --announce-host or its entry in --initial-cluster, if given. Otherwise it is `registered`, unless --bind puts
+    /// the node elsewhere. § A restart with fewer flags must not make the node unreachable for the others.
     pub fn announce_again(&self, registered: &str) -> HostPort {
         let ip = registered.parse::<IpAddr>().ok();
         let was_loopback = ip.is_some_and(|ip| ip.is_loopback());

@@ -1,8 +1,9 @@
 //! The parameters of CONFIG GET and SET: one row each, with Redis's name, the values it takes and its initial value.
 //!
-//! Three sorts: *settings* of this node, of which some can change while it runs; *fixed* ones, which describe how Kvorum
-//! works in Redis's words, and refuse what would promise otherwise; *remembered* ones, which steer encodings and background work that Kvorum does otherwise:
-//! test suites and tools set them and read them back, so they are validated and kept, without effect.
+//! There are three kinds. *Settings* configure this node, and some can change while it runs. *Fixed* parameters
+//! describe how Kvorum works in Redis's terms, and refuse values that would promise otherwise. *Remembered* parameters
+//! control encodings and background work that Kvorum does differently. Test suites and tools set them and read them
+//! back, so they are validated and stored, but have no effect.
 
 use std::path::Path;
 

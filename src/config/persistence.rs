@@ -1,6 +1,6 @@
 //! What Redis's persistence directives mean for `storage` and `appendfsync`.
 //!
-//! § Settings under which Redis would keep its keys come to `storage disk`. A cluster in memory refuses a node with that
+//! § Settings under which Redis would keep its keys map to `storage disk`. A cluster in memory refuses a node with that
 //! setting, so a request for persistence is never dropped in silence.
 
 use std::collections::BTreeSet;

@@ -2,8 +2,8 @@
 
 use toml_edit::{DocumentMut, Item, TomlError, Value};
 
-/// The text with each `(key, value)` set: where the key is set, else in place of its commented default, else at the end.
-/// All else stays as it was.
+/// Returns `text` with each `(key, value)` set. The value replaces the key's current line, or else its commented
+/// default, or else is appended. Everything else is unchanged.
 pub(super) fn rewritten<'a>(
     text: &str,
     mut changes: impl Iterator<Item = (&'a str, Value)>,

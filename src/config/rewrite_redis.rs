@@ -1,5 +1,5 @@
-//! CONFIG REWRITE for a file in the syntax of redis.conf. Comments, order and line ends stay, and included files are not
-//! changed.
+//! CONFIG REWRITE for a file in the syntax of redis.conf. Comments, order and line ends stay, and included files are
+//! not changed.
 
 use super::directives::{Rule, is_stock_user, rule_of};
 use super::load::check_redis_text;

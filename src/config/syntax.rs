@@ -59,8 +59,9 @@ pub(super) fn lines(mut rest: &str) -> impl Iterator<Item = Line<'_>> {
     })
 }
 
-/// Splits a line into words. Double quotes allow the escapes `\n`, `\r`, `\t`, `\b`, `\a`, `\xHH` and a backslash before
-/// any other character; single quotes allow only `\'`. The error never shows the line, which may hold a password.
+/// Splits a line into words. Double quotes allow the escapes `\n`, `\r`, `\t`, `\b`, `\a`, `\xHH` and a backslash
+/// before any other character; single quotes allow only `\'`. The error never shows the line, which may hold a
+/// password.
 pub(super) fn words(line: &str) -> Result<Vec<String>, &'static str> {
     let (mut words, mut rest) = (Vec::new(), line.trim_start_matches(is_blank));
     while !rest.is_empty() {

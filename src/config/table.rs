@@ -86,7 +86,8 @@ pub struct BufferLimit {
 #[derive(Debug)]
 pub struct ConfigTable {
     values: Mutex<Values>,
-    /// Parameters that CONFIG SET has changed, also those that were changed back: the file may have been rewritten in between.
+    /// Parameters that CONFIG SET has changed, also those that were changed back: the file may have been rewritten in
+    /// between.
     changed: Mutex<BTreeSet<&'static str>>,
     tunables: ArcSwap<Tunables>,
     /// Apart from `tunables`, because it is read for every batch of requests and this load is cheaper.
@@ -182,8 +183,8 @@ impl ConfigTable {
         Ok(())
     }
 
-    /// Checks the changes as [`Self::set`] does, but changes nothing. Returns the cluster-wide ones, normalized, and the
-    /// rest as they were given.
+    /// Checks the changes as [`Self::set`] does, but changes nothing. Returns the cluster-wide ones, normalized, and
+    /// the rest as they were given.
     pub(crate) fn split<'a>(&self, changes: &[Setting<'a>]) -> Result<(ClusterValues, Vec<Setting<'a>>), String> {
         let next = self.validated(&self.values.lock(), changes)?;
         let (mut shared, mut own) = (ClusterValues::new(), Vec::new());
@@ -330,7 +331,8 @@ impl Kind {
         number.map_or_else(|| text.into(), Into::into)
     }
 
-    /// The text as CONFIG GET will print it, or Redis's reason for refusing it. What it leaves out stays as in `current`.
+    /// The text as CONFIG GET will print it, or Redis's reason for refusing it. Parts that the text omits keep their
+    /// values from `current`.
     fn normalized(self, text: &str, current: &str) -> Result<String, String> {
         match self {
             Self::YesNo => one_of(&["yes", "no"], text).ok_or_else(|| "argument must be 'yes' or 'no'".to_string()),
@@ -380,7 +382,8 @@ fn one_of(words: &[&'static str], text: &str) -> Option<String> {
     words.iter().find(|word| word.eq_ignore_ascii_case(text)).map(|word| (*word).to_string())
 }
 
-/// Redis's hard limit of normal clients and our own are one: whichever was set decides. Redis's reads back as it was set, ours as it is in force.
+/// Keeps Redis's hard limit for normal clients and Kvorum's own limit in step: the parameter that was `set` decides.
+/// Redis's parameter reads back as it was set, and Kvorum's shows the limit in force.
 fn align_output_limits(values: &mut Values, set: &str) {
     let mut limits: Vec<String> = values[OUTPUT_LIMITS].split_whitespace().map(str::to_string).collect();
     match set {
