@@ -54,8 +54,9 @@ fn init_with_writer(level: LogLevel, format: LogFormat, writer: BoxMakeWriter) -
     LogControl { filter: handle }
 }
 
-/// openraft tells its inner life, and warns at each heartbeat that a stopped node does not answer: that is shown from debug on. What an operator
-/// has to know of it, lost peers, changes of leader and the end of a replica, is said by this crate.
+/// openraft's messages are shown only from the debug level on, because it logs its internals and warns at every
+/// heartbeat that a stopped node misses. This crate logs what an operator needs: lost peers, changes of leader and the
+/// end of a replica.
 fn filter_of(level: LogLevel) -> Targets {
     let (own, library) = match level {
         LogLevel::Error => (LevelFilter::ERROR, LevelFilter::OFF),

@@ -36,7 +36,8 @@ pub fn watch_shutdown(exit_with_parent: bool) -> io::Result<impl Future<Output =
     })
 }
 
-/// Makes the process survive SIGHUP from now on, which log rotation and closing terminals send. The future logs each one.
+/// Makes the process survive SIGHUP from now on, which log rotation and closing terminals send. The future logs each
+/// signal.
 pub fn ignore_hangups() -> io::Result<impl Future<Output = ()>> {
     let mut hangup = signal(SignalKind::hangup())?;
     Ok(async move {
