@@ -1,8 +1,8 @@
 //! The small files of a node and its tools.
 //!
 //! `settings` reads the configuration, and `config_file` rewrites it. `flag_record`, `password_record` and
-//! `password_history` remember what a node was started with. `backup_file` writes a file privately, and whole or not at all.
-//! `backup_settings` has the users and settings that a backup can carry.
+//! `password_history` remember what a node was started with. `backup_file` writes a file privately, and whole or not at
+//! all. `backup_settings` has the users and settings that a backup can carry.
 
 mod backup_file;
 mod backup_settings;
