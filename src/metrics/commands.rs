@@ -191,7 +191,8 @@ impl ErrorStats {
 
     /// `error` is the reply's text without the dash; its first word is counted, as in Redis.
     ///
-    /// § The word is made safe for INFO and for a label before it is counted, so no two counts are shown under one name.
+    /// § The word is made safe for INFO and for a label before it is counted, so no two counts are shown under one
+    /// name.
     pub fn record(&self, error: &[u8]) {
         let safe =
             |byte: &u8| if byte.is_ascii_alphanumeric() || b"-.".contains(byte) { char::from(*byte) } else { '_' };
