@@ -1,8 +1,9 @@
 //! Huge pages for memory that is full, and for no other.
 //!
-//! Reads of a large data set take about a fifth less time on huge pages. But when the kernel chooses them by itself, one
-//! touched byte makes 2 MiB resident, and its background thread refills ranges that the allocator has given back. So the
-//! process turns transparent huge pages off, and asks for a huge page wherever an aligned 2 MiB range is resident anyway.
+//! Reads of a large data set take about a fifth less time on huge pages. But when the kernel chooses them by itself,
+//! one touched byte makes 2 MiB resident, and its background thread refills ranges that the allocator has given back.
+//! So the process turns transparent huge pages off, and asks for a huge page wherever an aligned 2 MiB range is
+//! resident anyway.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -1,7 +1,7 @@
 //! Features that only Linux has, each with the fallback that macOS gets.
 //!
-//! The fallbacks are compiled on Linux too. A build with debug assertions uses them if `_KVORUM_PORTABLE` is set, so that
-//! tests can run whole nodes on them.
+//! The fallbacks are compiled on Linux too. A build with debug assertions uses them if `_KVORUM_PORTABLE` is set, so
+//! that tests can run whole nodes on them.
 //!
 //! Syncs need no fallback: on macOS, `File::sync_data` and `File::sync_all` use F_FULLFSYNC. § Do not call `fsync`
 //! directly, because on macOS it leaves the data in the drive's cache.
