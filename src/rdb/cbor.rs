@@ -1,7 +1,7 @@
 //! Turns the CBOR (RFC 8949) in which Redis 8.8 saves a JSON document into JSON text.
 //!
-//! Redis writes definite lengths only. It packs an array of numbers into a tagged byte string, as in RFC 8746, and has a
-//! tag of its own for bfloat16. The caller parses the text, which refuses infinities and names that are not strings.
+//! Redis writes definite lengths only. It packs an array of numbers into a tagged byte string, as in RFC 8746, and has
+//! a tag of its own for bfloat16. The caller parses the text, which refuses infinities and names that are not strings.
 
 use crate::keyspace::types::json::{DEPTH_MAX, DOCUMENT_BYTES_MAX, Number, quote};
 use crate::rdb::error::DumpError;

@@ -17,8 +17,8 @@ use crate::rdb::input::{Input, require};
 
 const END: u8 = 0xFF;
 const LISTPACK_HEADER_BYTES: usize = 6;
-/// Redis 7 writes these sizes of a listpack's item with a leading zero byte, Redis 8.8 and Valkey 9.1 without. Both forms
-/// are read here, and the shorter one is written.
+/// Redis 7 writes these listpack item sizes with a leading zero byte, Redis 8.8 and Valkey 9.1 without. Both forms are
+/// read here, and the shorter one is written.
 const DISPUTED_SIZES: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
 
 #[derive(Debug, Clone, Copy)]

@@ -46,7 +46,8 @@ pub fn flat_type(kind: u8, version: Version) -> Option<ValueType> {
     })
 }
 
-/// Visits the elements of a flat value without building it, so repeated members go unnoticed. Fails if `take` returns false.
+/// Visits the elements of a flat value without building it, so repeated members go unnoticed. Fails if `take` returns
+/// false.
 pub fn walk_value(
     kind: u8,
     version: Version,
@@ -212,7 +213,8 @@ fn read_hash(kind: u8, input: &mut Input<'_>, mut take: impl FnMut(Field<'_>) ->
         kinds::HASH_EXPIRING_VALKEY => repeat(input, |input| {
             add(&input.string()?, &input.string()?, Some(input.signed(8)?).filter(|ms| *ms != -1), input)
         }),
-        // The earliest expiry comes first. Each field's is 0 for none, or else counted from one millisecond before that.
+        // The earliest expiry comes first. Each field's expiry is 0 for none, or else an offset from one millisecond
+        // before the earliest.
         kinds::HASH_EXPIRING => {
             let earliest = input.signed(8)?;
             repeat(input, |input| {
