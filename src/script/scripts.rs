@@ -160,8 +160,8 @@ impl Scripts {
         self.run_on(pooled, program, [keys, args], limits, host, reply)
     }
 
-    /// Like [`Self::run`], on a thread that must not be held up. It fails as if the script had run out of memory when the
-    /// interpreter at hand is too large for that.
+    /// Like [`Self::run`], on a thread that must not be held up. It fails as if the script had run out of memory when
+    /// the interpreter at hand is too large for that.
     pub(crate) fn run_briefly(
         &self,
         program: &Program,

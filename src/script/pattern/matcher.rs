@@ -1,5 +1,5 @@
-//! Runs a pattern over a text. A repetition takes its preferred length and leaves a choice on a stack. When a later step
-//! fails, the newest choice gives its next length, and the match goes on from there.
+//! Runs a pattern over a text. A repetition takes its preferred length and leaves a choice on a stack. When a later
+//! step fails, the newest choice gives its next length, and the match goes on from there.
 
 use std::ops::Range;
 
