@@ -4,7 +4,8 @@
 //! cluster. That takes as much memory as the data did in Redis.
 //!
 //! From Redis 7 on, a directory holds a base file, incremental files, and a manifest with a line for each:
-//! `file NAME seq NUMBER type b|i|h`, where `h` is a file that is about to be deleted. Any file may start with a snapshot.
+//! `file NAME seq NUMBER type b|i|h`, where `h` is a file that is about to be deleted. Any file may start with a
+//! snapshot.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};

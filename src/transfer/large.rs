@@ -93,7 +93,8 @@ impl Draft<'_> {
             Piece::Write(command, arguments) => {
                 self.has_begun = true;
                 self.queue(command, arguments)?;
-                // § A redirection can reorder a batch. These small commands then fail or do the same; others go one at a time.
+                // § A redirection can reorder a batch. These small commands then fail or have the same effect. Other
+                // commands are sent one at a time.
                 if matches!(command, b"XADD" | b"HPEXPIREAT") { Ok(()) } else { self.flush() }
             }
         }

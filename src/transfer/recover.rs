@@ -24,8 +24,8 @@ const CAVEAT: &str = "A copy may lack acknowledged writes, and may end in writes
 
 #[derive(Debug, Args)]
 pub struct RecoveryFlags {
-    /// Read these data directories of one cluster instead of asking a node. They are not changed, and their nodes may be
-    /// running.
+    /// Read these data directories of one cluster instead of asking a node. They are not changed, and their nodes may
+    /// be running.
     #[arg(long, value_name = "DIR", num_args = 1.., conflicts_with_all = ["node", "keep"])]
     pub data_dir: Vec<PathBuf>,
     /// With --data-dir, save the data as of this time, such as 2026-01-31T12:00:00Z. The nodes' --history sets how far

@@ -1,5 +1,5 @@
-//! The last step of an import with `--with-settings`, which restores a backup's settings and users. It follows the keys,
-//! because a restored user may no longer be allowed to write them. Each command is safe to repeat.
+//! The last step of an import with `--with-settings`, which restores a backup's settings and users. It follows the
+//! keys, because a restored user may no longer be allowed to write them. Each command is safe to repeat.
 
 use super::error::TransferError;
 use super::target::Target;
@@ -31,8 +31,8 @@ pub fn restore_settings(carried: &CarriedSettings, access: &Access, target: &mut
 /// The rules that turn any user of this name into `user`.
 fn replacing_rules(name: &[u8], user: &User) -> Vec<Vec<u8>> {
     let mut rules = user.rules().0;
-    // § Such a default user was guarded by `requirepass`, which no backup carries. Restoring `on nopass` could open this
-    // cluster to everyone, so the user gets its permissions and logs in as before.
+    // § Such a default user was guarded by `requirepass`, which no backup carries. Restoring `on nopass` could open
+    // this cluster to everyone, so the user gets its permissions and logs in as before.
     let resets = if name == DEFAULT_USER && user.is_nopass {
         rules.retain(|rule| rule != b"on" && rule != b"nopass");
         "resetkeys resetchannels nocommands clearselectors"

@@ -1,4 +1,5 @@
-//! Copies a running Redis, or every primary of a Redis Cluster, into temporary RDB files. It never writes to the source.
+//! Copies a running Redis, or every primary of a Redis Cluster, into temporary RDB files. It never writes to the
+//! source.
 //!
 //! The files let an import check everything before its first write, and keep a slow target from holding up the source.
 

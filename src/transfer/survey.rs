@@ -1,7 +1,7 @@
 //! Finds out what kind of server a source is, and which databases it has.
 //!
-//! INFO tells both, but hosted services and ACL rules forbid it or leave sections out. § What INFO does not say is asked
-//! in another way, and never assumed: a wrong guess would leave keys behind.
+//! INFO tells both, but hosted services and ACL rules forbid it or leave sections out. § What INFO does not say is
+//! asked in another way, and never assumed: a wrong guess would leave keys behind.
 
 use crate::client::{ClientError, Connection, progress};
 use crate::keyspace::DATABASE_COUNT;

@@ -1,7 +1,7 @@
 //! Sends batches of commands to a Kvorum cluster, in either mode, until each has a reply.
 //!
-//! Routes are learned from MOVED. A node with `--cluster-enabled no` forwards instead, and so gets everything. When a node
-//! fails, its commands go to the next member. § A command may thus run twice; its [`Outcome`] says so.
+//! Routes are learned from MOVED. A node with `--cluster-enabled no` forwards instead, and so gets everything. When a
+//! node fails, its commands go to the next member. § A command may thus run twice; its [`Outcome`] says so.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

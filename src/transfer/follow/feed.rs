@@ -30,8 +30,8 @@ impl<'a> Feed<'a> {
         Self { is_streaming: false, link, connection, spool, acknowledged: None }
     }
 
-    /// § The source's WAIT counts this, so the offset is a committed one. While a snapshot is loaded it is 0, which also
-    /// makes the source begin its stream.
+    /// § The source's WAIT counts this, so the offset is a committed one. While a snapshot is loaded it is 0, which
+    /// also makes the source begin its stream.
     fn acknowledge(&mut self, offset: u64) -> io::Result<()> {
         if self.acknowledged.is_some_and(|(last, at)| last == offset && at.elapsed() < ACKNOWLEDGE_INTERVAL) {
             return Ok(());

@@ -1,4 +1,5 @@
-//! What the parts of a link share. A link lasts for one leadership and one REPLICAOF, through any number of connections.
+//! What the parts of a link share. A link lasts for one leadership and one REPLICAOF, through any number of
+//! connections.
 
 use std::io;
 use std::sync::Arc;

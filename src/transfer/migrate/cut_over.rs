@@ -5,8 +5,8 @@
 //! 3. The source *retires*: it becomes a replica of port 0, which can never replace its data, and answers READONLY.
 //! 4. The cluster stops following, and the held writers are let go.
 //!
-//! § The cluster opens only after the retired source has named a last offset that the cluster has. So the two never take
-//! writes at the same time, and none is lost even if the pause ends early.
+//! § The cluster opens only after the retired source has named a last offset that the cluster has. So the two never
+//! take writes at the same time, and none is lost even if the pause ends early.
 
 use std::time::{Duration, Instant};
 
