@@ -5,7 +5,8 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 
 use crate::web::http::{HttpResponse, http_response};
 
-/// § The page loads nothing from elsewhere and runs no inline code. Trusted Types forbid its scripts to parse text as HTML.
+/// § The page loads nothing from elsewhere and runs no inline code. Trusted Types forbid its scripts to parse text as
+/// HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 const SCRIPT: &str = "text/javascript; charset=utf-8";

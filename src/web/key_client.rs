@@ -1,4 +1,5 @@
-//! The RESP client behind one HTTP request. Values stream through it in both directions, so only the server holds them whole.
+//! The RESP client behind one HTTP request. Values stream through it in both directions, so only the server holds them
+//! whole.
 
 use std::io;
 use std::time::Duration;
@@ -67,7 +68,8 @@ impl KeyClient {
         timeout(WAIT_MAX, self.socket.write_all(bytes)).await.ok().and_then(Result::ok).ok_or_else(not_run)
     }
 
-    /// § The server closes a connection when it cannot tell what became of a write, so no reply means an unknown outcome.
+    /// § The server closes a connection when it cannot tell what became of a write, so no reply means an unknown
+    /// outcome.
     pub async fn finish_write(&mut self) -> Result<Answer, ApiError> {
         self.answer().await.unwrap_or(Err(ApiError::OutcomeUnknown))
     }

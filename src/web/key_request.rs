@@ -1,4 +1,5 @@
-//! Parses the head of a request for a key. An unknown parameter is an error: a misspelled TTL must not store a key for ever.
+//! Parses the head of a request for a key. An unknown parameter is an error: a misspelled TTL must not store a key for
+//! ever.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

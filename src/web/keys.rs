@@ -82,7 +82,8 @@ impl Keys {
         }
     }
 
-    /// § AUTH and SELECT are awaited. A command pipelined behind a failed one would run as the wrong user or in database 0.
+    /// § AUTH and SELECT are awaited. A command pipelined behind a failed one would run as the wrong user or in
+    /// database 0.
     async fn connect(
         &self,
         request: &KeyRequest<'_>,

@@ -66,7 +66,8 @@ pub fn responder(
     Arc::new(move |request, peer| Box::pin(routes.clone().respond(request, peer)))
 }
 
-/// Opens the HTTP port. This comes first, so that probes are answered while the node replays its log or waits for others.
+/// Opens the HTTP port. This comes first, so that probes are answered while the node replays its log or waits for
+/// others.
 pub fn serve_pages(
     config: &Config,
     tls: &Tls,
@@ -84,8 +85,8 @@ pub fn serve_pages(
     Ok(())
 }
 
-/// Ready: this node knows a current leader for every group, and its own replicas have started and caught up. One that stops still serves who
-/// is connected, but load balancers are to send nobody else.
+/// A node is ready when it knows a current leader for every group, and its own replicas have started and caught up. A
+/// stopping node is not ready: it still serves connected clients, but load balancers should send it no new clients.
 pub async fn watch_health(
     replication: Arc<Replication>,
     health: watch::Sender<Health>,

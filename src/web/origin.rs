@@ -1,4 +1,5 @@
-//! Keeps web pages away from the keys. A browser on the node's own machine passes protected mode, whatever page it shows.
+//! Keeps web pages away from the keys. A browser on the node's own machine passes protected mode, whatever page it
+//! shows.
 
 use std::net::IpAddr;
 
@@ -9,8 +10,8 @@ use hyper::http::uri::Authority;
 use super::error::ApiError;
 use crate::server::Shared;
 
-/// § Refuses a request that a browser marks as made by a page. After DNS rebinding a GET may carry no such mark, but its
-/// `Host` is the page's own name, so a node without a password accepts only names that a stranger cannot control.
+/// § Refuses a request that a browser marks as made by a page. After DNS rebinding a GET may carry no such mark, but
+/// its `Host` is the page's own name, so a node without a password accepts only names that a stranger cannot control.
 /// Credentials do not lift that rule, since such a node accepts any password.
 pub fn check(headers: &HeaderMap, shared: &Shared) -> Result<(), ApiError> {
     if headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none") {
