@@ -96,8 +96,9 @@ const SLEW_MS_MAX: i64 = 1;
 
 /// One group's clock: the leader's elapsed time since its election on top of the last stamp of the log.
 ///
-/// § It never runs backwards and never jumps: it starts at max(last stamp, wall clock), follows CLOCK_BOOTTIME, and takes
-/// corrections of the wall clock a millisecond at a time. So a step of one node's wall clock cannot expire a group's keys.
+/// § It never runs backwards and never jumps: it starts at max(last stamp, wall clock), follows CLOCK_BOOTTIME, and
+/// takes corrections of the wall clock a millisecond at a time. So a step of one node's wall clock cannot expire a
+/// group's keys.
 #[derive(Debug, Default)]
 pub struct GroupClock {
     /// Stamp minus boot time, both in milliseconds.
@@ -126,8 +127,8 @@ impl Boottime {
 impl GroupClock {
     /// Called when this replica becomes the leader, with every earlier entry applied.
     ///
-    /// § Without a stamp that was seen in time, the clock of its former leadership goes on, if there was one: that one stamped nothing that was
-    /// committed, and the wall clock may have been turned since.
+    /// § If the replica has seen no stamp promptly but has led before, the clock of that leadership continues. That
+    /// leadership stamped nothing that was committed, and the wall clock may have been changed since.
     pub fn start(&self, last: LastStamp, wall: Timestamp, now: Boottime) -> Option<ClockAlarm> {
         let mut stamp = wall.0.max(last.stamp.0);
         let mut alarm = None;

@@ -1,4 +1,5 @@
-//! What `tests/fuzz` calls, one function a target: bytes from outside are read or refused, never a panic or memory without bound.
+//! !The fuzz targets that `tests/fuzz` calls, one function each. Outside input must be parsed or refused, without a
+//! panic or unbounded memory.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -71,8 +72,9 @@ thread_local! {
     static ENTRY: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Bytes are ops or refused. Of commands, as a client sends them, plan makes ops that apply understands; a replica that gets them
-/// all in one entry answers and holds the same as one that gets them one by one.
+/// Checks that any bytes decode as ops or are refused, and that clients' commands are planned into ops that apply
+/// understands. A replica that gets all ops in one entry must give the same replies and data as a replica that gets
+/// them one by one.
 pub fn ops(input: &[u8]) {
     let mut raw = Bytes::copy_from_slice(input);
     while let Ok(Some(_)) = op::decode(&mut raw) {}

@@ -1,7 +1,8 @@
 //! One node from start to stop, in order.
 //!
-//! Start: log files, worker threads, HTTP, data directory, write-ahead log, formation, transport, replicas, clients. Stop: hand
-//! leadership over, send the clients after it, accept no more, finish what is in flight, flush, and exit within the time limit.
+//! Start: log files, worker threads, HTTP, data directory, write-ahead log, formation, transport, replicas, clients.
+//! Stop: hand leadership over, send the clients after it, accept no more, finish what is in flight, flush, and exit
+//! within the time limit.
 //!
 //! # Tasks
 //!
@@ -131,8 +132,8 @@ enum End {
     StartAgain(Option<meeting::Owed>),
 }
 
-/// § A panic ends the process: one while applying or logging leaves a replica that may have diverged, and a node that lost one of its
-/// tasks would only look alive.
+/// § Makes a panic end the process. A panic while applying or logging leaves a replica that may have diverged, and a
+/// node that lost one of its tasks would only look alive.
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -302,7 +303,8 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(replication.clone().record_zone(shared.parameters.clone()));
 }
 
-/// § Before anything is founded or joined: a node that then could not serve would be a member that is down. The ports are free again afterwards.
+/// § Checks the ports before the node founds or joins a cluster, where a node that cannot serve would become a member
+/// that is down. The ports are released afterwards.
 fn check_ports(config: &Config) -> Result<(), NodeError> {
     if config.serves_nobody() {
         tracing::warn!(
@@ -338,7 +340,8 @@ impl RunningNode {
         let deadline = Instant::now() + config.shutdown_time_max();
         let replication = self.shared.replication.clone();
         let orderly = async {
-            // Without a log there is nothing to hand over by, and the others elect other leaders as soon as this node's connections are gone.
+            // A hand-over needs a working log. Without it, the other nodes elect new leaders as soon as this node's
+            // connections close.
             if self.log.failure().now_or_never().is_none() {
                 leave(&replication, &self.shared, healthy, config).await;
             }
@@ -396,8 +399,8 @@ async fn must_stop(shared: &Shared, failures: &mut mpsc::Receiver<String>, log: 
     Err(reason.into())
 }
 
-/// Replays the log on another thread, so that this one keeps answering probes and signals. `None` if the node is told to
-/// stop first. The process then exits in the middle of the replay, which is as safe as a crash at that point.
+/// Replays the log on another thread, so that this thread keeps answering probes and signals. `None` if the node is
+/// told to stop first. The process then exits in the middle of the replay, which is as safe as a crash at that point.
 async fn open_unless_stopped(
     config: &Config,
     signal: impl Future<Output = &'static str>,
@@ -424,8 +427,8 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
     // A new member whose old log was just set aside has none yet.
     let set_aside = power_loss::report(directory)?.is_some();
     if member && !set_aside && !NodeLog::is_in(&directory.join(LOG_DIRECTORY))? {
-        // § Its votes and acknowledgements are gone: it must not come back as the replica it was. Said before a new log is begun, so
-        // that the next start says it again.
+        // § The node's votes and acknowledgements are gone, so it must not return as the same replica. Fail before a
+        // new log is created, so that the next start fails too.
         return Err(
             format!("the log is missing from {}: restore it, or, {JOIN_OR_SALVAGE}", directory.display()).into()
         );

@@ -1,5 +1,5 @@
-//! Bugs that the simulation plants to show that it would find them (`simulation/planted_bugs.rs`): guarantees left out one at a time, and
-//! only in tests.
+//! !Bugs that the simulation plants to show that it would find them (`simulation/planted_bugs.rs`). Each bug removes
+//! one guarantee, and exists only in tests.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
@@ -32,10 +32,11 @@ pub enum Bug {
     LostLeadershipIsRefused,
     /// An entry that another leader truncates is taken for one that cannot come back (Raft's figure 8).
     TruncatedIsRefused,
-    /// A restarted leader goes on in its term without an election, and takes writes before it has applied what it had logged. Harmless if its log lacks
-    /// nothing that it had sent.
+    /// A restarted leader continues its term without an election, and takes writes before it has applied its log. This
+    /// is harmless if its log still has everything that it had sent.
     LeadershipGoesOn,
-    /// The same, and what it proposes is not told from what it proposed before. After an election the leader's id alone tells it.
+    /// Like `LeadershipGoesOn`, and the leader cannot tell its new proposals from those before the restart. After an
+    /// election, the leader id alone would tell them apart.
     PendingKeyWithoutNonce,
     /// After a restart the leadership that the vote tells of is taken for one that lasts.
     FormerLeadershipOpens,
@@ -60,7 +61,8 @@ pub enum Bug {
     UnloggedWithoutLease,
     /// An answer that has seen an uncommitted write is sent without waiting for the log.
     UnloggedSeesUncommitted,
-    /// A watching transaction is evaluated on top of scripts that were evaluated before its WATCH, and are still in flight.
+    /// A watching transaction is evaluated on top of scripts that were evaluated before its WATCH, and are still in
+    /// flight.
     WatchMissesScriptInFlight,
     /// The writes of a stopped script stay in the scratch keyspace, which is installed.
     StoppedWritesAreKept,

@@ -1,11 +1,12 @@
 //! Key slots and slots: the only file that knows the numbers 16384, 1024 and 16.
 //!
-//! Clients compute the *key slot*, CRC-16/XMODEM of the key or of its hash tag, mod 16384; every MOVED and every CLUSTER
-//! reply speaks it. Groups own *slots*: CRC-32 of the big-endian first key slot of a block of 16, mod 1024. The second
-//! step is a bijection from the 1024 blocks onto the 1024 slots (asserted by an exhaustive test), so every slot holds
-//! exactly 16 neighbouring key slots and one client slot never straddles two groups.
+//! Clients compute the *key slot*, CRC-16/XMODEM of the key or of its hash tag, mod 16384; every MOVED and every
+//! CLUSTER reply uses it. Groups own *slots*: CRC-32 of the big-endian first key slot of a block of 16, mod 1024. The
+//! second step is a bijection from the 1024 blocks onto the 1024 slots (asserted by an exhaustive test), so every slot
+//! holds exactly 16 neighbouring key slots and one client slot never straddles two groups.
 //!
-//! Source: <https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/> (key distribution model, hash tags).
+//! Source: <https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/> (key distribution model, hash
+//! tags).
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;

@@ -210,7 +210,8 @@ fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> 
     tasks
 }
 
-/// Whether a node is a member or a listed proxy: by the newest topology once the replication layer exists, and until then by `formed`.
+/// Whether a node is a member or a listed proxy: by the newest topology once the replication layer exists, and until
+/// then by `formed`.
 fn membership_test(known: Arc<OnceLock<Weak<Replication>>>, formed: Topology) -> impl Fn(NodeId) -> bool {
     move |node| match known.get().and_then(Weak::upgrade) {
         Some(replication) if node.is_proxy() => replication.newest_topology().proxies().contains_key(&node),

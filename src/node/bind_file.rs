@@ -1,5 +1,6 @@
-//! The file `bind` in the data directory: the addresses that the node was last told to listen on, one to a line. A restart that names none listens there
-//! again, where its peers and clients look for it. Passwords and `protected-mode no` are never kept.
+//! The file `bind` in the data directory: the addresses that the node was last told to listen on, one to a line. A
+//! restart that names none listens there again, where its peers and clients look for it. Passwords and
+//! `protected-mode no` are never kept.
 
 use std::io;
 use std::net::IpAddr;
@@ -33,7 +34,8 @@ pub fn recall(config: &mut Config) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// A full disk must not keep a node from starting. § Older addresses, which may be open to more than these, are gone either way.
+/// Saves the --bind addresses. A full disk must not keep the node from starting. § The older addresses, which may be
+/// more exposed than the new ones, are removed in either case.
 pub fn keep(config: &Config) -> io::Result<()> {
     let path = config.data_dir.join(FILE_NAME);
     let text: String = config.bind.iter().map(|host| format!("{host}\n")).collect();

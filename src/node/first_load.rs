@@ -126,8 +126,8 @@ async fn load(path: PathBuf, shared: &Shared) -> Result<String, NodeError> {
     .await?
 }
 
-/// Returns a function that connects to a second server over the node's replicas. That server has no port and the default
-/// settings, so passwords, users, TLS, renamed commands and the limits on clients do not apply.
+/// Returns a function that connects to a second server over the node's replicas. That server has no port and the
+/// default settings, so passwords, users, TLS, renamed commands and the limits on clients do not apply.
 fn private_server(shared: &Shared) -> impl FnMut() -> io::Result<UnixStream> + use<> {
     let config = Config { maxmemory_clients: MemoryLimit::Bytes(ByteSize(0)), ..Config::default() };
     let parameters = Arc::new(ConfigTable::new(&config));

@@ -1,9 +1,11 @@
-//! A node that is alone and empty gives up the cluster of one that it is, and starts again as a member of another: CLUSTER MEET.
+//! !CLUSTER MEET on a node that is alone and empty: the node gives up its cluster of one and restarts as a member of
+//! another cluster.
 //!
-//! § It stops first, so that nobody writes to what it gives up, and looks again whether it is empty. What it had is set aside, not deleted.
-//! If the other cluster does not take it, it starts again as it was.
+//! § The node stops first, so that no client writes to the data that it gives up, and then checks again that it is
+//! empty. Its old data is set aside, not deleted. If the other cluster refuses the node, it restarts as it was.
 //!
-//! Tools go on as soon as they have their answer, on the same connection too. So the connection stays open, as standard input, and is answered when the node serves again.
+//! Tools continue as soon as they have their answer, even on the same connection. So the connection stays open, as
+//! standard input, and is answered when the node serves again.
 
 use std::io::Write;
 use std::net::TcpStream;

@@ -1,13 +1,15 @@
 //! How many files and sockets the process may have open, and how many clients that leaves room for.
 //!
-//! Without room for one more file the log could begin no segment, no snapshot could be written and no peer be accepted: clients get what is
-//! left after a reserve for those. As in Redis the soft limit is raised to the hard one, and `maxclients` lowered where that does not suffice.
+//! Without free file descriptors the node could not begin a log segment, write a snapshot or accept a peer. So some are
+//! reserved for that, and clients get the rest. As in Redis the soft limit is raised to the hard one, and `maxclients`
+//! lowered where that does not suffice.
 
 use super::NodeError;
 use crate::config::Config;
 use crate::platform::raise_open_files_limit;
 
-/// For segments of the log, snapshots that are written, sent and received, peers, the HTTP port, and what each worker thread waits by.
+/// File descriptors reserved for log segments, snapshots (written, sent and received), peers, the HTTP port, and each
+/// worker thread's poller.
 const RESERVED: u64 = 256;
 /// As many as `maxclients` can ask for.
 const OPEN_FILES_MAX: u64 = 1_000_000 + RESERVED;

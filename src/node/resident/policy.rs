@@ -2,7 +2,8 @@
 //!
 //! The allocator does not say how full its pages are. The *excess*, resident bytes less data bytes, also counts buffers
 //! that come and go, so it alone would start useless passes. Holes stay only where freed records are not replaced by
-//! records of the same size, and that shows in the data: its bytes or its keys fall, as when large values evict small ones.
+//! records of the same size, and that shows in the data: its bytes or its keys fall, as when large values evict small
+//! ones.
 
 use std::time::Duration;
 
