@@ -22,8 +22,8 @@ type Answer = Arc<Mutex<Option<Option<BytesMut>>>>;
 /// Opened by the first call on it.
 type Connection = Arc<tokio::sync::Mutex<Option<SimulatedConnection>>>;
 
-/// A value that one client alone writes. With a long time to live it must not expire in a run, as the clocks go; with a short one, once it has
-/// expired, it must not be there again.
+/// A value that only one client writes. With a long time to live it must not expire during a run, given how the clocks
+/// run. With a short time to live it must not reappear once it has expired.
 #[derive(Default)]
 struct Owned {
     number: u64,

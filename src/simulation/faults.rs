@@ -61,8 +61,9 @@ pub fn begin(world: &mut World) {
             "full disk"
         }
         _ => {
-            // § One clock at a time is wrong, and ahead: where the third node is cut off, the earlier of two is believed, and what is written by one that is
-            // behind expires early once it is put right. (With all three connected the middle one counts: `tests/cluster/clocks.rs`.)
+            // § Only one clock is wrong at a time, and it is ahead. When the third node is cut off, the earlier of two
+            // clocks is trusted, and keys written under a slow clock expire early once it is corrected. (With all three
+            // nodes connected the median counts; see `tests/cluster/clocks.rs`.)
             let offset_ms = world.chance.below(7_200_000) as i64 - 3_600_000;
             world.machines.iter_mut().for_each(|machine| machine.wall_offset_ms = 0);
             world.machines[node].wall_offset_ms = offset_ms.abs();
@@ -138,8 +139,8 @@ fn disturb_network(world: &mut World, node: usize, other: usize, kind: u64) -> &
     }
 }
 
-/// One that no longer hears a leader asks for votes again and again; the third, which does hear it, is restarted, and the leader is
-/// alone from then on.
+/// A node that no longer hears the leader keeps asking for votes. The third node, which does hear the leader, is
+/// restarted, and the leader is alone from then on.
 fn restart_beside_cut(world: &mut World, node: usize, other: usize) -> &'static str {
     world.cut_both_ways(node, other);
     let third = world.machines.len() - node - other;

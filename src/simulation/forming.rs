@@ -1,5 +1,6 @@
-//! A machine whose node belongs to no cluster yet, or whose copies may lack what it acknowledged: founds or joins as `raft/bootstrap/formation.rs` and
-//! `raft/bootstrap/power_loss.rs` do, with the questions to its peers carried by hand.
+//! !Forms the cluster for a machine whose node belongs to no cluster yet, or may have lost acknowledged entries. It
+//! founds or joins as `raft/bootstrap/formation.rs` and `raft/bootstrap/power_loss.rs` do, but the simulation delivers
+//! its questions to the peers directly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

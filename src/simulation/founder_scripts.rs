@@ -5,7 +5,8 @@ use crate::simulation::scenario::Scenario;
 use crate::simulation::scripts::others;
 use crate::simulation::world::{Later, World};
 
-/// A node is lost with its disk, cut off or stopped just when the topology names it for creating a group, which it may have done or not.
+/// A node is lost with its disk, cut off or stopped just when the topology names it to create a group. It may or may
+/// not have created the group by then.
 pub const LOST_FOUNDER: Scenario =
     Scenario { name: "lost-founder", found: lose_founder, disturb: |world| world.pass(2000), ..Scenario::drawn() };
 

@@ -1,5 +1,6 @@
-//! Nodes that join and leave while the meta leader, the groups' leaders, the node itself or anybody else is killed or cut off; and nodes that stay away
-//! until they are given up. Groups and slots come and go with them.
+//! !Scenarios in which nodes join and leave while the meta leader, the groups' leaders, the node itself or any other
+//! node is killed or cut off, and in which nodes stay away until they are given up. Groups and slots come and go with
+//! the nodes.
 
 use crate::cluster::GroupId;
 use crate::simulation::scenario::{ByLength, Scenario};

@@ -1,8 +1,9 @@
-//! What clients did and were told, and whether one order of it all explains it.
+//! Records clients' requests and replies, and checks that a single order of the requests explains them all.
 //!
-//! Clients append tokens that are never used twice and read whole values, so the final value of a key gives the order of its writes. That
-//! makes linearizability (Herlihy and Wing 1990) cheap to check: a token that was acknowledged is there once, one that was refused is not
-//! there, every read is a prefix of the final value, and no call sees less than a call that had ended before it began.
+//! Clients append tokens that are never used twice and read whole values, so the final value of a key gives the order
+//! of its writes. That makes linearizability (Herlihy and Wing 1990) cheap to check: a token that was acknowledged is
+//! there once, one that was refused is not there, every read is a prefix of the final value, and no call sees less than
+//! a call that had ended before it began.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Steps of moves that are decided, logged and proposed once more: as by a leader that was away meanwhile, or by a question that was delivered late.
+//! !Decides, logs and proposes steps of moves a second time, as a leader that was away or a late message would.
 //!
-//! § None of them may count: `raft/state_machine/slots.rs` and `cluster/moves.rs` say why. What would be a lie is never said: an outcome that was not the move's, or
-//! that a group has cleaned up before it has.
+//! § No repeated step may take effect; `raft/state_machine/slots.rs` and `cluster/moves.rs` say why. False steps are
+//! never sent, such as an outcome that the move did not have, or a clean-up that a group has not done yet.
 
 use std::collections::BTreeMap;
 

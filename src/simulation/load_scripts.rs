@@ -15,7 +15,8 @@ pub const HOT_SLOTS: Scenario = Scenario { name: "hot-slots", disturb: hot_slots
 
 const HOT: usize = 4;
 const TICK_MS: u64 = 10;
-/// GETs of each hot key in a tick; there is one of the key that pipelines begin with. Together more than are too few to count.
+/// GETs of each hot key per tick. The key that begins the pipelines gets one. Together they exceed the rate below which
+/// load is ignored.
 const GETS: usize = 3;
 /// The scheduler waits for a minute before it believes what it sees.
 const EVEN_MS_MAX: u64 = 150_000;
@@ -47,7 +48,8 @@ fn key_of(slot: Slot) -> String {
     of_slot.next().expect("there are keys enough")
 }
 
-/// Who leads a key's group is asked for it, in one pipeline with others. The first key leads each pipeline that it is in.
+/// Sends each key's GETs to the leader of its group, in one pipeline per node. The first key comes first in each
+/// pipeline that it is in.
 fn ask(world: &World, keys: &[String]) {
     let mut pipelines: BTreeMap<usize, Vec<u8>> = BTreeMap::new();
     for (position, key) in keys.iter().enumerate() {

@@ -7,12 +7,13 @@ use crate::simulation::move_scripts::crash;
 use crate::simulation::scenario::Scenario;
 use crate::simulation::world::World;
 
-/// A fourth node joins and is removed again, over and over. At each moment of that the meta leader, the leader of the group that changes and
-/// the node are lost, each alone and together.
+/// A fourth node joins and is removed, over and over. At each stage the meta leader, the leader of the changing group
+/// and the node itself are lost, both singly and together.
 pub const MEMBER_CRASHES: Scenario =
     Scenario { name: "member-crashes", disturb: member_crashes, spares: 1, groups: Some(2), ..Scenario::drawn() };
 
-/// The same where the node brings a group of its own, as that is made and about to be dissolved. Hundreds of slots move, so the seed draws who is lost.
+/// Like `MEMBER_CRASHES`, but the node brings its own group, and nodes are lost as that group is created and about to
+/// be dissolved. Hundreds of slots move, so the seed chooses which nodes are lost.
 pub const GROUP_CRASHES: Scenario =
     Scenario { name: "group-crashes", disturb: group_crashes, spares: 1, ..Scenario::drawn() };
 

@@ -1,11 +1,12 @@
 //! Whole nodes in one process, on a simulated network, disk and clock, driven by one seed.
 //!
-//! Every node is the real wiring of `node.rs` (transport, groups, meta group, proposer, parking, routing, pipelines) on a runtime of its own whose
-//! clock stands still; `World` steps them a millisecond at a time, in one thread. A run is of a `Scenario`: faults as they are drawn, or a script.
-//! Own seams rather than a simulation library: the disk of log and snapshots and the clocks were seams already, streams needed one trait
-//! (`raft/transport/wire.rs`). What is compiled differently under test: clocks, random numbers, where blocking work runs, and what planted
-//! bugs leave out (`planted.rs`). What it does not reach: the sockets' loops, forming and joining over sockets, real fsync, threads, and `node.kvn`,
-//! which is on the real disk; see `tests/`.
+//! Every node is the real wiring of `node.rs` (transport, groups, meta group, proposer, parking, routing, pipelines) on
+//! its own runtime with a paused clock. `World` steps the nodes a millisecond at a time, in one thread. A run follows a
+//! `Scenario`, which is random faults or a script. No simulation library is used, because the disk and the clocks were
+//! already replaceable, and streams needed only one trait (`raft/transport/wire.rs`). Clocks, random numbers, the place
+//! where blocking work runs, and planted bugs (`planted.rs`) are compiled differently under test. The simulation does
+//! not cover the socket loops, forming and joining over sockets, real fsync, threads, or `node.kvn`, which is on the
+//! real disk; see `tests/` for those.
 
 mod bank;
 mod bank_clients;

@@ -10,8 +10,8 @@ use crate::simulation::scripts::{FIRST, LEADER_WAIT_MS_MAX, PARK_MS_MAX, others}
 use crate::simulation::world::{Later, World};
 use crate::slot::{KeySlot, Slot};
 
-/// Who leads a slot's move at its source, at its target and in the meta group is killed after each of its steps, each alone and together, while others
-/// live on; steps of older moves come late.
+/// After each step of a slot move, the leaders of the source, the target and the meta group are killed, both singly and
+/// together, while other nodes keep running. Steps of older moves arrive late.
 pub const MOVE_CRASHES: Scenario =
     Scenario { name: "move-crashes", disturb: move_crashes, nodes: 5, ..Scenario::drawn() };
 
@@ -123,7 +123,8 @@ fn await_end(world: &mut World, slot: Slot, moment: Moment) -> Result<(), String
     }
 }
 
-/// Begins to move a slot that clients write to, between groups that are led by two nodes, while a third leads the meta group.
+/// Begins to move a slot that clients write to, between groups that are led by two nodes, while a third leads the meta
+/// group.
 fn await_move(world: &mut World) -> Result<(Slot, GroupId, GroupId), String> {
     let until = world.now_ms + LEADER_WAIT_MS_MAX;
     while world.now_ms < until {

@@ -1,8 +1,8 @@
 //! The network between simulated nodes: byte streams whose bytes take time, and do not arrive while a direction is cut.
 //!
-//! A cut holds bytes back as TCP does, until the direction is mended or an end gives up. What a machine without power had sent may still
-//! arrive; its peers hear nothing of its end until it is back. TCP delivers nothing twice, but senders ask again: some requests come once or twice
-//! more, late, on whichever connection there is then.
+//! A cut holds bytes back as TCP does, until the direction is mended or an end gives up. Bytes that a machine sent
+//! before it lost power may still arrive, and its peers see no close until it is back. TCP delivers nothing twice, but
+//! senders retry, so some requests arrive once or twice more, late, on whichever connection exists then.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -21,7 +21,7 @@ use crate::random::simulated::Chance;
 
 /// Bytes under way in one direction before the writer waits.
 const WINDOW_BYTES: usize = 256 << 10;
-/// A request that comes again does so within this time. Longer than a move takes, than questions wait for their answer and than an election.
+/// The longest delay of a repeated request. It is longer than a move, a question's timeout and an election.
 const LATE_MS_MAX: u64 = 5000;
 
 type Node = usize;

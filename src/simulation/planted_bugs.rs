@@ -1,4 +1,5 @@
-//! The simulation finds what it is for: each planted bug within a few seeds, by the check that is for it, and nothing in the same seed without the bug.
+//! !Checks that the simulation finds each planted bug within a few seeds, by the check that is meant for it, and finds
+//! nothing in the same seed without the bug.
 
 use std::collections::BTreeSet;
 
@@ -77,7 +78,8 @@ struct Row {
     scenario: Scenario,
     /// The seed that is tried first: it found the bug when last looked at.
     first: u64,
-    /// § What the check that is for it says, one of them. Any other error may be of the bug, but does not show that it would be found.
+    /// § The error must contain one of these texts from the intended check. Another error may be caused by the bug, but
+    /// does not show that the check works.
     found: &'static [&'static str],
 }
 

@@ -1,4 +1,5 @@
-//! The commands that the clients of the collection scenarios draw. `queue_clients.rs` sends them and judges the replies.
+//! The commands that the clients of the collection scenarios draw. `queue_clients.rs` sends them and judges the
+//! replies.
 
 use crate::random::simulated::Chance;
 use crate::simulation::queues::{KINDS, Kind, Ledger, Place, Queue};

@@ -11,7 +11,8 @@ const CALM_MS: u64 = 2_000;
 /// An election, and what its first entry takes.
 const OUTAGE_MS_MAX: u64 = 800;
 
-/// § It has seen no entry in time but the one that it was given when it came back: without it, its clients would wait a second longer for wall clocks.
+/// § The only entry that the replica has seen promptly is the one that it was sent when it came back. Without that
+/// entry, its clients would wait a second longer for wall clocks.
 #[test]
 fn a_replica_that_was_restarted_leads_a_quiet_group_without_delay() {
     for seed in 1..=3 {

@@ -84,9 +84,10 @@ impl Scenario {
         Self { clients: ClientKind::Plain, groups: Some(3), ..Self::drawn() }
     }
 
-    /// Of the seeds that are run for what they may find, every fifth has a log that is not synced before each acknowledgement: a power loss
-    /// of one node may lose what it alone has, and that node must join anew. Every tenth has no leases: the invariants that ask for one hold of themselves then, and reads
-    /// are judged by what clients were told alone. Three in ten have plain clients, one of these with a single group.
+    /// The scenario for an exploratory seed. In every fifth seed the log is not synced before each acknowledgement, so
+    /// a node that loses power may lose entries that only it has, and must join anew. Every tenth seed has no leases:
+    /// the invariants about leases then hold trivially, and reads are judged only by the clients' replies. Three seeds
+    /// in ten have plain clients, one of them with a single group.
     pub const fn of_seed(seed: u64) -> Self {
         let fsync = match seed % 10 {
             4 => Fsync::No,

@@ -1,4 +1,5 @@
-//! Faults in a row, each at its moment, that chance would hardly ever bring: where one is wanted of the cluster as it is, it is waited for.
+//! !Scripted sequences of precisely timed faults, which random faults would hardly ever produce. When a step needs the
+//! cluster in a certain state, the script waits for that state.
 
 use crate::clock::simulated;
 use crate::cluster::GroupId;
@@ -118,13 +119,13 @@ const LOST_MS_MAX: u64 = 1_500;
 
 /// A node loses all it has, and nothing else happens.
 pub const WIPE: Scenario = Scenario { name: "wipe", disturb: wipe, ..Scenario::drawn() };
-/// A voter is restarted beside a leader whose lease it has forgotten, while the third asks for its vote. Time-outs that are long beside
-/// what connecting takes leave the third time to be elected within that lease.
+/// A voter restarts and forgets the leader's lease, while the third node asks for its vote. The timeouts are long
+/// compared with connecting, so the third node has time to be elected within that lease.
 pub const LOST_LEASE: Scenario =
     Scenario { name: "lost-lease", disturb: lost_lease, election_ms_max: 2000, ..Scenario::drawn() };
 /// A leader is cut off from all others, and clients go on writing to it.
 pub const LONE_LEADER: Scenario = Scenario { name: "lone-leader", disturb: lone_leader, ..Scenario::drawn() };
-/// Reads ask a quorum each time, and a leader stands still while answers wait in its sockets and another one is elected.
+/// Every read asks a quorum. A leader is suspended while answers wait in its sockets and another leader is elected.
 pub const READ_INDEX: Scenario =
     Scenario { name: "read-index", disturb: read_index, read_mode: ReadMode::ReadIndex, ..Scenario::drawn() };
 /// A leader hands over and hears nothing of its successor.
@@ -140,7 +141,7 @@ pub const FIGURE_EIGHT: Scenario = Scenario {
 };
 /// Nodes are back before anybody has missed them.
 pub const QUICK_RESTARTS: Scenario = Scenario { name: "quick-restarts", disturb: quick_restarts, ..Scenario::drawn() };
-/// Leaders are back before anybody else could be elected, and are asked for writes while their logs are yet to be applied.
+/// Leaders restart before another replica can be elected, and get writes before they have applied their logs.
 pub const LASTING_LEADERS: Scenario =
     Scenario { name: "lasting-leaders", disturb: lasting_leaders, ..Scenario::drawn() };
 /// A leader whose clock is slow is cut off: its lease lasts longer than it thinks.
@@ -162,7 +163,8 @@ pub const LOST_CANDIDATE: Scenario = Scenario { name: "lost-candidate", disturb:
 /// All nodes lose power, and with it what they had acknowledged; the operator accepts that.
 pub const LOSS_OF_ALL: Scenario =
     Scenario { name: "loss-of-all", disturb: loss_of_all, fsync: Fsync::No, ..Scenario::drawn() };
-/// With a sync every second, a kill of all nodes takes nothing, and a power loss of all what was acknowledged in the last moments.
+/// With a sync every second, killing all nodes loses nothing, and a power loss of all nodes loses only the writes
+/// acknowledged in the last moments.
 pub const EVERY_SECOND: Scenario =
     Scenario { name: "every-second", disturb: every_second, fsync: Fsync::EverySec, ..Scenario::drawn() };
 /// A node that has just been sent a snapshot is left alone with one that has lost the last moments.
@@ -228,7 +230,8 @@ fn lost_lease(world: &mut World) -> Result<(), String> {
         // Nobody votes for a third that lacks entries.
         world.rest()?;
         world.cut_both_ways(leader, third);
-        // Until it has given the leader up and asks for votes, which the voter refuses for as long as it hears the leader.
+        // Wait until the cut-off node has given up on the leader and asks for votes. The voter refuses for as long as
+        // it hears the leader.
         world.idle(3500)?;
         for _ in 0..4 {
             world.kill(voter);
@@ -304,7 +307,8 @@ fn figure_eight(world: &mut World) -> Result<(), String> {
             world.cut_both_ways(keeper, *node);
         }
         world.count("figure 8");
-        // An entry that two of five have. Then the others elect a leader, whose first entry is kept from all but the old one.
+        // Two of five nodes have an entry. The others then elect a leader, whose first entry reaches only the old
+        // leader.
         let term = world.term(old, FIRST);
         let newer = |world: &World| rest.iter().copied().find(|node| world.elected(*node, FIRST) > term);
         if !world.pass_until(5000, |world| newer(world).is_some())? {

@@ -72,7 +72,8 @@ fn flush(world: &mut World, round: u64) -> Result<(), String> {
     }
 }
 
-/// Whoever counts on meanwhile, in either group and in the slot on its way, finds one moment at which the keys went, and none if nothing happened.
+/// Clients that keep incrementing counters, in either group and in the moving slot, see the keys vanish at a single
+/// moment, or never if the flush did not happen.
 #[test]
 fn no_key_is_emptied_twice_by_one_flushall() {
     for seed in 1..=FLUSH_SEEDS {

@@ -1,5 +1,5 @@
-//! The whole cluster, its clients and its faults, stepped a millisecond at a time: what is done to it is in `deeds.rs`, what can be seen of it in
-//! `sight.rs`, what must hold in `ends.rs` and `invariants`.
+//! !The whole cluster, its clients and its faults, stepped a millisecond at a time. `deeds.rs` has the actions on the
+//! cluster, `sight.rs` the observations, and `ends.rs` and `invariants` the checks.
 
 mod deeds;
 mod ends;
@@ -248,7 +248,8 @@ impl World {
             match self.scenario.fsync {
                 Fsync::Always => self.lose_power(node),
                 Fsync::EverySec | Fsync::No => {
-                    // It joins anew if the others have everything. Else its operator lets it go on, which loses nothing: only the process has ended.
+                    // The node joins anew if the others have all the data. Otherwise its operator lets it continue,
+                    // which loses nothing because only the process has ended.
                     self.machines[node].accept_loss = !self.can_spare_one();
                     self.kill(node);
                 }

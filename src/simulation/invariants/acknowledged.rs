@@ -1,4 +1,4 @@
-//! What a client was told has happened is in every later state of its key that may be read, whether or not anybody reads it then.
+//! !Checks that an acknowledged write is in every later readable state of its key, whether or not a client reads it.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use crate::slot::KeySlot;
 #[derive(Default)]
 pub struct Acknowledged(BTreeMap<String, Known>);
 
-/// The last state that could be read, which every later one begins with, and how many acknowledged tokens were found so far.
+/// A key's last readable value, which must be a prefix of every later value, and how many acknowledged tokens were
+/// found so far.
 #[derive(Default)]
 struct Known {
     value: String,

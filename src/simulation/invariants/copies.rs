@@ -1,4 +1,5 @@
-//! A group never has fewer voters than were asked for, whatever moves, joins or leaves, and each of them is one that the topology knows.
+//! !Checks that a group never has fewer voters than configured, whatever moves, joins or leaves, and that the topology
+//! knows every voter.
 
 use crate::cluster::{ReplicaId, Topology};
 use crate::config::Storage;
@@ -15,8 +16,8 @@ pub fn look(seen: &Seen, replicas: usize, newest: &Topology) -> Result<(), Strin
         }
         // Without a lease it may have been removed itself. A group that was dissolved is not there any more.
         let Some(info) = newest.group(group.id()).filter(|_| group.lease().is_some()) else { continue };
-        // § What votes is deleted by nobody: it has a home. Unless the node that it was on has lost all it had, and another came in its place.
-        // In memory, a restart loses as much.
+        // § Every voter has a home in the topology, so no node deletes it. The exception is a voter whose node lost all
+        // its data and was replaced. With storage in memory, a restart loses as much.
         let is_member =
             |voter: &ReplicaId| newest.node(membership.members[voter]).is_some() && newest.storage() == Storage::Disk;
         let is_given_up = |voter: &&ReplicaId| info.home_of(**voter).is_none() && is_member(voter);

@@ -1,4 +1,5 @@
-//! Replicas that have applied the same entries hold the same data, slots and time, through whatever restarts and installs they came there.
+//! !Checks that replicas that have applied the same entries hold the same data, slots and time, whatever restarts and
+//! snapshot installs they went through.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +9,8 @@ use crate::raft::Group;
 use crate::simulation::invariants::Seen;
 use crate::slot::KeySlot;
 
-/// Replicas that have their state from a snapshot, each to be compared with another one as soon as one is at the same entry.
+/// The replicas that loaded their state from a snapshot. Each is compared with another replica as soon as both are at
+/// the same entry.
 #[derive(Default)]
 pub struct EqualReplicas {
     loaded: BTreeSet<(usize, GroupId, ReplicaId)>,
@@ -16,7 +18,8 @@ pub struct EqualReplicas {
 }
 
 impl EqualReplicas {
-    /// § No bucket is ahead of what is applied: after an accepted loss it would pass over other entries that come under those indexes.
+    /// § Checks that no bucket is ahead of the applied index. After an accepted loss, such a bucket would skip
+    /// different entries at those indexes.
     pub fn note_loaded(&mut self, node: usize, group: &Group) -> Result<(), String> {
         let position = |key_slot| group.keyspace().export(key_slot).position().index;
         let (id, applied) = (group.id(), group.applied_index());

@@ -1,5 +1,5 @@
-//! Whoever leads sends entries to as many followers first as make a quorum with it, and lets the others wait; without that it is only slower, so that
-//! nothing else would tell.
+//! !Checks that each leader sends entries first to just enough followers for a quorum, and lets the others wait. A
+//! leader that did not would only be slower, so no other check would notice.
 
 use crate::simulation::invariants::Seen;
 

@@ -1,5 +1,5 @@
-//! The leaderships of a log follow each other: never back to an earlier one (Raft section 5.4; with openraft's ids a leadership is a term
-//! and a replica, so a term may see two, one after the other).
+//! !Checks that a log never goes back to an earlier leadership (Raft section 5.4). With openraft's ids a leadership is
+//! a term and a replica, so one term may have two leaderships in succession.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! A slot has one owner at any time, on whichever nodes and from whatever log or snapshot the groups have their state; in the end it is the one that the
-//! topology names.
+//! !Checks that a slot has one owner at any time, whichever nodes, logs or snapshots the groups have their state from,
+//! and that the final owner is the group that the topology names.
 
 use crate::cluster::GroupId;
 use crate::raft::Held;

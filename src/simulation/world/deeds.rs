@@ -1,4 +1,5 @@
-//! What is done to the cluster: nodes start, end, join and leave, links are cut, operators and clients ask for something.
+//! !Actions on the cluster: starting, stopping, adding and removing nodes, cutting links, and requests of operators and
+//! clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,7 +50,8 @@ impl World {
         self.count("node left");
     }
 
-    /// What a node does by the others' client ports (`raft/replication/members.rs`): one that missed its removal hears of it.
+    /// Simulates a node's question to the others' client ports (`raft/replication/members.rs`), by which a node that
+    /// missed its removal learns of it.
     pub(super) fn ask_standing(&mut self, node: usize) {
         let Some(id) = self.machines[node].shared().map(|shared| shared.replication.node()) else { return };
         let knows = |seen: &Seen| seen.replication.newest_topology().was_forgotten(id);

@@ -19,7 +19,8 @@ impl World {
         self.seen().iter().find(|seen| seen.replication.leads_meta()).map(|seen| seen.node)
     }
 
-    /// All nodes are up and every group has the voters that the topology wants, so that what one of them has is elsewhere as well.
+    /// Whether all nodes are up and every group has the voters that the topology wants, so that any node's data also
+    /// exists elsewhere.
     pub fn can_spare_one(&self) -> bool {
         let seen = self.seen();
         let Some(newest) = seen.iter().map(|seen| seen.replication.topology()).max_by_key(|topology| topology.epoch())
@@ -48,8 +49,8 @@ impl World {
         settled && seen.len() == self.members().len() && groups.chain([meta]).all(|(id, wanted)| whole(&id, wanted))
     }
 
-    /// Nobody is on the way in or out, every group has exactly the replicas that the topology wants, and there are as many groups as there should
-    /// be, all with slots.
+    /// Whether no node is joining or leaving, every group has exactly the replicas that the topology wants, and there
+    /// is the right number of groups, all with slots.
     pub fn is_at_rest(&self) -> bool {
         let on_the_way = |seen: &Seen| {
             let topology = seen.replication.topology();
