@@ -20,6 +20,8 @@ use source::{Source, assert_none, identifiers_after, root, sources};
 
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
+/// The `max_width` of rustfmt.toml, which rustfmt does not apply to comments.
+const COMMENT_COLUMNS_MAX: usize = 120;
 
 /// Parts of a defined name that say nothing, or that the glossary replaces.
 const BANNED_NAME_PARTS: &[&str] =
@@ -96,6 +98,23 @@ fn starts_function(line: &str) -> bool {
         word.starts_with("pub") || word.ends_with(')') || ["const", "async", "unsafe", "extern"].contains(&word)
     });
     line.contains("fn ") && only_qualifiers
+}
+
+#[test]
+fn comments_are_no_wider_than_code() {
+    let mut offences = Vec::new();
+    for source in sources().iter().filter(|source| source.is_library()) {
+        for (index, line) in source.text.lines().enumerate() {
+            if is_wide_comment(line) {
+                offences.push(format!("{}:{}: {} columns", source.path, index + 1, line.chars().count()));
+            }
+        }
+    }
+    assert_none("Comments in src/ fit in 120 columns.", &offences);
+}
+
+fn is_wide_comment(line: &str) -> bool {
+    line.trim_start().starts_with("//") && line.chars().count() > COMMENT_COLUMNS_MAX
 }
 
 #[test]
@@ -215,6 +234,8 @@ fn every_metric_is_described_in_one_place() {
 fn the_checks_see_what_they_look_for() {
     assert!(starts_function("    pub(crate) async fn run() {"));
     assert!(!starts_function("    let f: fn (u8) = g;"));
+    assert!(is_wide_comment(&format!("    // {}", "a".repeat(114))));
+    assert!(!is_wide_comment(&format!("    // {}", "§".repeat(113))));
     assert!(is_banned("LogManager") && is_banned("handle_request") && is_banned("shard_of"));
     assert!(!is_banned("cluster_shards") && !is_banned("regional"));
     let uses: Vec<_> = identifiers_after("use crate::raft::{A}; crate::slot::B", "crate::").collect();
