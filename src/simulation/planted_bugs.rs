@@ -9,6 +9,7 @@ use crate::simulation::collection_scripts::JOINT_COLLECTIONS;
 use crate::simulation::eviction_scripts::EVICTIONS;
 use crate::simulation::founder_scripts::LOST_FOUNDER;
 use crate::simulation::member_scripts::MEMBER_CRASHES;
+use crate::simulation::mixed_scripts::{DEPOSED_READS, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS};
 use crate::simulation::move_scripts::MOVE_CRASHES;
 use crate::simulation::outcome_scripts::{BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, OVERTAKEN_CALL};
 use crate::simulation::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH};
@@ -118,6 +119,10 @@ const BUGS: &[Row] = &[
     row(Bug::ReadOvertakesWrite, DRAWN, 1, &[OVERTOOK]),
     row(Bug::ReadInsideTransaction, JOINT_BANK, 1, &[HALF_SEEN]),
     row(Bug::EntryChangedAfterEvaluation, MOVING_BANK, 1, &[COUNTED_TWICE, DELIVERED_TWICE]),
+    row(Bug::UnloggedWithoutLease, DEPOSED_READS, 1, &[STALE]),
+    row(Bug::UnloggedSeesUncommitted, UNCOMMITTED_READS, 1, &[NOT_THERE_LATER, HAPPENED]),
+    row(Bug::WatchMissesScriptInFlight, RACING_WATCHES, 1, &["a watch missed a write: "]),
+    row(Bug::StoppedWritesAreKept, STOPPED_SCRIPTS, 1, &["a stopped script's write was kept: "]),
     row(Bug::WatchOutlivesLeadership, RETURNING_WATCH, 1, &[UNBALANCED]),
     row(Bug::ForwardedWriteSentAgain, BROKEN_LINKS, 1, &[TWICE]),
     row(Bug::NotDoneWithoutProof, BURIED_CALL, 1, &[RAISED_TWICE]),
