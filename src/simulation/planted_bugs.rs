@@ -120,7 +120,7 @@ const BUGS: &[Row] = &[
     row(Bug::ReadInsideTransaction, JOINT_BANK, 1, &[HALF_SEEN]),
     row(Bug::EntryChangedAfterEvaluation, MOVING_BANK, 1, &[COUNTED_TWICE, DELIVERED_TWICE]),
     row(Bug::UnloggedWithoutLease, DEPOSED_READS, 1, &[STALE]),
-    row(Bug::UnloggedSeesUncommitted, UNCOMMITTED_READS, 1, &[NOT_THERE_LATER, HAPPENED]),
+    row(Bug::UnloggedSeesUncommitted, UNCOMMITTED_READS, 1, &[NOT_THERE_LATER, ": out of order: "]),
     row(Bug::WatchMissesScriptInFlight, RACING_WATCHES, 1, &["a watch missed a write: "]),
     row(Bug::StoppedWritesAreKept, STOPPED_SCRIPTS, 1, &["a stopped script's write was kept: "]),
     row(Bug::WatchOutlivesLeadership, RETURNING_WATCH, 1, &[UNBALANCED]),
