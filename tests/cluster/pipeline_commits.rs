@@ -140,31 +140,6 @@ fn scripts_and_transactions_that_write_nothing_take_no_entry() {
 }
 
 #[test]
-fn a_lock_that_is_taken_and_an_empty_poll_take_no_entry() {
-    let cluster = Cluster::start(3, &PLAIN);
-    let leader = cluster.leader_of("lock");
-    for node in [&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]] {
-        let client = &mut node.connect();
-        assert_eq!(say(client, "SET lock mine"), "OK");
-        for (requests, expected) in [
-            ("SET lock other NX PX 1000 ; SETNX lock other", "(nil) ; 0"),
-            (
-                "LPOP q ; RPOP q ; SPOP q ; RPOPLPUSH q r ; LMOVE q r LEFT RIGHT",
-                "(nil) ; (nil) ; (nil) ; (nil) ; (nil)",
-            ),
-            ("ZPOPMIN q ; ZPOPMAX q", " ; "),
-            ("EVAL return(redis.call('set',KEYS[1],'other','nx')) 1 lock", "(nil)"),
-        ] {
-            assert_eq!(entries_of(&cluster, 0, || assert_eq!(say(client, requests), expected)), 0, "{requests}");
-        }
-        assert_eq!(say(client, "DEL lock ; SET lock next NX ; RPUSH q a ; LPOP q"), "1 ; OK ; 1 ; a");
-        assert_eq!(say(client, "SET lock other NX GET"), "next");
-        assert!(say(client, "SET lock other NX PX 0").starts_with("ERR invalid expire time"));
-        assert!(say(client, "LMOVE q r UP DOWN").starts_with("ERR syntax error"));
-    }
-}
-
-#[test]
 fn a_script_says_that_a_key_or_field_has_expired_only_through_the_log() {
     let cluster = Cluster::start(1, &[]);
     let client = &mut cluster.nodes[0].connect();

@@ -80,7 +80,6 @@ const INNER_LAYERS: &[(&str, &[&str])] = &[
             "outline",
             "feed",
             "request",
-            "futile",
             "forecast",
             "op",
             "growth",

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use crate::clock::{Boottime, Timestamp};
 use crate::command::op::{self, EntryFacts, Op};
-use crate::command::{self, Futile, OpCode, Outline, ReadOutcome, Target, WireError};
+use crate::command::{self, OpCode, Outline, ReadOutcome, Target, WireError};
 use crate::keyspace::{Change, Keyspace, Listening, Lookup, Marking, NotOwned, Position, Scratch, Time};
 use crate::planted::{self, Bug};
 use crate::protocol::{Args, Protocol, Reply};
@@ -273,13 +273,6 @@ impl<'a> Evaluation<'a> {
         } else if target.code().is_none() && !keys().any(|key| self.scratch.holds(key)) {
             // No evaluated write has changed these keys, so they need no copy.
             return self.read(Keys::Applied, target, args, (database, marking), reply);
-        }
-        let time = Time { marking, ..Time::new(self.applied, self.stamp()) };
-        if let Some(futile) = Futile::of(target, args, time)
-            && !self.scratch.holds(&args[1])
-            && futile.answer(target, &args[1], self.source, database, time, reply)
-        {
-            return Ok(());
         }
         keys().try_for_each(|key| self.scratch.load(self.source, key))?;
         if let Some(code) = target.code() {

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use crate::clock::Boottime;
 use crate::cluster::NodeId;
 use crate::command::op::OpWriter;
-use crate::command::{self, Futile, NodeCommand, ReadOutcome, Row, Run, Target, WireError};
+use crate::command::{self, NodeCommand, ReadOutcome, Row, Run, Target, WireError};
 use crate::config::ReadMode;
 use crate::keyspace::{Keyspace, Marking, Time, WARMED_AT_ONCE};
 use crate::planted::{self, Bug};
@@ -445,16 +445,6 @@ impl<'g> Lease<'g> {
         matches!(self, Self::Held(_) | Self::Covered)
     }
 
-    /// Like [`Self::take`], for a request that can do without a lease.
-    fn take_if_there(&mut self, group: &'g Group) -> bool {
-        if let Self::Untaken = self
-            && let Some(guard) = group.lease()
-        {
-            *self = Self::Held(guard);
-        }
-        matches!(self, Self::Held(_) | Self::Covered)
-    }
-
     /// § The second check, after all values were read.
     fn confirm(self) -> bool {
         match self {
@@ -494,19 +484,11 @@ fn run_keyed<'g>(
 ) -> KeyedOutcome {
     match keyed.target.row.run {
         Run::Write { .. } | Run::Logged { .. } => {
-            let time = Time { marking: keyed.marking, ..group.time_at(keyed.now) };
             if load.chunk.is_empty() {
-                // Without a lease, the log is no slower than a ReadIndex.
-                if let Some(futile) = Futile::of(keyed.target, &keyed.args, time)
-                    && lease.take_if_there(group)
-                    && futile.answer(keyed.target, &keyed.args[1], group.keyspace(), load.database, time, reply)
-                {
-                    return KeyedOutcome::Answered;
-                }
                 load.chunk.reserve(keyed.steps_left, keyed.args.span());
                 load.items.reserve(keyed.steps_left.min(64));
             }
-            match load.chunk.push_write(keyed.target, &keyed.args, time.clock) {
+            match load.chunk.push_write(keyed.target, &keyed.args, group.time_at(keyed.now).clock) {
                 Ok(()) => {
                     load.wrote = true;
                     load.items.push(keyed.index);

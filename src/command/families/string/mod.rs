@@ -14,7 +14,6 @@ use crate::command::spec::Family;
 
 pub use conditional::{SET_IF, SET_IF_EQUAL, set_if};
 pub use edit::large_patch;
-pub use set::sets_only_if_missing;
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),

@@ -53,14 +53,6 @@ fn plan_set(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<()
     Ok(())
 }
 
-/// Whether the request is a valid SET with NX, whose reply is a null if the key exists.
-pub fn sets_only_if_missing(args: &Args<'_>, now: Timestamp) -> bool {
-    args.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"nx"))
-        && Options::parse(args.iter().skip(3), Form::Set).is_ok_and(|options| {
-            options.flags & (NX | GET) == NX && options.condition.is_none() && options.expire_at(now, "set").is_ok()
-        })
-}
-
 fn plan_setnx(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_set(op, &args[1], &args[2], None, NX | INTEGER_REPLY);
     Ok(())
