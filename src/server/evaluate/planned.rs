@@ -26,15 +26,8 @@ use crate::server::state::Shared;
 /// Of one connection's transactions in one entry. The proposer plans them on its worker.
 const BYTES_MAX: usize = 128 << 10;
 
-/// Proposes the first requests if the series needs no evaluation, and returns `NotDone` if it needs one. Sets `logged`
-/// if an entry has answered.
-pub async fn propose_planned(
-    group: &Arc<Group>,
-    series: &Arc<Series>,
-    logged: &mut Option<u64>,
-    shared: &Arc<Shared>,
-    session: &Session,
-) -> Attempt<Vec<Answer>> {
+/// How many of the first requests are proposed without an evaluation.
+pub fn planned_count(series: &Series, group: &Group) -> usize {
     let mut bytes = 0;
     let fits = |request: &&Request| {
         let fits = bytes + request.bytes <= BYTES_MAX;
@@ -44,13 +37,25 @@ pub async fn propose_planned(
     // Only an evaluation ends a mixed series where blocked clients have to be served.
     let is_planned =
         series.all().all(needs_no_evaluation) && !(group.has_waiters() && series.first_change_of_kind().is_some());
-    let count = if is_planned { series.all().take_while(fits).count() } else { 0 };
+    if is_planned { series.all().take_while(fits).count() } else { 0 }
+}
+
+/// `NotDone` if the requests have to be evaluated after all. Sets `logged` if an entry has answered.
+pub async fn propose_planned(
+    group: &Arc<Group>,
+    series: &Arc<Series>,
+    count: usize,
+    logged: &mut Option<u64>,
+    shared: &Arc<Shared>,
+    session: &Session,
+) -> Attempt<Vec<Answer>> {
     // Tracking and MONITOR follow a transaction's commands as they are evaluated.
-    if count == 0 || session.cueing(shared).is_some() || shared.monitors.is_in_use() {
+    if session.cueing(shared).is_some() || shared.monitors.is_in_use() {
         return Attempt::NotDone;
     }
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
     let (planned, weak_group, planner) = (series.clone(), Arc::downgrade(group), shared.clone());
+    let bytes = series.all().take(count).map(|request| request.bytes).sum();
     let (sender, mut took) = oneshot::channel();
     let plan_all = move |chunk: &mut Chunk, stamp| {
         let (began, Some(group)) = (Boottime::now(), weak_group.upgrade()) else { return false };

@@ -10,7 +10,7 @@ use crate::cluster::GroupId;
 use crate::protocol::Reply;
 use crate::raft::{ChunkOutcome, Group, Reach};
 use crate::server::client::Session;
-use crate::server::evaluate::planned::propose_planned;
+use crate::server::evaluate::planned::{planned_count, propose_planned};
 use crate::server::evaluate::request::{Answer, Caller, Piece, Request, Series};
 use crate::server::evaluate::run::answer_all;
 use crate::server::leader::Attempt;
@@ -39,7 +39,10 @@ impl Proposed {
 pub async fn propose(group: &Arc<Group>, series: &Arc<Series>, shared: &Arc<Shared>, session: &Session) -> Proposed {
     shared.replication.slot_requests().note(series.requests[0].1.slot(), series.requests.len());
     let mut entry = None;
-    let mut attempt = propose_planned(group, series, &mut entry, shared, session).await;
+    let mut attempt = match planned_count(series, group) {
+        0 => Attempt::NotDone,
+        count => Box::pin(propose_planned(group, series, count, &mut entry, shared, session)).await,
+    };
     // A monitor would see the commands of a request that overruns twice.
     let mut may_be_brief = !shared.monitors.is_in_use() && !series.all().any(Request::is_barrier);
     while matches!(attempt, Attempt::NotDone) {

@@ -58,3 +58,8 @@ pub async fn await_earlier_messages(publisher: NodeId, shared: &Arc<Shared>, ses
         ask_once::<()>(shared, session, group, Question::Messages, Relay::WAIT_MAX + WAIT_MAX).await;
     }
 }
+
+/// Whether [`await_earlier_messages`] may have anything to wait for.
+pub fn has_earlier_messages(publisher: NodeId, shared: &Shared, session: &Session) -> bool {
+    !session.publishers.is_empty() || (session.has_published_here && publisher != shared.replication.node())
+}

@@ -21,7 +21,7 @@ pub use asking::ask_once;
 pub use digest::digest_elsewhere;
 pub use gather::{WriteError, read_slots, write_slots};
 pub use keyed::Merge;
-pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, is_full_elsewhere};
+pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, has_earlier_messages, is_full_elsewhere};
 pub use progress::{Durability, Progress, progress_of};
 pub use question::{Covered, DatabaseCounts, Drawn, Question, Task};
 pub use reads::{ReadAllError, draw_key, read_leading, read_led};

@@ -212,8 +212,9 @@ impl Pipeline<'_, '_> {
             for waiting in &waiting {
                 if let State::Open(Open { request, .. }) = &waiting.state
                     && request.has_script()
+                    && commands::lacks_scripts(self.shared, request.commands())
                 {
-                    commands::fetch_scripts(self.shared, request.commands()).await;
+                    Box::pin(commands::fetch_scripts(self.shared, request.commands())).await;
                 }
             }
         }
@@ -237,7 +238,7 @@ impl Pipeline<'_, '_> {
                     self.output.take_pushes(&self.session.client.mailbox);
                 }
                 self.output.account().release_replies();
-                self.output.make_room(self.shared.parameters.tunables().client_output_limit).await?;
+                Box::pin(self.output.make_room(self.shared.parameters.tunables().client_output_limit)).await?;
             }
         }
         Ok(Flow::Continue)
@@ -245,10 +246,11 @@ impl Pipeline<'_, '_> {
 
     async fn deliver(&mut self, Waiting { before, index, state }: Waiting) -> Flow {
         self.output.reply.append_raw(&before);
+        // The rare steps of a run are boxed, because their state would be allocated and copied for every run.
         match state {
             State::Answered(request, answer) => self.send_answer(index, &request, answer).await,
-            State::Inline(row, command) => self.run_barrier(index, row, command).await,
-            State::Split(row) => self.run_split(index, row).await,
+            State::Inline(row, command) => Box::pin(self.run_barrier(index, row, command)).await,
+            State::Split(row) => Box::pin(self.run_split(index, row)).await,
             State::Open(_) => unreachable!("only requests with an answer are delivered"),
         }
     }
@@ -263,7 +265,7 @@ impl Pipeline<'_, '_> {
             offload_if_long(request.bytes, move || tally.add_to(&shared.stats)).await;
         }
         if !answer.messages.is_empty() {
-            await_earlier_messages(self.shared.replication.node(), self.shared, self.session).await;
+            Box::pin(await_earlier_messages(self.shared.replication.node(), self.shared, self.session)).await;
             self.session.has_published_here = true;
         }
         answer.messages.iter().for_each(|message| message.publish(self.shared));
@@ -272,7 +274,7 @@ impl Pipeline<'_, '_> {
                 Piece::Reply(bytes) => self.output.append_long(&bytes).await,
                 Piece::Command(number) => {
                     tokio::task::consume_budget().await;
-                    if self.run_queued(&request.commands()[number]).await == Flow::Close {
+                    if Box::pin(self.run_queued(&request.commands()[number])).await == Flow::Close {
                         return Flow::Close;
                     }
                 }

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use smallvec::{SmallVec, smallvec};
 
 use crate::cluster::GroupId;
 use crate::command::{NodeCommand, Run, ScriptSource, TransactionError, WireError};
@@ -24,12 +25,15 @@ use crate::server::evaluate::{
     Answer, Forwarded, Request, Series, Work, answer_with, answer_without_keys, caller, propose,
 };
 use crate::server::leader::{Attempt, Leader, Retry, Subject, leader_now};
-use crate::server::per_group::await_earlier_messages;
+use crate::server::per_group::{await_earlier_messages, has_earlier_messages};
 use crate::server::pipeline::mixed_run::{Open, State, Waiting};
 use crate::server::state::Shared;
 
 /// A round takes no request from behind so many bytes of answers that wait for their turn.
 const HELD_BYTES_MAX: usize = 1 << 20;
+
+/// Most runs have one call, and many have one request.
+type Few<T> = SmallVec<[T; 1]>;
 
 /// What the rounds of one run share.
 pub(super) struct Rounds<'a> {
@@ -49,7 +53,7 @@ struct Call {
     leader: Leader,
     group: GroupId,
     /// Where each request stands among those that wait.
-    places: Vec<usize>,
+    places: Few<usize>,
     series: Series,
 }
 
@@ -69,7 +73,9 @@ impl<'a> Rounds<'a> {
             unreachable!("the caller has checked")
         };
         let (request, shared) = (request.clone(), self.shared);
-        let Some(key_slot) = *key_slot else { return self.attempt_without_keys(first, request, session).await };
+        let Some(key_slot) = *key_slot else {
+            return Box::pin(self.attempt_without_keys(first, request, session)).await;
+        };
         if *is_joint && !shared.has_single_group() {
             let error = shared.advise(WireError::CrossSlot);
             let is_split = !shared.config.cluster_enabled && is_splittable(request.row, &error);
@@ -127,9 +133,9 @@ impl<'a> Rounds<'a> {
     }
 
     /// Divides the open requests into calls, up to the first that cannot be sent now.
-    fn divide(&self, waiting: &VecDeque<Waiting>, session: &Session) -> Vec<Call> {
+    fn divide(&self, waiting: &VecDeque<Waiting>, session: &Session) -> Few<Call> {
         let (shared, topology) = (self.shared, self.shared.replication.topology());
-        let (mut calls, mut held_bytes) = (Vec::<Call>::new(), 0);
+        let (mut calls, mut held_bytes) = (Few::<Call>::new(), 0);
         let has_single_group = shared.has_single_group();
         // Nothing so far is to be done outside the first call.
         let mut is_in_turn = true;
@@ -175,7 +181,7 @@ impl<'a> Rounds<'a> {
                 if calls.iter().filter(|call| call.leader == leader).count() == CALLS_PER_NODE_MAX {
                     continue;
                 }
-                calls.push(Call { leader, group, places: Vec::new(), series: Series::default() });
+                calls.push(Call { leader, group, places: Few::new(), series: Series::default() });
             }
             calls[at].places.push(place);
             calls[at].series.requests.push((request.clone(), key_slot));
@@ -189,50 +195,64 @@ impl<'a> Rounds<'a> {
 
     async fn make_calls(
         &mut self,
-        calls: Vec<Call>,
+        calls: Few<Call>,
         waiting: &mut VecDeque<Waiting>,
         session: &mut Session,
     ) -> Result<(), UnknownOutcome> {
         let shared = self.shared;
-        if let Some(Call { leader, .. }) = calls.first().filter(|call| call.series.may_publish()) {
+        if let Some(Call { leader, series, .. }) = calls.first() {
             let publisher = if let Leader::Remote(node) = leader { *node } else { shared.replication.node() };
-            await_earlier_messages(publisher, shared, session).await;
+            if has_earlier_messages(publisher, shared, session) && series.may_publish() {
+                Box::pin(await_earlier_messages(publisher, shared, session)).await;
+            }
         }
-        let (mut local, mut forwarded, mut outcomes) = (Vec::new(), Vec::new(), Vec::with_capacity(calls.len()));
+        let (mut local, mut forwarded) = (Few::new(), Vec::new());
         for Call { leader, group, places, series } in calls {
             let series = Arc::new(series);
             match leader {
                 Leader::Local(group) => local.push((places, series, group)),
-                Leader::Remote(node) => match Forwarded::send(node, group, &series, shared, session).await {
-                    Ok(sent) => forwarded.push((places, series, sent)),
-                    Err(attempt) => outcomes.push((places, series, attempt)),
-                },
+                Leader::Remote(node) => {
+                    let sent = Box::pin(Forwarded::send(node, group, &series, shared, session)).await;
+                    forwarded.push((places, series, sent));
+                }
             }
         }
-        let proposed = join_all(local.iter().map(|(_, series, group)| propose(group, series, shared, session))).await;
+        let proposed: Few<_> = match &local[..] {
+            [(_, series, group)] => smallvec![propose(group, series, shared, session).await],
+            all => join_all(all.iter().map(|(_, series, group)| propose(group, series, shared, session))).await.into(),
+        };
+        let mut result = Ok(());
         for ((places, series, _), proposed) in local.into_iter().zip(proposed) {
-            outcomes.push((places, series, proposed.take_in(session)));
+            result = self.place(proposed.take_in(session), &places, &series, waiting).and(result);
         }
         for (places, series, sent) in forwarded {
-            outcomes.push((places, series.clone(), sent.complete(&series, shared, session).await));
-        }
-        let mut result = Ok(());
-        for (places, series, attempt) in outcomes {
-            match attempt {
-                Attempt::Done(answers) => self.place(answers, &places, &series, waiting),
-                Attempt::NotDone => self.place(Vec::new(), &places, &series, waiting),
-                Attempt::Unknown => result = Err(UnknownOutcome),
-            }
+            let attempt = match sent {
+                Ok(sent) => Box::pin(sent.complete(&series, shared, session)).await,
+                Err(attempt) => attempt,
+            };
+            result = self.place(attempt, &places, &series, waiting).and(result);
         }
         result
     }
 
-    fn place(&mut self, answers: Vec<Answer>, places: &[usize], series: &Series, waiting: &mut VecDeque<Waiting>) {
+    fn place(
+        &mut self,
+        attempt: Attempt<Vec<Answer>>,
+        places: &[usize],
+        series: &Series,
+        waiting: &mut VecDeque<Waiting>,
+    ) -> Result<(), UnknownOutcome> {
+        let answers = match attempt {
+            Attempt::Done(answers) => answers,
+            Attempt::NotDone => Vec::new(),
+            Attempt::Unknown => return Err(UnknownOutcome),
+        };
         let left = series.requests.get(answers.len()).filter(|_| answers.len() >= series.publishing_count);
         self.is_publishing |= left.is_some_and(|(request, _)| request.may_publish());
         for ((answer, place), (request, _)) in answers.into_iter().zip(places).zip(&series.requests) {
             waiting[*place].state = State::Answered(request.clone(), answer);
         }
+        Ok(())
     }
 }
 

@@ -5,4 +5,4 @@ mod function_reports;
 pub mod script;
 pub mod script_sharing;
 
-pub use script_sharing::fetch_scripts;
+pub use script_sharing::{fetch_scripts, lacks_scripts};

@@ -45,6 +45,15 @@ pub async fn fetch_scripts(shared: &Arc<Shared>, commands: &[Queued]) {
     fetch(&missing, shared).await;
 }
 
+/// Whether [`fetch_scripts`] has anything to do.
+pub fn lacks_scripts(shared: &Shared, commands: &[Queued]) -> bool {
+    commands.iter().any(|Queued { row, args }| match (row.run, args.args().get(1)) {
+        (Run::Node(NodeCommand::Eval(ScriptSource::Text)), Some(source)) => !shared.scripts.holds(source),
+        (Run::Node(NodeCommand::Eval(ScriptSource::Sha)), Some(sha)) => shared.scripts.get(sha).is_none(),
+        _ => false,
+    })
+}
+
 /// Copies those of the scripts that this node lacks and a peer has.
 pub async fn fetch(shas: &[&[u8]], shared: &Arc<Shared>) {
     let is_missing = |sha: &&&[u8]| sha.len() == SHA_BYTES && shared.scripts.get(sha).is_none();
