@@ -360,9 +360,9 @@ impl Proposer {
         in_vain: bool,
     ) {
         let (leader, origin) = (leadership.leader, self.state.origin);
-        // The proposer's own chunk has no client, so it does not count towards the cohort.
-        let evictions = usize::from(submissions.first().is_some_and(Submission::is_abandoned));
-        self.cohorts.proposed(seq, submissions.len() - evictions, in_vain);
+        // The proposer's own chunk has no client, and a blocked client's next attempt does not say which entry it follows.
+        let comes_back = |submission: &&Submission| submission.chunk.waiter.is_none() && !submission.is_abandoned();
+        self.cohorts.proposed(seq, submissions.iter().filter(comes_back).count(), in_vain);
         let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();
         self.state.metrics.batch_ops.record(f64::from(count));
         self.state.metrics.ops.increment(u64::from(count));
