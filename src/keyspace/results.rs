@@ -111,3 +111,69 @@ impl Bucket {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keyspace::scratch::Scratch;
+    use crate::keyspace::terms::{HashSecret, SlotState, Value};
+    use crate::slot::Slot;
+
+    /// Each has a key, a database, and the value that it sets or else removes.
+    type Write = (&'static [u8], u8, Option<&'static [u8]>);
+
+    const STAMP: Timestamp = Timestamp(1000);
+    const BEFORE: [Write; 4] =
+        [(b"{t}a", 0, Some(b"old")), (b"{t}a", 1, Some(b"old")), (b"{t}b", 0, Some(b"old")), (b"far", 2, Some(b"old"))];
+    const EVALUATED: [Write; 6] = [
+        (b"{t}a", 0, Some(b"first")),
+        (b"far", 2, None),
+        (b"{t}a", 1, None),
+        (b"new", 3, Some(b"new")),
+        (b"{t}a", 0, Some(b"last")),
+        (b"none", 0, None),
+    ];
+
+    fn run(writes: &[Write], index: u64, keyspace: &Keyspace) {
+        for (op, (key, database, value)) in (0..).zip(writes) {
+            let _ = keyspace.apply(KeySlot::of_key(key), Position { index, op }, |bucket| match value {
+                Some(value) => bucket.database_mut(*database).insert(key, Value::Slice(value), None),
+                None => drop(bucket.database_mut(*database).remove(key, STAMP)),
+            });
+        }
+    }
+
+    fn replica() -> Keyspace {
+        let keyspace = Keyspace::new(HashSecret([1, 2, 3, 4]));
+        Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
+        run(&BEFORE, 1, &keyspace);
+        keyspace
+    }
+
+    fn state_of(keyspace: &Keyspace) -> impl PartialEq + std::fmt::Debug + use<> {
+        let of_write = |(key, database, _): &Write| {
+            keyspace.read(KeySlot::of_key(key), |outer| {
+                let record_in = |bucket: &Bucket| {
+                    let index = bucket.find(bucket.hash(key), key).ok()?;
+                    Some(bucket.record(index).value().as_slice()?.to_vec())
+                };
+                (outer.position(), outer.database(*database).and_then(record_in))
+            })
+        };
+        (BEFORE.iter().chain(&EVALUATED).map(of_write).collect::<Vec<_>>(), keyspace.counters())
+    }
+
+    #[test]
+    fn installing_leaves_the_records_positions_and_counters_that_the_ops_leave() {
+        for has_joint_op in [false, true] {
+            let (leader, follower) = (replica(), replica());
+            let mut scratch = Scratch::new(&leader);
+            scratch.begin_entry(77);
+            EVALUATED.iter().for_each(|(key, _, _)| scratch.load(&leader, key).unwrap());
+            run(&EVALUATED, 77, scratch.keyspace());
+            leader.install(scratch.results(has_joint_op), 5, STAMP);
+            run(&EVALUATED, 5, &follower);
+            assert_eq!(state_of(&leader), state_of(&follower));
+        }
+    }
+}

@@ -159,8 +159,8 @@ impl Proposer {
         let (state, is_brief) = (self.state.clone(), self.may_be_brief(&requests));
         // The apply turn may be taken: another thread holds it while it applies a long entry.
         let turn = state.apply_turn.try_acquire().ok().filter(|_| is_brief && evictions.is_none());
-        let overlap =
-            turn.and_then(|turn| Some((turn, self.overlay.blocked_key_slots(&leadership.window, &requests)?)));
+        let blocked = || self.overlay.blocked_key_slots(&leadership.window, self.log.batch_count(), &requests);
+        let overlap = turn.and_then(|turn| Some((turn, blocked()?)));
         if overlap.is_none() && !self.await_applied(leadership).await {
             reroute(requests);
             return None;

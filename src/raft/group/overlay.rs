@@ -19,14 +19,13 @@ use std::sync::Arc;
 use crate::command::Outline;
 use crate::keyspace::{Keyspace, Scratch};
 use crate::planted::{self, Bug};
-use crate::raft::log::GroupLog;
 use crate::raft::proposal::{Submission, Window};
 use crate::slot::KeySlot;
 
 /// With more bytes than this in flight, an evaluation waits for the entries instead of searching their ops.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Overlay {
     /// Created for the first transaction or script. `None` before that, and while another thread evaluates.
     pub scratch: Option<Box<Scratch>>,
@@ -36,21 +35,23 @@ pub struct Overlay {
     first_seq: u64,
     /// How many bytes at the start of the next entry's ops were run on the scratch keyspace.
     evaluated_bytes: usize,
-    log: GroupLog,
     /// The log's expected batch count once all proposed entries are appended.
     batch_count: u64,
 }
 
 impl Overlay {
-    pub fn new(log: GroupLog) -> Self {
-        Self { scratch: None, window: None, first_seq: 0, evaluated_bytes: 0, log, batch_count: 0 }
-    }
-
     /// The blocked key slots in ascending order, if `requests` may be evaluated on top of the entries in `window`.
+    /// `batch_count` is the log's present count of batches.
+    ///
     /// § No entry may be applied from this call until the evaluation has ended.
-    pub fn blocked_key_slots(&self, window: &Arc<Window>, requests: &[Submission]) -> Option<Vec<KeySlot>> {
+    pub fn blocked_key_slots(
+        &self,
+        window: &Arc<Window>,
+        batch_count: u64,
+        requests: &[Submission],
+    ) -> Option<Vec<KeySlot>> {
         let is_own = self.window.as_ref().is_none_or(|own| Arc::ptr_eq(own, window));
-        if !is_own || self.log.batch_count() != self.batch_count || window.in_flight().1 > IN_FLIGHT_BYTES_MAX {
+        if !is_own || batch_count != self.batch_count || window.in_flight().1 > IN_FLIGHT_BYTES_MAX {
             return None;
         }
         let mut blocked = Vec::new();
@@ -90,9 +91,9 @@ impl Overlay {
     /// To be called for every entry, before it enters `window`. Returns [`InFlight::evaluated_bytes`].
     ///
     /// [`InFlight::evaluated_bytes`]: crate::raft::proposal::InFlight::evaluated_bytes
-    pub fn note_proposal(&mut self, window: &Window) -> usize {
+    pub fn note_proposal(&mut self, window: &Window, batch_count: u64) -> usize {
         if window.in_flight().0 == 0 {
-            self.batch_count = self.log.batch_count();
+            self.batch_count = batch_count;
         }
         self.batch_count += 1;
         std::mem::take(&mut self.evaluated_bytes)
@@ -115,6 +116,94 @@ impl Overlay {
         match &self.window {
             Some(window) => window.freed().await,
             None => std::future::pending().await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::OpCode;
+    use crate::keyspace::{HashSecret, SlotState};
+    use crate::protocol::Protocol;
+    use crate::raft::proposal::{Chunk, InFlight};
+
+    /// A leader's overlay and window, and its log's count of batches.
+    struct Leader {
+        overlay: Overlay,
+        source: Keyspace,
+        window: Arc<Window>,
+        batch_count: u64,
+    }
+
+    impl Leader {
+        fn new() -> Self {
+            let source = Keyspace::new(HashSecret([1; 4]));
+            crate::slot::Slot::all().for_each(|slot| source.set_state(slot, SlotState::Owned));
+            let overlay = Overlay { scratch: Some(Box::new(Scratch::new(&source))), ..Overlay::default() };
+            Self { overlay, source, window: Arc::default(), batch_count: 7 }
+        }
+
+        fn scratch(&mut self) -> &mut Scratch {
+            self.overlay.scratch.as_mut().unwrap()
+        }
+
+        /// The entry is in flight until the result is dropped.
+        fn propose(&mut self, seq: u64, code: OpCode, key: &[u8], is_evaluated: bool) -> impl Sized + use<> {
+            let mut chunk = Chunk::new(Protocol::Resp2);
+            chunk.push_silent(code, KeySlot::of_key(key), |op| op.bytes(key));
+            if is_evaluated {
+                self.overlay.begin_entry(&self.window, &self.source);
+                self.scratch().begin_entry(seq);
+                self.overlay.scratch.as_mut().unwrap().load(&self.source, key).unwrap();
+                self.overlay.end_entry(&self.window, seq, chunk.op_bytes().len());
+            }
+            let evaluated_bytes = self.overlay.note_proposal(&self.window, self.batch_count);
+            self.batch_count += 1;
+            self.window.enter(InFlight { seq, ops: chunk.take_ops().freeze(), evaluated_bytes, ..InFlight::default() })
+        }
+
+        fn blocked(&self) -> Option<Vec<KeySlot>> {
+            self.overlay.blocked_key_slots(&self.window, self.batch_count, &[])
+        }
+    }
+
+    #[test]
+    fn only_ops_that_the_scratch_keyspace_lacks_block_their_key_slots() {
+        let mut leader = Leader::new();
+        let _evaluated = leader.propose(1, OpCode::DEL, b"a", true);
+        let plain = leader.propose(2, OpCode::DEL, b"b", false);
+        assert_eq!(leader.blocked(), Some(vec![KeySlot::of_key(b"b")]));
+        drop(plain);
+        leader.overlay.scratch.as_mut().unwrap().clear(&leader.source);
+        leader.overlay.end_entry(&leader.window, 3, 0);
+        assert_eq!(leader.blocked(), Some(vec![KeySlot::of_key(b"a")]));
+        let _flush = leader.propose(4, OpCode::FLUSH, b"c", false);
+        assert_eq!(leader.blocked(), None);
+    }
+
+    #[test]
+    fn nothing_is_evaluated_on_top_of_a_refused_entry_or_of_another_leadership() {
+        let mut leader = Leader::new();
+        let first = leader.propose(1, OpCode::DEL, b"a", true);
+        assert_eq!(leader.overlay.blocked_key_slots(&Arc::default(), leader.batch_count, &[]), None);
+        drop(leader.propose(2, OpCode::DEL, b"a", true));
+        leader.batch_count -= 1;
+        let third = leader.propose(3, OpCode::DEL, b"b", false);
+        assert_eq!(leader.blocked(), None);
+        drop((first, third));
+        let _next = leader.propose(4, OpCode::DEL, b"a", true);
+        assert_eq!(leader.blocked(), Some(Vec::new()));
+    }
+
+    #[test]
+    fn a_key_is_forgotten_when_the_last_entry_that_used_it_is_applied() {
+        let mut leader = Leader::new();
+        let entries = [(1, b"a"), (2, b"b"), (3, b"a")].map(|(seq, key)| leader.propose(seq, OpCode::DEL, key, true));
+        for (entry, held) in entries.into_iter().zip([[true, true], [true, false], [false, false]]) {
+            drop(entry);
+            leader.overlay.forget_applied(&leader.source);
+            assert_eq!([b"a", b"b"].map(|key| leader.scratch().holds(key)), held);
         }
     }
 }

@@ -72,6 +72,7 @@ pub struct Proposer {
     pub(super) evictor: Evictor,
     pub(super) room: RoomState,
     pub(super) overlay: Overlay,
+    pub(super) log: GroupLog,
     /// No brief evaluation is tried before this time, because an earlier one ran long.
     pub(super) brief_from: Option<Instant>,
     /// An entry with a FOLLOW op may be in flight.
@@ -158,7 +159,7 @@ impl Proposer {
         evictor: Evictor,
     ) -> Self {
         let (forming, cohorts, room) = (Forming::default(), Cohorts::default(), RoomState::default());
-        let (stamp, overlay, brief_from) = (Timestamp(i64::MIN), Overlay::new(log), None);
+        let (stamp, overlay, brief_from) = (Timestamp(i64::MIN), Overlay::default(), None);
         Self {
             state,
             raft,
@@ -167,6 +168,7 @@ impl Proposer {
             evictor,
             room,
             overlay,
+            log,
             brief_from,
             space,
             cycle,
@@ -368,7 +370,7 @@ impl Proposer {
         self.state.metrics.ops.increment(u64::from(count));
         let durable = submissions.iter().any(|submission| submission.chunk.durable);
         let header = BatchHeader { level, kind, count, stamp, origin, seq, durable };
-        let evaluated_bytes = self.overlay.note_proposal(&leadership.window);
+        let evaluated_bytes = self.overlay.note_proposal(&leadership.window, self.log.batch_count());
         let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());
         let batch = encode(&header, &mut submissions);
         let (_, ops) = batch::decode(&batch).expect("it was just encoded");

@@ -58,3 +58,28 @@ impl Cadence {
 fn busy_time() -> Duration {
     tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::raft::proposal::inflights::InFlight;
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_follow_four_to_a_commit_unless_the_worker_is_busy_or_an_attempt_is_in_flight() {
+        let window = Arc::new(Window::default());
+        for seq in 0..100 {
+            let _place = window.enter(InFlight { seq, ..InFlight::default() });
+            tokio::time::advance(Duration::from_millis(40)).await;
+        }
+        let wait_of = |has_time_to_spare| {
+            let mut cadence = Cadence { period: Some((Instant::now(), Duration::ZERO)), has_time_to_spare };
+            cadence.next_entry_at(&window).map(|at| (at - Instant::now()).as_micros().div_ceil(1000))
+        };
+        let _first = window.enter(InFlight { seq: 100, ..InFlight::default() });
+        assert_eq!([true, false].map(wait_of), [Some(10), None]);
+        let _attempt = window.enter(InFlight { seq: 101, has_attempts: true, ..InFlight::default() });
+        assert_eq!(wait_of(true), None);
+    }
+}
