@@ -4,7 +4,7 @@
 use super::harness::{Cluster, Connection, Node, Reply, encode, eventually};
 use super::plain_server::PLAIN;
 use super::proxy::start_proxy;
-use super::pubsub::{next, send, subscriber};
+use super::pubsub::{next, send, subscriber, wait_for_info};
 use super::settings::WAIT;
 use super::tracking::tracker;
 use super::transactions::say;
@@ -254,15 +254,50 @@ fn a_monitor_sees_each_command_of_a_mixed_pipeline_once_and_in_order() {
 }
 
 #[test]
-fn large_replies_in_a_forwarded_run_arrive_whole() {
+fn a_blocked_client_is_served_between_a_plain_command_and_a_script() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    let (waiter, client) = (&mut node.connect(), &mut node.connect());
+    for requests in [
+        "RPUSH q a ; EVAL return(redis.call('lpop','q')) 0",
+        "RPUSH q a ; EVAL return(redis.call('lpop',KEYS[1])) 1 q",
+        "EVAL return(redis.call('rpush','q','a')) 1 n ; LPOP q",
+    ] {
+        send(waiter, "BLPOP q 0");
+        wait_for_info(node, "blocked_clients:1");
+        let replies = say(client, &format!("{INCREMENT} n ; {requests}"));
+        assert!(replies.ends_with(" ; 1 ; (nil)"), "{requests}: {replies}");
+        assert_eq!(next(waiter), "q a");
+    }
+    // Scripts that leave the key alone share their commit with the pushes.
+    let pipeline = repeated(&format!("RPUSH q a ; {INCREMENT} n"), PAIR_COUNT);
+    let push_all = || {
+        say(client, "DEL q");
+        send(waiter, "BLPOP q 0");
+        wait_for_info(node, "blocked_clients:1");
+        say(client, &pipeline);
+        assert_eq!(next(waiter), "q a");
+    };
+    assert!(entries_of(&cluster, 3, push_all) <= 3);
+}
+
+#[test]
+fn large_replies_in_a_forwarded_run_arrive_whole_and_stay_out_of_the_log() {
     let cluster = Cluster::start(3, &PLAIN);
     let client = &mut cluster.nodes[(cluster.leader_of("k") + 1) % 3].connect();
-    let value = "v".repeat(6 << 20);
-    assert_eq!(client.call(&["SET", "large", &value]).unwrap().text(), "OK");
     let increment: Vec<&str> = INCREMENT.split(' ').chain(["n"]).collect();
-    client.send_raw(&[encode(&increment), encode(&["GET", "large"])].concat().repeat(3)).unwrap();
-    for count in 1..=3 {
-        assert_eq!(client.receive().unwrap(), Reply::Integer(count));
-        assert!(client.receive().unwrap().text() == value);
+    let logged_bytes = || -> u64 {
+        let info = cluster.nodes[cluster.leader_of("k")].ask(&["INFO", "everything"]).text();
+        info.split_once("log_bytes=").unwrap().1.split([',', '\r']).next().unwrap().parse().unwrap()
+    };
+    for value in [6 << 20, 100_000].map(|bytes| "v".repeat(bytes)) {
+        assert_eq!(client.call(&["MSET", "large", &value, "n", "0"]).unwrap().text(), "OK");
+        let before = logged_bytes();
+        client.send_raw(&[encode(&increment), encode(&["GET", "large"])].concat().repeat(3)).unwrap();
+        for count in 1..=3 {
+            assert_eq!(client.receive().unwrap(), Reply::Integer(count));
+            assert!(client.receive().unwrap().text() == value);
+        }
+        assert!(logged_bytes() < before + 10_000);
     }
 }

@@ -8,6 +8,7 @@
 //! | `note` | what the log keeps of forwarded answers |
 //! | `run`, `script` | running one request and its commands; the host of a Lua script |
 //! | `whole_keyspace`, `messages` | the commands that concern all keys; PUBLISH |
+//! | `waiters_turn` | where a series ends for the sake of blocked clients |
 //! | `tally` | the counts of the commands that have run |
 //!
 //! `server/pipeline/mixed_run.rs` is the connection's side.
@@ -22,6 +23,7 @@ mod request;
 mod run;
 mod script;
 mod tally;
+mod waiters_turn;
 mod whole_keyspace;
 
 pub use forwarded::{WatchLost, decode_requests, encode_answers};

@@ -20,6 +20,7 @@ use crate::server::client::{Queued, Session};
 use crate::server::evaluate::note::Note;
 use crate::server::evaluate::request::{Answer, Piece, Request, Routable, Series, Work};
 use crate::server::evaluate::tally::Tally;
+use crate::server::evaluate::waiters_turn::WaitersTurn;
 use crate::server::leader::{Attempt, refusal_at, target_of};
 use crate::server::state::Shared;
 
@@ -35,8 +36,7 @@ pub fn planned_count(series: &Series, group: &Group) -> usize {
         fits
     };
     // Only an evaluation ends a mixed series where blocked clients have to be served.
-    let is_planned =
-        series.all().all(needs_no_evaluation) && !(group.has_waiters() && series.first_change_of_kind().is_some());
+    let is_planned = series.all().all(needs_no_evaluation) && WaitersTurn::of(series, group).is_none();
     if is_planned { series.all().take_while(fits).count() } else { 0 }
 }
 

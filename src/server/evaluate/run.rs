@@ -14,6 +14,7 @@ use crate::server::client::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
 use crate::server::evaluate::note::Note;
 use crate::server::evaluate::request::{Answer, Caller, Message, Piece, Request, Series, Work};
 use crate::server::evaluate::tally::Tally;
+use crate::server::evaluate::waiters_turn::WaitersTurn;
 use crate::server::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::server::leader::{refusal_at, target_of};
 use crate::server::state::Source;
@@ -21,6 +22,8 @@ use crate::slot::KeySlot;
 
 /// With so many bytes of replies, a connection's further requests wait for its next chunk.
 const REPLIES_BYTES_MAX: usize = 1 << 20;
+/// The same for the replies of a forwarded call's requests that only read, which are logged if a write follows.
+const NOTED_READ_BYTES_MAX: usize = 64 << 10;
 const USUAL_REPLY_BYTES: usize = 48;
 /// The most that a request's reply, or a script's heap and writes, may take in a brief evaluation.
 pub const BRIEF_BYTES_MAX: usize = 1 << 20;
@@ -46,6 +49,7 @@ pub struct Place<'a, 'e> {
     pub evaluation: &'a mut Evaluation<'e>,
     /// See [`Series::publishing_count`].
     pub may_publish: bool,
+    pub waiters: Option<&'a WaitersTurn>,
 }
 
 /// How one command of a transaction runs.
@@ -74,28 +78,34 @@ pub enum Interruption {
 
 /// Answers the first requests, as many as the entry has room for. The others have not run.
 pub fn answer_all(series: &Series, caller: &Caller, group: &Group, evaluation: &mut Evaluation<'_>) -> Vec<Answer> {
-    let (mut answers, mut reply_bytes) = (Vec::with_capacity(series.requests.len()), 0);
+    let (mut answers, mut reply_bytes, mut read_bytes) = (Vec::with_capacity(series.requests.len()), 0, 0);
     // Up to the last request that has written or published.
     let (mut noted_count, mut places) = (0, 0..);
-    let mixed_from = group.has_waiters().then(|| series.first_change_of_kind()).flatten().unwrap_or(usize::MAX);
+    let mut waiters = WaitersTurn::of(series, group);
     for (index, (request, key_slot)) in series.requests.iter().enumerate() {
-        // § Blocked clients are served between a plain command and a script or transaction that use their key.
-        if index >= mixed_from && request.names_any(|key| evaluation.may_have_written(key) && group.is_awaited(key)) {
+        if waiters.as_mut().is_some_and(|waiters| waiters.comes_before(index, request, group, evaluation)) {
             break;
         }
         let (first_op, may_publish) = (evaluation.op_count(), index < series.publishing_count);
-        let place = Place { group, key_slot: *key_slot, evaluation, may_publish };
+        let place = Place { group, key_slot: *key_slot, evaluation, may_publish, waiters: waiters.as_ref() };
         let Ok(mut answer) = answer(request, caller, Some(place)) else { break };
         answer.hand_over_messages(&mut places, caller, evaluation);
+        let bytes_of = |piece: &Piece| if let Piece::Reply(bytes) = piece { bytes.len() } else { 0 };
+        let bytes = answer.pieces.iter().map(bytes_of).sum::<usize>();
+        reply_bytes += bytes;
         if evaluation.op_count() > first_op || answer.has_published {
             noted_count = index + 1;
+        } else if caller.call.is_some() {
+            read_bytes += bytes;
         }
-        let bytes_of = |piece: &Piece| if let Piece::Reply(bytes) = piece { bytes.len() } else { 0 };
-        reply_bytes += answer.pieces.iter().map(bytes_of).sum::<usize>();
         // § The messages of later requests must not overtake those that are left to the connection.
         let has_messages = !answer.messages.is_empty();
         answers.push(answer);
-        if has_messages || evaluation.is_full() || reply_bytes >= REPLIES_BYTES_MAX {
+        if has_messages
+            || evaluation.is_full()
+            || reply_bytes >= REPLIES_BYTES_MAX
+            || read_bytes >= NOTED_READ_BYTES_MAX
+        {
             break;
         }
     }

@@ -241,6 +241,11 @@ impl ScriptHost<'_, '_, '_> {
         match row.run {
             Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => {
                 let target = self.target_of(row, args)?;
+                if let Some(waiters) = self.running.place.as_ref().and_then(|place| place.waiters)
+                    && command::keys_of(row, args).any(|key| waiters.comes_before_use_of(key))
+                {
+                    return Err(Interruption::Reroute.into());
+                }
                 self.running.keyed(target, args, reply)?;
             }
             Run::Node(command) if is_whole_keyspace(command) => {
