@@ -17,6 +17,8 @@ use crate::slot::KeySlot;
 
 /// Short keys take no allocation each.
 pub(super) type Key = SmallVec<[u8; 40]>;
+/// A key's record in each database that has one.
+type Records = SmallVec<[(u8, Record); 1]>;
 
 #[derive(Debug)]
 pub(crate) struct Results {
@@ -24,8 +26,7 @@ pub(crate) struct Results {
     key_slots: Vec<KeySlot>,
     /// For each of them, the number of its last op, and how many of `keys` it has.
     buckets: Vec<(u32, usize)>,
-    /// Each with its record in every database that has one.
-    keys: Vec<(Key, SmallVec<[(u8, Record); 1]>)>,
+    keys: Vec<(Key, Records)>,
     has_joint_op: bool,
     counts: Counts,
 }
@@ -92,7 +93,7 @@ impl Keyspace {
 
 impl Bucket {
     /// Gives the key exactly these records. Its access marks change as for one write.
-    fn install(&mut self, key: &[u8], records: SmallVec<[(u8, Record); 1]>, stamp: Timestamp) {
+    fn install(&mut self, key: &[u8], records: Records, stamp: Timestamp) {
         self.for_each_database(|bucket| {
             if !records.iter().any(|(database, _)| *database == bucket.database) {
                 Restored::Removed(key).make(bucket);

@@ -76,7 +76,7 @@ pub struct Chunk {
     /// Bytes held by ride-along reads, or by `requests`.
     read_bytes: usize,
     /// Transactions and scripts that the proposer has yet to evaluate. A chunk has these instead of items.
-    requests: Option<Requests>,
+    requests: Option<Box<Requests>>,
     /// The entry that last answered a chunk of the same connection; see `raft/proposal/group_commit.rs`.
     pub follows: Option<u64>,
 }
@@ -202,7 +202,7 @@ impl Chunk {
     /// Declares the keys and watches of the requests, and allows the outcome `Unlogged`. With `is_brief` the proposer
     /// may try the evaluation on its own thread, where the requests must stay within a brief evaluation's budget.
     pub(crate) fn describe_requests(&mut self, named: Arc<dyn Reach>, is_brief: bool) {
-        if let Some(Requests::Evaluate { may_be_brief, reach, .. }) = &mut self.requests {
+        if let Some(Requests::Evaluate { may_be_brief, reach, .. }) = self.requests.as_deref_mut() {
             (*may_be_brief, *reach) = (is_brief, Some(named));
         }
     }
@@ -222,7 +222,7 @@ impl Chunk {
         if self.level < EVALUATION_LEVEL {
             return Err(WireError::FeatureLevel { needed: EVALUATION_LEVEL, current: self.level });
         }
-        Ok(Self { read_bytes: bytes, requests: Some(requests), ..self })
+        Ok(Self { read_bytes: bytes, requests: Some(Box::new(requests)), ..self })
     }
 
     /// Whether it is a chunk of transactions and scripts that the proposer has yet to turn into ops.
@@ -231,20 +231,20 @@ impl Chunk {
     }
 
     pub(in crate::raft) fn is_evaluated(&self) -> bool {
-        matches!(self.requests, Some(Requests::Evaluate { .. }))
+        matches!(self.requests.as_deref(), Some(Requests::Evaluate { .. }))
     }
 
     pub(in crate::raft) fn may_be_brief(&self) -> bool {
-        matches!(self.requests, Some(Requests::Evaluate { may_be_brief: true, .. }))
+        matches!(self.requests.as_deref(), Some(Requests::Evaluate { may_be_brief: true, .. }))
     }
 
     pub(in crate::raft) fn reach(&self) -> Option<&dyn Reach> {
-        if let Some(Requests::Evaluate { reach, .. }) = &self.requests { reach.as_deref() } else { None }
+        if let Some(Requests::Evaluate { reach, .. }) = self.requests.as_deref() { reach.as_deref() } else { None }
     }
 
     /// Evaluates the chunk's requests. Returns the chunk's cues if it needs no entry.
     pub(in crate::raft) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) -> Option<Vec<Cue>> {
-        let Some(Requests::Evaluate { run, reach, .. }) = self.requests.take() else { return None };
+        let Requests::Evaluate { run, reach, .. } = *self.requests.take()? else { return None };
         evaluation.begin_chunk();
         run(evaluation);
         // Requests that have changed nothing leave no note. They need no marker, since they can be run again.
@@ -259,7 +259,7 @@ impl Chunk {
     /// See [`Self::planned_by`].
     pub(in crate::raft) fn plan(&mut self, stamp: Timestamp) -> bool {
         self.read_bytes = 0;
-        let Some(Requests::Plan(plan)) = self.requests.take() else { return false };
+        let Some(Requests::Plan(plan)) = self.requests.take().map(|requests| *requests) else { return false };
         plan(self, stamp)
     }
 

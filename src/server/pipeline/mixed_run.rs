@@ -78,7 +78,7 @@ impl Pipeline<'_, '_> {
     ///
     /// A monitor sees a script when it is evaluated and a plain command when it is answered, which would show a mixed
     /// run out of order.
-    pub(super) fn may_mix(&self) -> bool {
+    fn may_mix(&self) -> bool {
         self.may_share_a_run()
             && !self.shared.monitors.is_in_use()
             && self.shared.replication.topology().level() >= MIXED_LEVEL
@@ -93,7 +93,7 @@ impl Pipeline<'_, '_> {
     pub(super) fn begins_run(&self, first: usize) -> bool {
         let last = first + self.batch.steps.len() - 1;
         let bytes = self.requests.end(last) - first.checked_sub(1).map_or(0, |before| self.requests.end(before));
-        bytes <= CHUNK_BYTES_MAX / 2 && self.member(first, true).is_some()
+        self.may_mix() && bytes <= CHUNK_BYTES_MAX / 2 && self.member(first, true).is_some()
     }
 
     /// Answers the run that begins at request `first`. Returns how many requests it had.

@@ -69,8 +69,7 @@ impl Pipeline<'_, '_> {
                 (stop, collected) = Box::pin(self.collect_replica_reads(next)).await;
             }
             // The batch would wait for a leader or a commit, and the script behind it for a second one.
-            if matches!(stop, Stop::Transactional) && self.batch.would_wait() && self.may_mix() && self.begins_run(next)
-            {
+            if matches!(stop, Stop::Transactional) && self.batch.would_wait() && self.begins_run(next) {
                 self.batch.clear();
                 collected = 0;
             }
