@@ -24,6 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const QUIET_AFTER: Duration = Duration::from_secs(5);
 /// The longest gap between two batches of the same rebalance. It exceeds a rest (`rests.rs`) plus an election.
 const BATCHES_APART_MAX: Duration = Duration::from_secs(10);
+const _: () = assert!(BATCHES_APART_MAX.as_millis() > crate::rebalance::rests::REST_MAX.as_millis());
 /// How many times the slots' loads are sampled for a displayed plan, while some slot is reported by no group.
 const SHOWN_LOOKS_MAX: usize = 10;
 const SHOWN_LOOK_INTERVAL: Duration = Duration::from_millis(20);

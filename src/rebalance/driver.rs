@@ -26,6 +26,7 @@ const PREFERENCE_DELAY: Duration = Duration::from_secs(12);
 /// hand-overs coincide, which is harmless.
 const TURN_MS: i64 = 1000;
 const TURN_BEGIN_MS: i64 = 600;
+const _: () = assert!(TURN_BEGIN_MS < TURN_MS);
 /// In a cluster with more nodes than this, nodes share turns, so that no node waits long.
 const TURNS_MAX: usize = 16;
 

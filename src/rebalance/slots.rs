@@ -20,6 +20,7 @@ pub const UNEVEN: f64 = 0.1;
 /// A rebalance continues until no group differs by more than this fraction. If it stopped right at `UNEVEN`, the
 /// slightest drift would start it again.
 pub const EVEN: f64 = 0.03;
+const _: () = assert!(EVEN < UNEVEN);
 /// Allows for rounding errors in sums of weights, so that two groups that differ by one slot do not pass it back and
 /// forth.
 const ROUNDING: f64 = 1e-9;
