@@ -23,11 +23,13 @@ fn last_entries(cluster: &Cluster) -> Vec<u64> {
         let info = node.ask(&["INFO", "everything"]).text();
         let indexes =
             info.lines().filter(|line| line.starts_with("group_")).filter_map(|line| line.split_once("applied="));
-        indexes.map(|(_, rest)| rest.split(',').next().unwrap().parse().unwrap()).collect()
+        indexes
+            .map(|(_, rest)| rest.split(',').next().and_then(|index| index.parse().ok()).expect("an index"))
+            .collect()
     };
     let newest =
         |one: Vec<u64>, other: Vec<u64>| one.into_iter().zip(other).map(|(one, other)| one.max(other)).collect();
-    cluster.nodes.iter().map(of_node).reduce(newest).unwrap()
+    cluster.nodes.iter().map(of_node).reduce(newest).expect("a node")
 }
 
 /// The entries that `run` takes in the group that needs most, at best. It stops trying once that is within `goal`.
@@ -36,7 +38,9 @@ fn entries_of(cluster: &Cluster, goal: u64, mut run: impl FnMut()) -> u64 {
     for _ in 0..TRY_COUNT {
         let before = last_entries(cluster);
         run();
-        best = best.min(last_entries(cluster).iter().zip(before).map(|(after, before)| after - before).max().unwrap());
+        best = best.min(
+            last_entries(cluster).iter().zip(before).map(|(after, before)| after - before).max().expect("a group"),
+        );
         if best <= goal {
             break;
         }
