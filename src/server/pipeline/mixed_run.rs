@@ -163,8 +163,11 @@ impl Pipeline<'_, '_> {
         let dispatched = match dispatch(&args, self.shared, self.session, self.shared.pause.paused()) {
             Dispatch::Transactional(row) => return Some(Member::Transactional(row)),
             _ if !may_mix => return None,
-            // The read must follow the run's writes, so it travels with them.
-            Dispatch::AtReplica(read) => dispatch_keyed(read.target.row, &args, self.shared, self.session),
+            // The read travels with the run if it can be forwarded. Otherwise the follower here answers it afterwards.
+            Dispatch::AtReplica(read) => match dispatch_keyed(read.target.row, &args, self.shared, self.session) {
+                forwarded @ Dispatch::Forwarded { .. } => forwarded,
+                _ => return None,
+            },
             dispatched => dispatched,
         };
         match dispatched {
