@@ -1,6 +1,6 @@
 //! The calls of mixed pipelines, and what their replies must satisfy. `mixed_clients.rs` sends them.
 //!
-//! Every write appends a unique token of fixed length to a string, so each reply shows the call's place among the writes
+//! Every write appends a unique token of fixed length to a string, so a reply shows the call's place among the writes
 //! of its key. This file checks the order within a pipeline, watches and stopped scripts. `history.rs` checks that the
 //! calls of all clients are linearizable.
 
@@ -151,7 +151,7 @@ impl Ledger {
         self.call_count
     }
 
-    /// Judges the answers to a call's commands, which are none if its outcome is unknown, and records it in the history.
+    /// Judges the answers to a call's commands, which are none if its outcome is unknown, and adds it to the history.
     pub fn enter(
         &mut self,
         (call, start_ms): (Call, u64),

@@ -24,7 +24,7 @@ pub const MOVING_MIXED: Scenario = Scenario { name: "moving-mixed", disturb: dra
 pub const DEPOSED_READS: Scenario = Scenario { name: "deposed-reads", disturb: deposed_reads, ..ONE_GROUP };
 pub const UNLEASED_DEPOSED_READS: Scenario =
     Scenario { name: "unleased-deposed-reads", read_mode: ReadMode::ReadIndex, ..DEPOSED_READS };
-/// Under its lease, a leader gets writes that will never be committed, and scripts and transactions that read their key.
+/// Under its lease, a leader gets writes that will never commit, and scripts and transactions that read their key.
 pub const UNCOMMITTED_READS: Scenario = Scenario { name: "uncommitted-reads", disturb: uncommitted_reads, ..ONE_GROUP };
 /// While commits are slow, check-and-set races with scripts and with other writes.
 pub const RACING_WATCHES: Scenario = Scenario { name: "racing-watches", disturb: racing_watches, ..ONE_GROUP };

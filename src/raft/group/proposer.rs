@@ -362,7 +362,7 @@ impl Proposer {
         in_vain: bool,
     ) {
         let (leader, origin) = (leadership.leader, self.state.origin);
-        // The proposer's own chunk has no client, and a blocked client's next attempt does not say which entry it follows.
+        // The proposer's own chunk has no client, and a blocked client does not say which entry it follows.
         let comes_back = |submission: &&Submission| submission.chunk.waiter.is_none() && !submission.is_abandoned();
         self.cohorts.proposed(seq, submissions.iter().filter(comes_back).count(), in_vain);
         let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();

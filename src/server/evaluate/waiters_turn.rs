@@ -1,8 +1,8 @@
 //! Where a mixed series has to end so that blocked clients are served.
 //!
-//! Their attempts come behind all requests of an entry. § So that no request takes an element that a blocked client was
-//! waiting for, the series ends between a plain command and a script or transaction if the earlier has written an awaited
-//! key and the later may use it.
+//! Their attempts come behind all requests of an entry. § No request may take an element that a blocked client was
+//! waiting for. So the series ends between a plain command and a script or transaction if the earlier has written an
+//! awaited key and the later uses it.
 
 use std::collections::BTreeSet;
 
