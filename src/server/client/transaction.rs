@@ -1,4 +1,4 @@
-//! What a connection has queued since MULTI, and the keys that it watches. `server/pipeline/transaction.rs` runs them.
+//! What a connection has queued since MULTI, and the keys that it watches. `server/pipeline/mixed_run.rs` runs them.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -80,7 +80,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Select => connection::select(args, context),
         NodeCommand::Watch => watch::watch(args, context).await,
         NodeCommand::Unwatch => watch::unwatch(context),
-        NodeCommand::Transaction(_) | NodeCommand::Eval(_) => unreachable!("`pipeline/transaction.rs` answers these"),
+        NodeCommand::Transaction(_) | NodeCommand::Eval(_) => unreachable!("`pipeline/mixed_run.rs` answers these"),
         NodeCommand::Readonly => connection::set_readonly(context, true),
         NodeCommand::Readwrite => connection::set_readonly(context, false),
         NodeCommand::Quit => {
