@@ -15,11 +15,15 @@ COPY src src
 RUN touch src/lib.rs && cargo build --profile dist --locked
 
 FROM debian:trixie-slim
+# The public certificate authorities, for rediss:// sources.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
+# A user id that the platform assigns, or that `docker run --user` names, is in group 0.
 RUN groupadd --gid 10001 kvorum && useradd --uid 10001 --gid kvorum --home-dir /data --shell /usr/sbin/nologin kvorum \
-    && install -d -o kvorum -g kvorum /data
+    && install -d -o 10001 -g 0 -m 775 /data
 COPY --from=build /source/target/dist/kvorum /usr/local/bin/kvorum
 COPY --chown=10001:10001 conf/kvorum.toml /etc/kvorum/kvorum.toml
-ENV KVORUM_BIND=0.0.0.0 KVORUM_DATA_DIR=/data KVORUM_CONFIG=/etc/kvorum/kvorum.toml
+# Every IPv4 address, and every IPv6 address if the kernel has IPv6.
+ENV KVORUM_BIND=0.0.0.0,-:: KVORUM_DATA_DIR=/data KVORUM_CONFIG=/etc/kvorum/kvorum.toml
 # By number, so that Kubernetes can tell that it is not root.
 USER 10001:10001
 WORKDIR /data

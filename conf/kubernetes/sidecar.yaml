@@ -15,6 +15,10 @@ spec:
         app.kubernetes.io/name: application
     spec:
       enableServiceLinks: false
+      # With the containers' own settings, this meets the `restricted` level. Your image must name its user by number.
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: kvorum-proxy
           image: kvorum
@@ -43,7 +47,6 @@ spec:
             requests: {cpu: 100m, memory: 32Mi}
             limits: {memory: 512Mi}
           securityContext:
-            runAsNonRoot: true
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
@@ -57,6 +60,9 @@ spec:
               valueFrom: {secretKeyRef: {name: kvorum, key: password}}
             - name: REDIS_URL
               value: redis://:$(REDIS_PASSWORD)@127.0.0.1:6379
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
       volumes:
         - name: password
           secret: {secretName: kvorum}

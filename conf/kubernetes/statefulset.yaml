@@ -7,7 +7,6 @@ spec:
   serviceName: kvorum-nodes
   # By default the second pod would wait for the first, which cannot become ready alone.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
   selector:
     matchLabels:
       app.kubernetes.io/name: kvorum
@@ -19,9 +18,11 @@ spec:
       # The variables for a Service named kvorum, such as KVORUM_PORT, would look like settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
+      # Time for the preStop hook and the node's shutdown-timeout, with a margin.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
+        # Remove these three ids where the platform assigns them, as OpenShift does.
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
@@ -72,6 +73,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # This probe paces rolling updates: it first passes once the cluster can spare another pod.
           # /readyz would take every pod out of the Service when one group has no leader.
           readinessProbe:
             httpGet: {path: /readyz/node, port: http}

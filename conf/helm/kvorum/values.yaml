@@ -50,6 +50,13 @@ tls:
   # and *.NAME-nodes.NAMESPACE.svc, where NAME is the Service.
   existingSecret: ""
 
+# Certificate authorities for rediss:// sources, in place of the image's public ones. With tls.enabled, the nodes' link
+# to a Redis that they follow trusts the ca.crt of tls.existingSecret instead.
+sourceAuthorities:
+  # A ConfigMap, and its key that holds the certificates in PEM format.
+  existingConfigMap: ""
+  key: ca.crt
+
 zones:
   # Spreads the pods evenly over at least three zones, and tells each node its zone. More than three nodes need
   # Kubernetes 1.35, which is the first to label pods with their zone.
@@ -97,6 +104,12 @@ backup:
 
 # Further settings of conf/kvorum.toml, such as {maxclients: 20000, log-format: json}. They are passed as flags.
 settings: {}
+
+# The user and group id of all pods, and the group that owns their volumes.
+# auto      10001, but assigned on OpenShift
+# assigned  the chart sets no id, and the platform must set runAsUser and fsGroup
+# A number is taken as it is.
+userId: auto
 
 # Two pods on one machine would take a quorum down with it. Turn this off only to try Kvorum on a single machine.
 onePodPerMachine: true

@@ -33,9 +33,16 @@ enableServiceLinks: false
 automountServiceAccountToken: false
 securityContext:
   runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
+  {{- /* OpenShift refuses a pod whose ids are outside the range of its namespace. */}}
+  {{- $id := .Values.userId | default "auto" }}
+  {{- if eq (toString $id) "auto" }}
+  {{- $id = ternary "assigned" 10001 (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
+  {{- end }}
+  {{- if ne (toString $id) "assigned" }}
+  runAsUser: {{ int $id }}
+  runAsGroup: {{ int $id }}
+  fsGroup: {{ int $id }}
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 {{- with .Values.image.pullSecrets }}
@@ -58,6 +65,16 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The volume of sourceAuthorities. `helm upgrade --reuse-values` from release 0.3 leaves that value out. */}}
+{{- define "kvorum.authoritiesVolume" -}}
+{{- with (.Values.sourceAuthorities).existingConfigMap -}}
+- name: authorities
+  configMap:
+    name: {{ quote . }}
+    items: [{key: {{ $.Values.sourceAuthorities.key | default "ca.crt" | quote }}, path: ca.crt}]
+{{- end }}
 {{- end }}
 
 {{/* Takes values with `size` and `className`. */}}

@@ -1,4 +1,5 @@
 {{- $name := include "kvorum.name" . }}
+{{- $authorities := include "kvorum.authoritiesVolume" . }}
 {{- $backup := .Values.backup }}
 {{- if $backup.enabled }}
 {{- /* "backup-shell" is never scheduled. It is the pattern for a pod in which to list, fetch and restore backups. */}}
@@ -31,7 +32,8 @@ spec:
             - name: {{ $job }}
               {{- include "kvorum.container" $ | nindent 14 }}
               {{- if eq $job "backup-shell" }}
-              command: [sleep, infinity]
+              # Process 1 ignores SIGTERM unless it has a handler, and the pod would take 30 seconds to end.
+              command: [sh, -c, 'trap "exit 0" TERM; sleep infinity & wait']
               {{- else }}
               args:
                 - backup
@@ -47,6 +49,9 @@ spec:
               {{- end }}
               env:
                 - {name: KVORUM_REQUIREPASS_FILE, value: /run/secrets/kvorum/password}
+                {{- if $authorities }}
+                - {name: SSL_CERT_FILE, value: /run/authorities/ca.crt}
+                {{- end }}
                 {{- if $.Values.tls.enabled }}
                 - {name: KVORUM_TLS, value: "yes"}
                 - {name: KVORUM_TLS_CA_CERT_FILE, value: /run/secrets/tls/ca.crt}
@@ -57,10 +62,14 @@ spec:
               volumeMounts:
                 - {name: backups, mountPath: /backups}
                 - {name: password, mountPath: /run/secrets/kvorum, readOnly: true}
+                {{- if $authorities }}
+                - {name: authorities, mountPath: /run/authorities, readOnly: true}
+                {{- end }}
                 {{- if $.Values.tls.enabled }}
                 - {name: tls, mountPath: /run/secrets/tls, readOnly: true}
                 {{- end }}
           volumes:
+            {{- with $authorities }}{{ nindent 12 . }}{{ end }}
             - name: backups
               persistentVolumeClaim: {claimName: {{ $backup.existingClaim | default (print $name "-backups") | quote }}}
             - name: password

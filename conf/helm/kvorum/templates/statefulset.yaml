@@ -1,4 +1,5 @@
 {{- $name := include "kvorum.name" . }}
+{{- $authorities := include "kvorum.authoritiesVolume" . }}
 {{- $domain := printf "%s-nodes.%s.svc" $name .Release.Namespace }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.tls.enabled }}
 {{- /* Further pods join through the first three, so that a change of size restarts no pod. */}}
@@ -16,7 +17,6 @@ spec:
   serviceName: {{ $name }}-nodes
   # By default the second pod would wait for the first, which cannot become ready alone.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
   selector:
     matchLabels: {{- include "kvorum.nodeLabels" . | nindent 6 }}
   template:
@@ -27,6 +27,8 @@ spec:
       {{- end }}
     spec:
       {{- include "kvorum.pod" . | nindent 6 }}
+      # Time for the preStop hook and the node's shutdown-timeout, with a margin.
+      terminationGracePeriodSeconds: {{ add 20 (get .Values.settings "shutdown-timeout" | default 10 | int) }}
       {{- if .Values.onePodPerMachine }}
       affinity:
         podAntiAffinity:
@@ -73,6 +75,9 @@ spec:
             - {name: FOUNDERS, value: {{ join "," $founders | quote }}}
             - {name: KVORUM_CLUSTER_ENABLED, value: {{ include "kvorum.word" (eq .Values.mode "cluster") }}}
             - {name: KVORUM_REQUIREPASS_FILE, value: /run/secrets/kvorum/password}
+            {{- if $authorities }}
+            - {name: SSL_CERT_FILE, value: /run/authorities/ca.crt}
+            {{- end }}
             # A directory of the node's own; the top of the volume belongs to root.
             - {name: KVORUM_DATA_DIR, value: /data/node}
             - {name: KVORUM_STORAGE, value: {{ .Values.storage.type }}}
@@ -108,6 +113,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # This probe paces rolling updates: it first passes once the cluster can spare another pod.
           # /readyz would take every pod out of the Service when one group has no leader.
           readinessProbe:
             httpGet: {path: /readyz/node, port: http, scheme: {{ $scheme }}}
@@ -123,10 +129,14 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: password, mountPath: /run/secrets/kvorum, readOnly: true}
+            {{- if $authorities }}
+            - {name: authorities, mountPath: /run/authorities, readOnly: true}
+            {{- end }}
             {{- if .Values.tls.enabled }}
             - {name: tls, mountPath: /run/secrets/tls, readOnly: true}
             {{- end }}
       volumes:
+        {{- with $authorities }}{{ nindent 8 . }}{{ end }}
         - name: password
           secret: {secretName: {{ include "kvorum.passwordSecret" . | quote }}}
         {{- if .Values.tls.enabled }}
