@@ -1,7 +1,6 @@
 """What all deployment checks do: run programs, wait for conditions and ask nodes."""
 
 import json
-import ssl
 import subprocess
 import time
 import urllib.request
@@ -39,16 +38,12 @@ def wait(what, condition, *arguments):
 
 
 def get(url):
-    """Like the kubelet's probes, it accepts any certificate."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
-    with urllib.request.build_opener(*handlers).open(url, timeout=10) as response:
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=10) as response:
         return response.read().decode()
 
 
-def client(host, port, **options):
-    return redis.Redis(host, port, password=PASSWORD, decode_responses=True, socket_timeout=15, **options)
+def client(host, port):
+    return redis.Redis(host, port, password=PASSWORD, decode_responses=True, socket_timeout=15)
 
 
 def status(node):

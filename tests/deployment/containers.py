@@ -118,12 +118,6 @@ class Container:
         assert self.process.wait(60) == 0
         ip(f"link delete {self.space}")
 
-    def vanish(self):
-        """Like a failed machine, it does not even close its connections."""
-        ip(f"link delete {self.space}")
-        self.process.kill()
-        self.process.wait()
-
 
 def ip(*commands):
     for command in commands:
