@@ -263,7 +263,7 @@ fn start_reporting(
     rendered: Rendered,
     logs: LogControl,
 ) {
-    background.spawn(watch_health(shared.replication.clone(), health, shared.stop_requested.subscribe()));
+    background.spawn(watch_health(shared.clone(), health));
     background.spawn(keep_metrics(rendered, shared.clone()));
     background.spawn(crate::server::record_traffic(shared.clone()));
     background.spawn(follow_log_level(shared.parameters.clone(), logs));

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 use super::cli::LocalFlags;
 use super::local_directory::{self, DirectoryError, Wanted, node_directory_name};
-use crate::client::{Access, AccessError, AccessFlags, check_health};
+use crate::client::{Access, AccessError, AccessFlags, check_started};
 use crate::config::{Config, ConfigError, HostPort, TlsAuthClients, flags_for_proxy};
 use crate::daemon::{shutdown_signal, stopped};
 use crate::files::{load_proxy_settings, load_settings};
@@ -350,7 +350,7 @@ async fn wait_until_ready(plans: &[NodePlan], access: &Access) -> Result<(), Loc
 }
 
 async fn health_of(address: HostPort, access: Access) -> Result<(), String> {
-    let check = move || check_health(&address, &access, HEALTH_TIME_MAX);
+    let check = move || check_started(&address, &access, HEALTH_TIME_MAX);
     tokio::task::spawn_blocking(check).await.unwrap_or_else(|error| Err(error.to_string()))
 }
 

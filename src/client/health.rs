@@ -7,9 +7,27 @@ use super::connection::{ClientError, Connection};
 use crate::command::WireError;
 use crate::config::HostPort;
 
-/// Fails unless the node answers PING and says that all key slots are served.
+/// Fails unless the node answers PING, says that all key slots are served, and is not waiting for the snapshot of a
+/// Redis that the cluster follows.
 pub fn check_health(address: &HostPort, access: &Access, timeout: Duration) -> Result<(), String> {
     let mut client = Connection::open(address, access, timeout).map_err(|error| error.to_string())?;
+    check_slots(&mut client)?;
+    match client.request(&["INFO", "persistence"]) {
+        Ok(info) if info.lines().any(|line| line == "loading:1") => {
+            Err("the cluster is loading its data, or waits for the Redis that it follows".to_owned())
+        }
+        // INFO may be renamed, or denied to this user.
+        Ok(_) | Err(ClientError::Refused { .. }) => Ok(()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Like [`check_health`], but passes while a followed Redis is awaited, which can take any time.
+pub(crate) fn check_started(address: &HostPort, access: &Access, timeout: Duration) -> Result<(), String> {
+    check_slots(&mut Connection::open(address, access, timeout).map_err(|error| error.to_string())?)
+}
+
+fn check_slots(client: &mut Connection) -> Result<(), String> {
     client.request(&["PING"]).map_err(|error| error.to_string())?;
     // Release 0.1 knows only the first form, and a node with `--cluster-enabled no` answers only the second.
     let info = match client.request(&["CLUSTER", "INFO"]) {
@@ -57,8 +75,9 @@ mod tests {
     fn a_node_whose_cluster_is_ok_is_healthy() {
         let info = "cluster_state:ok\r\ncluster_size:1\r\n";
         let info = format!("${}\r\n{info}\r\n", info.len());
-        assert_eq!(check(&["+PONG\r\n", &info], None), Ok(()));
-        assert_eq!(check(&["+OK\r\n", "+PONG\r\n", &info], Some("secret")), Ok(()));
+        assert_eq!(check(&["+PONG\r\n", &info, "$9\r\nloading:0\r\n"], None), Ok(()));
+        assert_eq!(check(&["+OK\r\n", "+PONG\r\n", &info, "-NOPERM no\r\n"], Some("secret")), Ok(()));
+        assert!(check(&["+PONG\r\n", &info, "$9\r\nloading:1\r\n"], None).unwrap_err().contains("loading"));
     }
 
     #[test]

@@ -8,4 +8,5 @@ pub mod progress;
 pub use access::{Access, AccessError, AccessFlags};
 pub use connection::{ClientError, Connection, encoded};
 pub use health::check_health;
+pub(crate) use health::check_started;
 pub use progress::say;

@@ -6,6 +6,7 @@
 //! they exchange them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -75,6 +76,15 @@ pub struct News {
     pub connected: BTreeSet<NodeId>,
     /// Groups whose replica on the sender has yet to apply its log, and so could not serve at once if it became leader.
     pub late: BTreeSet<GroupId>,
+}
+
+/// What follows the [`News`] on the wire. An older release reads as much of it as it knows.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+pub(crate) struct Postscript {
+    /// The epoch of the sender's topology, which tells a proxy to copy it. It is 0 if none was sent.
+    pub epoch: Epoch,
+    /// Where the sender is connected to the servers that are registered by name.
+    pub ips: BTreeMap<NodeId, IpAddr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -155,19 +165,19 @@ impl News {
 
     /// Never panics on damaged bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, HintsError> {
-        Self::decode_with_epoch(bytes).map(|(news, _)| news)
+        Self::decode_with_postscript(bytes).map(|(news, _)| news)
     }
 
-    /// While a cluster has proxies, the epoch of the sender's topology follows the news. Servers ignore it.
-    pub(crate) fn encode_with_epoch(&self, epoch: Epoch) -> Vec<u8> {
-        postcard::to_extend(&epoch, self.encode()).expect("a number encodes")
+    pub(crate) fn encode_with_postscript(&self, postscript: &Postscript) -> Vec<u8> {
+        postcard::to_extend(postscript, self.encode()).expect("numbers encode")
     }
 
-    /// The epoch is 0 if none was sent.
-    pub(crate) fn decode_with_epoch(bytes: &[u8]) -> Result<(Self, Epoch), HintsError> {
+    pub(crate) fn decode_with_postscript(bytes: &[u8]) -> Result<(Self, Postscript), HintsError> {
         let (news, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
-        let (count, epoch) = (news.hints.groups.len(), postcard::from_bytes(rest).unwrap_or_default());
-        if count > HINT_COUNT_MAX { Err(HintsError::Count(count)) } else { Ok((news, epoch)) }
+        let (epoch, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        let postscript = Postscript { epoch, ips: postcard::from_bytes(rest).unwrap_or_default() };
+        let count = news.hints.groups.len();
+        if count > HINT_COUNT_MAX { Err(HintsError::Count(count)) } else { Ok((news, postscript)) }
     }
 }
 
@@ -230,6 +240,17 @@ mod tests {
         assert!(!a.merge(&b));
         assert_eq!(a, b);
         assert!(!a.is_current(GROUP) && a.is_current(GroupId(2)));
+    }
+
+    #[test]
+    fn the_postscript_is_read_as_far_as_both_releases_know_it() {
+        let (news, epoch) = (News::default(), Epoch(7));
+        let postscript = Postscript { epoch, ips: [(NodeId([7; 20]), IpAddr::from([10, 0, 0, 1]))].into() };
+        let bytes = news.encode_with_postscript(&postscript);
+        assert_eq!(postcard::from_bytes(&bytes), Ok((news.clone(), epoch)), "as release 0.3 reads it");
+        assert_eq!(News::decode_with_postscript(&bytes), Ok((news.clone(), postscript)));
+        let of_release_0_3 = postcard::to_stdvec(&(&news, epoch)).unwrap();
+        assert_eq!(News::decode_with_postscript(&of_release_0_3), Ok((news, Postscript { epoch, ips: [].into() })));
     }
 
     #[test]

@@ -36,7 +36,7 @@ impl GroupId {
     pub const META: Self = Self(0);
 }
 
-/// The prefix of every proxy's id. § Of two nodes, the one with the smaller id opens the connection. With this prefix
+/// The prefix of every proxy's id. § A node of any release accepts a connection from a smaller id. With this prefix
 /// that is always the proxy, so a proxy can be behind NAT. A server's random id is this small with a probability of
 /// 2^-64.
 const PROXY_PREFIX: [u8; 9] = *b"\0\0\0\0\0\0\0\0P";

@@ -48,6 +48,7 @@ pub(crate) use fixture::{
 pub(crate) use following::{FollowStatus, LinkState, LinkStatus};
 pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason};
 pub use group_count::GroupCount;
+pub(crate) use hints::Postscript;
 pub use hints::{Ballot, DiskSpace, Hints, HintsError, LeaderHint, News};
 pub use ids::{ClusterId, Epoch, GroupId, MoveId, NodeId, ReplicaId};
 pub use key::{ClusterKey, KEY_LEVEL, KeyRollout, KeyState};

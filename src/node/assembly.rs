@@ -202,6 +202,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
 
 fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
+    tasks.spawn(replication.clone().keep_peer_ips(config.data_dir.clone()));
     tasks.spawn(replication.clone().replace_lost_replicas());
     if !config.is_socket_only() {
         tasks.spawn(raft::announce_address(replication.clone()));

@@ -15,7 +15,7 @@ const GROUP_AND_OTHERS: u32 = 0o077;
 /// Others can reach a file in the directory, but cannot list it.
 const PASSABLE: u32 = 0o711;
 /// What a node keeps at the top of its data directory. While a file is replaced, `.new` is added to its name.
-const OWN_NAMES: [&str; 14] = [
+const OWN_NAMES: [&str; 15] = [
     LOG_DIRECTORY,
     SET_ASIDE,
     super::first_load::MARKER_FILE,
@@ -24,6 +24,7 @@ const OWN_NAMES: [&str; 14] = [
     "node.kvn.next",
     "bind",
     "election-timeout-ms",
+    "peer-ips",
     "last-passwords",
     "last-settings",
     "password-required",

@@ -119,7 +119,8 @@ pub async fn drive(replication: Arc<Replication>) {
                 let turn = turn_of(&topology, replication.node(), Timestamp::wall_now());
                 if turn.is_some() && turn != returned {
                     // Spreads leaders: the topology prefers one node for each group.
-                    hand_over(&replication, &group, |heir| heir.preferred && stays(heir)).await;
+                    let is_due = |heir: &Heir| heir.preferred && stays(heir) && !replication.awaits_proxies(heir.node);
+                    hand_over(&replication, &group, is_due).await;
                     returned = if group.leads() { returned } else { turn };
                 }
             }

@@ -365,7 +365,7 @@ impl Listener for SimulatedListener {
             let mut state = self.network.0.lock();
             let Some(port) = state.ports.get_mut(&self.node) else { return Poll::Pending };
             match port.waiting.pop_front() {
-                Some(stream) => Poll::Ready(Ok((Box::new(stream) as Stream, SocketAddr::from(([127, 0, 0, 1], 1))))),
+                Some(stream) => Poll::Ready(Ok((Box::new(stream) as Stream, SocketAddr::from(([0; 4], 0))))),
                 None => {
                     port.waker = Some(context.waker().clone());
                     Poll::Pending

@@ -117,6 +117,11 @@ impl Tls {
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<Stream> {
         let socket = TcpStream::connect((host, port)).await?;
         socket.set_nodelay(true)?;
+        self.secure(host, socket).await
+    }
+
+    /// Like `connect`, on a socket that is connected already.
+    pub(crate) async fn secure(&self, host: &str, socket: TcpStream) -> io::Result<Stream> {
         let Some(tls) = &self.0 else { return Ok(Stream::Plain(socket)) };
         let connector = TlsConnector::from(tls.credentials.load().to_nodes.clone());
         within_time_limit(connector.connect(server_name(host)?, socket)).await

@@ -5,7 +5,11 @@
 //! cut off from most of the cluster. A restarted node that finds one of several groups without a leader is ready after
 //! five election timeouts, unless it reaches less than half of the cluster: there may then be leaders that it cannot
 //! see.
+//!
+//! § Waiting for the snapshot of a followed Redis fails `/readyz`, but never `/readyz/node`. All nodes wait together,
+//! and `REPLICAOF NO ONE` must still get through a load balancer.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -17,7 +21,6 @@ use crate::clock::until_tick;
 use crate::config::{Config, TCP_BACKLOG};
 use crate::metrics::Rendered;
 use crate::platform;
-use crate::raft::Replication;
 use crate::server::Shared;
 use crate::tls::Tls;
 use crate::web::http::{HttpResponder, serve_requests};
@@ -25,6 +28,8 @@ use crate::web::http_pages::{Health, HttpPages};
 use crate::web::routes::Routes;
 use crate::workers::Workers;
 
+/// For so many election timeouts a replica that is behind waits for a leader, before its node is ready without one.
+const LEADER_WAIT_ELECTIONS: u32 = 5;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -87,13 +92,20 @@ pub fn serve_pages(
 
 /// A node is ready when it knows a current leader for every group, and its own replicas have started and caught up. A
 /// stopping node is not ready: it still serves connected clients, but load balancers should send it no new clients.
-pub async fn watch_health(
-    replication: Arc<Replication>,
-    health: watch::Sender<Health>,
-    mut stopping: watch::Receiver<bool>,
-) {
+pub async fn watch_health(shared: Arc<Shared>, health: watch::Sender<Health>) {
+    let mut stopping = shared.stop_requested.subscribe();
     loop {
-        let now = if *stopping.borrow() { Err("stopping".to_owned()) } else { replication.readiness() };
+        // The first readiness has its own conditions, which must not depend on when the first probe comes.
+        if !shared.replication.has_been_ready() {
+            let _ = node_readiness(&shared);
+        }
+        let now = if *stopping.borrow() {
+            Err("stopping".to_owned())
+        } else if shared.is_loading.load(Ordering::Acquire) {
+            Err("replicaof is not in force yet".to_owned())
+        } else {
+            shared.replication.readiness()
+        };
         let now = Health { ready: now.is_ok(), reason: now.err().unwrap_or_else(|| "ok".to_owned()) };
         health.send_if_modified(|known| {
             let changed = *known != now;
@@ -103,6 +115,14 @@ pub async fn watch_health(
         // Whoever could say that the node stops is gone only when this task is, too.
         let _ = tokio::time::timeout(until_tick(HEALTH_INTERVAL), stopping.changed()).await;
     }
+}
+
+/// The answer of `/readyz/node`.
+pub(super) fn node_readiness(shared: &Shared) -> Result<(), String> {
+    if *shared.stop_requested.borrow() {
+        return Err("stopping".to_owned());
+    }
+    shared.replication.node_readiness(LEADER_WAIT_ELECTIONS * shared.config.election_timeout_max())
 }
 
 /// Samples what is a state rather than an event, and keeps the histograms' memory bounded.

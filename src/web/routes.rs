@@ -11,13 +11,11 @@ use super::assets;
 use super::error::ApiError;
 use super::key_request::KEYS_PATH;
 use super::keys::Keys;
+use super::node_pages::node_readiness;
 use super::reports::Reports;
 use crate::server::{GatewayPeer, Shared};
 use crate::web::http::{HttpResponse, http_response};
-use crate::web::http_pages::HttpPages;
-
-/// For so many election timeouts a replica that is behind waits for a leader, before its node is ready without one.
-const LEADER_WAIT_ELECTIONS: u32 = 5;
+use crate::web::http_pages::{Health, HttpPages};
 
 pub struct Routes {
     pages: HttpPages,
@@ -37,13 +35,8 @@ impl Routes {
         match request.uri().path() {
             path if path.starts_with("/api/") => self.api(request, peer).await.unwrap_or_else(ApiError::into_response),
             _ if !is_read(&request) => self.pages.respond(&request).await,
-            "/readyz/node" => {
-                let (status, text) = match self.node_readiness() {
-                    Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
-                    Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
-                };
-                http_response(status, "text/plain; charset=utf-8", text)
-            }
+            "/readyz" => probe_response(self.readiness().await),
+            "/readyz/node" => probe_response(self.shared().and_then(|shared| node_readiness(&shared))),
             "/" if wants_text(&request) => self.pages.respond(&request).await,
             path => match assets::find(path) {
                 Some(file) => file,
@@ -64,18 +57,26 @@ impl Routes {
         Ok(http_response(StatusCode::OK, "application/json", report))
     }
 
-    fn node_readiness(&self) -> Result<(), String> {
-        let shared = self.shared()?;
-        if *shared.stop_requested.borrow() {
-            return Err("stopping".to_owned());
+    async fn readiness(&self) -> Result<(), String> {
+        let Health { ready, reason } = self.pages.health.borrow().clone();
+        if !ready {
+            return Err(reason);
         }
-        shared.replication.node_readiness(LEADER_WAIT_ELECTIONS * shared.config.election_timeout_max())
+        self.shared()?.replication.check_source_loaded().await
     }
 
     /// The error says what the node is waiting for.
     fn shared(&self) -> Result<Arc<Shared>, String> {
         self.node.get().and_then(Weak::upgrade).ok_or_else(|| self.pages.health.borrow().reason.clone())
     }
+}
+
+fn probe_response(outcome: Result<(), String>) -> HttpResponse {
+    let (status, text) = match outcome {
+        Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    };
+    http_response(status, "text/plain; charset=utf-8", text)
 }
 
 fn is_read(request: &Request<Incoming>) -> bool {

@@ -210,6 +210,14 @@ fn may_vote(group: &GroupStatus, replica: &ReplicaStatus) -> bool {
     replica.voter || group.replicas.iter().all(|other| !other.voter)
 }
 
+/// Whether a data group is short of a voter until a replica on a running node has caught up. A move does not count,
+/// because the leaving replica still votes.
+pub(super) fn awaits_voter(status: &ClusterStatus, group: &GroupStatus) -> bool {
+    let is_away = |id: &str| status.nodes.iter().any(|node| node.id == id && is_down(node.state));
+    let counted = group.replicas.iter().filter(|replica| may_vote(group, replica) || is_away(&replica.node));
+    group.id != 0 && counted.count() < group.replicas.iter().filter(|replica| !replica.leaving).count()
+}
+
 fn group_row(group: &GroupStatus, names: &BTreeMap<&str, &str>) -> Vec<String> {
     let name = |id: &str| names.get(id).map_or_else(|| id.chars().take(8).collect(), |name| (*name).to_string());
     let replicas = group.replicas.iter().map(|replica| {
@@ -348,6 +356,10 @@ fn verdict(status: &ClusterStatus) -> String {
     if lacking > 0 {
         troubles.push(format!("{lacking} group(s) with a REPLICA DOWN"));
     }
+    let refilled = status.groups.iter().filter(|group| awaits_voter(status, group)).count();
+    if refilled > 0 {
+        troubles.push(format!("{refilled} group(s) with a REPLICA CATCHING UP"));
+    }
     let stalled = stalls(status).count();
     if stalled > 0 {
         troubles.push(format!("{stalled} replica(s) STALLED"));
@@ -475,6 +487,8 @@ a move from group 1 is tried again: group 2 has no leader now
     fn fewer_replicas_than_were_asked_for_are_not_all_well() {
         let mut status = example();
         (status.nodes[2].state, status.groups[2].leader) = (NodeState::Up, status.groups[1].leader.clone());
+        assert_eq!(verdict(&status), "2 group(s) with a REPLICA CATCHING UP");
+        status.groups.iter_mut().for_each(|group| group.replicas[2].voter = true);
         assert_eq!(verdict(&status), "all well");
         status.groups[1].replicas.pop();
         assert_eq!(verdict(&status), "only 2 of 3 replicas");

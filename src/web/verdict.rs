@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::status_table::awaits_voter;
 use crate::cluster::{ClusterStatus, GroupId, NodeState, ReplicaStatus};
 
 #[derive(Debug, Serialize)]
@@ -56,6 +57,8 @@ fn trouble(status: &ClusterStatus) -> Option<String> {
         Some(format!("{one} cannot reach {other}"))
     } else if let Some(group) = groups().find(|group| group.replicas.iter().any(is_stalled)) {
         Some(format!("a replica of group {} makes no progress", group.id))
+    } else if let Some(group) = groups().find(|group| awaits_voter(status, group)) {
+        Some(format!("a replica of group {} is catching up, and does not vote yet", group.id))
     } else if groups().any(|group| group.id == GroupId::META.0 && group.leader.is_none()) {
         Some("the meta group has no leader".to_owned())
     } else {

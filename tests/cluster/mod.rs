@@ -80,6 +80,7 @@ mod set_groups;
 mod settings;
 pub mod shim;
 mod slowness;
+mod stale_names;
 mod status_page;
 mod stored_data;
 pub mod tls;

@@ -1,14 +1,17 @@
 //! `/readyz/node`: safe to wait for in a rolling restart, and unmoved by one group that has no leader.
 
+use std::process::Command;
+
 use super::harness::{Cluster, Node, eventually};
 use super::http_client::get;
+use super::proxy::prepare_proxy;
 use super::settings::WAIT;
 
 fn wait_for(node: &Node, path: &str, text: &str) {
     eventually(WAIT, || node.ask_http(path), || node.ask_http(path).contains(text));
 }
 
-fn wait_ready(node: &Node) {
+pub fn wait_ready(node: &Node) {
     wait_for(node, "/readyz/node", " 200 ");
 }
 
@@ -53,4 +56,56 @@ fn a_restarted_node_becomes_ready_although_one_of_its_groups_has_no_quorum() {
     node.start();
     wait_ready(node);
     assert_eq!(get(node, "/readyz").status, 503);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_node_that_has_lost_its_directory_is_not_ready_until_it_votes_in_every_group() {
+    let mut cluster = Cluster::prepare(3, &[&["--groups", "1"], &super::growing::AT_EASE[..]].concat());
+    let halts = cluster.directory().to_owned();
+    for node in &mut cluster.nodes {
+        node.set_environment("_KVORUM_HALTS", &halts.display().to_string());
+        node.start();
+    }
+    cluster.nodes.iter().for_each(wait_ready);
+    for (index, step, group) in [(0, "voters", 1), (1, "meta-members", 0)] {
+        std::fs::write(halts.join(step), "").unwrap();
+        let node = &mut cluster.nodes[index];
+        node.kill();
+        node.wipe();
+        node.start();
+        eventually(WAIT, || node.log(), || halts.join(format!("{step}.reached")).exists());
+        wait_for(node, "/readyz/node", "does not vote yet");
+        wait_for(node, "/readyz", "does not vote yet");
+        assert_eq!(get(node, "/readyz/node").status, 503, "group {group}");
+        std::fs::remove_file(halts.join(step)).unwrap();
+        wait_ready(node);
+    }
+    cluster.nodes[2].kill();
+    let write = || cluster.client().call(&["SET", "k", "v"]).is_ok_and(|reply| reply.text() == "OK");
+    eventually(WAIT, || cluster.nodes[0].log(), write);
+    cluster.nodes[..2].iter().for_each(wait_ready);
+}
+
+#[test]
+fn waiting_for_a_source_fails_readyz_and_health_but_not_the_readiness_of_a_node() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let source = silent.local_addr().unwrap().port().to_string();
+    let cluster = Cluster::start(1, &["--cluster-enabled", "no", "--replicaof", "127.0.0.1", &source]);
+    let mut proxy = prepare_proxy(&cluster, &[]);
+    proxy.start();
+    let is_healthy = |node: &Node| {
+        let health = Command::new(&node.program[0]).args(["health", "--node", &node.address().to_string()]).output();
+        health.unwrap().status.success()
+    };
+    for node in [&cluster.nodes[0], &proxy] {
+        wait_ready(node);
+        wait_for(node, "/readyz", "has not loaded the snapshot");
+        assert!(node.ask(&["GET", "k"]).text().starts_with("LOADING") && !is_healthy(node));
+    }
+    assert_eq!(cluster.nodes[0].ask(&["REPLICAOF", "NO", "ONE"]).text(), "OK");
+    for node in [&cluster.nodes[0], &proxy] {
+        wait_for(node, "/readyz", " 200 ");
+        assert!(is_healthy(node));
+    }
 }

@@ -1,4 +1,4 @@
-//! !Chooses a group's next leader, both when a stopping leader hands over and when a leader's connection closes.
+//! Chooses a group's next leader, both when a stopping leader hands over and when a leader's connection closes.
 //!
 //! A killed process's connections close at once, so an election need not wait for a long silence. openraft waits for
 //! the leader's lease and then for a random time, to keep candidates from competing. Here all replicas learn of the
@@ -38,15 +38,18 @@ pub struct Heir {
     /// wait during every attempt. In the meta group an election would follow, and its winner, unaware of the silence,
     /// would try the same voter.
     pub answers: bool,
+    /// How many of the present proxies have no link to the voter's node. Their clients would wait if it led.
+    pub unlinked_proxy_count: usize,
 }
 
-/// Sorts the best heir first: a voter that can serve at once, then the preferred leader, then the voter whose node
-/// leads the fewest groups. All leaders should not end up on one node, because some clients know only the nodes that
-/// lead, and would have no node to ask if it died.
+/// Sorts the best heir first: a voter that can serve at once and that the proxies reach, then the preferred leader,
+/// then the voter whose node leads the fewest groups. All leaders should not end up on one node, because some clients
+/// know only the nodes that lead, and would have no node to ask if it died.
 pub fn rank(heirs: &mut [Heir], leaderships: &Leaderships) {
     let led_by = |node: &NodeId| leaderships.get(node).copied().unwrap_or(0);
     heirs.sort_by_key(|heir| {
-        (!heir.able, !heir.answers, heir.lag > LAG_ENTRIES_MAX, !heir.preferred, led_by(&heir.node), heir.lag)
+        let delays = (!heir.able, !heir.answers, heir.unlinked_proxy_count, heir.lag > LAG_ENTRIES_MAX);
+        (delays, !heir.preferred, led_by(&heir.node), heir.lag)
     });
 }
 
@@ -141,7 +144,7 @@ mod tests {
         let node = |number: u8| NodeId([number; 20]);
         let heir = |number: u8, lag, preferred| {
             let replica = ReplicaId(number.into());
-            Heir { replica, node: node(number), lag, preferred, able: true, answers: true }
+            Heir { replica, node: node(number), lag, preferred, able: true, answers: true, unlinked_proxy_count: 0 }
         };
         let leaderships = [(node(1), 2), (node(2), 1)].into();
         let first = |mut heirs: Vec<Heir>| {
@@ -152,6 +155,8 @@ mod tests {
         assert_eq!(first(vec![heir(1, 0, false), heir(2, 5, false), heir(3, 9, false)]), 3);
         assert_eq!(first(vec![heir(1, 9, true), heir(2, 0, false)]), 1);
         assert_eq!(first(vec![heir(1, 65, true), heir(2, 64, false)]), 2, "clients would wait until it has caught up");
+        let unreached = Heir { unlinked_proxy_count: 1, ..heir(3, 0, true) };
+        assert_eq!(first(vec![unreached, heir(1, 65, false)]), 1, "a proxy may have to wait for DNS");
         let unable = Heir { able: false, ..heir(3, 0, true) };
         assert_eq!(first(vec![unable, heir(1, 65, false)]), 1, "a dead node's log in a quiet group is as long as any");
     }

@@ -226,6 +226,7 @@ impl Coordinator {
                 _ = stop.changed() => break,
                 _ = interval.tick() => {
                     interval.reset_after(until_tick(HINT_INTERVAL));
+                    self.learn_missed_connections();
                     self.look_for_late();
                     self.replication.announce();
                     self.propose_founding();

@@ -17,6 +17,7 @@ use crate::raft::state_machine::{FollowOp, FollowSource};
 use crate::raft::transport::Ask;
 use crate::slot::KeySlot;
 
+pub(super) const AWAITS_SOURCE: &str = "the cluster has not loaded the snapshot of the Redis that it follows";
 const CHANGE_WAIT_MAX: Duration = Duration::from_secs(5);
 const STATUS_WAIT_MAX: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -73,6 +74,16 @@ impl Replication {
             return None;
         }
         self.ask_leader(Ask::FollowStatus, &[], STATUS_WAIT_MAX).await.unwrap_or_else(|| self.follow_status_here())
+    }
+
+    /// Fails while reads get `LOADING` because the source's snapshot is missing. It works on a node without a replica
+    /// too, which asks the leader.
+    pub(crate) async fn check_source_loaded(&self) -> Result<(), String> {
+        let lacks_snapshot = match self.first_replica() {
+            Some(group) => group.lacks_snapshot(),
+            None => self.follow_status().await.is_some_and(|status| status.replication_id.is_empty()),
+        };
+        if lacks_snapshot { Err(AWAITS_SOURCE.to_owned()) } else { Ok(()) }
     }
 
     pub(crate) fn follow_status_here(&self) -> Option<FollowStatus> {

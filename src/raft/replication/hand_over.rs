@@ -58,7 +58,8 @@ impl Replication {
             // § A reconnected node is not eligible until its first news arrives, because its replicas may be late.
             let able = self.transport.is_connected(node) && self.space.is_at(node) && !late.contains(&(node, group));
             let answers = status.heard.get(voter).is_some_and(|ago| *ago < self.election_timeout);
-            Some(Heir { replica: *voter, node, lag, preferred: preferred == Some(*voter), able, answers })
+            let (preferred, unlinked_proxy_count) = (preferred == Some(*voter), self.unlinked_proxy_count(node));
+            Some(Heir { replica: *voter, node, lag, preferred, able, answers, unlinked_proxy_count })
         };
         let heirs = status.voters.iter().filter(|voter| **voter != own).filter_map(heir);
         heirs.filter(|heir| !leaving.contains(&heir.node)).collect()

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use crate::clock::Timestamp;
 use crate::cluster::{
-    self, Absent, Event, GroupId, Hints, KeyState, Leaderless, MetaOp, MetaOutcome, News, NodeId, NodeInfo, ReplicaId,
-    RouteTable, Topology,
+    self, Absent, Event, GroupId, Hints, KeyState, Leaderless, MetaOp, MetaOutcome, News, NodeId, NodeInfo, Postscript,
+    ReplicaId, RouteTable, Topology,
 };
 use crate::config::ConfigTable;
 use crate::raft::calls::Caller;
@@ -29,6 +29,8 @@ use crate::raft::log::Space;
 use crate::raft::memory::MemoryAccounts;
 use crate::raft::replication::cluster_config::ConfigInForce;
 use crate::raft::replication::discovered_peers::Hearsay;
+use crate::raft::replication::first_readiness::FirstReadiness;
+use crate::raft::replication::following::AWAITS_SOURCE;
 use crate::raft::replication::page_parts::PageParts;
 use crate::raft::replication::proposal_parts::ProposalParts;
 use crate::raft::replication::proxies::{Relays, TopologyCopies};
@@ -111,6 +113,7 @@ pub struct Replication {
     pub(super) topology_copies: TopologyCopies,
     pub(super) rollback: Rollback,
     pub(super) recovery: Recovery,
+    pub(super) first_readiness: FirstReadiness,
     /// How large a group's log may grow before a snapshot is taken.
     pub(super) log_bytes_max: u64,
     /// The maximum election timeout.
@@ -368,8 +371,13 @@ impl Replication {
             connected: peers.filter(|peer| peer.lost_for.is_none()).map(|peer| peer.node).collect(),
             late: self.late.load().iter().filter(|(node, _)| *node == self.node).map(|(_, group)| *group).collect(),
         };
-        let bytes =
-            if topology.proxies().is_empty() { news.encode() } else { news.encode_with_epoch(topology.epoch()) };
+        let mut ips = self.transport.proved_ips();
+        ips.retain(|node, _| news.connected.contains(node));
+        let bytes = if topology.proxies().is_empty() && ips.is_empty() {
+            news.encode()
+        } else {
+            news.encode_with_postscript(&Postscript { epoch: topology.epoch(), ips })
+        };
         let fits = self.transport.broadcast_hint(bytes.into());
         debug_assert!(fits, "hints of every group fit a frame");
     }
@@ -484,12 +492,15 @@ impl Replication {
     /// * a replica has not started;
     /// * a group has no known leader;
     /// * a replica has not applied what its log held at its start;
-    /// * a voter is far behind its leader.
+    /// * a voter is far behind its leader;
+    /// * a replica that replaces a lost one does not vote yet.
     ///
     /// A rolling restart waits for this, because the next node's leaderships move here, and nothing commits without
     /// this node while the next one is down.
     pub fn readiness(&self) -> Result<(), String> {
         self.check_proxy_links()?;
+        // This is read first, because a learner passes for caught up, and may be promoted at any moment.
+        let unvoted = self.groups_awaiting_vote().into_iter().find(|group| self.is_led(*group));
         let topology = self.topology();
         for (group, _) in topology.replicas_on(self.node) {
             if self.group(group).is_none() {
@@ -530,6 +541,9 @@ impl Replication {
         if self.has_unlogged_flags() {
             return Err("the meta group has not logged this node's cluster-wide settings yet".to_owned());
         }
+        if self.groups().iter().any(|group| group.lacks_snapshot()) {
+            return Err(AWAITS_SOURCE.to_owned());
+        }
         // Skip departing replicas, which may never learn the commit index.
         let stays =
             |group: &Group| topology.group(group.id()).is_some_and(|info| info.replicas.contains_key(&group.replica()));
@@ -542,7 +556,7 @@ impl Replication {
                 Err(format!("the replica of group {} is catching up with its leader", group.id()))
             }
             Some(group) => Err(format!("the replica of group {} is applying its log", group.id())),
-            None => Ok(()),
+            None => unvoted.map_or(Ok(()), |group| Err(format!("the new replica of group {group} does not vote yet"))),
         }
     }
 

@@ -15,7 +15,8 @@
 //! | replicas that have lost entries or make no progress | `rollback`, `stalls` |
 //! | replicas in memory that a restart has lost | `recovery` |
 //! | groups that were reset while this node was away | `ended_groups` |
-//! | whether this node is ready | `node_readiness` |
+//! | whether this node is ready | `node_readiness`, `first_readiness` |
+//! | where peers were found before a restart | `peer_ips` |
 //! | moving slots | `move_calls`, `page_parts` |
 //! | figures for operators and the scheduler | `status`, `gauges`, `memory`, `slot_loads`, `slot_requests` |
 //! | memory use and access hints, for eviction | `memory_reports` |
@@ -29,6 +30,7 @@
 //! | `coordinator` | topologies, leader gossip | keeps the routes, starts replicas |
 //! | `peers` | peers | answers their questions |
 //! | `addresses` (two) | topologies, a timer | registers this node; finds peers that have moved |
+//! | `peer_ips` | connections | stores the IP addresses of peers |
 //! | `membership_discovery` | a timer | learns of changes made in this node's absence |
 //! | `cluster_config` (two) | topologies, a timer | puts cluster-wide settings into force; logs changed flags |
 //! | `group_count` | topologies | logs this node's `cluster-enabled` |
@@ -46,6 +48,7 @@ mod cluster_config;
 mod coordinator;
 mod discovered_peers;
 mod ended_groups;
+mod first_readiness;
 mod following;
 mod gauges;
 mod group_count;
@@ -62,6 +65,7 @@ mod new_replicas;
 mod node_readiness;
 mod page_parts;
 mod parts;
+mod peer_ips;
 mod peers;
 mod proposal_parts;
 mod proxies;

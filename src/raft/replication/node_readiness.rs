@@ -14,7 +14,8 @@ const META_LAG_ENTRIES_MAX: u64 = 64;
 
 impl Replication {
     /// Ok once every replica on this node has caught up with its leader, or has had no leader for `leader_wait`. Fails
-    /// while the node is cut off or can serve no key at all. The error gives the reason.
+    /// while the node is cut off or can serve no key at all. The first success has further conditions; see
+    /// `first_readiness.rs`. The error gives the reason.
     pub fn node_readiness(&self, leader_wait: Duration) -> Result<(), String> {
         self.check_proxy_links()?;
         let topology = self.topology();
@@ -23,6 +24,9 @@ impl Replication {
         if let Some(group) = self.groups_being_refilled().first() {
             return Err(format!("the new replica of group {group} does not vote yet"));
         }
+        let is_first = !self.first_readiness.has_passed();
+        // This is read first, because a learner passes for caught up, and may be promoted at any moment.
+        let unvoted = if is_first { self.groups_awaiting_vote() } else { Vec::new() };
         let mut behind = Vec::new();
         for (id, replica) in topology.replicas_on(self.node) {
             let group = self.group(id).ok_or_else(|| format!("the replica of group {id} is starting"))?;
@@ -35,13 +39,29 @@ impl Replication {
         if !self.has_meta_caught_up() || self.has_unlogged_flags() {
             behind.push(GroupId::META);
         }
-        match behind.into_iter().find(|group| !self.is_known_leaderless(*group, leader_wait)) {
-            Some(group) if self.is_led(group) => {
-                Err(format!("the replica of group {group} is catching up with its leader"))
+        let matters = |group: &GroupId| !self.is_known_leaderless(*group, leader_wait);
+        match behind.iter().chain(&unvoted).copied().find(matters) {
+            Some(group) if !self.is_led(group) => {
+                return Err(format!("the replica of group {group} is looking for its leader"));
             }
-            Some(group) => Err(format!("the replica of group {group} is looking for its leader")),
-            None => self.check_reaches_leaders(leader_wait),
+            Some(group) if unvoted.contains(&group) => {
+                return Err(format!(
+                    "the replica of group {group} is catching up with its leader, and does not vote yet"
+                ));
+            }
+            Some(group) => return Err(format!("the replica of group {group} is catching up with its leader")),
+            None => self.check_reaches_leaders(leader_wait)?,
         }
+        if is_first {
+            self.check_first_links()?;
+            self.first_readiness.pass();
+        }
+        Ok(())
+    }
+
+    /// Whether `node_readiness` has succeeded since the start.
+    pub(crate) fn has_been_ready(&self) -> bool {
+        self.first_readiness.has_passed()
     }
 
     /// A proxy has no replica that would tell it when a leader has lost its quorum, so it goes by its own links.

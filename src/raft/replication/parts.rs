@@ -14,6 +14,7 @@ use crate::raft::group::MetaState;
 use crate::raft::log::Space;
 use crate::raft::memory::MemoryAccounts;
 use crate::raft::replication::coordinator::all_groups;
+use crate::raft::replication::first_readiness::FirstReadiness;
 use crate::raft::replication::handle::Replication;
 use crate::raft::replication::recovery::Recovery;
 use crate::raft::transport::Transport;
@@ -38,6 +39,7 @@ impl Replication {
         Self {
             routes: ArcSwap::from_pointee(RouteTable::new(&topology, &Hints::default(), node, &BTreeSet::new())),
             leaderless: ArcSwap::from_pointee(all_groups(&topology).map(|group| (group, Instant::now())).collect()),
+            first_readiness: FirstReadiness::new(&topology),
             topology: ArcSwap::new(topology),
             space: Arc::new(Space::new(Arc::default())),
             memory: Arc::new(MemoryAccounts::new(parameters.clone(), level.clone())),

@@ -69,7 +69,7 @@ impl Receiver for PeerInbox {
     }
 
     fn connection_changed(&self, node: NodeId, connected: bool) {
-        // If the channel is full, the event is dropped. The coordinator's periodic check still finds failed nodes.
+        // If the channel is full, the event is dropped. `Coordinator::learn_missed_connections` makes up for it.
         let _ = self.connections.try_send((node, connected));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
@@ -17,17 +17,19 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::ask_kinds::Ask;
 use super::channels::Channel;
+use super::dial::dial_loop;
 use super::errors::{CallError, LinkError};
 use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind};
-use super::handshake::{BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION, protocol_of};
+use super::handshake::{BuildHashes, Hello, PROTOCOL_BOTH_DIAL, PROTOCOL_OLDEST, PROTOCOL_VERSION, protocol_of};
 use super::inbound::Receiver;
 use super::link::Link;
 use super::messages::{MessageInbox, Records, encode_record};
 use super::network::GroupNetwork;
-use super::peer::{self, Peer};
+use super::peer::{self, Dialler, Peer};
 use super::registry::{RaftPort, Registry, ReplicaPlace};
 use super::tasks::Tasks;
 use super::throttle::Throttle;
+use super::whereabouts::Source;
 use super::wire::Wire;
 use crate::cluster::{ClusterId, GroupId, KeyState, NodeId, ReplicaId};
 use crate::config::ConfigTable;
@@ -86,7 +88,7 @@ pub struct PeerState {
     pub lost_for: Option<Duration>,
     /// Time since the current connection last received anything.
     pub silent_for: Option<Duration>,
-    /// True if this node dials, false if the peer does.
+    /// Whether this node made the current or the last connection.
     pub dialled_here: bool,
     pub connects: u64,
     pub bytes_sent: u64,
@@ -197,23 +199,46 @@ impl Transport {
             return;
         }
         let Some(peer) = self.shared.peer_or_new(node) else { return };
-        let now = Some((host.to_owned(), peer_port));
-        let before = std::mem::replace(&mut *peer.address.lock(), now.clone());
-        if before != now {
-            *peer.told_address.lock() = None;
-        }
-        if before.is_none() && self.shared.hello.node < node {
-            self.shared.tasks.spawn_on(&self.shared.runtime, peer::dial_loop(Arc::clone(&self.shared), peer));
+        let mut is_new = false;
+        peer.whereabouts.send_modify(|known| {
+            is_new = known.registered.is_none();
+            known.register((host.to_owned(), peer_port));
+        });
+        if is_new && (self.shared.hello.node < node || self.shared.hello.version >= PROTOCOL_BOTH_DIAL) {
+            self.shared.tasks.spawn_on(&self.shared.runtime, dial_loop(Arc::clone(&self.shared), peer));
         }
     }
 
-    /// Records an address that a disconnected peer claims for itself. It is dialled in turn with the address from
-    /// `set_peer`, until that address changes.
+    /// Records an address that a disconnected peer claims for itself. It is dialled beside the address from `set_peer`,
+    /// until that address changes.
     pub fn hear_address(&self, node: NodeId, host: &str, peer_port: u16) {
-        let peer = self.shared.peers.read().get(&node).cloned();
-        if let Some(peer) = peer.filter(|peer| peer.link.load().is_none()) {
-            *peer.told_address.lock() = Some((host.to_owned(), peer_port));
+        if let Some(peer) = self.shared.unlinked_peer(node) {
+            peer.whereabouts.send_modify(|known| known.claimed = Some((host.to_owned(), peer_port)));
         }
+    }
+
+    /// Records where another server is connected to peers. Those that have no connection here are dialled there too.
+    pub(crate) fn hear_ips(&self, ips: &BTreeMap<NodeId, IpAddr>) {
+        for (node, ip) in ips {
+            if let Some(peer) = self.shared.unlinked_peer(*node) {
+                peer.whereabouts.send_modify(|known| known.reported = Some(*ip));
+            }
+        }
+    }
+
+    /// Restores the `proved_ips` of an earlier process.
+    pub(crate) fn recall_ips(&self, ips: &BTreeMap<NodeId, IpAddr>) {
+        for (node, ip) in ips {
+            if let Some(peer) = self.shared.unlinked_peer(*node) {
+                peer.whereabouts.send_modify(|known| known.proved = known.proved.or(Some(*ip)));
+            }
+        }
+    }
+
+    /// For each peer that is registered by name, the address at which it last proved its identity to this node.
+    pub(crate) fn proved_ips(&self) -> BTreeMap<NodeId, IpAddr> {
+        let proved = |peer: &Arc<Peer>| Some((peer.node, peer.whereabouts.borrow().target(Source::Proved)?.ip?));
+        self.shared.peers.read().values().filter_map(proved).collect()
     }
 
     /// Drops the peer and its connection.
@@ -252,11 +277,14 @@ impl Transport {
         let (queue_bytes, queue_frames, requests_pending) = link.as_ref().map(|link| link.load()).unwrap_or_default();
         PeerState {
             node: peer.node,
-            address: peer.address.lock().clone(),
+            address: peer.whereabouts.borrow().registered.clone(),
             connected_for: link.as_ref().map(|link| link.connected_for()),
             lost_for: link.is_none().then(|| peer.lost_at.lock().elapsed()),
             silent_for: link.as_ref().map(|link| link.silent_for()),
-            dialled_here: self.shared.hello.node < peer.node,
+            dialled_here: peer
+                .dialler
+                .lock()
+                .map_or(self.shared.hello.node < peer.node, |who| who == Dialler::ThisNode),
             connects: peer.stats.connects.load(Ordering::Relaxed),
             bytes_sent: peer.stats.bytes_sent.load(Ordering::Relaxed),
             bytes_received: peer.stats.bytes_received.load(Ordering::Relaxed),
@@ -448,9 +476,13 @@ impl Shared {
         Some(Arc::clone(peers.entry(node).or_insert_with(|| Arc::new(Peer::new(node)))))
     }
 
+    fn unlinked_peer(&self, node: NodeId) -> Option<Arc<Peer>> {
+        self.peers.read().get(&node).filter(|peer| peer.link.load().is_none()).cloned()
+    }
+
     /// The reason to refuse a node that has dialled this one, if there is any.
     pub(super) fn objection(&self, node: NodeId) -> Option<String> {
-        if node > self.hello.node {
+        if node > self.hello.node && self.hello.version < PROTOCOL_BOTH_DIAL {
             return Some(format!("of two nodes the smaller id dials: {} here, {node} there", self.hello.node));
         }
         let known = self.peers.read().contains_key(&node) || self.receiver.knows(node);
@@ -459,6 +491,6 @@ impl Shared {
 
     /// A peer's host and peer port, as the topology has them.
     pub(super) fn registered(&self, node: NodeId) -> Option<(String, u16)> {
-        self.peers.read().get(&node)?.address.lock().clone()
+        self.peers.read().get(&node)?.whereabouts.borrow().registered.clone()
     }
 }

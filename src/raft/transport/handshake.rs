@@ -33,6 +33,8 @@ use crate::cluster::{Address, ClusterId, ClusterKey, FIRST_LEVEL, KeyState, LATE
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Raised whenever the handshake, frames or bodies change their form.
 pub const PROTOCOL_VERSION: u16 = 9;
+/// From this protocol on, the node with the larger id dials too.
+pub const PROTOCOL_BOTH_DIAL: u16 = 9;
 /// The protocol of release 0.1.
 pub const PROTOCOL_OLDEST: u16 = 6;
 const _: () = assert!(PROTOCOL_VERSION - PROTOCOL_OLDEST == LATEST_LEVEL - FIRST_LEVEL, "one protocol for each level");

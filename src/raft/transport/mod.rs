@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `endpoint` | the interface for the rest of the node: peers, replicas, hints, asks, shutdown |
 //! | `network` | openraft's client side: encode, queue, await the reply |
-//! | `peer` | dialling, accepting, and running a connection until it ends |
+//! | `peer` | accepting a connection, and running it until it ends |
+//! | `dial`, `whereabouts` | dialling a peer at its registered address, and where hints suggest |
 //! | `challenge`, `handshake` | a connection's first bytes: proofs of the cluster key, then identities |
 //! | `link` | one live connection: queue, pending requests, write loop, dead-peer detection |
 //! | `lanes` | the send queue: control overtakes bulk, groups take turns, large messages are fragmented |
@@ -29,6 +30,7 @@ mod channels;
 mod codec;
 #[cfg(test)]
 mod copies;
+mod dial;
 mod endpoint;
 mod errors;
 mod frame;
@@ -49,6 +51,7 @@ mod send_snapshot;
 mod stats;
 mod tasks;
 mod throttle;
+mod whereabouts;
 mod wire;
 
 pub(crate) use ask_kinds::Ask;

@@ -1,49 +1,62 @@
-//! One peer over the life of its connections: dialling, accepting, running a link until it ends.
+//! One peer over the life of its connections: accepting one, and running a link until it ends. `dial.rs` dials.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
-use super::challenge;
 use super::endpoint::Shared;
 use super::errors::LinkError;
 use super::handshake::{self, BuildHashes, Hello};
 use super::inbound::Inbound;
 use super::link::Link;
 use super::stats::PeerStats;
+use super::whereabouts::{Source, Target, Whereabouts};
 use super::wire::{Listener, Stream};
 use crate::cluster::NodeId;
 
-const DIAL_WAIT_MAX: Duration = Duration::from_secs(2);
-const REDIAL_MS_MIN: u64 = 20;
-/// Kept short, because a restarted node and its clients may wait this long to learn who the leaders are.
-const REDIAL_MS_MAX: u64 = 100;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
-/// A warning is logged once a peer has been unreachable for this long.
-const ABSENT_AFTER: Duration = Duration::from_secs(5);
-const STEADY_AFTER: Duration = Duration::from_secs(1);
 
 pub struct Peer {
     pub node: NodeId,
     pub stats: Arc<PeerStats>,
-    /// The registered host and peer port. Port 0 means that the port is unknown.
-    pub address: Mutex<Option<(String, u16)>>,
-    /// The address that the peer claims for itself. It is unverified, so `address` is dialled as well.
-    pub told_address: Mutex<Option<(String, u16)>>,
+    pub whereabouts: watch::Sender<Whereabouts>,
     pub link: ArcSwapOption<Link>,
+    /// Notified after `link` has changed.
+    link_changes: watch::Sender<()>,
+    /// One permit, held from a hello until the link is in place.
+    ///
+    /// § Two nodes that dial each other must keep the same connection, or each would close the one that the other has
+    /// kept. The smaller id decides: it refuses the other node while it has a link or is making one. The larger id
+    /// accepts every call, so of two simultaneous connections the smaller id's stays.
+    pub greeting: Arc<Semaphore>,
+    /// Who made the current or the last connection.
+    pub dialler: Mutex<Option<Dialler>>,
     /// When the last connection ended or, before the first connection, when the peer was added.
     pub lost_at: Mutex<Instant>,
     /// The peer's maximum election timeout in milliseconds, from the last handshake.
     pub election_timeout: Mutex<Option<u32>>,
     /// The hashes that the peer expects in a hello, if it has refused this build's.
-    hashes: Mutex<Option<BuildHashes>>,
+    pub hashes: Mutex<Option<BuildHashes>>,
     /// Set when the peer is removed or the node stops.
     pub gone: watch::Sender<bool>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dialler {
+    ThisNode,
+    Peer,
+}
+
+/// A connection that has become its peer's link, and has to be run.
+#[must_use]
+pub struct Connection {
+    stream: Stream,
+    link: Arc<Link>,
 }
 
 impl Peer {
@@ -51,9 +64,11 @@ impl Peer {
         Self {
             node,
             stats: Arc::new(PeerStats::new(node)),
-            address: Mutex::default(),
-            told_address: Mutex::default(),
+            whereabouts: watch::Sender::default(),
             link: ArcSwapOption::empty(),
+            link_changes: watch::Sender::new(()),
+            greeting: Arc::new(Semaphore::new(1)),
+            dialler: Mutex::default(),
             lost_at: Mutex::new(Instant::now()),
             election_timeout: Mutex::default(),
             hashes: Mutex::default(),
@@ -69,116 +84,93 @@ impl Peer {
         }
     }
 
-    /// The address to dial on this attempt. Attempts alternate between the registered and the claimed address.
-    fn address_of(&self, attempt: usize) -> Option<(String, u16)> {
-        let named = self.address.lock().clone().filter(|(_, port)| *port != 0);
-        let told = self.told_address.lock().clone();
-        let (first, second) = if attempt.is_multiple_of(2) { (named, told) } else { (told, named) };
-        first.or(second)
-    }
-
-    /// Forgets the claimed address if this attempt reached the registered one. It would only delay the next reconnect.
-    fn forget_told(&self, attempt: usize) {
-        let is_named = self.address.lock().as_ref().is_some_and(|(_, port)| *port != 0);
-        if is_named && attempt.is_multiple_of(2) {
-            *self.told_address.lock() = None;
-        }
-    }
-
     pub async fn gone(&self) {
-        // The sender is in `self`, so waiting cannot fail.
+        // The sender is in `self`, so waiting cannot fail. The same goes for the waits below.
         self.gone.subscribe().wait_for(|gone| *gone).await.ok();
     }
+
+    pub async fn linked(&self) {
+        self.link_changes.subscribe().wait_for(|()| self.link.load().is_some()).await.ok();
+    }
+
+    pub async fn unlinked(&self) {
+        self.link_changes.subscribe().wait_for(|()| self.link.load().is_none()).await.ok();
+    }
+
+    /// Resolves when `source` no longer names `target`.
+    pub async fn target_changes(&self, source: Source, target: Option<&Target>) {
+        self.whereabouts.subscribe().wait_for(|known| known.target(source).as_ref() != target).await.ok();
+    }
+
+    /// Makes a connection the peer's link, once the handshake has succeeded. `ip` is the connection's other end.
+    pub fn adopt(
+        &self,
+        stream: Stream,
+        ip: Option<IpAddr>,
+        dialler: Dialler,
+        mine: &Hello,
+        theirs: &Hello,
+    ) -> Connection {
+        *self.election_timeout.lock() = Some(theirs.election_timeout);
+        *self.dialler.lock() = Some(dialler);
+        // Only a warning: while an operator changes the password node by node, both values must coexist.
+        if mine.has_other_password(theirs) {
+            tracing::warn!(
+                peer = %theirs.node,
+                "the peer's requirepass differs from this node's: a client that has one password is refused by the other node"
+            );
+        }
+        let ip = ip.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_unspecified());
+        self.whereabouts.send_modify(|known| known.proved = ip);
+        let link = Arc::new(Link::new(Arc::clone(&self.stats), mine.protocol_with(theirs)));
+        // The newest connection wins, because the old one may be half dead without either side knowing.
+        if let Some(old) = self.link.swap(Some(Arc::clone(&link))) {
+            old.close(LinkError::Replaced);
+        }
+        self.link_changes.send_replace(());
+        // `end` sets `gone` and then closes the current link, so either it or this check closes the new link.
+        if *self.gone.borrow() {
+            link.close(LinkError::Removed);
+        }
+        Connection { stream, link }
+    }
 }
 
-/// Formats an address for log messages, since operators do not know nodes by their ids.
-fn shown(address: Option<(String, u16)>) -> String {
-    address.map_or_else(|| "unknown".to_owned(), |(host, port)| format!("{host}:{port}"))
-}
+impl Connection {
+    /// Runs the connection to its end.
+    pub async fn run(self, shared: &Shared, peer: &Peer) {
+        let Self { stream, link } = self;
+        let address = peer.whereabouts.borrow().shown();
+        peer.stats.connected();
+        tracing::info!(peer = %peer.node, address, "peer connected");
+        if let Some(hint) = shared.hint.lock().clone() {
+            link.send_hint(hint);
+        }
+        shared.receiver.connection_changed(peer.node, true);
 
-/// Keeps one connection to `peer` until the peer is removed. Of two nodes, the one with the smaller id runs this.
-pub async fn dial_loop(shared: Arc<Shared>, peer: Arc<Peer>) {
-    let mut wait_ms = REDIAL_MS_MIN;
-    // The last error logged for each of the peer's two addresses.
-    let mut last_errors = [String::new(), String::new()];
-    for turn in 0.. {
-        let attempt = tokio::select! {
+        let (mut read, mut write) = tokio::io::split(stream);
+        let inbound = Inbound::new(shared, peer, &link);
+        let ended = tokio::select! {
             biased;
-            () = peer.gone() => return,
-            attempt = dial(&shared, &peer, peer.address_of(turn)) => attempt,
+            reason = link.closed() => Err(reason),
+            ended = link.watch_loop(shared.silent_max) => ended,
+            // Poll writes before reads, because a peer that never pauses could keep the read loop busy for ever. The
+            // write loop yields when the socket is full.
+            ended = link.write_loop(&mut write) => ended,
+            ended = inbound.read_loop(&mut read) => ended,
         };
-        match attempt {
-            Ok((stream, protocol)) => {
-                last_errors.iter_mut().for_each(String::clear);
-                peer.forget_told(turn);
-                let start = Instant::now();
-                run(&shared, &peer, stream, protocol).await;
-                // Reset the backoff only if the connection lasted for a while.
-                if start.elapsed() > STEADY_AFTER {
-                    wait_ms = REDIAL_MS_MIN;
-                }
-            }
-            Err(LinkError::OtherBuild { test_vector, password }) => {
-                *peer.hashes.lock() = Some(BuildHashes { test_vector, password });
-            }
-            // Not worth a warning yet: the peer may be starting or stopping together with this node.
-            Err(LinkError::Io(_)) if peer.lost_at.lock().elapsed() < ABSENT_AFTER => (),
-            // The server has yet to apply the entry that lists this proxy.
-            Err(LinkError::RefusedByPeer(_))
-                if shared.hello.node.is_proxy() && peer.lost_at.lock().elapsed() < ABSENT_AFTER => {}
-            Err(error) => {
-                // Log each error once, not at every attempt.
-                let error = error.to_string();
-                let last = &mut last_errors[turn % 2];
-                if error != *last {
-                    tracing::warn!(peer = %peer.node, address = shown(peer.address_of(turn)), error, "cannot connect to peer");
-                    *last = error;
-                }
-            }
+        // Fail the pending requests. Later requests find the link closed.
+        link.close(LinkError::Closed);
+        *peer.lost_at.lock() = Instant::now();
+        let current = peer.link.compare_and_swap(&link, None);
+        let was_current = current.as_ref().is_some_and(|current| Arc::ptr_eq(current, &link));
+        peer.link_changes.send_replace(());
+        if let Err(reason) = ended {
+            tracing::info!(peer = %peer.node, address, %reason, "peer disconnected");
         }
-        tokio::select! {
-            biased;
-            () = peer.gone() => return,
-            () = tokio::time::sleep(Duration::from_millis(wait_ms)) => {}
+        if was_current {
+            shared.receiver.connection_changed(peer.node, false);
         }
-        wait_ms = (wait_ms * 2).min(REDIAL_MS_MAX);
-    }
-}
-
-/// Connects and shakes hands. Returns the connection and its protocol version.
-async fn dial(shared: &Shared, peer: &Peer, address: Option<(String, u16)>) -> Result<(Stream, u16), LinkError> {
-    let Some((host, port)) = address else {
-        return Err(std::io::Error::new(std::io::ErrorKind::AddrNotAvailable, "address not known").into());
-    };
-    let connect = || async {
-        let connected = tokio::time::timeout(DIAL_WAIT_MAX, shared.wire.connect(host.clone(), port)).await;
-        connected.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
-    };
-    let mut stream = connect().await?;
-    let state = *shared.key.lock();
-    if let Some(key) = state.key() {
-        match handshake::in_time(challenge::dial(&mut stream, key, peer.node)).await {
-            Ok(()) => (),
-            Err(error) if state.is_required() => return Err(error),
-            // Retry without the key. The peer may not have it yet, and gets it over this connection.
-            Err(_) => stream = connect().await?,
-        }
-    }
-    let mine = shared.hello();
-    let sent = mine.echoing(*peer.hashes.lock());
-    let theirs = handshake::dial(&mut stream, &sent, peer.node).await?;
-    take_note(peer, &mine, &theirs);
-    Ok((stream, mine.protocol_with(&theirs)))
-}
-
-fn take_note(peer: &Peer, mine: &Hello, theirs: &Hello) {
-    *peer.election_timeout.lock() = Some(theirs.election_timeout);
-    // Only a warning: while an operator changes the password node by node, both values must coexist.
-    if mine.has_other_password(theirs) {
-        tracing::warn!(
-            peer = %theirs.node,
-            "the peer's requirepass differs from this node's: a client that has one password is refused by the other node"
-        );
     }
 }
 
@@ -212,19 +204,31 @@ pub async fn accept_loop(shared: Arc<Shared>, listener: Arc<dyn Listener>) {
     }
 }
 
-async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place: tokio::sync::OwnedSemaphorePermit) {
+async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place: OwnedSemaphorePermit) {
     let mine = shared.hello();
     let key = *shared.key.lock();
-    let mut is_proxy = false;
+    let (mut is_refusal_usual, mut permit) = (false, None);
     let greeting = handshake::accept(
         &mut stream,
         &mine,
         key,
         |node| {
-            is_proxy = node.is_proxy();
-            shared.objection(node)
+            // A proxy that is not listed here yet, or no longer, dials again.
+            is_refusal_usual = node.is_proxy();
+            if let Some(objection) = shared.objection(node) {
+                return Some(objection);
+            }
+            if node < mine.node {
+                return None;
+            }
+            // § See `Peer::greeting`.
+            is_refusal_usual = true;
+            permit = shared.peer_or_new(node).and_then(|peer| {
+                Arc::clone(&peer.greeting).try_acquire_owned().ok().filter(|_| peer.link.load().is_none())
+            });
+            permit.is_none().then(|| format!("node {} has or is making a connection to node {node}", mine.node))
         },
-        |node| shown(shared.registered(node)),
+        |node| shared.registered(node).map_or_else(|| "unknown".to_owned(), |(host, port)| format!("{host}:{port}")),
     );
     let greeted = tokio::select! {
         biased;
@@ -235,12 +239,12 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
     match greeted {
         Ok(theirs) => {
             let Some(peer) = shared.peer_or_new(theirs.node) else { return };
-            take_note(&peer, &mine, &theirs);
-            run(shared, &peer, stream, mine.protocol_with(&theirs)).await;
+            let connection = peer.adopt(stream, Some(from.ip()), Dialler::Peer, &mine, &theirs);
+            drop(permit);
+            connection.run(shared, &peer).await;
         }
         Err(LinkError::Inquiry) => (),
-        // A proxy that is not listed here yet, or no longer, dials again.
-        Err(LinkError::Refused(_)) if is_proxy => (),
+        Err(LinkError::Refused(_)) if is_refusal_usual => (),
         Err(error) => {
             let text = error.to_string();
             if shared.refusals.lock().admits(&text, Instant::now()) {
@@ -253,47 +257,5 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
                 }
             }
         }
-    }
-}
-
-/// Runs one connection to its end.
-async fn run(shared: &Shared, peer: &Arc<Peer>, stream: Stream, protocol: u16) {
-    let link = Arc::new(Link::new(Arc::clone(&peer.stats), protocol));
-    // The newest connection wins, because the old one may be half dead without either side knowing.
-    if let Some(old) = peer.link.swap(Some(Arc::clone(&link))) {
-        old.close(LinkError::Replaced);
-    }
-    // `end` sets `gone` and then closes the current link, so either it or this check closes the new link.
-    if *peer.gone.borrow() {
-        link.close(LinkError::Removed);
-    }
-    peer.stats.connected();
-    tracing::info!(peer = %peer.node, address = shown(peer.address_of(0)), "peer connected");
-    if let Some(hint) = shared.hint.lock().clone() {
-        link.send_hint(hint);
-    }
-    shared.receiver.connection_changed(peer.node, true);
-
-    let (mut read, mut write) = tokio::io::split(stream);
-    let inbound = Inbound::new(shared, peer, &link);
-    let ended = tokio::select! {
-        biased;
-        reason = link.closed() => Err(reason),
-        ended = link.watch_loop(shared.silent_max) => ended,
-        // Poll writes before reads, because a peer that never pauses could keep the read loop busy for ever. The write
-        // loop yields when the socket is full.
-        ended = link.write_loop(&mut write) => ended,
-        ended = inbound.read_loop(&mut read) => ended,
-    };
-    // Fail the pending requests. Later requests find the link closed.
-    link.close(LinkError::Closed);
-    *peer.lost_at.lock() = Instant::now();
-    let current = peer.link.compare_and_swap(&link, None);
-    let was_current = current.as_ref().is_some_and(|current| Arc::ptr_eq(current, &link));
-    if let Err(reason) = ended {
-        tracing::info!(peer = %peer.node, address = shown(peer.address_of(0)), %reason, "peer disconnected");
-    }
-    if was_current {
-        shared.receiver.connection_changed(peer.node, false);
     }
 }

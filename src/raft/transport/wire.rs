@@ -1,12 +1,13 @@
 //! Where connections between nodes come from: TCP, TLS, or the simulated network of the tests.
 
 use std::io::{self, IoSlice};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -23,9 +24,20 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 
 pub type Stream = Box<dyn Duplex>;
 
+/// A connection being made. It yields the stream, and the address of its other end if the wire knows it.
+pub type Connecting = BoxFuture<'static, io::Result<(Stream, Option<IpAddr>)>>;
+
 pub trait Wire: Send + Sync + 'static {
     fn connect(&self, host: String, port: u16) -> BoxFuture<'static, io::Result<Stream>>;
     fn listen(&self, address: SocketAddr) -> io::Result<Arc<dyn Listener>>;
+
+    /// Like `connect`, but goes to `ip`, if there is one, instead of resolving `host`.
+    fn connect_at(&self, host: String, ip: Option<IpAddr>, port: u16) -> Connecting {
+        match ip {
+            Some(_) => Box::pin(std::future::ready(Err(io::ErrorKind::Unsupported.into()))),
+            None => Box::pin(self.connect(host, port).map_ok(|stream| (stream, None))),
+        }
+    }
 }
 
 pub trait Listener: Send + Sync + 'static {
@@ -38,7 +50,11 @@ pub struct Tcp;
 
 impl Wire for Tcp {
     fn connect(&self, host: String, port: u16) -> BoxFuture<'static, io::Result<Stream>> {
-        Box::pin(async move { boxed(TcpStream::connect((host.as_str(), port)).await?) })
+        Tls::default().connect_at(host, None, port).map_ok(|(stream, _)| stream).boxed()
+    }
+
+    fn connect_at(&self, host: String, ip: Option<IpAddr>, port: u16) -> Connecting {
+        Tls::default().connect_at(host, ip, port)
     }
 
     fn listen(&self, address: SocketAddr) -> io::Result<Arc<dyn Listener>> {
@@ -61,14 +77,22 @@ impl Listener for TcpListener {
 
 impl Wire for Tls {
     fn connect(&self, host: String, port: u16) -> BoxFuture<'static, io::Result<Stream>> {
-        if !self.is_on() {
-            return Tcp.connect(host, port);
-        }
+        self.connect_at(host, None, port).map_ok(|(stream, _)| stream).boxed()
+    }
+
+    fn connect_at(&self, host: String, ip: Option<IpAddr>, port: u16) -> Connecting {
         let tls = self.clone();
         Box::pin(async move {
-            let stream = tls.connect(&host, port).await?;
-            tune(stream.socket())?;
-            Ok(Box::new(stream) as Stream)
+            let socket = match ip {
+                Some(ip) => TcpStream::connect((ip, port)).await?,
+                None => TcpStream::connect((host.as_str(), port)).await?,
+            };
+            let reached = socket.peer_addr()?.ip();
+            tune(&socket)?;
+            // § The certificate must be valid for `host`, wherever the connection leads.
+            let stream: Stream =
+                if tls.is_on() { Box::new(tls.secure(&host, socket).await?) } else { Box::new(socket) };
+            Ok((stream, Some(reached)))
         })
     }
 

@@ -1,6 +1,10 @@
 //! Nodes among themselves: founding, joining, and callers that are no nodes of ours.
 
-use std::io::Read;
+use std::io::{ErrorKind, Read};
+
+use kvorum::config::Config;
+use kvorum::raft::Wire;
+use kvorum::tls::Tls;
 
 use super::setup::{Authority, LIMIT, Site, large_value};
 use crate::cluster::harness::{Cluster, Connection, Node, eventually};
@@ -21,6 +25,21 @@ fn the_peer_port_ends_the_handshake_without_a_certificate_of_ours() {
     let mut answer = Vec::new();
     let _ = plain.send_raw(&b"KVPEER\r\n".repeat(20)).and_then(|()| plain.reader().read_to_end(&mut answer));
     assert!(answer.len() <= 7, "more than a TLS alert: {answer:?}");
+}
+
+#[tokio::test]
+async fn at_a_hinted_address_the_certificate_must_be_valid_for_the_registered_name() {
+    let site = Site::generate();
+    let cluster = site.start(1, &[]);
+    let mut config = Config::default();
+    [config.tls_cert_file, config.tls_key_file, config.tls_ca_cert_file] =
+        ["tls.crt", "tls.key", "ca.crt"].map(|name| Some(site.path(name).into()));
+    (config.tls, config.tls_verify_host) = (true, true);
+    let (tls, node) = (Tls::new(&config).unwrap(), &cluster.nodes[0]);
+    for (name, refusal) in [("localhost", None), ("other.invalid", Some(ErrorKind::InvalidData))] {
+        let connected = tls.connect_at(name.to_owned(), Some(node.host.into()), node.port + 10_000).await;
+        assert_eq!(connected.err().map(|error| error.kind()), refusal, "{name}");
+    }
 }
 
 #[test]

@@ -83,6 +83,18 @@ impl Coordinator {
         self.publish();
     }
 
+    /// Makes up for connection events that a full channel has dropped. § Otherwise a dead peer's last news would stand
+    /// for ever, and the nodes and proxies that it named would pass for alive.
+    pub(super) fn learn_missed_connections(&mut self) {
+        if !self.start.connections.is_empty() {
+            return;
+        }
+        let heard = self.replication.connected.lock().keys().copied().collect();
+        for (node, connected) in missed_connections(&heard, &self.lost, &self.replication.reachable()) {
+            self.learn_connection(node, connected);
+        }
+    }
+
     /// Starts early elections in the groups that `lost` led, since its process has most likely ended.
     fn succeed(&mut self, lost: NodeId) {
         let known = (self.leaderships(), self.replication.late.load_full());
@@ -195,8 +207,9 @@ impl Coordinator {
     }
 
     pub(super) fn learn_news(&mut self, from: NodeId, bytes: &[u8]) {
-        match News::decode(bytes) {
-            Ok(News { mut hints, space, level, wall, leaving, connected, late }) => {
+        match News::decode_with_postscript(bytes) {
+            Ok((News { mut hints, space, level, wall, leaving, connected, late }, postscript)) => {
+                self.replication.transport.hear_ips(&postscript.ips);
                 hints.forget_dissolved(&self.replication.topology.load());
                 self.replication.space.learn(from, space);
                 self.replication.walls.learn(from, wall);
@@ -323,6 +336,16 @@ impl Coordinator {
     }
 }
 
+/// The events that are missing if a peer whose news is `heard` is not `linked`, or a `lost` peer is.
+fn missed_connections(
+    heard: &BTreeSet<NodeId>,
+    lost: &BTreeMap<NodeId, Instant>,
+    linked: &BTreeSet<NodeId>,
+) -> Vec<(NodeId, bool)> {
+    let back = lost.keys().filter(|node| linked.contains(node)).map(|node| (*node, true));
+    heard.difference(linked).map(|node| (*node, false)).chain(back).collect()
+}
+
 /// Returns the groups that have long been leaderless and are not yet reported, and the reported groups that have a
 /// leader again. Updates `told`, the set of reported groups.
 fn leaderless_news(
@@ -344,6 +367,14 @@ fn named(groups: &[GroupId]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dropped_connection_events_are_derived_from_the_links() {
+        let [steady, dead, back, away] = [1, 2, 3, 4].map(|number| NodeId([number; 20]));
+        let lost = [back, away].map(|node| (node, Instant::now())).into();
+        let missed = missed_connections(&[steady, dead].into(), &lost, &[steady, back].into());
+        assert_eq!(missed, [(dead, false), (back, true)]);
+    }
 
     #[test]
     fn a_group_without_a_leader_is_told_of_once_and_once_when_it_has_one_again() {

@@ -17,6 +17,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 const ABSENT_LOOKS_MAX: u32 = 10;
 /// How long a server waits to apply the entry that lists a proxy.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long proxies are given to reach a server that has come back. It outlasts the usual DNS cache of 30 s, on which a
+/// proxy of release 0.3 depends.
+const REACH_WAIT_MAX: Duration = Duration::from_secs(40);
 
 impl Replication {
     /// Answers a [`ProxyRequest`] from `host` with the encoded topology. An error that starts with "refused: " is
@@ -76,6 +79,25 @@ impl Replication {
             connected: self.is_present(*node),
         };
         self.newest_topology().proxies().iter().map(status).collect()
+    }
+
+    /// How many proxies have a link to some server, but none to `server`.
+    pub(in crate::raft::replication) fn unlinked_proxy_count(&self, server: NodeId) -> usize {
+        let reaches = |proxy: NodeId| {
+            if server == self.node {
+                return self.transport.is_connected(proxy);
+            }
+            self.connected.lock().get(&server).is_some_and(|peers| peers.contains(&proxy))
+        };
+        self.newest_topology().proxies().keys().filter(|proxy| self.is_present(**proxy) && !reaches(**proxy)).count()
+    }
+
+    /// Whether `server`, which may be this node, has come back recently and a proxy has yet to reach it. The wait is
+    /// bounded, so that one proxy that is cut off holds up neither a rolling restart nor the spread of leaders.
+    pub(crate) fn awaits_proxies(&self, server: NodeId) -> bool {
+        let links = self.peers().into_iter().filter(|peer| server == self.node || peer.node == server);
+        let back_for = links.filter_map(|peer| peer.connected_for).max();
+        back_for.is_some_and(|time| time < REACH_WAIT_MAX) && self.unlinked_proxy_count(server) > 0
     }
 
     /// Whether any server that this node hears has a link to the proxy.

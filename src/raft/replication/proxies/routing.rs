@@ -11,7 +11,9 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::cluster::{Address, Ballot, Epoch, GroupId, Hints, News, NodeId, NodeInfo, ReplicaId, RouteTable, Topology};
+use crate::cluster::{
+    Address, Ballot, Epoch, GroupId, Hints, News, NodeId, NodeInfo, Postscript, ReplicaId, RouteTable, Topology,
+};
 use crate::config::ConfigTable;
 use crate::raft::group::MetaState;
 use crate::raft::level::check_level;
@@ -122,9 +124,11 @@ impl ProxyRouter {
     }
 
     fn learn_news(&mut self, server: NodeId, bytes: &[u8]) {
-        let Ok((News { mut hints, connected, .. }, epoch)) = News::decode_with_epoch(bytes) else {
+        let Ok((News { mut hints, connected, .. }, Postscript { epoch, ips })) = News::decode_with_postscript(bytes)
+        else {
             return tracing::warn!(%server, "a server's leader hints were dropped");
         };
+        self.replication.transport.hear_ips(&ips);
         if self.epochs.borrow().is_empty() {
             // Start afresh: a cluster restored from older copies has lower terms, which would never replace the old
             // hints.

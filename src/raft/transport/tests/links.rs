@@ -124,7 +124,7 @@ async fn client(from: &Node, to: &Node, target: u64) -> PeerNetwork {
     from.transport.network(GROUP, Arc::default(), watch::channel(0).1).new_client(target, &Member { node: to.id }).await
 }
 
-fn hello(number: u8, version: u16) -> Hello {
+pub(super) fn hello(number: u8, version: u16) -> Hello {
     let config = config(number);
     Hello {
         version,

@@ -37,7 +37,8 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Keyspace) {
         figures.cluster_keys = Some(across::key_counts_for_info(context.shared, context.session).await);
     }
-    if sections.contains(&Section::Replication) {
+    // Persistence shows as `loading` that the source's snapshot is missing.
+    if sections.contains(&Section::Replication) || sections.contains(&Section::Persistence) {
         figures.following = context.shared.replication.follow_status().await;
     }
     // A node whose own clients do not wait spares itself the question.
