@@ -53,10 +53,10 @@ def check_replacement(cluster: Cluster) -> None:
             print(f"BAD  {counters.problems[-1]}", flush=True)
     time.sleep(AFTERMATH_SECONDS)
     server = cluster.connect("kvorum-0")
-    counters.finish(server)
-    cluster.await_members(3)
     assert server.call("DBSIZE") == len(keys) + len(applications)
     assert set(server.call("MGET", *keys[::100])) == {value}
+    cluster.await_members(3)
+    counters.finish(server)
     assert_no_crashes(cluster)
     ok("the counters are exact, and the data has outlived all its volumes")
 
