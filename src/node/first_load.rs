@@ -65,7 +65,7 @@ impl FirstLoad {
             Membership::Member { .. } | Membership::Planned(_) => files.without_backups().warn_of_skipping(),
             Membership::Empty if config.names_peers() || config.replica_of().is_some() => files.warn_of_skipping(),
             Membership::Empty => {
-                if let Some(dump) = files.into_newest() {
+                if let Some(dump) = files.into_newest()? {
                     raft::replace_file(&config.data_dir.join(MARKER_FILE), &[record.node.to_string().as_bytes()])?;
                     return Ok(Self(Some(dump)));
                 }

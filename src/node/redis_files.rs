@@ -11,8 +11,8 @@ pub struct RedisFiles {
     dump: Option<PathBuf>,
     /// The manifest of Redis 7 and later, or the single file of earlier releases.
     append_only: Option<PathBuf>,
-    /// `appendonly` is off. Without a redis.conf that is known only if a flag says so.
-    prefers_dump: bool,
+    /// `None` without a redis.conf, unless a flag or a variable gives it.
+    appendonly: Option<bool>,
 }
 
 impl RedisFiles {
@@ -33,17 +33,29 @@ impl RedisFiles {
             append_only: append_only
                 .find(|path| has_contents(path))
                 .map(|path| if path.is_dir() { path.join(manifest) } else { path }),
-            prefers_dump: config.appendonly == Some(false),
+            appendonly: config.appendonly,
         }
     }
 
-    /// The file that a new lone node has to load. § A dump beside an append-only file may lack hours of writes.
-    pub fn into_newest(self) -> Option<PathBuf> {
-        if let Some(path) = self.append_only.as_deref().filter(|_| self.prefers_dump).map(Path::display) {
-            tracing::warn!(%path, "as in Redis, the append-only file is not loaded, because appendonly is off");
-            return self.dump;
+    /// The file that a new lone node has to load. § A dump beside an append-only file may lack hours of writes, and an
+    /// append-only file that was switched off may lack years. Only `appendonly` tells which it is, so it is not guessed.
+    pub fn into_newest(self) -> Result<Option<PathBuf>, String> {
+        let Some(append_only) = self.append_only else { return Ok(self.dump) };
+        let path = append_only.display();
+        match self.appendonly {
+            Some(true) => Ok(Some(append_only)),
+            Some(false) => {
+                tracing::warn!(%path, "as in Redis, the append-only file is not loaded, because appendonly is off");
+                Ok(self.dump)
+            }
+            None => {
+                let other = self.dump.map_or("start empty".to_owned(), |dump| format!("load {}", dump.display()));
+                Err(format!(
+                    "found Redis's append-only file, which is current only if Redis last ran with appendonly yes. Give \
+                     --appendonly yes to load {path}, or --appendonly no to {other}, as Redis does by default"
+                ))
+            }
         }
-        self.append_only.or(self.dump)
     }
 
     /// For a node that has run before, and has probably saved a backup itself.

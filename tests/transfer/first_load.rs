@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use super::following::commands;
 use super::sample::{LIBRARY, ask, assert_same, contents, fill};
 use super::tools::{WAIT, rdb, rdb_string, start_oracle, string_record};
 use crate::cluster::harness::{Cluster, Connection, Node, Reply, eventually};
@@ -169,4 +170,30 @@ fn the_marker_of_another_nodes_load_erases_nothing() {
     fs::remove_file(marker).unwrap();
     start(node);
     assert_eq!(node.ask(&["GET", "k"]).text(), "v");
+}
+
+#[test]
+fn flags_that_do_not_say_whether_the_append_only_file_is_current_stop_the_start() {
+    let dump = rdb(&string_record("k", "dump"));
+    for (dump, appendonly, expected) in
+        [(Some(&dump), "no", "dump"), (Some(&dump), "yes", "log"), (None, "no", "(nil)")]
+    {
+        let mut cluster = Cluster::prepare(1, &[]);
+        let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
+        fs::write(directory.join("appendonly.aof"), commands("SET k log")).unwrap();
+        if let Some(dump) = dump {
+            fs::write(directory.join("dump.rdb"), dump).unwrap();
+        }
+        node.flags.extend(["--dir".to_owned(), directory.display().to_string()]);
+        node.start();
+        assert_eq!(node.wait(WAIT), Some(1), "{}", node.log());
+        let log = node.log();
+        assert!(
+            log.contains("appendonly.aof, or --appendonly no") && log.contains("dump.rdb") == dump.is_some(),
+            "{log}"
+        );
+        node.flags.extend(["--appendonly".to_owned(), appendonly.to_owned()]);
+        start(node);
+        assert_eq!(node.ask(&["GET", "k"]).text(), expected);
+    }
 }
