@@ -418,6 +418,9 @@ pub enum WireError {
     #[error("ERR the host must be 1 to 255 visible ASCII characters, and the user and password at most 16 KiB")]
     SourceLogin,
     /// Our own.
+    #[error("ERR a Sentinel cannot manage this cluster; run SENTINEL RESET on it")]
+    FromSentinel,
+    /// Our own.
     #[error("ERR FAILOVER is not supported; send CLUSTER FAILOVER to the node that should lead")]
     UseClusterFailover,
     /// Our own.

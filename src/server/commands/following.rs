@@ -11,6 +11,11 @@ const HOST_BYTES_MAX: usize = 255;
 const LOGIN_BYTES_MAX: usize = 16 << 10;
 
 pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
+    // § A source's Sentinels remember the cluster as a replica after a migration is abandoned. They may name a new
+    // primary while the cluster follows, but must not make it follow again.
+    if context.session.client.names().is_sentinel() && context.shared.replication.follow_status().await.is_none() {
+        return WireError::FromSentinel.reply(context.reply);
+    }
     match parse_replica_of(&args.behind(1), context.shared) {
         Err(error) => error.reply(context.reply),
         Ok(source) => {

@@ -127,6 +127,14 @@ pub struct ClientNames {
     pub library_version: Box<[u8]>,
 }
 
+impl ClientNames {
+    /// Whether this is the connection on which a Redis Sentinel sends commands. Its name holds the start of its id.
+    pub(crate) fn is_sentinel(&self) -> bool {
+        let id = self.name.strip_prefix(b"sentinel-").and_then(|rest| rest.strip_suffix(b"-cmd"));
+        id.is_some_and(|id| id.len() == 8 && id.iter().all(u8::is_ascii_hexdigit))
+    }
+}
+
 #[derive(Debug)]
 pub struct Client {
     pub id: u64,

@@ -48,6 +48,8 @@ async fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandCo
         }
         ClientCommand::Setinfo => set_info(args, context)?,
         ClientCommand::Reply => set_reply_mode(&args[2], context)?,
+        // § A Sentinel that takes this node for a stray replica would close all its clients every ten seconds.
+        ClientCommand::Kill if context.session.client.names().is_sentinel() => return Err(WireError::FromSentinel),
         ClientCommand::Kill => return kill(args, context).await,
         ClientCommand::Pause => pause(args, context)?,
         ClientCommand::Unpause => {
