@@ -27,4 +27,5 @@ pub use file::{UserFile, user_line};
 pub use permissions::Permissions;
 pub use selector::Selector;
 pub(crate) use start::GivenUsers;
+pub(crate) use user::split_words;
 pub use user::{DEFAULT_USER, User, check_name, hex};

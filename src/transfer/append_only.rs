@@ -8,7 +8,8 @@
 //! snapshot.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::dump::Dump;
@@ -92,6 +93,11 @@ pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -
     for (index, (name, file)) in files.iter().enumerate() {
         match replay.read_file(name, file) {
             Err(ReplayError::CutOff) if index + 1 == files.len() => is_cut_off = true,
+            Err(ReplayError::Damaged { offset })
+                if index + 1 == files.len() && has_zeroed_tail(file, offset).unwrap_or(false) =>
+            {
+                return Err(TransferError::ZeroedTail { name: name.clone(), sound_bytes: offset });
+            }
             result => result.map_err(|source| TransferError::Replay { name: name.clone(), source })?,
         }
     }
@@ -99,16 +105,35 @@ pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -
     Ok(Dump { name, file: file.map_err(TransferError::of_file(temp_dir))?, only_database: None, is_cut_off })
 }
 
+/// Whether only zero bytes follow `offset`, or the start of one command or transaction and then zero bytes. A file
+/// system leaves them when it has stored a file's new size, but not its new contents.
+fn has_zeroed_tail(mut file: &File, offset: u64) -> io::Result<bool> {
+    let (mut end, mut block) = (file.metadata()?.len(), [0; 4096]);
+    while end > offset {
+        let start = end.saturating_sub(block.len() as u64).max(offset);
+        let block = &mut block[..(end - start) as usize];
+        file.read_exact_at(block, start)?;
+        if let Some(last) = block.iter().rposition(|byte| *byte != 0) {
+            file.seek(SeekFrom::Start(offset))?;
+            let rest = BufReader::new(file.take(start + last as u64 + 1 - offset));
+            return Ok(matches!(CommandReader::new(rest).advance(), Err(ReplayError::CutOff)));
+        }
+        end = start;
+    }
+    Ok(true)
+}
+
 impl Replay {
     fn read_file(&mut self, name: &str, mut file: &File) -> Result<(), ReplayError> {
         file.rewind()?;
         let bar = progress::bar(Some(file.metadata()?.len())).with_message(format!("replaying {name}"));
         let mut source = BufReader::new(bar.wrap_read(file));
-        if matches!(source.fill_buf()?.first(), Some(b'R' | b'V')) {
-            self.read_snapshot(FileReader::new(&mut source)?)?;
-        }
+        let has_snapshot = matches!(source.fill_buf()?.first(), Some(b'R' | b'V'));
+        let snapshot_bytes = if has_snapshot { self.read_snapshot(FileReader::new(&mut source)?)? } else { 0 };
         let (mut reader, mut writes) = (CommandReader::new(source), Writes::new(LATEST_LEVEL));
         writes.dialect = self.dialect;
+        // Errors then name a place in the file.
+        reader.offset = snapshot_bytes;
         while reader.advance()? {
             writes.add_unit(reader.unit(), self.now)?;
             self.apply(&mut writes)?;
@@ -116,7 +141,8 @@ impl Replay {
         Ok(())
     }
 
-    fn read_snapshot(&mut self, mut reader: FileReader<impl Read>) -> Result<(), ReplayError> {
+    /// Returns the size of the snapshot.
+    fn read_snapshot(&mut self, mut reader: FileReader<impl Read>) -> Result<u64, ReplayError> {
         let mut writes = Writes::new(LATEST_LEVEL);
         while let Some(record) = reader.next_record()? {
             match record {
@@ -129,7 +155,7 @@ impl Replay {
                 Record::ModuleState(_) | Record::Field { .. } => (),
             }
         }
-        self.apply(&mut writes)
+        self.apply(&mut writes).map(|()| reader.offset())
     }
 
     fn apply(&mut self, writes: &mut Writes) -> Result<(), ReplayError> {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use indicatif::HumanCount;
 
 use super::replay::ReplayError;
+use super::survey::Sentinel;
 use crate::client::ClientError;
 use crate::config::HostPort;
 use crate::files::CarriedError;
@@ -21,6 +22,8 @@ pub enum TransferError {
     Tls(#[from] TlsError),
     #[error(transparent)]
     Salvage(#[from] SalvageError),
+    #[error(transparent)]
+    Sentinel(#[from] Sentinel),
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
     #[error("{name}: {source}")]
@@ -31,8 +34,13 @@ pub enum TransferError {
     AofPart(String),
     #[error("{} is not the manifest of an append-only file, or is damaged", .0.display())]
     Manifest(PathBuf),
-    #[error("{name}: {source}")]
+    #[error("{name}: {source}{}", way_round(.source))]
     Replay { name: String, source: ReplayError },
+    #[error(
+        "{name}: the file ends in zero bytes, as a crash or a power loss can leave them. Its first {sound_bytes} bytes \
+         hold all of its whole commands. Keep a copy, and cut it there with `truncate -s {sound_bytes}`"
+    )]
+    ZeroedTail { name: String, sound_bytes: u64 },
     #[error("{0}: the last command is cut off, and aof-load-truncated is off; repair it with redis-check-aof --fix")]
     CutOff(String),
     #[error("{0} is a directory; name the RDB files in it, or the manifest of an append-only file")]
@@ -88,6 +96,25 @@ pub enum TransferError {
 impl TransferError {
     pub fn of_file(path: &Path) -> impl Fn(io::Error) -> Self {
         |source| Self::File { path: path.to_owned(), source }
+    }
+}
+
+/// What to do about an append-only file that cannot be replayed.
+fn way_round(error: &ReplayError) -> &'static str {
+    match error {
+        ReplayError::Io(_) | ReplayError::Rdb(_) => "",
+        ReplayError::Damaged { .. } | ReplayError::CutOff => {
+            ". Redis refuses such a file too. Keep a copy, and see what `redis-check-aof --fix` can save: it drops all \
+             writes after the damage"
+        }
+        ReplayError::Script(_) | ReplayError::Unknown(_) | ReplayError::Failed { .. } | ReplayError::TooLarge => {
+            ". Start Redis on the append-only file and run BGREWRITEAOF, which replaces the commands by their result, or \
+             import from that server"
+        }
+        ReplayError::ForeignKey { .. } | ReplayError::Database(_) => {
+            ". To leave such keys out, start Redis on the append-only file and import from that server with \
+             --skip-unsupported"
+        }
     }
 }
 

@@ -29,7 +29,7 @@ pub fn restore_settings(carried: &CarriedSettings, access: &Access, target: &mut
 }
 
 /// The rules that turn any user of this name into `user`.
-fn replacing_rules(name: &[u8], user: &User) -> Vec<Vec<u8>> {
+pub(super) fn replacing_rules(name: &[u8], user: &User) -> Vec<Vec<u8>> {
     let mut rules = user.rules().0;
     // § Such a default user was guarded by `requirepass`, which no backup carries. Restoring `on nopass` could open
     // this cluster to everyone, so the user gets its permissions and logs in as before.

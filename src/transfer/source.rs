@@ -79,6 +79,7 @@ pub fn fetch_dumps(url: &SourceUrl, flags: &SourceFlags, temp_dir: &Path) -> Res
         SourceKind::Cluster => source.copy_cluster(),
         SourceKind::Standalone => Ok(vec![source.copy(&url.address)?]),
         SourceKind::Detached => Err(TransferError::DetachedReplica(url.address.clone())),
+        SourceKind::Sentinel(sentinel) => Err(sentinel.into()),
     }
 }
 

@@ -10,20 +10,28 @@ use crate::protocol::Frame;
 /// How many databases are tried with SELECT.
 const PROBED_COUNT_MAX: u64 = 1 << 16;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SourceKind {
     Kvorum,
     Cluster,
     Standalone,
     /// A replica without a link to its primary.
     Detached,
+    Sentinel(Sentinel),
 }
+
+/// The address of a Sentinel was given as a source. It holds the name and address of each primary that it watches.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the source is a Sentinel, which has no keys; name the primary instead ({})", .0.join(", "))]
+pub struct Sentinel(Vec<String>);
 
 pub fn source_kind(connection: &mut Connection) -> Result<SourceKind, ClientError> {
     let info = optional_text(connection, &[b"INFO"])?;
     let has_line = |start: &str| info.lines().any(|line| line.starts_with(start));
     Ok(if has_line("kvorum_version:") {
         SourceKind::Kvorum
+    } else if has_line("sentinel_masters:") {
+        SourceKind::Sentinel(Sentinel(info.lines().filter_map(watched_primary).collect()))
     } else if has_line("cluster_enabled:1") || (!has_line("cluster_enabled:") && is_cluster(connection)?) {
         SourceKind::Cluster
     } else if has_line("master_link_status:down") || (!has_line("role:") && is_detached(connection)?) {
@@ -51,6 +59,13 @@ pub fn databases(connection: &mut Connection) -> Result<Vec<u64>, ClientError> {
     let listed = info.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok());
     let listed: Vec<u64> = listed.collect();
     if listed.is_empty() { probe_databases(connection) } else { Ok(listed) }
+}
+
+/// Reads a line of a Sentinel's INFO, such as `master0:name=shop,status=ok,address=10.0.0.1:6379,slaves=2`.
+fn watched_primary(line: &str) -> Option<String> {
+    let fields = line.strip_prefix("master")?.split_once(':')?.1;
+    let field = |name| fields.split(',').find_map(|field| field.strip_prefix(name)).map(str::escape_debug);
+    Some(format!("{} is at {}", field("name=")?, field("address=")?))
 }
 
 fn probe_databases(connection: &mut Connection) -> Result<Vec<u64>, ClientError> {

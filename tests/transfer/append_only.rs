@@ -73,7 +73,11 @@ fn damage_elsewhere_imports_nothing() {
     let (cluster, sound) = (Cluster::start(1, &[]), commands("SET k v"));
     let manifest = |name| format!("file {name} seq 1 type i\nfile a.aof seq 2 type i\n").into_bytes();
     for (name, file, expected) in [
-        ("a.aof", [&sound[..], b"\0\0\0"].concat(), "damaged behind their byte 27"),
+        ("a.aof", [&sound[..], b"\0\0\0", &sound, b"\0"].concat(), "damaged after byte 27. Redis refuses"),
+        ("a.aof", [&rdb(b"")[..], &sound, b"?"].concat(), "damaged after byte 45"),
+        ("a.aof", commands("EVAL return 0"), "logged a script instead of its writes"),
+        ("a.aof", commands("EVALSHA 0123 0"), "run BGREWRITEAOF"),
+        ("a.aof", commands("SELECT 20;SET k v"), "import from that server with --skip-unsupported"),
         ("a.aof", commands("SET k v;TS.ADD t 1 1"), "cannot replay the command \"TS.ADD\""),
         ("a.aof", commands("SET k v;INCR k"), "INCR \"k\" failed"),
         ("a.aof", commands("BF.RESERVE f 1e-323 1;BF.MADD f a b c"), "BF.MADD \"f\" failed"),
@@ -86,4 +90,19 @@ fn damage_elsewhere_imports_nothing() {
         fail(&cluster, &["import", name], expected);
     }
     assert_eq!(cluster.nodes[0].ask(&["DBSIZE"]).text(), "0");
+}
+
+#[test]
+fn a_zeroed_tail_is_named_with_the_size_to_which_the_file_has_to_be_cut() {
+    let (cluster, last) = (Cluster::start(1, &[]), commands("MULTI;SET k lost;EXEC"));
+    let path = cluster.directory().join("a.aof");
+    for sound in [commands("SET k v"), rdb(&string_record("k", "v"))] {
+        for kept in [0, 2, 15, 40, last.len() - 1] {
+            fs::write(&path, [&sound, &last[..kept], &[0; 9000]].concat()).unwrap();
+            fail(&cluster, &["import", "a.aof", "--replace"], &format!("`truncate -s {}`", sound.len()));
+        }
+        fs::File::options().write(true).open(&path).and_then(|file| file.set_len(sound.len() as u64)).unwrap();
+        succeed(&cluster, &["import", "a.aof", "--replace"]);
+        assert_eq!(say(&mut cluster.nodes[0].connect(), "GET k;FLUSHALL"), "v;OK");
+    }
 }

@@ -35,6 +35,9 @@ fn a_migration_that_fails_leaves_the_source_taking_writes() {
     node.ask(&["CONFIG", "SET", "maxmemory", "0"]);
     say(sentinel, "SUBSCRIBE __sentinel__:hello");
     fail(&cluster, &words, "SENTINEL REMOVE");
+    assert!(node.ask(&["ROLE"]).text().starts_with("master"));
+    assert!(succeed(&cluster, &words[..2]).contains("SENTINEL RESET"));
+    assert!(fail(&cluster, &words, "SENTINEL REMOVE").contains("still follows"));
     say(sentinel, "UNSUBSCRIBE");
     let unreplicated = |words| format!("EVAL redis.set_repl(redis.REPL_NONE)redis.call(unpack(ARGV)) 0 {words}");
     for (cause, expected, cure) in [

@@ -13,6 +13,7 @@ mod formats;
 mod history;
 mod imports;
 mod json_and_bloom;
+mod migration_obstacles;
 mod migrations;
 mod sample;
 mod settings;

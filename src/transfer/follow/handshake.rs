@@ -27,6 +27,7 @@ pub fn check_kind(connection: &mut Connection) -> Result<(), LinkError> {
         SourceKind::Cluster => Err(LinkError::Cluster),
         SourceKind::Kvorum => Err(LinkError::Kvorum),
         SourceKind::Detached => Err(LinkError::Detached),
+        SourceKind::Sentinel(sentinel) => Err(sentinel.into()),
     }
 }
 
@@ -54,7 +55,10 @@ pub fn shake_hands(link: &Link, point: Option<&ResumePoint>) -> Result<(Connecti
     }
     let line = String::from_utf8_lossy(&line);
     if let Some(message) = line.strip_prefix('-') {
-        return Err(advise(connection.refused(message)));
+        // Other codes, such as LOADING, pass by themselves.
+        let (refusal, is_forbidden) =
+            (connection.refused(message), matches!(message.split(' ').next(), Some("ERR" | "NOPERM")));
+        return Err(if is_forbidden { LinkError::Psync(refusal) } else { advise(refusal) });
     }
     let start = parse_start(&line, point).ok_or_else(|| connection.malformed())?;
     match (&start, point) {

@@ -13,6 +13,7 @@ use crate::rdb::file::FileError;
 use crate::server::Shared;
 use crate::tls::TlsError;
 use crate::transfer::replay::ReplayError;
+use crate::transfer::survey::Sentinel;
 
 /// How often a thread that waits checks whether the link is still wanted, or has a new offset to acknowledge.
 pub const POLL: Duration = Duration::from_millis(10);
@@ -36,6 +37,10 @@ pub enum LinkError {
     Replay(#[from] ReplayError),
     #[error("{0}; set masterauth and masteruser, and repeat REPLICAOF")]
     Login(ClientError),
+    #[error("the source refuses PSYNC ({0}); allow it, or stop the writers and run `kvorum import`")]
+    Psync(ClientError),
+    #[error(transparent)]
+    Sentinel(#[from] Sentinel),
     #[error(
         "the source is a node of a Redis Cluster, which cannot be followed; stop its writers and run `kvorum import`"
     )]
@@ -92,8 +97,10 @@ impl LinkError {
         match self {
             Self::Replay(ReplayError::Rdb(error)) => !matches!(error, FileError::Io(_) | FileError::Truncated { .. }),
             Self::Replay(error) => !matches!(error, ReplayError::Io(_) | ReplayError::CutOff),
-            Self::Cluster | Self::Kvorum | Self::Failed(_) => true,
-            Self::Client(_) | Self::Tls(_) | Self::Login(_) | Self::Detached | Self::Uncommitted => false,
+            Self::Cluster | Self::Kvorum | Self::Sentinel(_) | Self::Failed(_) => true,
+            Self::Client(_) | Self::Tls(_) | Self::Login(_) | Self::Psync(_) | Self::Detached | Self::Uncommitted => {
+                false
+            }
         }
     }
 }

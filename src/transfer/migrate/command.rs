@@ -4,23 +4,23 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
-use indicatif::HumanBytes;
 
+use super::checks::{check_cut_over, check_source, is_watched};
 use super::compare::compare;
 use super::cut_over::{Counts, cut_over, finish, is_retired};
+use super::differences::list_differences;
 use super::error::MigrateError;
+use super::failure::{Attempt, NOT_CUT_OVER};
 use super::sides::{Info, Sides};
 use crate::client::{Access, AccessFlags, Connection, progress, say};
 use crate::config::HostPort;
-use crate::transfer::error::{TransferError, keys};
-use crate::transfer::follow::check_kind;
+use crate::raft::FollowError;
+use crate::transfer::error::TransferError;
 use crate::transfer::source::SourceLogin;
 use crate::transfer::target::Target;
 use crate::transfer::url::SourceUrl;
 
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(60);
-/// A busy source fills a smaller backlog during one failover of the cluster.
-const BACKLOG_BYTES_ADVISED: u64 = 64 << 20;
 
 #[derive(Debug, Args)]
 pub struct MigrateFlags {
@@ -46,76 +46,82 @@ pub struct MigrateFlags {
 
 /// Returns the last text to print.
 pub fn migrate(flags: &MigrateFlags, access: &Access) -> Result<String, String> {
-    run(flags, access).map_err(|error| match error {
-        MigrateError::Halfway(_) => format!(
-            "{error}\nThe cut-over is unfinished, and both sides may refuse writes. Run this command again. To go back \
-             instead, check that the cluster's ROLE is still slave, and send REPLICAOF NO ONE to the source."
-        ),
-        MigrateError::Differs { .. } | MigrateError::Counts { .. } => format!(
-            "{error}\nNothing was cut over, and the source goes on as it was. To copy it anew, send REPLICAOF NO ONE, \
-             FLUSHALL and FUNCTION FLUSH to Kvorum at {}, and run this command again.",
-            flags.node
-        ),
-        _ => format!("{error}\nNothing was cut over, and the source goes on as it was."),
-    })
+    let (mut sides, login) = connect(flags, access).map_err(|error| format!("{error}\n{NOT_CUT_OVER}"))?;
+    let mut attempt = Attempt::default();
+    run(flags, &mut sides, &login, &mut attempt).map_err(|error| attempt.fail(&error, &mut sides, &flags.node))
 }
 
-fn run(flags: &MigrateFlags, access: &Access) -> Result<String, MigrateError> {
+/// Also returns how to log in to the source.
+fn connect(flags: &MigrateFlags, access: &Access) -> Result<(Sides, Access), MigrateError> {
     let url = SourceUrl::parse(&flags.url).ok_or(TransferError::Url)?;
     if url.database.is_some() {
         return Err(MigrateError::OneDatabase);
     }
-    let login = flags.login.access(&url)?;
-    let connect = || Connection::open(&url.address, &login, REPLY_WAIT_MAX);
-    let mut sides = Sides { cluster: Target::connect(&flags.node, access)?, source: connect()? };
-    let info = sides.info()?;
+    let (login, cluster) = (flags.login.access(&url)?, Target::connect(&flags.node, access)?);
+    let source = Connection::open(&url.address, &login, REPLY_WAIT_MAX)?;
+    Ok((Sides { source, cluster, cluster_user: access.user.clone() }, login))
+}
+
+fn run(flags: &MigrateFlags, sides: &mut Sides, login: &Access, attempt: &mut Attempt) -> Result<String, MigrateError> {
+    let (info, address) = (sides.info()?, sides.source.address.clone());
     if is_retired(&info) {
-        return finish(&mut sides, &info);
+        return finish(sides, &info);
     }
-    check_source(&mut sides.source, &info)?;
-    start_following(&mut sides, &info, &login)?;
+    let connect = || Connection::open(&address, login, REPLY_WAIT_MAX);
+    attempt.is_watched = is_watched(&mut sides.source)?;
+    check_source(connect()?, &info)?;
+    let is_new = check_cluster(sides, &info)?;
+    if is_new && let Err(obstacle) = check_cut_over(&mut sides.source) {
+        if flags.yes {
+            return Err(obstacle);
+        }
+        say(&format!("The copy can begin, but the cut-over would fail: {obstacle}."));
+    }
+    start_following(sides, login)?;
+    attempt.has_started_following = is_new;
     sides.catch_up(&progress::bar(Some(info.key_count())))?;
     say("The cluster has copied the source, and follows its writes.");
     if !flags.skip_comparison {
-        say(&compare(&mut sides)?.to_string());
+        say(&compare(sides)?.to_string());
     }
+    list_differences(sides)?.lines().for_each(say);
     if !flags.yes && !is_confirmed() {
-        return Ok("The cluster goes on following. To cut over, run this command again with --yes.\n".to_owned());
+        let way_back = attempt.way_back(&flags.node);
+        return Ok(format!(
+            "The cluster goes on following. To cut over, run this command again with --yes.\n{way_back}\n"
+        ));
     }
     // The source may have closed the connection while the question stood.
     sides.source = connect()?;
-    cut_over(&mut sides, if flags.skip_comparison { Counts::Ignored } else { Counts::Compared })
+    cut_over(sides, if flags.skip_comparison { Counts::Ignored } else { Counts::Compared })
 }
 
-fn check_source(source: &mut Connection, info: &Info) -> Result<(), MigrateError> {
-    check_kind(source)?;
-    let version = info.field("redis_version").ok_or(MigrateError::Info("redis_version"))?;
-    if version.split('.').map(|number| number.parse().unwrap_or(0)).lt([6, 2]) {
-        return Err(MigrateError::Old);
-    } else if info.field("role") != Some("master") {
-        return Err(MigrateError::Replica);
-    }
-    say(&format!("{} has {} in {}.", source.address, keys(info.key_count()), HumanBytes(info.number("used_memory")?)));
-    if info.number("repl_backlog_size")? < BACKLOG_BYTES_ADVISED {
-        say("Its repl-backlog-size is below 64mb, so a short break in the link may start the copy anew.");
-    }
-    Ok(())
-}
-
-fn start_following(sides: &mut Sides, info: &Info, login: &Access) -> Result<(), MigrateError> {
-    let (status, HostPort { host, port }) = (sides.status()?, sides.source.address.clone());
+/// Returns whether the cluster has yet to follow the source.
+fn check_cluster(sides: &mut Sides, info: &Info) -> Result<bool, MigrateError> {
+    let (status, HostPort { host, port }) = (sides.status()?, &sides.source.address);
     let limits = status.nodes.iter().filter_map(|node| Some(node.memory?.max_bytes)).filter(|bytes| *bytes > 0);
     let needed = info.number("used_memory_dataset")?;
     match (status.following, limits.min()) {
-        (Some(other), _) if (&other.host, other.port) != (&host, port) => {
-            return Err(MigrateError::OtherSource(format!("{}:{}", other.host, other.port)));
+        (Some(other), _) if (&other.host, other.port) != (host, *port) => {
+            Err(MigrateError::OtherSource(format!("{}:{}", other.host, other.port)))
         }
-        (None, Some(limit)) if needed > limit => return Err(MigrateError::Room { needed, limit }),
-        (_, _) => (),
+        (None, Some(limit)) if needed > limit => Err(MigrateError::Room { needed, limit }),
+        (following, _) => Ok(following.is_none()),
     }
+}
+
+fn start_following(sides: &mut Sides, login: &Access) -> Result<(), MigrateError> {
+    let HostPort { host, port } = sides.source.address.clone();
     let (user, password) = (login.user.clone().unwrap_or_default(), login.password.clone().unwrap_or_default());
     let tls = if login.tls.is_on() { "yes" } else { "no" };
-    sides.ask_cluster("REPLICAOF", &[&host, &port.to_string(), "AUTH", &user, &password.0, "TLS", tls]).map(drop)
+    match sides.ask_cluster("REPLICAOF", &[&host, &port.to_string(), "AUTH", &user, &password.0, "TLS", tls]) {
+        Err(MigrateError::Transfer(TransferError::CommandRefused { message, .. }))
+            if message.ends_with(&FollowError::NotEmpty.to_string()) =>
+        {
+            Err(MigrateError::NotEmpty)
+        }
+        reply => reply.map(drop),
+    }
 }
 
 fn is_confirmed() -> bool {

@@ -3,7 +3,8 @@
 //! 1. The source holds its writers. That ends by itself, so a command that dies here leaves the source as it was.
 //! 2. The cluster reaches the source's offset.
 //! 3. The source *retires*: it becomes a replica of port 0, which can never replace its data, and answers READONLY.
-//! 4. The cluster stops following, and the held writers are let go.
+//! 4. The source saves that role, so that it takes no writes after a restart either.
+//! 5. The cluster stops following, and the held writers are let go.
 //!
 //! § The cluster opens only after the retired source has named a last offset that the cluster has. So the two never
 //! take writes at the same time, and none is lost even if the pause ends early.
@@ -12,11 +13,11 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
+use super::checks::is_watched;
 use super::error::MigrateError;
 use super::sides::{Info, Sides};
 use crate::client::ClientError;
 use crate::cluster::{FollowStatus, LinkState};
-use crate::protocol::Frame;
 
 const PAUSE: Duration = Duration::from_secs(5);
 /// The writers are held once the cluster lags by less than this, or has tried for that so many times.
@@ -38,9 +39,7 @@ pub fn is_retired(info: &Info) -> bool {
 }
 
 pub fn cut_over(sides: &mut Sides, counts: Counts) -> Result<String, MigrateError> {
-    if let Some(Frame::Array(reply)) = sides.source.try_call(&[b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"])?
-        && matches!(reply[..], [_, Frame::Integer(1..)])
-    {
+    if is_watched(&mut sides.source)? {
         return Err(MigrateError::Sentinels);
     }
     for _ in 0..APPROACHES_MAX {
@@ -55,23 +54,23 @@ pub fn cut_over(sides: &mut Sides, counts: Counts) -> Result<String, MigrateErro
     let switched = await_last_write(sides, counts, began + PAUSE).and_then(|following| switch(sides, &following));
     // If this fails, the pause runs out.
     let _ = sides.source.request(&["CLIENT", "UNPAUSE"]);
-    let held_ms = switched.map(|()| began.elapsed().as_millis())?;
-    Ok(format!("Cut over. Writers were held for {held_ms} ms.\n{DONE}{}", keep_retired(sides)))
+    let (held_ms, after_restart) = (began.elapsed().as_millis(), switched?);
+    Ok(format!("Cut over. Writers were held for {held_ms} ms.\n{DONE}{after_restart}"))
 }
 
-/// Completes a cut-over that was interrupted after the source had retired.
+/// Completes a cut-over that was interrupted after the source had retired. § Each remaining step is repeated, because
+/// nothing shows whether the source has saved its role.
 pub fn finish(sides: &mut Sides, info: &Info) -> Result<String, MigrateError> {
     match sides.following() {
         Err(MigrateError::NotFollowing) if sides.cluster.was_empty && info.key_count() > 0 => {
             return Err(MigrateError::Retired);
         }
         Err(MigrateError::NotFollowing) => {
-            return Ok("The source has been cut over before. REPLICAOF NO ONE makes it take writes again.\n".to_owned());
+            return Ok(format!("The source has been cut over before.\n{DONE}{}", keep_retired(sides)));
         }
         following => following.and_then(|following| check_retired(info, &following)).map_err(halfway)?,
     }
-    sides.ask_cluster("REPLICAOF", &["NO", "ONE"]).map_err(halfway)?;
-    Ok(format!("Finished an interrupted cut-over.\n{DONE}{}", keep_retired(sides)))
+    Ok(format!("Finished an interrupted cut-over.\n{DONE}{}", open_cluster(sides)?))
 }
 
 fn await_last_write(sides: &mut Sides, counts: Counts, deadline: Instant) -> Result<FollowStatus, MigrateError> {
@@ -87,7 +86,8 @@ fn await_last_write(sides: &mut Sides, counts: Counts, deadline: Instant) -> Res
     Err(MigrateError::Behind)
 }
 
-fn switch(sides: &mut Sides, following: &FollowStatus) -> Result<(), MigrateError> {
+/// Returns what a restart of the source will do.
+fn switch(sides: &mut Sides, following: &FollowStatus) -> Result<&'static str, MigrateError> {
     match sides.source.request(&["REPLICAOF", "127.0.0.1", "0"]) {
         Err(refusal @ ClientError::Refused { .. }) => return Err(refusal.into()),
         retired => retired.map_err(halfway)?,
@@ -96,8 +96,15 @@ fn switch(sides: &mut Sides, following: &FollowStatus) -> Result<(), MigrateErro
         sides.source.request(&["REPLICAOF", "NO", "ONE"]).map_err(halfway)?;
         return Err(error);
     }
+    open_cluster(sides)
+}
+
+/// § The source saves its role first. Otherwise a command that died in between would leave both sides taking writes
+/// after the source's next restart. Returns what that restart will do.
+fn open_cluster(sides: &mut Sides) -> Result<&'static str, MigrateError> {
+    let after_restart = keep_retired(sides);
     // § Without a reply the cluster may be open, so the source stays retired.
-    sides.ask_cluster("REPLICAOF", &["NO", "ONE"]).map(drop).map_err(halfway)
+    sides.ask_cluster("REPLICAOF", &["NO", "ONE"]).map(|_| after_restart).map_err(halfway)
 }
 
 fn check_retired(info: &Info, following: &FollowStatus) -> Result<(), MigrateError> {

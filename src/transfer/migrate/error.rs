@@ -21,8 +21,21 @@ pub enum MigrateError {
     Info(&'static str),
     #[error("the source is older than Redis 6.2; stop its writers and run `kvorum import`")]
     Old,
-    #[error("the source is a replica; name its primary")]
-    Replica,
+    #[error("the source is a replica; name its primary, {0}")]
+    Replica(String),
+    #[error(
+        "the source has keys in database {0}, and Kvorum has only 0 to 15; move them with MOVE or SWAPDB, or stop the \
+         writers and copy the other databases with `kvorum import --skip-unsupported`"
+    )]
+    Database(u64),
+    #[error("the source refuses {command} ({refusal}); allow it, or stop the writers and run `kvorum import`")]
+    Forbidden { command: &'static str, refusal: ClientError },
+    #[error(
+        "the cluster has keys or functions, and the source takes writes; neither was changed.\nIf they were cut over \
+         before, the source has forgotten that in a restart: send it REPLICAOF 127.0.0.1 0. Otherwise, if the cluster's \
+         data may be deleted, send FLUSHALL and FUNCTION FLUSH to the cluster, and run this command again."
+    )]
+    NotEmpty,
     #[error("the source's data takes {}, and maxmemory is {} on a node; raise that first", HumanBytes(*.needed), HumanBytes(*.limit))]
     Room { needed: u64, limit: u64 },
     #[error("the cluster follows another server, {0}; send it REPLICAOF with the new address first")]
@@ -39,7 +52,10 @@ pub enum MigrateError {
     Differs { database: u64, key: Vec<u8> },
     #[error("the source has {theirs} keys, and the cluster has {ours}")]
     Counts { theirs: u64, ours: u64 },
-    #[error("Sentinels watch the source and would undo the cut-over; run SENTINEL REMOVE on each of them first")]
+    #[error(
+        "Sentinels watch the source and would undo the cut-over; once the cluster has its copy, which this command makes \
+         without --yes, run SENTINEL REMOVE on each of them"
+    )]
     Sentinels,
     #[error("the source would take writes as a replica; set its replica-read-only to yes")]
     Writable,

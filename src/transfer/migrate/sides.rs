@@ -18,6 +18,8 @@ const POLL_MAX: Duration = Duration::from_millis(100);
 pub struct Sides {
     pub source: Connection,
     pub cluster: Target,
+    /// The ACL user as whom the command logs in to the cluster, unless that is the default user.
+    pub cluster_user: Option<String>,
 }
 
 /// The source's reply to INFO.

@@ -12,12 +12,17 @@ pub enum ReplayError {
     Rdb(#[from] FileError),
     #[error("the last command or transaction is cut off")]
     CutOff,
-    #[error("the commands are damaged behind their byte {offset}")]
+    #[error("the commands are damaged after byte {offset}")]
     Damaged { offset: u64 },
     #[error("a command or transaction is larger than 528 MiB")]
     TooLarge,
     #[error("Kvorum cannot replay the command {}", shown_key(.0))]
     Unknown(Vec<u8>),
+    #[error(
+        "Kvorum cannot replay {0}: Redis has logged a script instead of its writes, as it does before version 5 or with \
+         lua-replicate-commands no"
+    )]
+    Script(String),
     #[error("{command} failed: {message}")]
     Failed { command: String, message: String },
     #[error("the key {} has the type {type_name}, which Kvorum cannot store", shown_key(.key))]

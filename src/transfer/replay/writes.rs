@@ -130,6 +130,9 @@ impl Writes {
             Run::Node(NodeCommand::Publish(kind)) => self.messages.push((kind, OwnedArgs::copy(args))),
             // These change only the link or a cache. The one read that Redis passes on is PFCOUNT.
             Run::Node(NodeCommand::Ping | NodeCommand::Replconf | NodeCommand::Script(_)) | Run::Read(_) => (),
+            Run::Node(_) if matches!(row.name, "eval" | "evalsha") => {
+                return Err(ReplayError::Script(row.name.to_uppercase()));
+            }
             Run::Node(_) | Run::Container => return Err(unknown()),
         }
         Ok(())

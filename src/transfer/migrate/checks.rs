@@ -1,0 +1,85 @@
+//! Finds the obstacles to a migration that show before anything is copied. Nothing here changes either side.
+//!
+//! The types of the keys show only in the source's snapshot, which the cluster checks before it loads a key.
+
+use indicatif::HumanBytes;
+
+use super::error::MigrateError;
+use super::sides::Info;
+use crate::client::progress::say;
+use crate::client::{ClientError, Connection};
+use crate::keyspace::DATABASE_COUNT;
+use crate::protocol::Frame;
+use crate::transfer::error::keys;
+use crate::transfer::follow::{LinkError, check_kind};
+use crate::transfer::survey::databases;
+
+/// A busy source fills a smaller backlog during one failover of the cluster.
+const BACKLOG_BYTES_ADVISED: u64 = 64 << 20;
+
+/// Checks that the cluster can follow the source. It takes a connection of its own, because a server that only imitates
+/// Redis may answer the probe of PSYNC with a snapshot.
+pub fn check_source(mut source: Connection, info: &Info) -> Result<(), MigrateError> {
+    check_kind(&mut source)?;
+    let version = info.field("redis_version").ok_or(MigrateError::Info("redis_version"))?;
+    let is_before = |release: [u32; 2]| version.split('.').map(|number| number.parse().unwrap_or(0)).lt(release);
+    if is_before([6, 2]) {
+        return Err(MigrateError::Old);
+    } else if info.field("role").ok_or(MigrateError::Info("role"))? != "master" {
+        let [host, port] = ["master_host", "master_port"].map(|name| info.field(name).unwrap_or("?").escape_debug());
+        return Err(MigrateError::Replica(format!("{host}:{port}")));
+    } else if let Some(database) = databases(&mut source)?.into_iter().find(|number| *number >= DATABASE_COUNT as u64) {
+        return Err(MigrateError::Database(database));
+    }
+    // Redis 6.2 forks even for a malformed offset, so there the probe shows only whether the command exists.
+    let probe: &[&[u8]] = if is_before([7, 0]) { &[b"PSYNC"] } else { &[b"PSYNC", b"?", b"probe"] };
+    if let Some(refusal) = refusal_of(&mut source, probe) {
+        return Err(LinkError::Psync(refusal).into());
+    }
+    say(&format!("{} has {} in {}.", source.address, keys(info.key_count()), HumanBytes(info.number("used_memory")?)));
+    if info.number("repl_backlog_size")? < BACKLOG_BYTES_ADVISED {
+        say("Its repl-backlog-size is below 64mb, so a short break in the link may start the copy anew.");
+    }
+    Ok(())
+}
+
+/// Checks that the source can be made to refuse writes, and will stay so.
+pub fn check_cut_over(source: &mut Connection) -> Result<(), MigrateError> {
+    if is_watched(source)? {
+        return Err(MigrateError::Sentinels);
+    } else if setting(source, "replica-read-only")?.is_some_and(|value| value == "no") {
+        return Err(MigrateError::Writable);
+    }
+    let probes: [(&str, [&[u8]; 3]); 2] =
+        [("REPLICAOF", [b"REPLICAOF", b"probe", b"probe"]), ("CLIENT PAUSE", [b"CLIENT", b"PAUSE", b"probe"])];
+    probes.into_iter().try_for_each(|(command, probe)| {
+        refusal_of(source, &probe).map_or(Ok(()), |refusal| Err(MigrateError::Forbidden { command, refusal }))
+    })
+}
+
+/// Whether Sentinels watch the source.
+pub fn is_watched(source: &mut Connection) -> Result<bool, ClientError> {
+    let reply = source.try_call(&[b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"])?;
+    Ok(matches!(reply, Some(Frame::Array(reply)) if matches!(reply[..], [_, Frame::Integer(1..)])))
+}
+
+/// `None` if the source lacks the setting or refuses CONFIG GET.
+pub fn setting(source: &mut Connection, name: &str) -> Result<Option<String>, ClientError> {
+    Ok(source.try_call(&[b"CONFIG", b"GET", name.as_bytes()])?.and_then(setting_value))
+}
+
+/// The value in a reply to CONFIG GET for one name.
+pub fn setting_value(reply: Frame) -> Option<String> {
+    let Frame::Array(mut pair) = reply else { return None };
+    let Frame::Bulk(value) = pair.pop()? else { return None };
+    String::from_utf8(value).ok()
+}
+
+/// Sends a command with malformed arguments, which has no effect. Returns the error if the command itself is forbidden
+/// or hidden.
+fn refusal_of(source: &mut Connection, probe: &[&[u8]]) -> Option<ClientError> {
+    let is_refusal = |message: &str| message.starts_with("NOPERM") || message.starts_with("ERR unknown");
+    let Err(ClientError::Refused { message, .. }) = source.call(probe) else { return None };
+    // Redis repeats the arguments, which would only confuse.
+    is_refusal(&message).then(|| source.refused(message.split(", with args").next().unwrap_or_default()))
+}

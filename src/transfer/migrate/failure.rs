@@ -1,0 +1,82 @@
+//! Cleans up after a failed migration, and says what state both sides are in and what to do next.
+//!
+//! § A whole copy is never deleted here, nor a load that can still finish: if the source has died, the cluster has the
+//! only copy. Following that this run did not start is not ended either.
+
+use super::error::MigrateError;
+use super::sides::Sides;
+use crate::cluster::{FollowStatus, LinkState};
+use crate::config::HostPort;
+use crate::transfer::error::TransferError;
+
+pub const NOT_CUT_OVER: &str = "Nothing was cut over, and the source goes on as it was.";
+const HALFWAY: &str = "The cut-over is unfinished, and both sides may refuse writes. Run this command again. To go back \
+                       instead, check that the cluster's ROLE is still slave, and send REPLICAOF NO ONE and CONFIG \
+                       REWRITE to the source.";
+const SENTINELS: &str = "The source's Sentinels remember the cluster as a replica. Once it no longer follows, run \
+                         SENTINEL RESET on each of them.";
+
+/// What this run has done and seen so far.
+#[derive(Default)]
+pub struct Attempt {
+    /// The cluster followed nothing before this run sent it REPLICAOF.
+    pub has_started_following: bool,
+    /// Sentinels watch the source.
+    pub is_watched: bool,
+}
+
+impl Attempt {
+    /// Undoes a copy that has failed, and returns the message for the operator.
+    pub fn fail(&self, error: &MigrateError, sides: &mut Sides, node: &HostPort) -> String {
+        if let MigrateError::Halfway(_) = error {
+            return format!("{error}\n{HALFWAY}");
+        } else if matches!(error, MigrateError::Retired | MigrateError::OtherSource(_) | MigrateError::NotEmpty) {
+            return error.to_string();
+        }
+        // Asking a cluster that is down would take another minute.
+        let is_down = matches!(error, MigrateError::Transfer(TransferError::Unavailable(_)));
+        let status = if is_down { None } else { sides.status().ok() };
+        let cluster = match status.map(|status| status.following) {
+            Some(None) => return format!("{error}\n{NOT_CUT_OVER}"),
+            Some(Some(following)) if self.should_undo(error, &following) && stop_following(sides) => format!(
+                "The cluster no longer follows, and is empty again. Remove the cause and run this command again, or stop \
+                 the source's writers and run `kvorum import`, whose --skip-unsupported leaves out the keys that Kvorum \
+                 cannot store.{}",
+                self.sentinel_advice()
+            ),
+            Some(Some(_)) if matches!(error, MigrateError::Differs { .. } | MigrateError::Counts { .. }) => format!(
+                "To copy it anew, send REPLICAOF NO ONE, FLUSHALL and FUNCTION FLUSH to Kvorum at {node}, and run this \
+                 command again."
+            ),
+            Some(Some(_)) => format!(
+                "The cluster still follows, and refuses writes. Remove the cause and run this command again.\n{}",
+                self.way_back(node)
+            ),
+            None => format!("The cluster may still follow. Run this command again.\n{}", self.way_back(node)),
+        };
+        format!("{error}\n{NOT_CUT_OVER}\n{cluster}")
+    }
+
+    /// How to abandon the migration while the cluster follows.
+    pub fn way_back(&self, node: &HostPort) -> String {
+        format!(
+            "To give up, or before `kvorum import`, send REPLICAOF NO ONE, FLUSHALL and FUNCTION FLUSH to Kvorum at \
+             {node}.{}",
+            self.sentinel_advice()
+        )
+    }
+
+    fn should_undo(&self, error: &MigrateError, following: &FollowStatus) -> bool {
+        let is_stuck = matches!(error, MigrateError::Link(_)) || following.link.state == LinkState::Connecting;
+        self.has_started_following && following.replication_id.is_empty() && is_stuck
+    }
+
+    fn sentinel_advice(&self) -> String {
+        if self.is_watched { format!("\n{SENTINELS}") } else { String::new() }
+    }
+}
+
+/// REPLICAOF NO ONE also deletes the part of a snapshot that has been loaded.
+fn stop_following(sides: &mut Sides) -> bool {
+    sides.ask_cluster("REPLICAOF", &["NO", "ONE"]).is_ok()
+}
