@@ -38,7 +38,7 @@ impl RedisFiles {
     }
 
     /// The file that a new lone node has to load. § A dump beside an append-only file may lack hours of writes, and an
-    /// append-only file that was switched off may lack years. Only `appendonly` tells which it is, so it is not guessed.
+    /// append-only file that was switched off may lack years. Only `appendonly` tells which is the case.
     pub fn into_newest(self) -> Result<Option<PathBuf>, String> {
         let Some(append_only) = self.append_only else { return Ok(self.dump) };
         let path = append_only.display();
