@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::growing::AT_EASE;
 use super::harness::{Cluster, Connection, Node, Reply, encode, eventually};
 use super::moves::{place, start_move};
+use super::proxy::start_proxy;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -247,4 +249,59 @@ fn a_consumer_that_claims_is_woken_by_a_release_and_by_the_passing_of_time() {
     say(node, "XDEL s 1");
     assert_eq!(say(node, "XREADGROUP GROUP g last BLOCK 100 CLAIM 10 STREAMS s >"), "(nil)");
     assert_eq!(say(node, "XPENDING s g"), "1 1-0 1-0 late 1");
+}
+
+/// Each node has one worker, which sees its clients' requests and closes in the order in which they happened.
+#[test]
+fn a_client_that_has_gone_takes_nothing_from_the_next_push() {
+    let cluster =
+        Cluster::start(3, &[&AT_EASE[..], &["--cluster-enabled", "no", "--groups", "1", "--threads", "1"]].concat());
+    let proxy = start_proxy(&cluster, &["--threads", "1"]);
+    let cases = [
+        ("BLPOP K 0", "RPUSH K a", "LLEN K"),
+        ("BLMOVE K K:to LEFT LEFT 0", "RPUSH K a", "LLEN K"),
+        ("BLMPOP 0 1 K LEFT", "RPUSH K a", "LLEN K"),
+        ("BZPOPMIN K 0", "ZADD K 1 a", "ZCARD K"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS K >", "XADD K 1-1 f v", "XREADGROUP GROUP g c STREAMS K >"),
+    ];
+    // While any key is awaited, the leader puts first attempts at the end of their entry.
+    let _bystander = block_all(&proxy, ["BLPOP other 0"]);
+    let mut lost = Vec::new();
+    for node in cluster.nodes.iter().chain([&proxy]) {
+        let mut pusher = node.connect();
+        for (round, (wait, push, look)) in cases.iter().cycle().take(20).enumerate() {
+            let key = format!("{{q}}{}-{round}", node.port);
+            let line = |line: &str| {
+                line.split(' ')
+                    .map(|word| word.strip_prefix('K').map_or(word.to_owned(), |rest| format!("{key}{rest}")))
+                    .collect::<Vec<_>>()
+            };
+            if wait.starts_with('X') {
+                assert_eq!(pusher.call(&line("XGROUP CREATE K g $ MKSTREAM")).unwrap().text(), "OK");
+            }
+            let mut waiter = node.connect();
+            waiter.call(&["PING"]).unwrap();
+            waiter.send(&line(wait)).unwrap();
+            // The close falls before, into or behind the first attempt.
+            for _ in 0..round / cases.len() * 2 {
+                pusher.call(&["PING"]).unwrap();
+            }
+            drop(waiter);
+            pusher.call(&["PING"]).unwrap();
+            assert!(!matches!(pusher.call(&line(push)).unwrap(), Reply::Error(_)));
+            if matches!(pusher.call(&line(look)).unwrap().text().as_str(), "0" | "(nil)") {
+                lost.push((key, wait));
+            }
+        }
+    }
+    assert!(lost.is_empty(), "{lost:?}");
+
+    // A client that has closed only its sending side still gets what is there.
+    for node in cluster.nodes.iter().chain([&proxy]) {
+        assert_eq!(say(node, "RPUSH full a"), "1");
+        let mut waiter = node.connect();
+        waiter.send(&words("BLPOP full 0")).unwrap();
+        waiter.close_sending();
+        assert_eq!(answer(&mut waiter), "full a");
+    }
 }

@@ -38,14 +38,18 @@ impl Group {
 
     /// Makes the first attempt, and returns when it has an outcome or has registered the waiter.
     pub async fn begin_waiting(&self, request: BlockingRequest) -> Result<Waiting<'_>, WireError> {
-        self.begin_waiting_for(request, None).await
+        self.begin_waiting_for(request, None, std::future::pending()).await
     }
 
     /// Like [`Self::begin_waiting`], for a command that may have been forwarded with a ticket.
+    ///
+    /// § If `gone` ends before the first attempt does, that attempt is the last one. The next entry may follow at once,
+    /// and must not serve a client that has gone.
     pub(crate) async fn begin_waiting_for(
         &self,
         request: BlockingRequest,
         ticket: Option<CallTicket>,
+        gone: impl Future<Output = ()>,
     ) -> Result<Waiting<'_>, WireError> {
         let (id, registered) = self.state.waiters.add(request.clone(), ticket);
         let mut waiting = Waiting { group: self, id, outcome: None, timeout_ms: None, first_outcome: None };
@@ -53,7 +57,11 @@ impl Group {
         chunk.mark(ticket, Bytes::new);
         let since = Instant::now();
         waiting.outcome = self.liveness.in_time(since, self.queue.enqueue(chunk)).await.flatten();
-        let outage = self.liveness.in_time(since, std::future::pending::<()>());
+        let outage = self.liveness.in_time(since, async {
+            gone.await;
+            self.state.waiters.withdraw(id);
+            std::future::pending::<()>().await;
+        });
         tokio::select! {
             biased;
             Ok(timeout_ms) = registered => waiting.timeout_ms = Some(timeout_ms),

@@ -210,13 +210,19 @@ impl Waiters {
     pub fn add_attempts(&self, submissions: &mut Vec<Submission>, keyspace: &Keyspace, time: Time, level: u16) {
         let mut registry = self.registry.lock();
         registry.ring_alarms(time.clock);
-        let keys = std::mem::take(&mut registry.marked).into_iter().map(|key| (key, Vec::new())).collect();
-        let newcomers: Vec<_> = submissions.extract_if(.., |submission| submission.chunk.waiter.is_some()).collect();
+        let mut keys = std::mem::take(&mut registry.marked).into_iter().map(|key| (key, Vec::new())).collect();
+        let goes_last = |submission: &mut Submission| {
+            let goes_last = submission.chunk.waiter.is_some_and(|id| !registry.keeps_its_place(id, &keys));
+            if !goes_last {
+                registry.expect(&submission.chunk, &mut keys);
+            }
+            goes_last
+        };
+        let newcomers: Vec<_> = submissions.extract_if(.., goes_last).collect();
         let bytes: usize = submissions.iter().chain(&newcomers).map(|submission| submission.chunk.bytes()).sum();
         let bytes = bytes.saturating_sub(OTHER_BYTES_MAX);
         let mut round =
             Round { stock: Stock { keyspace, stamp: time.stamp }, level, keys, attempts: Vec::new(), bytes };
-        submissions.iter().for_each(|submission| registry.expect(&submission.chunk, &mut round.keys));
         while let Some((key, expected)) = round.keys.pop_first() {
             let Some(queues) = registry.queues_of(&key) else { continue };
             let mut due = queues.due(&key, &expected, round.stock, ATTEMPTS_MAX);
@@ -263,6 +269,13 @@ impl Registry {
 
     fn queues_of(&mut self, key: &[u8]) -> Option<&mut KeyQueues> {
         self.queues.get_mut(&KeySlot::of_key(key))?.get_mut(key)
+    }
+
+    /// § The first attempt of a client that has gone is not moved behind later pushes, whose elements it would take and
+    /// lose. It does make way for earlier waiters, if one of the `due` keys is its own.
+    fn keeps_its_place(&self, id: WaiterId, due: &BTreeMap<Bytes, Vec<Feed>>) -> bool {
+        let waiter = self.waiters.get(&id).filter(|waiter| waiter.is_leaving);
+        waiter.is_some_and(|waiter| !waiter.request.args.args().iter().any(|word| due.contains_key(word)))
     }
 
     fn leave_if_idle(&mut self, id: WaiterId) {

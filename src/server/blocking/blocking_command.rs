@@ -3,11 +3,11 @@
 //! Such a command stands alone between two request batches. It waits among its group's waiters (`waiter.rs`), and is
 //! routed again when the leadership or the slot moves. Its timeout is kept here, on the client's node.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use crate::command::{AclError, Row, Target, WireError};
@@ -43,23 +43,35 @@ enum Interruption {
 
 impl BlockingCommand<'_, '_> {
     /// Returns the reply, or `None` if the connection must be closed. Earlier replies are sent meanwhile.
-    pub async fn run(&mut self, target: Target, args: &Args<'_>) -> io::Result<Option<BytesMut>> {
+    pub async fn run(&mut self, target: Target, args: &Args<'_>) -> Option<BytesMut> {
         let (shared, database, protocol) = (self.shared, self.session.database, self.session.protocol);
         let mut request = BlockingRequest { target, args: OwnedArgs::copy(args), database, protocol };
         // Set by the first attempt that finds nothing. The inner `None` means no limit.
         let mut timeout_at: Option<Option<Instant>> = None;
-        let mut retry = Retry::new(shared);
+        let (mut retry, mut has_tried) = (Retry::new(shared), false);
         let error = loop {
             let detour = self.session.detour(target.row, target.key_slot, shared);
-            let leader = retry.next_leader(target.key_slot, detour, args.span()).await;
+            // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
+            let leader = tokio::select! {
+                biased;
+                leader = retry.next_leader(target.key_slot, detour, args.span()) => leader,
+                () = self.output.closed() => return None,
+            };
+            if std::mem::replace(&mut has_tried, true) && self.output.closed().now_or_never().is_some() {
+                return None;
+            }
             if let Err(error) = self.check_permission(target.row, args) {
                 self.session.note_refusal(&error, shared);
                 self.is_denied = true;
                 break error.into();
             }
             let begun = match &leader {
-                Ok(Leader::Local(group)) => Waiter::begin_here(group, &mut request, shared, self.session).await,
-                Ok(Leader::Remote(node)) => Waiter::begin_at(*node, &mut request, shared, self.session).await,
+                Ok(Leader::Local(group)) => {
+                    Waiter::begin_here(group, &mut request, shared, self.session, self.output.closed()).await
+                }
+                Ok(Leader::Remote(node)) => {
+                    Waiter::begin_at(*node, &mut request, shared, self.session, self.output).await
+                }
                 Err(error) => {
                     self.session.note_redirect();
                     break error.clone();
@@ -70,7 +82,7 @@ impl BlockingCommand<'_, '_> {
                 Ok(mut waiter) => {
                     let timeout = Some(Duration::from_millis(waiter.timeout_ms)).filter(|timeout| !timeout.is_zero());
                     let timeout_at = *timeout_at.get_or_insert_with(|| Instant::now().checked_add(timeout?));
-                    let (ending, interruption) = self.wait(&mut waiter, timeout_at, target.row, args).await?;
+                    let (ending, interruption) = self.wait(&mut waiter, timeout_at, target.row, args).await;
                     retry.note_progress();
                     (waiter.finish(ending, shared, self.session).await, interruption)
                 }
@@ -78,14 +90,14 @@ impl BlockingCommand<'_, '_> {
             match (attempt, interruption) {
                 (Attempt::Done(Waited::Served(reply)), _)
                 | (Attempt::Done(Waited::InVain(reply)), Some(Interruption::TimedOut)) => {
-                    return Ok(Some(reply));
+                    return Some(reply);
                 }
                 (Attempt::Unknown, _) => {
                     shared.stats.node.unknown_outcomes.increment(1);
-                    return Ok(None);
+                    return None;
                 }
                 // From here on nothing was taken.
-                (_, Some(Interruption::Closed)) => return Ok(None),
+                (_, Some(Interruption::Closed)) => return None,
                 (_, Some(Interruption::Refused)) => break WireError::Unblocked,
                 (_, Some(Interruption::TimedOut)) => timeout_at = Some(Some(Instant::now())),
                 (_, Some(Interruption::Rerouted) | None) => (),
@@ -93,7 +105,7 @@ impl BlockingCommand<'_, '_> {
         };
         let mut reply = Reply::new(protocol);
         error.reply(&mut reply);
-        Ok(Some(reply.take()))
+        Some(reply.take())
     }
 
     fn check_permission(&mut self, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
@@ -108,11 +120,13 @@ impl BlockingCommand<'_, '_> {
         timeout_at: Option<Instant>,
         row: &Row,
         args: &Args<'_>,
-    ) -> io::Result<(Ending, Option<Interruption>)> {
+    ) -> (Ending, Option<Interruption>) {
         let client = self.session.client.clone();
         let (blocked, mut changes) = (client.block(), self.shared.replication.changes());
         let interruption = loop {
-            self.output.send()?;
+            if self.output.send().is_err() {
+                break Interruption::Closed;
+            }
             match blocked.unblocked() {
                 _ if client.signal() >= Signal::Drain => break Interruption::Closed,
                 Some(Unblocked::TimedOut) => break Interruption::TimedOut,
@@ -128,13 +142,16 @@ impl BlockingCommand<'_, '_> {
             let check = Instant::now() + QUORUM_CHECK_INTERVAL;
             tokio::select! {
                 biased;
-                ending = waiter.ending(self.shared) => return Ok((ending, None)),
+                ending = waiter.ending(self.shared) => return (ending, None),
                 () = self.output.send_until_closed(&client) => break Interruption::Closed,
                 () = client.interrupted() => (),
                 Ok(()) = changes.changed() => (),
                 () = tokio::time::sleep_until(timeout_at.map_or(check, |timeout_at| timeout_at.min(check))) => (),
             }
         };
-        Ok((waiter.withdraw(self.shared).await, Some(interruption)))
+        if interruption == Interruption::Closed {
+            waiter.note_gone(self.shared);
+        }
+        (waiter.withdraw(self.shared).await, Some(interruption))
     }
 }

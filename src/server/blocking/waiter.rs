@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use crate::cluster::NodeId;
+use crate::cluster::{GroupId, NodeId};
 use crate::command::WireError;
 use crate::protocol::{OwnedArgs, Reply, Requests};
 use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
 use crate::server::batch::compute_reply;
-use crate::server::client::Session;
+use crate::server::client::{Output, Session};
 use crate::server::leader::{
     Attempt, Call, CallWriter, Exchange, Purpose, Received, Response, Subject, read_commands, refusal_at,
 };
-use crate::server::state::Shared;
+use crate::server::state::{Departure, Shared};
 use crate::slot::KeySlot;
 
 /// A command whose first attempt has found nothing.
@@ -29,7 +29,17 @@ pub struct Waiter<'g> {
 #[derive(Debug)]
 enum WaiterPlace<'g> {
     Here { group: &'g Arc<Group>, leadership: Option<(u64, u64)>, waiting: Waiting<'g> },
-    Remote(Box<Exchange>),
+    Remote(Box<Exchange>, Claim),
+}
+
+/// A forwarded command's claim on elements at a leader.
+#[derive(Debug)]
+struct Claim {
+    /// `None` for a command that only reads.
+    group: Option<GroupId>,
+    leader: NodeId,
+    /// Set from when the client has gone until the command ends.
+    departure: Option<Departure>,
 }
 
 /// How a wait has ended, before [`Waiter::finish`] has looked at it.
@@ -48,12 +58,13 @@ pub enum Waited {
 
 impl<'g> Waiter<'g> {
     /// Makes the first attempt on this node. If the command has to wait, `request` is updated to the form in which it
-    /// would be retried on another leader.
+    /// would be retried on another leader. `gone` ends when the client no longer waits.
     pub async fn begin_here(
         group: &'g Arc<Group>,
         request: &mut BlockingRequest,
         shared: &Shared,
         session: &mut Session,
+        gone: impl Future<Output = ()>,
     ) -> Result<Self, Attempt<Waited>> {
         let (target, leadership) = (request.target, group.leadership());
         let refused = |error: WireError| {
@@ -63,7 +74,7 @@ impl<'g> Waiter<'g> {
         };
         refusal_at(group, target, &request.args.args(), shared).map_or(Ok(()), Err).map_err(refused)?;
         shared.replication.slot_requests().note(target.key_slot.slot(), 1);
-        let mut waiting = group.begin_waiting_for(request.clone(), session.ticket).await.map_err(refused)?;
+        let mut waiting = group.begin_waiting_for(request.clone(), session.ticket, gone).await.map_err(refused)?;
         let Some(timeout_ms) = waiting.timeout_ms else {
             return Err(attempt_of_outcome(waiting.outcome().await, group, shared, session).await);
         };
@@ -78,21 +89,38 @@ impl<'g> Waiter<'g> {
         request: &mut BlockingRequest,
         shared: &Shared,
         session: &mut Session,
+        output: &mut Output<'_>,
     ) -> Result<Self, Attempt<Waited>> {
         let (target, command) = (request.target, CallWriter::of([request.args.args()].into_iter()));
         let group = shared.replication.topology().group_of(target.key_slot.slot());
-        let purpose = if target.code().is_some() { Purpose::Write(group) } else { Purpose::Read };
-        let exchange = Exchange::begin(node, purpose, shared, session).await;
+        let mut claim = Claim { group: target.code().map(|_| group), leader: node, departure: None };
+        if claim.group.is_some() && shared.departures.is_in_use() {
+            // A client that has gone does not wait, or many such clients would take one commit each.
+            tokio::select! {
+                biased;
+                () = shared.departures.wait(group, node) => (),
+                () = output.closed() => (),
+            }
+        }
+        let exchange =
+            Exchange::begin_at_once(node, claim.group.map_or(Purpose::Read, Purpose::Write), shared, session);
+        let exchange = noting_close(exchange, output, || claim.note_gone(shared)).await;
         let mut exchange =
             exchange.and_then(|exchange| exchange.send(Call::Block, command, session)).ok_or(Attempt::NotDone)?;
         shared.stats.node.forwarded_requests.increment(1);
-        match exchange.receive([Subject::KeySlot(target.key_slot)].into_iter(), shared).await {
+        let sender = exchange.sender().clone();
+        let withdraw = || {
+            claim.note_gone(shared);
+            sender.send(Call::Withdraw.alone());
+        };
+        let received = exchange.receive([Subject::KeySlot(target.key_slot)].into_iter(), shared);
+        match noting_close(received, output, withdraw).await {
             Some((data, Response::Waiting { timeout_ms })) => {
                 // § XREAD's `$` now names an id, so that no entry is missed if the command has to move.
                 let mut commands = Requests::default();
                 read_commands(&data, &mut commands).filter(|()| commands.len() == 1).ok_or(Attempt::Unknown)?;
                 request.args = OwnedArgs::copy(&commands.get(0, &data));
-                let place = WaiterPlace::Remote(Box::new(exchange));
+                let place = WaiterPlace::Remote(Box::new(exchange), claim);
                 Ok(Self { timeout_ms, place, key_slot: target.key_slot, is_joint: target.is_joint })
             }
             received => Err(attempt_of_response(exchange.end(received, session))),
@@ -108,7 +136,7 @@ impl<'g> Waiter<'g> {
                     && shared.replication.is_led(group.id())
                     && (!self.is_joint || shared.has_single_group())
             }
-            WaiterPlace::Remote(exchange) => !exchange.is_superseded(Subject::KeySlot(self.key_slot), shared),
+            WaiterPlace::Remote(exchange, _) => !exchange.is_superseded(Subject::KeySlot(self.key_slot), shared),
         }
     }
 
@@ -116,9 +144,17 @@ impl<'g> Waiter<'g> {
     pub async fn ending(&mut self, shared: &Shared) -> Ending {
         match &mut self.place {
             WaiterPlace::Here { waiting, .. } => Ending::Here(waiting.outcome().await),
-            WaiterPlace::Remote(exchange) => {
+            WaiterPlace::Remote(exchange, _) => {
                 Ending::Remote(exchange.receive([Subject::KeySlot(self.key_slot)].into_iter(), shared).await)
             }
+        }
+    }
+
+    /// § Call this before withdrawing the command of a client that has gone, so that later writes wait for its end.
+    pub fn note_gone(&mut self, shared: &Shared) {
+        match &mut self.place {
+            WaiterPlace::Here { .. } => (),
+            WaiterPlace::Remote(_, claim) => claim.note_gone(shared),
         }
     }
 
@@ -126,7 +162,7 @@ impl<'g> Waiter<'g> {
     pub async fn withdraw(&mut self, shared: &Shared) -> Ending {
         match &mut self.place {
             WaiterPlace::Here { waiting, .. } => Ending::Here(waiting.withdraw().await),
-            WaiterPlace::Remote(exchange) => {
+            WaiterPlace::Remote(exchange, _) => {
                 exchange.withdraw();
                 self.ending(shared).await
             }
@@ -138,14 +174,34 @@ impl<'g> Waiter<'g> {
             (WaiterPlace::Here { group, .. }, Ending::Here(outcome)) => {
                 attempt_of_outcome(outcome, group, shared, session).await
             }
-            (WaiterPlace::Remote(exchange), Ending::Remote(received)) => {
+            (WaiterPlace::Remote(exchange, _), Ending::Remote(received)) => {
                 attempt_of_response(exchange.end(received, session))
             }
-            (WaiterPlace::Here { .. }, Ending::Remote(_)) | (WaiterPlace::Remote(_), Ending::Here(_)) => {
+            (WaiterPlace::Here { .. }, Ending::Remote(_)) | (WaiterPlace::Remote(..), Ending::Here(_)) => {
                 unreachable!("an ending comes from its waiter")
             }
         }
     }
+}
+
+impl Claim {
+    fn note_gone(&mut self, shared: &Shared) {
+        if self.departure.is_none() {
+            self.departure = self.group.map(|group| shared.departures.begin(group, self.leader));
+        }
+    }
+}
+
+/// Calls `closed` if the client closes its side before `work` ends. The work goes on, because a client that has closed
+/// only its sending side still gets what the first attempt finds.
+async fn noting_close<T>(work: impl Future<Output = T>, output: &mut Output<'_>, closed: impl FnOnce()) -> T {
+    let mut work = std::pin::pin!(work);
+    tokio::select! {
+        biased;
+        done = &mut work => return done,
+        () = output.closed() => closed(),
+    }
+    work.await
 }
 
 async fn attempt_of_outcome(

@@ -118,6 +118,15 @@ impl<'a> Output<'a> {
         }
     }
 
+    /// Ends when the client has closed its side, and sends nothing meanwhile. Cancel-safe.
+    pub async fn closed(&mut self) {
+        tokio::select! {
+            biased;
+            () = hung_up(&self.stream) => (),
+            () = self.stream.session_ended() => (),
+        }
+    }
+
     /// Sends earlier replies and pushes while a command waits. Ends when the client has gone. Cancel-safe.
     pub async fn send_until_closed(&mut self, client: &Client) {
         loop {

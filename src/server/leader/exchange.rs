@@ -47,6 +47,17 @@ pub enum Purpose {
 impl Exchange {
     /// `None` if `node` cannot be reached, or has turned out not to lead.
     pub async fn begin(node: NodeId, purpose: Purpose, shared: &Shared, session: &mut Session) -> Option<Self> {
+        if let Purpose::Write(group) = purpose
+            && shared.departures.is_in_use()
+        {
+            // § The write must not feed a blocked client that has gone.
+            Box::pin(shared.departures.wait(group, node)).await;
+        }
+        Self::begin_at_once(node, purpose, shared, session).await
+    }
+
+    /// Like [`Self::begin`], for a caller that has waited for the departures itself.
+    pub async fn begin_at_once(node: NodeId, purpose: Purpose, shared: &Shared, session: &mut Session) -> Option<Self> {
         session.last_forwarded = None;
         let mut exchange = Self { line: Line::take(node, shared, session)?, purpose, issued: None, is_lost: false };
         if let Purpose::Write(group) = purpose {

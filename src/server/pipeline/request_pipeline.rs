@@ -98,7 +98,7 @@ impl Pipeline<'_, '_> {
                         Flow::Continue => (next, deadline) = (next + 1, Deadline::default()),
                     },
                     Stop::Blocking(target) => {
-                        if self.run_blocking(next, target).await? == Flow::Close {
+                        if self.run_blocking(next, target).await == Flow::Close {
                             return Ok(Flow::Close);
                         }
                         (next, deadline) = (next + 1, Deadline::default());
@@ -432,7 +432,7 @@ impl Pipeline<'_, '_> {
     }
 
     /// As in Redis, the time spent waiting does not count as the command's.
-    async fn run_blocking(&mut self, request: usize, target: Target) -> io::Result<Flow> {
+    async fn run_blocking(&mut self, request: usize, target: Target) -> Flow {
         let args = self.requests.get(request, self.bytes);
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
         self.show_to_monitors(request);
@@ -440,7 +440,7 @@ impl Pipeline<'_, '_> {
         let mut command =
             BlockingCommand { shared: self.shared, session: self.session, output: self.output, is_denied: false };
         // Boxed, because its state would make every connection's task larger.
-        let Some(reply) = Box::pin(command.run(target, &args)).await? else { return Ok(Flow::Close) };
+        let Some(reply) = Box::pin(command.run(target, &args)).await else { return Flow::Close };
         if command.is_denied {
             self.shared.stats.count_error(&reply);
             self.shared.stats.count(target.row, Verdict::Rejected, Duration::ZERO);
@@ -459,7 +459,7 @@ impl Pipeline<'_, '_> {
         let mark = self.output.reply.len();
         self.output.append_long(&reply).await;
         self.mute(mark);
-        Ok(Flow::Continue)
+        Flow::Continue
     }
 
     /// Runs a command that may wait, and returns where its reply begins. WAIT may wait for ever, so it lets pushes pass

@@ -269,7 +269,13 @@ impl RemoteSession<'_> {
         let Route::Local(group) = route_after_long_work(target.key_slot, shared).await else { return not_done() };
         let mut request =
             BlockingRequest { target, args: OwnedArgs::copy(args), database: *database, protocol: *protocol };
-        let attempt = match Waiter::begin_here(&group, &mut request, shared, &mut self.session).await {
+        let mut is_unwatched = false;
+        let gone = withdrawn(&mut self.channel, || is_unwatched = true);
+        let begun = Waiter::begin_here(&group, &mut request, shared, &mut self.session, gone).await;
+        if is_unwatched {
+            self.session.watched = None;
+        }
+        let attempt = match begun {
             Ok(waiter) => {
                 let command = CallWriter::of([request.args.args()].into_iter());
                 self.respond((command.into_data(), Response::Waiting { timeout_ms: waiter.timeout_ms }));
@@ -304,15 +310,19 @@ impl RemoteSession<'_> {
             tokio::select! {
                 biased;
                 ending = waiter.ending(shared) => break ending,
-                message = self.channel.receive() => match message.and_then(unseal::<CallHead>) {
-                    Some((_, CallHead { call: Call::Unwatch, .. })) => self.session.watched = None,
-                    Some(_) | None => break waiter.withdraw(shared).await,
-                },
+                () = withdrawn(&mut self.channel, || self.session.watched = None) => break waiter.withdraw(shared).await,
                 Ok(()) = changes.changed() => (),
                 () = tokio::time::sleep(QUORUM_CHECK_INTERVAL) => (),
             }
         };
         waiter.finish(ending, shared, &mut self.session).await
+    }
+}
+
+/// Ends when the origin withdraws its blocking command, or has gone. Cancel-safe.
+async fn withdrawn(channel: &mut Channel, mut unwatch: impl FnMut()) {
+    while let Some((_, CallHead { call: Call::Unwatch, .. })) = channel.receive().await.and_then(unseal) {
+        unwatch();
     }
 }
 

@@ -10,10 +10,12 @@
 //! `client_ids` numbers the clients, and `script_flushes` remembers the latest SCRIPT FLUSH of any node.
 //! `saves` knows of the backups under way. `users` holds the ACL users that are in force.
 //! `tickets` numbers the writes that this node forwards, and `seen_messages` drops second copies of their messages.
+//! `departures` keeps those writes behind the withdrawals of blocked clients that have gone.
 
 mod budget;
 mod client_ids;
 mod clients;
+mod departures;
 mod feeds;
 mod functions;
 mod large_requests;
@@ -39,6 +41,7 @@ mod watched_keys;
 
 pub(crate) use budget::{ADMITTED_BYTES_MIN, Account, Activity, Buffer, Eviction};
 pub use clients::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
+pub(crate) use departures::Departure;
 pub use feeds::{
     FeedHeader, FeedItem, FeedMark, FeedProgress, FeedRecord, Interests, Probe, RECORD_BYTES, RecordKind, Relay,
 };

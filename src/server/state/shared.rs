@@ -19,6 +19,7 @@ use crate::script::{Program, Scripts};
 use crate::server::state::budget::Budget;
 use crate::server::state::client_ids::{self, ClientIds};
 use crate::server::state::clients::Clients;
+use crate::server::state::departures::Departures;
 use crate::server::state::feeds::{Relay, RemoteListeners};
 use crate::server::state::functions::Functions;
 use crate::server::state::large_requests::LargeRequests;
@@ -75,6 +76,7 @@ pub struct Shared {
     pub pause: Pause,
     pub parking: Parking,
     pub(crate) tickets: Arc<Tickets>,
+    pub(crate) departures: Arc<Departures>,
     pub(crate) seen_messages: SeenMessages,
     pub saves: Saves,
     pub scan_marks: ScanMarks,
@@ -156,6 +158,7 @@ impl Shared {
             latency: Latency::default(),
             pause: Pause::default(),
             tickets: Arc::default(),
+            departures: Arc::default(),
             seen_messages: SeenMessages::default(),
             saves: Saves::default(),
             scan_marks: ScanMarks::default(),
