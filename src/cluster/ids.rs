@@ -61,7 +61,8 @@ impl NodeId {
     /// `None` unless `text` is 40 hex digits.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut bytes = [0; 20];
-        (text.len() == 40).then_some(())?;
+        // `from_str_radix` alone would take a sign.
+        (text.len() == 40 && text.iter().all(u8::is_ascii_hexdigit)).then_some(())?;
         for (byte, pair) in bytes.iter_mut().zip(text.chunks(2)) {
             *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
         }
@@ -119,5 +120,18 @@ impl fmt::Display for ReplicaId {
 impl fmt::Display for MoveId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_id_is_forty_hex_digits_and_nothing_else() {
+        assert_eq!(NodeId::parse("0f".repeat(20).as_bytes()), Some(NodeId([15; 20])));
+        for text in ["+f".repeat(20), "-0".repeat(20), " f".repeat(20), "é".repeat(20), "0f".repeat(19)] {
+            assert_eq!(NodeId::parse(text.as_bytes()), None, "{text}");
+        }
     }
 }

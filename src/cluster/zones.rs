@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, NodeId, Topology};
+use crate::config::trim_zone;
 
 /// The feature level that introduced zones.
 pub(crate) const ZONE_LEVEL: u16 = 3;
@@ -19,7 +20,13 @@ pub(crate) const ZONE_LEVEL: u16 = 3;
 pub(crate) struct Zones(BTreeMap<NodeId, String>);
 
 impl Zones {
+    /// Trimmed, because nodes of release 0.3 log their names untrimmed.
     pub fn of(&self, node: NodeId) -> Option<&str> {
+        self.as_logged(node).map(trim_zone).filter(|zone| !zone.is_empty())
+    }
+
+    /// § Applying an entry uses the untrimmed name, so that all releases end with the same topology.
+    fn as_logged(&self, node: NodeId) -> Option<&str> {
         self.0.get(&node).map(String::as_str)
     }
 
@@ -74,7 +81,7 @@ impl Topology {
 
     pub(super) fn set_zone(&mut self, node: NodeId, zone: &str) -> Result<MetaOutcome, MetaError> {
         self.node(node).ok_or(MetaError::UnknownNode(node))?;
-        if self.zones.of(node).unwrap_or_default() == zone {
+        if self.zones.as_logged(node).unwrap_or_default() == zone {
             return Ok(MetaOutcome::Unchanged);
         }
         self.zones.set(node, zone);
@@ -82,9 +89,30 @@ impl Topology {
     }
 
     pub(super) fn zone_text(&self, node: NodeId) -> String {
-        match self.zones.of(node) {
+        match self.zones.as_logged(node) {
             Some(zone) => format!("{} is in zone {zone}", self.name_of(node)),
             None => format!("{} no longer names a zone", self.name_of(node)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{MetaOp, fixture_node, fixture_topology};
+
+    #[test]
+    fn names_that_were_logged_untrimmed_are_kept_and_count_as_one_zone() {
+        let (mut topology, nodes) = (fixture_topology(3, 1, 3), [1, 2, 3].map(fixture_node));
+        for (node, zone) in [(0, " "), (1, "b"), (2, "b"), (2, "b ")] {
+            let op = MetaOp::SetZone { node: nodes[node], zone: zone.to_owned() };
+            assert_eq!(topology.apply(&op), Ok(MetaOutcome::Changed));
+            assert_eq!(topology.apply(&op), Ok(MetaOutcome::Unchanged));
+        }
+        let mut stored = fixture_topology(3, 1, 3);
+        stored.decode_trailer(&topology.encode_trailer()).unwrap();
+        assert_eq!(stored.zones().as_logged(nodes[2]), Some("b "));
+        assert_eq!(nodes.map(|node| stored.zones().of(node)), [None, Some("b"), Some("b")]);
+        assert!(stored.zones().depend_on_one(&nodes));
     }
 }

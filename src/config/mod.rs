@@ -44,3 +44,4 @@ pub use units::{
     Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
     Storage, Supervised, YesNo,
 };
+pub(crate) use zone::trim_zone;

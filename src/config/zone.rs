@@ -7,5 +7,25 @@ pub(super) fn parse_zone(text: &str) -> Result<String, String> {
     if text.len() > ZONE_BYTES_MAX || text.contains(char::is_control) {
         return Err(format!("a zone's name has at most {ZONE_BYTES_MAX} bytes and no control characters"));
     }
-    Ok(text.to_owned())
+    Ok(trim_zone(text).to_owned())
+}
+
+/// § Removes white space and invisible marks from both ends of a name. Names that look alike must be one zone, or a
+/// group would seem to be spread while its majority is in one place.
+pub(crate) fn trim_zone(name: &str) -> &str {
+    let is_invisible = |c| matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
+    name.trim_matches(|c: char| c.is_whitespace() || is_invisible(c))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_cannot_be_seen_at_the_ends_of_a_name_is_dropped() {
+        for text in ["rack b", "rack b ", " rack b", "rack b\u{a0}", "\u{feff}rack b\u{200b} "] {
+            assert_eq!(parse_zone(text).as_deref(), Ok("rack b"));
+        }
+        assert_eq!(parse_zone(" ").as_deref(), Ok(""));
+    }
 }
