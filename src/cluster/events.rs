@@ -216,12 +216,20 @@ impl Topology {
             MetaOp::ResetGroup { group, .. } => self.reset_text(*group)?,
             MetaOp::GiveUpGroups { groups, .. } => (format!("{} given up", named(groups)), ON_REQUEST),
             MetaOp::WriteOff { node } => self.drained(*node, None, true),
+            MetaOp::Order { order, .. } => return self.event_of_order(before, *order, at),
             MetaOp::Configure(change) => {
                 let (what, why) = self.configured(before, change)?;
                 return Some(Event { at, epoch: self.epoch, what: bounded(&what), why: bounded(&why) });
             }
         };
         Some(Event { at, epoch: self.epoch, what, why: bounded(why) })
+    }
+
+    /// `None` if the order has found its effect in place.
+    fn event_of_order(&self, before: &Self, order: super::Order, at: Timestamp) -> Option<Event> {
+        let op = order.bare_op();
+        let outcome = before.clone().apply(&op).ok().filter(|outcome| *outcome != MetaOutcome::Unchanged)?;
+        self.event_of(before, &op, &outcome, at)
     }
 
     fn mode_text(&self, node: NodeId, is_plain: bool) -> String {

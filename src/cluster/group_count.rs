@@ -30,10 +30,23 @@ pub enum GroupCount {
 pub(super) struct GroupPolicy {
     /// The count that `set-groups` has set, which overrides the founding value.
     count: Option<GroupCount>,
-    /// The ids of the latest changes, oldest first.
+    /// The ids of the latest changes of the count, and of other orders (`orders.rs`), oldest first.
     requests: VecDeque<u64>,
     /// Members that last started with `--cluster-enabled no`.
     pub plain_nodes: BTreeSet<NodeId>,
+}
+
+impl GroupPolicy {
+    pub fn remembers(&self, request: u64) -> bool {
+        self.requests.contains(&request)
+    }
+
+    pub fn remember(&mut self, request: u64) {
+        self.requests.push_back(request);
+        if self.requests.len() > REQUESTS_KEPT {
+            self.requests.pop_front();
+        }
+    }
 }
 
 impl GroupCount {
@@ -77,7 +90,7 @@ impl Topology {
 
     /// Whether the [`MetaOp::SetGroups`](super::MetaOp::SetGroups) with this id has been applied.
     pub fn has_set_groups(&self, request: u64) -> bool {
-        self.group_policy.requests.contains(&request)
+        self.group_policy.remembers(request)
     }
 
     /// Members that run with `--cluster-enabled no`, or did when they last ran.
@@ -124,12 +137,8 @@ impl Topology {
         if self.has_set_groups(request) {
             return Ok(MetaOutcome::Unchanged);
         }
-        let policy = &mut self.group_policy;
-        policy.count = Some(count.check()?);
-        policy.requests.push_back(request);
-        if policy.requests.len() > REQUESTS_KEPT {
-            policy.requests.pop_front();
-        }
+        self.group_policy.count = Some(count.check()?);
+        self.group_policy.remember(request);
         Ok(self.ask_for_evening())
     }
 

@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Absence, Address, ClusterId, ClusterKey, ConfigChange, DISK_RESET_LEVEL, Epoch, FoundingPlan, GroupCount, GroupId,
-    GroupInfo, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, ReplicaId, SettingsMismatch, Topology, UserChange,
-    WantedSettings, ZONE_LEVEL, events,
+    GroupInfo, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, ReplicaId, SettingsMismatch, Topology,
+    UserChange, WantedSettings, ZONE_LEVEL, events,
 };
 use crate::clock::Timestamp;
 use crate::cluster::config::CONFIG_BYTES_MAX;
 use crate::cluster::last_backup::LAST_BACKUP_LEVEL;
+use crate::cluster::orders::ORDER_LEVEL;
 use crate::cluster::proxies::{PROXY_COUNT_MAX, PROXY_LEVEL};
 use crate::cluster::topology::NODE_COUNT_MAX;
 use crate::planted::{self, Bug};
@@ -223,6 +224,11 @@ pub enum MetaOp {
         groups: BTreeSet<GroupId>,
         dead: BTreeSet<NodeId>,
     },
+    /// An operator's order, which takes effect once however often it is logged. `request` is random.
+    Order {
+        request: u64,
+        order: Order,
+    },
 }
 
 /// What an applied entry did.
@@ -367,6 +373,7 @@ impl MetaOp {
             Self::RecordBackup { .. } => LAST_BACKUP_LEVEL,
             Self::SetZone { .. } => ZONE_LEVEL,
             Self::GiveUpGroups { .. } => DISK_RESET_LEVEL,
+            Self::Order { .. } => ORDER_LEVEL,
         }
     }
 
@@ -465,6 +472,7 @@ impl Topology {
             MetaOp::ForgetProxies { nodes } => self.forget_proxies(nodes),
             MetaOp::RecordBackup { at } => self.record_backup(*at),
             MetaOp::SetZone { node, zone } => self.set_zone(*node, zone)?,
+            MetaOp::Order { request, order } => return self.carry_out(*request, *order),
         };
         if outcome != MetaOutcome::Unchanged {
             self.epoch = Epoch(self.epoch.0 + 1);

@@ -24,6 +24,7 @@ mod meta_tests;
 mod moves;
 #[cfg(test)]
 mod moves_tests;
+mod orders;
 mod plan;
 #[cfg(test)]
 mod plan_tests;
@@ -62,6 +63,7 @@ pub use meta::{MetaError, MetaOp, MetaOutcome, apply_meta};
 #[cfg(test)]
 pub use moves::MOVE_TRIES_MAX;
 pub use moves::{Move, MoveEnd, MoveState};
+pub use orders::Order;
 pub use plan::{Founder, FoundingPlan, Intent, PlanError, PlanSeed, PlanWarning, REPLICA_COUNT_MAX};
 pub(crate) use proxies::{ClientTag, PROXY_LEVEL, ProxyInfo};
 pub use route::{Route, RouteTable};

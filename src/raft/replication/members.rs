@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::{Address, KeyState, MetaOp, NodeId, Probe, Topology, WantedSettings};
+use crate::cluster::{Address, KeyState, MetaOp, NodeId, Order, Probe, Topology, WantedSettings};
 use crate::config::Storage;
 use crate::raft::bootstrap::{ASK_TERMS, FormationConfig, JoinFailure, Newcomer, Terms, check_terms, formation};
 use crate::raft::calls::Caller;
@@ -70,7 +70,7 @@ impl Replication {
         if gone {
             self.check_groups_go_on(node).await?;
         }
-        self.propose_anywhere(&MetaOp::Drain { node, successor, gone }).await
+        self.propose_order(Order::Drain { node, successor, gone }).await
     }
 
     /// `remove-node --force`. With storage in memory, groups that have no quorum without the node are then reset.
@@ -79,7 +79,7 @@ impl Replication {
             return self.drain(node, None, true).await;
         }
         self.check_not_paused()?;
-        self.propose_anywhere(&MetaOp::WriteOff { node }).await
+        self.propose_order(Order::WriteOff { node }).await
     }
 
     fn check_not_paused(&self) -> Result<(), String> {
@@ -145,7 +145,7 @@ impl Replication {
         if topology.draining(node).is_none() {
             return Err(format!("{} is not to leave", topology.name_of(node)));
         }
-        self.propose_anywhere(&MetaOp::Stay { node }).await
+        self.propose_order(Order::Stay { node }).await
     }
 
     /// Checks that the other nodes can take this node's replicas. Otherwise the removal would wait for them silently.

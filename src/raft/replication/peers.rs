@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Address, FIRST_LEVEL, GroupId, MetaError, MetaOp, NodeId, Probe, ReplicaId, Topology};
+use crate::cluster::{Address, FIRST_LEVEL, GroupId, MetaError, MetaOp, NodeId, Order, Probe, ReplicaId, Topology};
 use crate::config::Storage;
 use crate::raft::bootstrap::Newcomer;
 use crate::raft::group::{ProposeError, answer_read_index};
@@ -227,6 +227,11 @@ impl Replication {
                 Err(NotProposed::Later(_)) => tokio::time::sleep(PROPOSE_PAUSE).await,
             }
         }
+    }
+
+    /// Proposes an operator's order, in the form that a retry cannot repeat if the feature level allows it.
+    pub(crate) async fn propose_order(&self, order: Order) -> Result<(), String> {
+        self.propose_anywhere(&order.op_at(self.newest_topology().level(), random::draw_u64())).await
     }
 
     /// Sends `op` to the meta leader, whose answer says whether it was applied.

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::{Address, ClusterView, GroupId, MetaOp, NodeId, Topology};
+use crate::cluster::{Address, ClusterView, GroupId, NodeId, Order, Topology};
 use crate::command::{ClusterChange, WireError, integer_argument};
 use crate::protocol::Args;
 use crate::raft::Replication;
@@ -194,9 +194,9 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
             Ok(parsed) if !groups.is_empty() => rebalance::give_up_groups(&replication, parsed).await,
             Ok(_) | Err(_) => Err("RESET-GROUPS takes the numbers of the groups".to_owned()),
         },
-        (b"PAUSE", []) => replication.propose_anywhere(&MetaOp::PauseRebalance).await,
-        (b"RESUME", []) => replication.propose_anywhere(&MetaOp::ResumeRebalance).await,
-        (b"EVEN", []) => replication.propose_anywhere(&MetaOp::EvenSlots).await,
+        (b"PAUSE", []) => replication.propose_order(Order::PauseRebalance).await,
+        (b"RESUME", []) => replication.propose_order(Order::ResumeRebalance).await,
+        (b"EVEN", []) => replication.propose_order(Order::EvenSlots).await,
         (b"SET-GROUPS", [count]) => match count.parse() {
             Ok(count) => replication.set_groups(count).await,
             Err(error) => Err(error.to_string()),
