@@ -279,6 +279,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.spawn(rebalance::schedule(replication.clone(), config.node_down_after()));
     background.spawn(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
     if replication.topology().storage() == Storage::Disk {
+        background.spawn(replication.clone().watch_ended_groups());
         background.spawn(history::keep_history(shared.clone()));
         background.spawn(raft::watch_space(
             replication.space().clone(),

@@ -139,8 +139,8 @@ enum ClusterCommand {
     /// Give the slots of groups that have lost their quorum for good to new, empty groups.
     ///
     /// This deletes the keys of those groups, also on the surviving nodes. Without --yes it only lists the groups, and
-    /// says how to save their keys first. The meta group must have a quorum, and the missing nodes must be stopped, not
-    /// just cut off.
+    /// says how to save their keys and how to confirm. The meta group must have a quorum, and the missing nodes must be
+    /// stopped, not just cut off: the command refuses while one of them answers it.
     ResetGroups(ResetGroupsFlags),
     /// Restart a cluster that may have lost writes in a power failure.
     ///
@@ -280,9 +280,12 @@ struct SetGroupsFlags {
 struct ResetGroupsFlags {
     #[command(flatten)]
     node: NodeFlags,
-    /// Reset the groups and delete their keys.
+    /// Reset the groups and delete their keys. Needs --groups.
     #[arg(long)]
     yes: bool,
+    /// The groups that were listed without --yes, separated by commas. Nothing is reset unless just these are lost.
+    #[arg(long, value_name = "NUMBERS", value_delimiter = ',', requires = "yes")]
+    groups: Vec<u32>,
 }
 
 #[derive(Debug, Args)]
@@ -417,8 +420,10 @@ fn run_cluster(command: ClusterCommand, access: &Access) -> Result<String, Strin
         ClusterCommand::ResumeRebalance(node) => operate::resume(&members(node)),
         ClusterCommand::MoveSlots(flags) => move_slots(&flags, access),
         ClusterCommand::SetGroups(SetGroupsFlags { node, count }) => operate::set_groups(members(node), count),
-        ClusterCommand::ResetGroups(ResetGroupsFlags { node, yes: false }) => reset_groups::preview(members(node)),
-        ClusterCommand::ResetGroups(ResetGroupsFlags { node, yes: true }) => reset_groups::reset(members(node)),
+        ClusterCommand::ResetGroups(ResetGroupsFlags { node, yes: false, .. }) => reset_groups::preview(members(node)),
+        ClusterCommand::ResetGroups(ResetGroupsFlags { node, yes: true, groups }) => {
+            reset_groups::reset(members(node), &groups)
+        }
         ClusterCommand::AcceptLoss(flags) => accept_loss(&flags),
     }
 }

@@ -48,6 +48,10 @@ impl Members {
         &self.addresses[0]
     }
 
+    pub(super) fn access(&self) -> &Access {
+        &self.access
+    }
+
     /// `CLUSTER KVORUM` with these words, of the node that was named.
     fn ask(&self, words: &[&str]) -> Result<String, ClientError> {
         ask_at(&self.addresses[0], &self.access, words)

@@ -1,17 +1,21 @@
 //! `kvorum cluster reset-groups`. The asked node decides which groups are lost (`rebalance/lost_groups.rs`).
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use crate::admin::operate::{LOOK_INTERVAL, Members};
-use crate::client::say;
-use crate::cluster::{ClusterStatus, GroupId, GroupStatus, NodeState};
+use crate::client::{Access, ClientError, Connection, say};
+use crate::cluster::{ClusterStatus, GroupId, GroupStatus, NodeState, NodeStatus};
+use crate::config::HostPort;
 use crate::rebalance::LostGroups;
 use crate::slot::{Slot, SlotSet};
 
 /// Long enough for an election, or for the meta leader to log that a node is away.
 const VERDICT_WAIT_MAX: Duration = Duration::from_secs(20);
 const RESET_WAIT_MAX: Duration = Duration::from_secs(60);
+const PROBE_WAIT_MAX: Duration = Duration::from_secs(3);
 const NONE_LOST: &str = "No group has lost its quorum, so there is nothing to reset.";
 
 /// Says what [`reset`] would do.
@@ -20,20 +24,34 @@ pub fn preview(mut members: Members) -> Result<String, String> {
     if lost.is_empty() {
         return Ok(format!("{NONE_LOST}\n"));
     }
-    Ok(format!(
+    check_stopped(&status, &lost, members.access())?;
+    Ok(preview_text(&status, &lost))
+}
+
+fn preview_text(status: &ClusterStatus, lost: &[GroupStatus]) -> String {
+    format!(
         "{}\nNothing was changed. A reset deletes all keys of these slots, also on the nodes that are up.\n\
          First save them from those nodes' data directories:\n  kvorum backup FILE --data-dir DIR --slots {}\n\
-         Then make sure that the missing nodes are stopped for good, and run this again with --yes.\n",
-        describe(&status, &lost),
-        ranges(&lost)
-    ))
+         Then make sure that the missing nodes are stopped for good, and run this again with --yes --groups {}\n",
+        describe(status, lost),
+        ranges(lost),
+        lost.iter().map(|group| group.id.to_string()).collect::<Vec<_>>().join(",")
+    )
 }
 
 /// Resets the lost groups, and waits until their slots are served again.
-pub fn reset(mut members: Members) -> Result<String, String> {
+///
+/// § `confirmed` must name just the lost groups. A group that was lost after the preview has not had its keys saved.
+/// Group numbers are never reused, so an old command line cannot confirm a later loss.
+pub fn reset(mut members: Members, confirmed: &[u32]) -> Result<String, String> {
     let (status, lost) = find(&mut members)?;
     if lost.is_empty() {
         return Err(NONE_LOST.to_owned());
+    }
+    check_stopped(&status, &lost, members.access())?;
+    if confirmed.iter().collect::<BTreeSet<_>>() != lost.iter().map(|group| &group.id).collect() {
+        let preview = preview_text(&status, &lost);
+        return Err(format!("--groups must name just the groups that are lost now.\n{}", preview.trim_end()));
     }
     say(&describe(&status, &lost));
     let ids: Vec<String> = lost.iter().map(|group| group.id.to_string()).collect();
@@ -78,6 +96,50 @@ fn find(members: &mut Members) -> Result<(ClusterStatus, Vec<GroupStatus>), Stri
     let status = members.status()?;
     let lost = status.groups.iter().filter(|group| found.lost.contains(&GroupId(group.id))).cloned().collect();
     Ok((status, lost))
+}
+
+/// § Fails if a missing node of these groups still runs. It is then only cut off from the asked node's side, and may be
+/// acknowledging writes that a reset would lose.
+fn check_stopped(status: &ClusterStatus, lost: &[GroupStatus], access: &Access) -> Result<(), String> {
+    let missing: BTreeSet<&str> = lost.iter().flat_map(|group| homes(status, group).missing).collect();
+    let running: Vec<&str> = std::thread::scope(|scope| {
+        let nodes = status.nodes.iter().filter(|node| missing.contains(node.address.as_str()));
+        let probes: Vec<_> =
+            nodes.map(|node| scope.spawn(move || may_run(node, access).then_some(&*node.address))).collect();
+        probes.into_iter().filter_map(|probe| probe.join().expect("a probe does not panic")).collect()
+    });
+    if running.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "no group is reset while one of its missing nodes can be reached from here: {}. Such a node may still \
+         acknowledge writes. Repair the network between the nodes, or stop those nodes for good.\n{}",
+        running.join(", "),
+        describe(status, lost)
+    ))
+}
+
+/// False if nothing listens at the node's address, or if what listens there is not that node.
+fn may_run(node: &NodeStatus, access: &Access) -> bool {
+    let Ok(address) = node.address.parse::<HostPort>() else { return false };
+    let connection = Connection::open(&address, access, PROBE_WAIT_MAX);
+    match connection.and_then(|mut connection| connection.request(&["CLUSTER", "KVORUM", "MYID"])) {
+        Ok(id) => id == node.id,
+        // Other servers do not know the command. The node itself may refuse the user, or may be starting.
+        Err(ClientError::Refused { message, .. }) => !message.starts_with("ERR"),
+        // A process that is paused or overloaded accepts connections without answering, and may go on at any time.
+        Err(ClientError::Io { source, .. }) => {
+            let accepts = |socket| TcpStream::connect_timeout(&socket, PROBE_WAIT_MAX).is_ok();
+            matches!(source.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock)
+                && (address.host.as_str(), address.port).to_socket_addrs().is_ok_and(|mut sockets| sockets.any(accepts))
+        }
+        Err(
+            ClientError::Unresolved(_)
+            | ClientError::Closed { .. }
+            | ClientError::Malformed { .. }
+            | ClientError::NotKvorum(_),
+        ) => false,
+    }
 }
 
 /// The addresses of a group's nodes.

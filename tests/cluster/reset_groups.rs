@@ -8,6 +8,8 @@ use super::plain_server::status;
 use super::pubsub::say;
 use super::settings::wait_ready;
 
+const RESET: [&str; 4] = ["reset-groups", "--yes", "--groups", "1"];
+
 /// Group n has its replicas on node n - 1 and those after it.
 fn start(count: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::start(count, &[&AT_EASE[..], flags].concat());
@@ -44,13 +46,24 @@ fn a_lost_group_starts_again_empty_and_its_removed_majority_serves_nothing() {
     let (asked, dead) = (&cluster.nodes[4], [0, 1].map(|index| address(&cluster.nodes[index])));
 
     let told = preview(asked);
-    let line = format!("Slots: 0-340. Up: {}. Missing: {}.\nNothing", address(&cluster.nodes[2]), dead.join(", "));
-    assert!(told.contains(&line) && told.contains("kvorum backup FILE --data-dir DIR --slots 0-340\n"), "{told}");
+    // On a slow machine the scheduler has had the time to move the third replica.
+    let line = |up: &Node| format!("Slots: 0-340. Up: {}. Missing: {}.\nNothing", address(up), dead.join(", "));
+    assert!(cluster.nodes[2..].iter().any(|up| told.contains(&line(up))), "{told}");
+    assert!(told.contains("kvorum backup FILE --data-dir DIR --slots 0-340\n"), "{told}");
     assert!(say(asked, "CLUSTER KVORUM RESET-GROUPS 1 2").starts_with("ERR group 2 is not among those"));
     assert!(operate(asked, &["remove-node", &dead[0], "--force"]).unwrap_err().contains("reset-groups"));
     assert_eq!(["1 2", "400 1"].map(|words| say(asked, &format!("CLUSTER KVORUM MOVE {words}"))), ["OK"; 2]);
 
-    let told = operate(asked, &["reset-groups", "--yes"]).unwrap();
+    assert!(told.ends_with("--yes --groups 1\n"), "{told}");
+    for words in [
+        &["reset-groups", "--yes"][..],
+        &["reset-groups", "--yes", "--groups", "2"],
+        &["reset-groups", "--yes", "--groups", "1,2"],
+    ] {
+        let refusal = operate(asked, words).unwrap_err();
+        assert!(refusal.contains("Nothing was changed") && refusal.contains("--yes --groups 1"), "{refusal}");
+    }
+    let told = operate(asked, &RESET).unwrap();
     assert!(told.contains("Done: slots 0-340 are empty"), "{told}");
     eventually(LIMIT, || status(asked).to_string(), || status(asked)["moves"] == serde_json::json!([]));
     for (key, value) in [(&lost, "(nil)"), (&leaving, "(nil)"), (&arriving, "old"), (&kept, "old")] {
@@ -69,9 +82,36 @@ fn a_lost_group_starts_again_empty_and_its_removed_majority_serves_nothing() {
                 node.has_ended()
             },
         );
-        assert!(node.log().contains("its replica is not started"), "{}", node.log());
+        assert!(node.log().contains("its replica does not run"), "{}", node.log());
     }
     expect(&cluster, &["GET", &lost], "new");
+}
+
+#[test]
+fn a_majority_that_still_runs_is_not_reset_and_an_old_one_stops_at_its_first_contact() {
+    let (mut cluster, key) = (start(5, &["--groups", "3"]), key_in(0));
+    expect(&cluster, &["SET", &key, "old"], "OK");
+    // A paused node loses its links and keeps its port.
+    cluster.nodes[0].signal("STOP");
+    cluster.nodes[1].kill();
+    let (asked, paused) = (&cluster.nodes[4], address(&cluster.nodes[0]));
+    let refusal = || operate(asked, &RESET).unwrap_err();
+    eventually(LIMIT, refusal, || refusal().contains(&format!("can be reached from here: {paused}.")));
+    cluster.nodes[0].kill();
+    operate(&cluster.nodes[4], &RESET).unwrap();
+    let is_known = || status(&cluster.nodes[4])["groups"].as_array().unwrap().iter().all(|group| group["id"] != 1);
+    eventually(LIMIT, || status(&cluster.nodes[4]).to_string(), is_known);
+
+    // The old majority meets no member at its start. Then it meets one member, which cannot lead the meta group.
+    cluster.nodes[2..].iter_mut().for_each(Node::kill);
+    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    let serves = |nodes: &[Node]| nodes[..2].iter().any(|node| node.ask(&["GET", &key]).text() == "old");
+    eventually(LIMIT, || cluster.nodes[0].log(), || serves(&cluster.nodes));
+    cluster.nodes[4].start();
+    for node in &cluster.nodes[..2] {
+        eventually(LIMIT, || node.log(), || node.log().contains("its replica does not run"));
+    }
+    eventually(LIMIT, || cluster.nodes[0].log(), || !serves(&cluster.nodes));
 }
 
 #[test]
@@ -82,7 +122,7 @@ fn the_only_replica_of_a_reset_group_returns_without_its_old_keys() {
     cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes[1..].iter_mut().for_each(Node::start);
     assert!(preview(&cluster.nodes[1]).contains("Up: none."));
-    operate(&cluster.nodes[1], &["reset-groups", "--yes"]).unwrap();
+    operate(&cluster.nodes[1], &RESET).unwrap();
     expect(&cluster, &["SET", &key, "new"], "OK");
 
     cluster.nodes[0].start();

@@ -217,6 +217,7 @@ impl Coordinator {
         late_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let room = self.start.seed.space.room();
         let mut first_replica = self.replication.recovery.first_replica.subscribe();
+        let mut ended = self.replication.recovery.ended.subscribe();
         self.forget_removed();
         self.arrange_replicas();
         loop {
@@ -255,6 +256,11 @@ impl Coordinator {
                     }
                 }
                 Ok(()) = first_replica.changed() => self.arrange_replicas(),
+                Ok(()) = ended.changed() => {
+                    self.stop_outdated().await;
+                    self.arrange_replicas();
+                    self.publish();
+                }
                 Some(started) = self.started.1.recv() => self.take_replica(started).await,
             }
         }

@@ -31,6 +31,7 @@
 //! | `peers` | peers | answers their questions |
 //! | `addresses` (two) | topologies, a timer | registers this node; finds peers that have moved |
 //! | `peer_ips` | connections | stores the IP addresses of peers |
+//! | `ended_groups` | a timer | stops the replicas of groups that were reset while this node was cut off |
 //! | `membership_discovery` | a timer | learns of changes made in this node's absence |
 //! | `cluster_config` (two) | topologies, a timer | puts cluster-wide settings into force; logs changed flags |
 //! | `group_count` | topologies | logs this node's `cluster-enabled` |

@@ -46,7 +46,7 @@ pub(super) struct Recovery {
     /// Fenced groups of which no replica runs here or will be started. The coordinator maintains this set.
     pub stopped: ArcSwap<BTreeSet<GroupId>>,
     /// Groups that have ended, although this node's topology may still list them; see `ended_groups.rs`.
-    pub ended: ArcSwap<BTreeSet<GroupId>>,
+    pub ended: watch::Sender<BTreeSet<GroupId>>,
     /// True once all replicas that this node was given at its start have become voters.
     is_complete: AtomicBool,
 }
@@ -57,7 +57,7 @@ impl Recovery {
         Self {
             first_replica: watch::Sender::new(ReplicaId(if has_lost { u64::MAX } else { 0 })),
             stopped: ArcSwap::default(),
-            ended: ArcSwap::default(),
+            ended: watch::Sender::default(),
             is_complete: AtomicBool::new(storage == Storage::Disk),
         }
     }
@@ -85,7 +85,7 @@ impl Replication {
     /// The data replicas that are to run on this node.
     pub(super) fn runnable_replicas(&self, topology: &Topology) -> BTreeMap<GroupId, ReplicaId> {
         let first = *self.recovery.first_replica.borrow();
-        let has_ended = |group: &GroupId| topology.is_fenced(*group) || self.recovery.ended.load().contains(group);
+        let has_ended = |group: &GroupId| topology.is_fenced(*group) || self.recovery.ended.borrow().contains(group);
         topology.replicas_on(self.node).filter(|(group, id)| *id >= first && !has_ended(group)).collect()
     }
 
