@@ -2,9 +2,9 @@
 
 use super::acl::check;
 use super::acl_cluster::restart;
-use super::harness::Cluster;
+use super::harness::{Cluster, eventually};
 use super::redis_conf::{check_refused, edit, node_with_file};
-use super::settings::wait_ready;
+use super::settings::{WAIT, wait_ready};
 
 const OFF: &str = "save \"\"\nappendonly no\n";
 const WAY_ROUND: &str = "start with a new data directory";
@@ -48,5 +48,28 @@ fn a_cluster_in_memory_refuses_flags_variables_and_commands_that_ask_for_persist
     for (name, value) in [("appendonly", "YES"), ("save", "1 1"), ("storage", "disk"), ("shutdown-on-sigint", "save")] {
         assert!(node.ask(&["CONFIG", "SET", name, value]).text().contains("kvorum import"), "{name}");
     }
+    check(&mut node.connect(), &[("BGREWRITEAOF", "Background append only file rewriting started")]);
+    assert!(node.ask(&["INFO", "persistence"]).text().contains("aof_rewrite_in_progress:0"));
     check(&mut node.connect(), &[("SHUTDOWN SAVE", "ERR with storage memory")]);
+}
+
+#[test]
+fn bgrewriteaof_takes_a_snapshot_that_covers_the_writes_before_it() {
+    let mut cluster = Cluster::start(1, &["--groups", "2", "--cluster-enabled", "no"]);
+    let (node, value) = (&mut cluster.nodes[0], "v".repeat(100_000));
+    for round in 1..=2 {
+        let field = |name: &str| -> u64 {
+            let info = node.ask(&["INFO", "persistence"]).text();
+            info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).unwrap()
+        };
+        let uncovered_bytes = || field("aof_current_size").saturating_sub(field("aof_base_size"));
+        ["a", "b"].iter().for_each(|key| assert_eq!(node.ask(&["SET", key, &value]).text(), "OK"));
+        assert!(uncovered_bytes() > 200_000);
+        assert_eq!(node.ask(&["BGREWRITEAOF"]).text(), "Background append only file rewriting started");
+        eventually(WAIT, || node.log(), || field("aof_rewrite_in_progress") == 0);
+        assert!(uncovered_bytes() < 10_000);
+        assert_eq!(field("aof_rewrites"), round);
+    }
+    restart(node);
+    check(&mut node.connect(), &[("STRLEN a", "100000"), ("STRLEN b", "100000")]);
 }

@@ -68,6 +68,7 @@ fn a_proxy_serves_all_kinds_of_request_in_front_of_either_mode() {
             &[
                 ("CLUSTER SLOTS", "ERR This instance has cluster support disabled"),
                 ("BGSAVE", "ERR a proxy writes no files"),
+                ("BGREWRITEAOF", "ERR a proxy writes no files"),
                 ("CONFIG REWRITE", "ERR a proxy writes no files"),
                 ("CLUSTER FAILOVER", "ERR a proxy does not manage"),
                 ("CLUSTER KVORUM PAUSE", "ERR a proxy does not manage"),

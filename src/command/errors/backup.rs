@@ -1,9 +1,11 @@
-//! The error replies of SAVE, BGSAVE, REPLCONF and SYNC. Only the first two texts are Redis's.
+//! The error replies of SAVE, BGSAVE, BGREWRITEAOF, REPLCONF and SYNC. Only the first three texts are Redis's.
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     #[error("ERR Background save already in progress")]
     InProgress,
+    #[error("ERR Background append only file rewriting already in progress")]
+    RewriteInProgress,
     #[error("ERR Unrecognized REPLCONF option: {0}")]
     Option(String),
     #[error(
@@ -27,4 +29,6 @@ pub enum BackupError {
     RecordLevel(u16),
     #[error("ERR the meta group did not confirm the time of the backup ({0})")]
     RecordUnknown(String),
+    #[error("ERR this node is short of disk space, and takes by itself the snapshots that fit")]
+    NoSpaceForSnapshots,
 }

@@ -52,6 +52,7 @@ pub enum NodeCommand {
     Eval(ScriptSource),
     Save,
     Bgsave,
+    Bgrewriteaof,
     Replconf,
     Sync,
     Lolwut,

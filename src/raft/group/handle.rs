@@ -1,7 +1,7 @@
 //! One replica of one data group: what the rest of the node calls.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -74,6 +74,8 @@ pub struct Group {
     pub(super) read_rounds: ReadRounds,
     /// See `has_caught_up`.
     pub(super) caught_up: AtomicBool,
+    /// The entry that a requested snapshot must cover; see `request_snapshot`.
+    pub(super) snapshot_wanted: AtomicU64,
     /// The worker that applies this replica's entries.
     pub runtime: tokio::runtime::Handle,
 }

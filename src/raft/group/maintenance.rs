@@ -66,6 +66,19 @@ struct Covered {
     computed_bytes: u64,
 }
 
+impl Group {
+    /// Has the upkeep take a snapshot of all that is applied, however short the log is.
+    pub(crate) fn request_snapshot(&self) {
+        let applied = self.state().applied().log_id.map_or(0, |log_id| log_id.index);
+        self.snapshot_wanted.fetch_max(applied, Ordering::Relaxed);
+    }
+
+    /// Whether a requested snapshot is not complete yet.
+    pub(crate) fn owes_snapshot(&self) -> bool {
+        self.log.snapshot_index().unwrap_or(0) < self.snapshot_wanted.load(Ordering::Relaxed)
+    }
+}
+
 impl Upkeep {
     /// Runs until it is aborted with its group.
     pub async fn run(self) {
@@ -157,7 +170,8 @@ impl Upkeep {
         }
         let replay_bytes =
             self.log.bytes_since_snapshot() + (computed_bytes - covered.computed_bytes) / COMPUTED_BYTES_PER_LOG_BYTE;
-        if index >= Some(applied.index) || replay_bytes < log_bytes_wanted || self.space.is_short() {
+        let is_due = replay_bytes >= log_bytes_wanted || self.group.owes_snapshot();
+        if index >= Some(applied.index) || !is_due || self.space.is_short() {
             return;
         }
         // openraft drops this request while it is building a snapshot. The next tick asks again.

@@ -216,6 +216,7 @@ impl Replica {
             read_index_wait: seed.timers.election_max,
             read_rounds,
             caught_up: AtomicBool::new(false),
+            snapshot_wanted: 0.into(),
             runtime: runtime.clone(),
         });
         let mut tasks = JoinSet::new();

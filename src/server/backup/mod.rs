@@ -14,5 +14,5 @@ mod sync;
 mod whole;
 
 pub use leader::serve_part;
-pub use save::{background_save, run_saves, save};
+pub use save::{background_rewrite, background_save, run_saves, save};
 pub use sync::{own_slots_in, replconf, sync};

@@ -1,10 +1,11 @@
-//! SAVE and BGSAVE, and the task that writes their file: `dbfilename` in `dir`.
+//! SAVE and BGSAVE, and the task that writes their file: `dbfilename` in `dir`. Also BGREWRITEAOF.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::command::{BackupError, WireError};
+use crate::config::Storage;
 use crate::files::{PartialFile, is_backup};
 use crate::protocol::{Args, Reply};
 use crate::raft::blocking;
@@ -22,7 +23,7 @@ pub async fn save(shared: &Shared, client: &Client, reply: &mut Reply) {
     }
 }
 
-/// SCHEDULE changes nothing: in Redis it waits for a rewrite of the append-only file, which does not exist here.
+/// SCHEDULE changes nothing: in Redis it waits for a rewrite of the append-only file, which hinders no save here.
 pub fn background_save(args: &Args<'_>, shared: &Shared, reply: &mut Reply) {
     if args.len() > 2 || args.get(1).is_some_and(|word| !word.eq_ignore_ascii_case(b"schedule")) {
         return WireError::Syntax.reply(reply);
@@ -31,6 +32,22 @@ pub fn background_save(args: &Args<'_>, shared: &Shared, reply: &mut Reply) {
         Ok(_) => reply.simple("Background saving started"),
         Err(error) => reply.error(&error.to_string()),
     }
+}
+
+/// A snapshot is to the log what a rewrite is to Redis's append-only file. Replicas in memory have no log to shorten.
+pub fn background_rewrite(shared: &Shared, reply: &mut Reply) {
+    let groups = shared.replication.groups();
+    if groups.iter().any(|group| group.owes_snapshot()) {
+        return reply.error(&BackupError::RewriteInProgress.to_string());
+    }
+    if shared.replication.topology().storage() == Storage::Disk {
+        if shared.replication.space().is_short() {
+            return reply.error(&BackupError::NoSpaceForSnapshots.to_string());
+        }
+        groups.iter().for_each(|group| group.request_snapshot());
+    }
+    shared.saves.count_rewrite();
+    reply.simple("Background append only file rewriting started");
 }
 
 /// Runs until it is aborted.

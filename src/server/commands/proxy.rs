@@ -16,7 +16,10 @@ pub fn refusal(command: NodeCommand, args: &Args<'_>) -> Option<&'static str> {
     let names_password = || args.iter().skip(2).step_by(2).any(|name| name.eq_ignore_ascii_case(b"requirepass"));
     match command {
         NodeCommand::Config(ConfigCommand::Set) if names_password() => Some(NO_PASSWORD),
-        NodeCommand::Save | NodeCommand::Bgsave | NodeCommand::Config(ConfigCommand::Rewrite) => Some(NO_FILES),
+        NodeCommand::Save
+        | NodeCommand::Bgsave
+        | NodeCommand::Bgrewriteaof
+        | NodeCommand::Config(ConfigCommand::Rewrite) => Some(NO_FILES),
         NodeCommand::Cluster(ClusterCommand::Kvorum) if !args.get(2).is_some_and(is_report) => Some(NO_LAYOUT),
         NodeCommand::Cluster(
             ClusterCommand::Failover | ClusterCommand::Change(ClusterChange::Meet | ClusterChange::Forget),

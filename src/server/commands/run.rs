@@ -113,6 +113,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Debug => observe::debug(args, context).await,
         NodeCommand::Save => backup::save(context.shared, &context.session.client, context.reply).await,
         NodeCommand::Bgsave => backup::background_save(args, context.shared, context.reply),
+        NodeCommand::Bgrewriteaof => backup::background_rewrite(context.shared, context.reply),
         NodeCommand::Replconf => backup::replconf(args, context.shared, context.session, context.reply).await,
         // A connection's pipeline answers SYNC itself, because the reply is a stream.
         NodeCommand::Sync => context.reply.error(&command::BackupError::NoReplicas.to_string()),

@@ -11,6 +11,7 @@ const HELP: &[&str] = &[
     "SENTINEL has these subcommands:",
     "GET-MASTER-ADDR-BY-NAME <name>: the host and port of the node to connect to.",
     "MASTER <name>, MASTERS: that node as a record, or as a list of one record.",
+    "GET-PRIMARY-ADDR-BY-NAME <name>, PRIMARY <name>, PRIMARIES: other names for those three.",
     "SENTINELS <name>: the Sentinel ports of the other nodes.",
     "REPLICAS <name>, SLAVES <name>: an empty list, because every node accepts writes.",
     "CKQUORUM <name>: OK, because a server without a quorum does not answer.",
@@ -21,17 +22,17 @@ pub fn sentinel(args: &Args<'_>, view: &View, shared: &Shared, reply: &mut Reply
     let name = &shared.config.sentinel_name;
     let is_known = args.get(2) == Some(name.as_bytes());
     match (args[1].to_ascii_lowercase().as_slice(), args.len()) {
-        (b"get-master-addr-by-name", 3) if !is_known => reply.null_array(),
-        (b"get-master-addr-by-name", 3) => {
+        (b"get-master-addr-by-name" | b"get-primary-addr-by-name", 3) if !is_known => reply.null_array(),
+        (b"get-master-addr-by-name" | b"get-primary-addr-by-name", 3) => {
             reply.array(2);
             reply.bulk(view.master.address.host.as_bytes());
             reply.bulk(view.master.address.port.to_string().as_bytes());
         }
-        (b"master" | b"replicas" | b"slaves" | b"sentinels" | b"ckquorum", 3) if !is_known => {
+        (b"master" | b"primary" | b"replicas" | b"slaves" | b"sentinels" | b"ckquorum", 3) if !is_known => {
             reply.error(&SentinelError::UnknownName.to_string());
         }
-        (b"master", 3) => master_record(name, view, reply),
-        (b"masters", 2) => {
+        (b"master" | b"primary", 3) => master_record(name, view, reply),
+        (b"masters" | b"primaries", 2) => {
             reply.array(1);
             master_record(name, view, reply);
         }

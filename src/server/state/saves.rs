@@ -26,6 +26,8 @@ pub struct SaveFigures {
     pub has_last_failed: bool,
     pub succeeded_at: Option<Timestamp>,
     pub count: u64,
+    /// How often BGREWRITEAOF was accepted.
+    pub rewrite_count: u64,
 }
 
 /// What a client has announced with REPLCONF.
@@ -78,6 +80,10 @@ impl Saves {
         figures.succeeded_at = outcome.is_ok().then(Timestamp::wall_now).or(figures.succeeded_at);
         // Nobody waits for a BGSAVE.
         let _ = sender.send(outcome);
+    }
+
+    pub fn count_rewrite(&self) {
+        self.state.lock().figures.rewrite_count += 1;
     }
 
     pub fn figures(&self) -> SaveFigures {

@@ -18,6 +18,8 @@ commands! { []
     "sync"      1 [Admin Noscript NoAsyncLoading NoMulti] node(Sync);
     "replconf" -1 [Admin Noscript Loading Stale AllowBusy] node(Replconf);
 
+    "bgrewriteaof" 1 [Admin Noscript NoAsyncLoading] node(Bgrewriteaof);
+
     "replicaof" -3 [Admin Noscript Stale NoAsyncLoading] node(Replicaof);
     "slaveof"   -3 [Admin Noscript Stale NoAsyncLoading] node(Replicaof);
     "failover"  -1 [Admin Noscript Stale] node(Failover);

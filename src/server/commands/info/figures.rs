@@ -222,6 +222,8 @@ pub struct GroupFigures {
     pub log_bytes: u64,
     /// Those that a snapshot covers.
     pub covered_log_bytes: u64,
+    /// BGREWRITEAOF has asked for a snapshot that is not complete yet.
+    pub owes_snapshot: bool,
 }
 
 /// Requests that wait for a group's leader.
@@ -432,6 +434,7 @@ fn groups(shared: &Shared) -> Vec<GroupFigures> {
             freed_objects: group.keyspace().freed_count(),
             log_bytes: group.log_bytes(),
             covered_log_bytes: group.covered_log_bytes(),
+            owes_snapshot: group.owes_snapshot(),
         }
     });
     figures.collect()

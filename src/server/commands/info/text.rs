@@ -35,12 +35,12 @@ const PERSISTENCE_HEAD: &[(&str, &str)] = &[
 const PERSISTENCE_REST: &[(&str, &str)] =
     &[("rdb_last_cow_size", "0"), ("rdb_last_load_keys_expired", "0"), ("rdb_last_load_keys_loaded", "0")];
 const PERSISTENCE_REWRITES: &[(&str, &str)] = &[
-    ("aof_rewrite_in_progress", "0"),
     ("aof_rewrite_scheduled", "0"),
     ("aof_last_rewrite_time_sec", "-1"),
     ("aof_current_rewrite_time_sec", "-1"),
     ("aof_last_bgrewrite_status", "ok"),
-    ("aof_rewrites", "0"),
+];
+const PERSISTENCE_REWRITES_REST: &[(&str, &str)] = &[
     ("aof_rewrites_consecutive_failures", "0"),
     ("aof_last_cow_size", "0"),
     ("module_fork_in_progress", "0"),
@@ -280,7 +280,10 @@ fn persistence(figures: &Figures, text: &mut Text) {
     text.field("rdb_saves", saves.count);
     text.fields(PERSISTENCE_REST);
     text.field("aof_enabled", u8::from(figures.storage == Storage::Disk));
+    text.field("aof_rewrite_in_progress", u8::from(figures.groups.iter().any(|group| group.owes_snapshot)));
     text.fields(PERSISTENCE_REWRITES);
+    text.field("aof_rewrites", saves.rewrite_count);
+    text.fields(PERSISTENCE_REWRITES_REST);
     // A log that cannot be written for another reason ends the node.
     text.field("aof_last_write_status", if figures.disk_full { "err" } else { "ok" });
     // A snapshot is what a rewrite is to Redis.
