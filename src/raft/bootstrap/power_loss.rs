@@ -26,7 +26,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,10 @@ use crate::raft::bootstrap::early_answers::EarlyAnswers;
 use crate::raft::bootstrap::early_port::EarlyPort;
 use crate::raft::bootstrap::formation::{FormationError, JoinFailure, Newcomer, Reporter, join};
 use crate::raft::bootstrap::settings::FormationConfig;
-use crate::raft::disk::{Membership, NodeFile, NodeRecord, named, node_file, replace_file, sync_directory};
+use crate::raft::disk::{
+    GROUPS_DIRECTORY, Membership, NodeFile, NodeRecord, create_directory, named, node_file, replace_file,
+    sync_directory,
+};
 use crate::raft::log::Recovered;
 
 pub use crate::raft::disk::SET_ASIDE;
@@ -53,7 +56,7 @@ const POWER_LOSS_TEXT: &str = "This machine was restarted while the node ran wit
     to sync the log in such a mode. Writes that it acknowledged before may be missing here: about the last second's with everysec, about the last half minute's with no.";
 pub const LOG_DIRECTORY: &str = crate::raft::disk::LOG_DIRECTORY;
 /// The files and folders that are set aside, which are all of a node's data.
-const MOVED: [&str; 3] = ["groups", LOG_DIRECTORY, node_file::FILE_NAME];
+const MOVED: [&str; 3] = [GROUPS_DIRECTORY, LOG_DIRECTORY, node_file::FILE_NAME];
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 const WAITING_TEXT: &str = "CLUSTERDOWN this node may have lost acknowledged writes in a power failure, a failed sync or a restore, and waits for the others to take it in; \
      if they cannot, see `kvorum cluster accept-loss --help`";
@@ -213,10 +216,15 @@ pub fn settled(directory: &Path) -> io::Result<()> {
 /// what the first one moved. So once the new record is on disk, the next start resumes from there.
 pub fn set_aside(directory: &Path, record: &NodeRecord) -> io::Result<PathBuf> {
     let aside = directory.join(SET_ASIDE);
-    match fs::remove_dir_all(&aside) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(&aside, &error)),
-        Ok(()) | Err(_) => fs::DirBuilder::new().mode(0o700).create(&aside).map_err(|error| named(&aside, &error))?,
+    for parent in [&directory.join(GROUPS_DIRECTORY), &directory.join(LOG_DIRECTORY), directory] {
+        match fs::remove_dir_all(parent.join(SET_ASIDE)).and_then(|()| sync_directory(parent)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(named(&parent.join(SET_ASIDE), &error));
+            }
+            Ok(()) | Err(_) => (),
+        }
     }
+    create_directory(&aside).map_err(|error| named(&aside, &error))?;
     NodeFile::write_next(directory, record)?;
     finish_set_aside(directory)?;
     Ok(aside)
@@ -229,16 +237,36 @@ pub fn finish_set_aside(directory: &Path) -> io::Result<()> {
     }
     let aside = directory.join(SET_ASIDE);
     for name in MOVED {
-        match fs::rename(directory.join(name), aside.join(name)) {
-            // `NotFound` means that it was moved already, or never existed.
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(&directory.join(name), &error)),
-            Ok(()) | Err(_) => (),
-        }
+        move_aside(directory, name).map_err(|error| named(&directory.join(name), &error))?;
     }
     for changed in [&aside, directory] {
         sync_directory(changed).map_err(|error| named(changed, &error))?;
     }
     NodeFile::take_next(directory)
+}
+
+/// § A folder that is a mount point or a link stays in place, because the operator has put it on another disk. Its
+/// contents move into a folder within it, which needs no space, and `set-aside/` gets a link to that folder.
+fn move_aside(directory: &Path, name: &str) -> io::Result<()> {
+    let (from, to) = (directory.join(name), directory.join(SET_ASIDE).join(name));
+    if !(from.is_dir() && (from.is_symlink() || to.is_symlink())) {
+        match fs::rename(&from, &to) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::ResourceBusy | io::ErrorKind::CrossesDevices) => (),
+            // It was moved already, or never existed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            moved => return moved,
+        }
+    }
+    let within = from.join(SET_ASIDE);
+    create_directory(&within)?;
+    for entry in fs::read_dir(&from)?.collect::<io::Result<Vec<_>>>()? {
+        if entry.file_name() != SET_ASIDE && entry.file_name() != "lost+found" {
+            fs::rename(entry.path(), within.join(entry.file_name()))?;
+        }
+    }
+    // The link is only a convenience, and exists already if this is a second attempt.
+    let _ = symlink(Path::new("..").join(name).join(SET_ASIDE), &to);
+    sync_directory(&within).and_then(|()| sync_directory(&from))
 }
 
 #[cfg(test)]
@@ -270,6 +298,28 @@ mod tests {
         }
         assert!(directory.join(MARKER_FILE).exists(), "for `settled` to remove");
         assert!(!aside.join("log/0.log").exists());
+    }
+
+    #[test]
+    fn a_log_on_another_disk_stays_there() {
+        let ((directory, _), disk) = (begun(), tempfile::tempdir().unwrap());
+        let (directory, disk) = (directory.path(), disk.path());
+        fs::remove_dir_all(directory.join(LOG_DIRECTORY)).unwrap();
+        symlink(disk, directory.join(LOG_DIRECTORY)).unwrap();
+        fs::create_dir(disk.join("lost+found")).unwrap();
+        let names = |folder: &Path| -> BTreeSet<_> {
+            fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name()).collect()
+        };
+        for segment in ["1.log", "2.log"] {
+            fs::write(disk.join(segment), "a log").unwrap();
+            let record = NodeRecord { node: NodeId::random(), membership: Membership::Empty, key: None };
+            let aside = set_aside(directory, &record).unwrap();
+            // A start after a crash repeats the step.
+            move_aside(directory, LOG_DIRECTORY).unwrap();
+            assert_eq!(fs::read_link(directory.join(LOG_DIRECTORY)).unwrap(), disk);
+            assert_eq!(names(disk), ["lost+found".into(), SET_ASIDE.into()].into());
+            assert_eq!(names(&aside.join(LOG_DIRECTORY)), [segment.into()].into());
+        }
     }
 
     #[test]
