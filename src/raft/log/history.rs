@@ -9,12 +9,15 @@
 //! deleted, and its name says when. There are two because the log may have a file system of its own.
 //!
 //! § Files are deleted in the order of their retirement. So every file that the directory has held since the time in
-//! `since` still exists, and the node's state can be rebuilt for any later time.
+//! `since` still exists, and the node's state can be rebuilt for any later time. A file that cannot be
+//! retired is deleted out of turn. `since` is then removed, which needs no space, and the history begins anew.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::clock::Timestamp;
 use crate::raft::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY, create_directory, named, replace_file};
@@ -24,6 +27,9 @@ pub const HISTORY_DIRECTORY: &str = "history";
 const SINCE_FILE: &str = "since";
 /// Space left free for the writes between two checks. On a small disk, the margin is a quarter of the disk.
 const MARGIN_BYTES_MAX: u64 = 1 << 30;
+
+/// Held while `since` is removed or stored, so that a store cannot undo a removal that it has not seen.
+static SINCE_LOCK: Mutex<()> = Mutex::new(());
 
 pub(crate) struct History {
     /// The history folder of the segments, and that of the snapshots.
@@ -38,6 +44,16 @@ pub(crate) struct History {
 pub fn retire(path: &Path) -> io::Result<()> {
     match retired_path(path, Timestamp::wall_now()).map(|retired| fs::rename(path, retired)) {
         Some(Ok(())) => Ok(()),
+        Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
+            let _locked = SINCE_LOCK.lock();
+            // A segment lies in `log/`, and a snapshot in a folder of `groups/`.
+            let depth = if path.extension().is_some_and(|extension| extension == "log") { 2 } else { 3 };
+            let since = path.ancestors().nth(depth).map(|directory| folders_in(directory)[1].join(SINCE_FILE));
+            if since.is_some_and(|since| fs::remove_file(since).is_ok()) {
+                tracing::warn!(%error, file = %path.display(), "cannot keep a file, so the history begins anew");
+            }
+            remove(path)
+        }
         Some(Err(_)) | None => remove(path),
     }
 }
@@ -78,12 +94,14 @@ impl History {
     pub fn open(data_directory: &Path, span: Duration, now: Timestamp) -> io::Result<Self> {
         let mut history = Self { folders: folders_in(data_directory), span, since: now, due: now };
         let stored = fs::read_to_string(history.since_path()).ok().filter(|_| history.folders[0].is_dir());
-        for folder in &history.folders {
-            create_directory(folder).map_err(|error| named(folder, &error))?;
-        }
         match stored.and_then(|text| text.parse().ok()) {
             Some(since) => history.since = Timestamp(since),
-            None => history.store_since()?,
+            // `trim` stores the new time, after it has made room on a full disk.
+            None if history.since_path().exists() => fs::remove_file(history.since_path())?,
+            None => (),
+        }
+        for folder in &history.folders {
+            create_directory(folder).map_err(|error| named(folder, &error))?;
         }
         Ok(history)
     }
@@ -103,7 +121,19 @@ impl History {
     /// Deleting a file that an offline recovery has open frees no space, so trimming would continue until the whole
     /// history was gone. Such files are therefore kept as long as a quarter of the margin is free.
     pub fn trim(&mut self, now: Timestamp, free_bytes_min: u64) -> io::Result<()> {
-        let (mut lacking_bytes, mut files, since) = (0, Vec::new(), self.since);
+        let since = self.since;
+        self.delete_old(now, free_bytes_min)?;
+        let _locked = SINCE_LOCK.lock();
+        if !self.since_path().exists() {
+            self.since = Timestamp::wall_now();
+        } else if self.since == since {
+            return Ok(());
+        }
+        replace_file(&self.since_path(), &[self.since.as_ms().to_string().as_bytes()])
+    }
+
+    fn delete_old(&mut self, now: Timestamp, free_bytes_min: u64) -> io::Result<()> {
+        let (mut lacking_bytes, mut files) = (0, Vec::new());
         let mut can_wait = true;
         for folder in &self.folders {
             let disk = rustix::fs::statvfs(folder).map_err(|error| named(folder, &error.into()))?;
@@ -137,14 +167,41 @@ impl History {
             }
             self.since = self.since.max(retired);
         }
-        if self.since == since { Ok(()) } else { self.store_since() }
+        Ok(())
     }
 
     fn since_path(&self) -> PathBuf {
         self.folders[1].join(SINCE_FILE)
     }
+}
 
-    fn store_since(&self) -> io::Result<()> {
-        replace_file(&self.since_path(), &[self.since.as_ms().to_string().as_bytes()])
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_cannot_be_kept_makes_the_history_begin_anew() {
+        // The time in front makes these names too long, so the rename fails.
+        let long = "0".repeat(245);
+        for (name, is_kept) in [
+            ("log/wal-1.log".to_owned(), true),
+            (format!("log/{long}.log"), false),
+            (format!("groups/1-2/{long}.kvs"), false),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let (directory, path) = (directory.path(), directory.path().join(&name));
+            let open = || History::open(directory, Duration::from_secs(3600), Timestamp::wall_now()).unwrap();
+            fs::write(open().since_path(), "1000").unwrap();
+            let (mut running, before) = (open(), Timestamp::wall_now());
+            create_directory(path.parent().unwrap()).unwrap();
+            fs::write(&path, "data").unwrap();
+            retire(&path).unwrap();
+            assert!(!path.exists());
+            let restarted = open();
+            running.trim(before, 0).unwrap();
+            for history in [restarted, running, open()] {
+                assert_eq!(history.since() < before, is_kept, "{name}");
+            }
+        }
     }
 }
