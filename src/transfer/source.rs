@@ -105,7 +105,7 @@ impl Source<'_> {
 
     fn empty_dump(&self, address: &HostPort) -> Result<Dump, TransferError> {
         let file = temporary_file(self.temp_dir).map_err(TransferError::of_file(self.temp_dir))?;
-        Ok(Dump { name: address.to_string(), file, only_database: self.url.database, is_cut_off: false })
+        Ok(Dump { name: address.to_string(), file, only_database: self.url.named_database, is_cut_off: false })
     }
 
     fn copy(&self, address: &HostPort) -> Result<Dump, TransferError> {

@@ -10,6 +10,9 @@ pub struct SourceUrl {
     pub user: Option<String>,
     pub password: Option<Secret>,
     pub address: HostPort,
+    /// The database that the address names. An import copies only that one.
+    pub named_database: Option<u64>,
+    /// The same, unless it is 0. Applications' addresses end in `/0` by habit, so a migration does not refuse that.
     pub database: Option<u64>,
 }
 
@@ -25,12 +28,27 @@ impl SourceUrl {
         let (user, password) = login.split_once(':').unwrap_or(("", login));
         let decoded = |text: &str| percent_decode_str(text).decode_utf8().ok().map(String::from);
         let (host, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let named_database = if database.is_empty() { None } else { Some(database.parse().ok()?) };
         Some(Self {
             has_tls,
             user: Some(decoded(user)?).filter(|user| !user.is_empty()),
             password: Some(decoded(password)?).filter(|password| !password.is_empty()).map(Secret),
             address: host.parse().or_else(|_| format!("{host}:6379").parse()).ok()?,
-            database: if database.is_empty() { None } else { Some(database.parse().ok()?) },
+            named_database,
+            database: named_database.filter(|database| *database != 0),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn database_0_limits_an_import_and_does_not_stop_a_migration() {
+        for (end, expected) in [("", (None, None)), ("/0", (Some(0), None)), (":7000/3", (Some(3), Some(3)))] {
+            let url = SourceUrl::parse(&format!("redis://host{end}")).unwrap();
+            assert_eq!((url.named_database, url.database), expected, "{end}");
+        }
     }
 }
