@@ -20,10 +20,11 @@ use crate::rdb::file::Version;
 const RECORD_WAIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
+#[command(override_usage = "kvorum backup [OPTIONS] <PATH>")]
 pub struct BackupFlags {
     /// The file to write, or - for standard output. An earlier backup is replaced once the new one is complete.
-    #[arg(value_name = "PATH")]
-    file: PathBuf,
+    #[arg(value_name = "PATH", required_unless_present = "data_dir")]
+    file: Option<PathBuf>,
     /// Client address of any node of the cluster.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
     node: HostPort,
@@ -39,18 +40,31 @@ pub struct BackupFlags {
     pub access: AccessFlags,
 }
 
+impl BackupFlags {
+    /// The file to write, and the data directories to read. `--data-dir` takes all words up to the next flag, so the
+    /// file may be the last of them.
+    fn paths(&self) -> Result<(&Path, &[PathBuf]), &'static str> {
+        match (&self.file, &self.recovery.data_dir[..]) {
+            (Some(file), directories) => Ok((file, directories)),
+            (None, [directories @ .., file]) if !directories.is_empty() && !file.is_dir() => Ok((file, directories)),
+            (None, _) => Err("name the file to write: kvorum backup --data-dir DIR FILE"),
+        }
+    }
+}
+
 /// Returns the text to print. If the backup itself goes to standard output, that text goes to standard error instead.
 pub fn backup(flags: &BackupFlags, access: &Access) -> Result<String, String> {
-    let result =
-        if is_stream(&flags.file) { "The output is incomplete; discard it." } else { "No backup was written." };
+    let (file, directories) = flags.paths()?;
+    let result = if is_stream(file) { "The output is incomplete; discard it." } else { "No backup was written." };
     let failed = |error: TransferError| format!("{error}\n{result}");
-    let series = flags.keep.map(|keep_count| Series { directory: &flags.file, keep_count });
-    let path = series.as_ref().map_or_else(|| Ok(flags.file.clone()), Series::prepare).map_err(failed)?;
+    let series = flags.keep.map(|keep_count| Series { directory: file, keep_count });
+    let path = series.as_ref().map_or_else(|| Ok(file.to_owned()), Series::prepare).map_err(failed)?;
     let mut destination = Destination::open(&path).map_err(failed)?;
-    if !flags.recovery.data_dir.is_empty() {
+    if !directories.is_empty() {
         // Its time is not recorded, because it may hold old data or only a part.
         let name = destination.name();
-        let (summary, sources) = recover(&flags.recovery, flags.with_settings, destination).map_err(failed)?;
+        let (summary, sources) =
+            recover(&flags.recovery, directories, flags.with_settings, destination).map_err(failed)?;
         let mut text = sources + &report(flags, &summary, &name);
         if is_stream(&path) {
             eprint!("{}", std::mem::take(&mut text));

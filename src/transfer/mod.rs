@@ -46,6 +46,7 @@ mod settings;
 mod source;
 mod survey;
 mod target;
+mod until;
 mod url;
 
 pub(crate) use backup::record_backup;

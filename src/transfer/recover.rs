@@ -8,6 +8,7 @@ use super::destination::Destination;
 use super::download::FileSummary;
 use super::error::{TransferError, keys};
 use super::images::write_images;
+use super::until::Until;
 use crate::client::progress;
 use crate::clock::Timestamp;
 use crate::files::settings_field;
@@ -28,10 +29,11 @@ pub struct RecoveryFlags {
     /// be running.
     #[arg(long, value_name = "DIR", num_args = 1.., conflicts_with_all = ["node", "keep"])]
     pub data_dir: Vec<PathBuf>,
-    /// With --data-dir, save the data as of this time, such as 2026-01-31T12:00:00Z. The nodes' --history sets how far
-    /// back this works.
-    #[arg(long, value_name = "TIME", requires = "data_dir", conflicts_with_all = ["node", "keep"], value_parser = parse_time)]
-    until: Option<Timestamp>,
+    /// With --data-dir, save the data as of this time, such as 2026-01-31T12:00:00Z or Unix seconds. The nodes'
+    /// --history sets how far back this works. entry:GROUP:INDEX ends only that group, before that entry of its log.
+    /// May be repeated.
+    #[arg(long, value_name = "TIME", requires = "data_dir", conflicts_with_all = ["node", "keep"], value_parser = Until::parse)]
+    until: Vec<Until>,
     /// With --data-dir, save only these slots, such as 0-99,200.
     #[arg(long, value_name = "SLOTS", requires = "data_dir", conflicts_with_all = ["node", "keep"], value_parser = parse_slots)]
     slots: Option<SlotSet>,
@@ -40,13 +42,14 @@ pub struct RecoveryFlags {
 /// Writes and completes the file. Returns its summary, and a text that says where its data comes from.
 pub fn recover(
     flags: &RecoveryFlags,
+    directories: &[PathBuf],
     with_settings: bool,
     destination: Destination,
 ) -> Result<(FileSummary, String), TransferError> {
     platform::raise_open_files_limit(OPEN_FILES_MAX);
     let bar = progress::bar(None).with_message("replaying the directories");
     let Salvage { topology, copies, warnings, .. } =
-        salvage_directories(&flags.data_dir, flags.slots.unwrap_or(SlotSet::ALL), flags.until)?;
+        salvage_directories(directories, flags.slots.unwrap_or(SlotSet::ALL), &Until::earliest(&flags.until))?;
     bar.set_message("writing the file");
     let libraries: Vec<&[u8]> = topology.libraries().iter().map(|library| &library.source[..]).collect();
     let version = if libraries.is_empty() { Version::REDIS_5_0 } else { Version::REDIS_7_0 };
@@ -78,13 +81,6 @@ fn survey(GroupCopy { group, directory, reached, flushed_at, image }: &GroupCopy
             &format!("  This is after a flush or SWAPDB; --until {} is just before.\n", Timestamp(at - 1).to_rfc3339());
     }
     text
-}
-
-fn parse_time(text: &str) -> Result<Timestamp, String> {
-    let form = "give a date, a time and a time zone, such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00.250+01:00";
-    let time = Timestamp(chrono::DateTime::parse_from_rfc3339(text.trim()).map_err(|_| form)?.timestamp_millis());
-    let now = Timestamp::wall_now();
-    if time > now { Err(format!("that is in the future; it is {} now", now.to_rfc3339())) } else { Ok(time) }
 }
 
 fn parse_slots(text: &str) -> Result<SlotSet, &'static str> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use kvorum::slot::KeySlot;
 
@@ -90,6 +91,14 @@ fn slots_can_be_chosen_and_those_without_data_are_named() {
         let error = recover(&directories, &flags).unwrap_err();
         assert!(error.contains(expected), "{flags:?}: {error}");
     }
+    let backup = |words: &[&Path]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_kvorum"));
+        command.args(["backup", "--data-dir"]).args(words).output().unwrap()
+    };
+    let saved = cluster.directory().join("saved.rdb");
+    assert!(backup(&[directories[0], directories[1], &saved]).status.success());
+    assert_eq!(keys_in(&fs::read(saved).unwrap()).len(), 50);
+    assert!(String::from_utf8_lossy(&backup(&directories).stderr).contains("name the file to write"));
     let cache = Cluster::start(1, &["--storage", "memory"]);
     assert!(recover(&directories_of(&cache), &[]).unwrap_err().contains("storage is memory"));
 }

@@ -223,3 +223,25 @@ fn a_history_that_is_being_read_outlasts_a_small_shortage_of_space() {
     drop(held);
     eventually(WAIT, || "the history gives way".into(), || paths.iter().any(|path| !path.exists()));
 }
+
+#[test]
+fn a_copy_that_does_not_go_past_the_time_comes_with_a_warning() {
+    let mut cluster = Cluster::start(3, &[STEADY, &["--cluster-enabled", "no"]].concat());
+    let leader = cluster.leader_of("key");
+    cluster.nodes.swap(0, leader);
+    let connection = &mut cluster.nodes[0].connect();
+    ["SET key old", "WAIT 2 0"].iter().for_each(|line| drop(ask(connection, line)));
+    cluster.nodes[2].kill();
+    ask(connection, "SET key new");
+    let time = quiet_time();
+    ask(connection, "SET key later");
+    let directories = directories_of(&cluster);
+    for (named, until, value, is_warned) in [
+        (&directories[2..], &*time, "old", true),
+        (&directories[2..], "entry:1:1000", "old", true),
+        (&directories[..], &*time, "new", false),
+    ] {
+        let (file, report) = recover(named, &["--until", until]).unwrap();
+        assert_eq!((&*keys_in(&file)["key"], report.contains("Warning: group 1 ends")), (value, is_warned), "{report}");
+    }
+}

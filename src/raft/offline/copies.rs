@@ -12,6 +12,7 @@ use crate::raft::disk::named;
 use crate::raft::log::{Salvaged, salvage};
 use crate::raft::offline::chains::Chain;
 use crate::raft::offline::directory::{Directory, Source, flush_stamp_of};
+use crate::raft::offline::end::RecoveryEnd;
 use crate::raft::state_machine::{GroupState, Head, apply_entry, newest_bucket, restore_offline};
 use crate::raft::types::{Entry, LogId};
 use crate::random;
@@ -49,12 +50,16 @@ pub enum Obstacle {
 /// Loads the snapshot of the latest copy that can be used.
 ///
 /// § Copies are compared as in an election, by the ballot and then the index of their last entry, even if that entry is
-/// after `until`. A deposed leader's log may be longer up to that time, but only by entries that were never committed.
-pub fn choose(group: GroupId, directories: &[Directory], secret: HashSecret, until: Option<Timestamp>) -> Choice<'_> {
+/// after the `end`. A deposed leader's log may be longer up to that time, but only by entries that were never committed.
+pub fn choose<'a>(group: GroupId, directories: &'a [Directory], secret: HashSecret, end: &RecoveryEnd) -> Choice<'a> {
+    let until = end.time;
     let (mut ranked, mut obstacle, mut later_stamps) = (Vec::new(), None, Vec::new());
     for source in directories.iter().flat_map(|directory| directory.sources_of(group)) {
+        let has_entry = source.snapshot.is_some_and(|snapshot| end.leaves_out(group, snapshot.index));
         match source.snapshot.map(|snapshot| Head::read(&mut snapshot.reader()?)).transpose() {
-            Ok(Some(head)) if until.is_some_and(|until| head.stamp > until) => later_stamps.push(head.stamp),
+            Ok(Some(head)) if has_entry || until.is_some_and(|until| head.stamp > until) => {
+                later_stamps.push(head.stamp)
+            }
             Ok(head) => {
                 let of_snapshot = || Some(LogId::new(head?.last_log_id?.leader_id, source.snapshot?.index));
                 ranked.push((source.chain.map(Chain::last).or_else(of_snapshot), source));
@@ -107,7 +112,7 @@ pub fn finish_replays(directory: &Directory, choices: &mut [Choice<'_>]) -> io::
 }
 
 impl<'a> Replay<'a> {
-    /// Whether the copy goes on beyond the time to be recovered.
+    /// Whether the copy goes on beyond the time or the entry at which the recovery ends.
     pub fn passes_time(&self) -> bool {
         self.source.chain.is_some_and(Chain::passes_time)
     }
@@ -129,6 +134,7 @@ impl<'a> Replay<'a> {
             Some(until) if state.stamp() > until || (is_ahead && replay.passes_time()) => {
                 Err(Obstacle::TooEarly(state.stamp().max(until)))
             }
+            None if is_ahead && replay.passes_time() => Err(Obstacle::TooEarly(state.stamp())),
             _ if is_ahead || !source.fits(state.applied_id()) => Err(Obstacle::Gap),
             _ => Ok(replay),
         }

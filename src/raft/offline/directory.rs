@@ -14,6 +14,7 @@ use crate::raft::batch;
 use crate::raft::disk::{LOG_DIRECTORY, Membership, NodeFile, named};
 use crate::raft::log::{LogKey, RealDisk, Record, Salvaged, StoredSegment, read_durable_lsn, salvage};
 use crate::raft::offline::chains::{Chain, Chains};
+use crate::raft::offline::end::RecoveryEnd;
 use crate::raft::offline::files::{StoredSnapshot, open_segments, open_snapshots};
 use crate::raft::types::{Entry, LogId};
 
@@ -42,7 +43,7 @@ pub struct Source<'a> {
 
 impl Directory {
     /// Leaves out the files that were retired before `since`.
-    pub fn read(path: &Path, since: Timestamp, until: Option<Timestamp>) -> io::Result<Self> {
+    pub fn read(path: &Path, since: Timestamp, end: &RecoveryEnd) -> io::Result<Self> {
         path.read_dir().map_err(|error| named(path, &error))?;
         NodeFile::check_version(path)?;
         // Read the durable LSN before opening the segments, because a running node keeps raising it.
@@ -61,7 +62,7 @@ impl Directory {
             directory.damage.push(format!("the log is missing from {}", directory.path.display()));
         }
         let _ = salvage(&segments, durable_lsn, |found| {
-            directory.note(found, until);
+            directory.note(found, end);
             ControlFlow::<()>::Continue(())
         });
         Ok(Self { segments, ..directory })
@@ -88,19 +89,21 @@ impl Directory {
         sources
     }
 
-    fn note(&mut self, found: Salvaged<'_>, until: Option<Timestamp>) {
+    fn note(&mut self, found: Salvaged<'_>, end: &RecoveryEnd) {
+        let until = end.time;
         match found {
             Salvaged::Entry { key, entry, segment } => {
                 let chains = self.logs.entry(key).or_default();
                 let late_ms = until.and_then(|until| Some(stamp_of(&entry)?.as_ms() - until.as_ms())).unwrap_or(0);
                 // § If `until` is the millisecond before a flush, recover all entries before the flush. Otherwise no
                 // value of `until` would bring back the writes acknowledged in the flush's own millisecond.
-                if late_ms == 1 && key.0 != GroupId::META && flush_stamp_of(&entry).is_some() {
+                let is_left_out = end.leaves_out(key.0, entry.log_id.index);
+                if !is_left_out && late_ms == 1 && key.0 != GroupId::META && flush_stamp_of(&entry).is_some() {
                     chains.move_end_here();
-                } else if late_ms > 1 {
+                } else if is_left_out || late_ms > 1 {
                     chains.fix_end();
                 }
-                chains.append(entry.log_id, segment, late_ms > 0);
+                chains.append(entry.log_id, segment, is_left_out || late_ms > 0);
                 if key.0 == GroupId::META {
                     self.meta_entries.insert(entry.log_id, entry);
                 }

@@ -5,6 +5,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `recovery` | the steps in order, and their result |
+//! | `end` | where the replay is to end |
 //! | `files` | finding and opening a directory's segments and snapshots |
 //! | `directory`, `chains` | the first reading, and what it learns about each replica's log |
 //! | `topology` | the meta group's state |
@@ -14,9 +15,11 @@
 mod chains;
 mod copies;
 mod directory;
+mod end;
 mod files;
 mod owners;
 mod recovery;
 mod topology;
 
+pub(crate) use end::RecoveryEnd;
 pub(crate) use recovery::{GroupCopy, Salvage, SalvageError, salvage_directories};

@@ -12,6 +12,7 @@ use crate::config::Storage;
 use crate::keyspace::{HashSecret, Image};
 use crate::raft::offline::copies::{Choice, Obstacle, Replay, choose, finish_replays};
 use crate::raft::offline::directory::Directory;
+use crate::raft::offline::end::RecoveryEnd;
 use crate::raft::offline::files::has_history_before;
 use crate::raft::offline::owners::{Claimant, supplier_of};
 use crate::raft::offline::topology::replay_topology;
@@ -63,31 +64,32 @@ pub enum SalvageError {
     Nothing(Vec<String>),
 }
 
-/// Recovers the `wanted` slots as of `until`, or else as of the ends of the logs.
+/// Recovers the `wanted` slots up to `end`.
 ///
 /// § Files that were retired before that time are opened only if the others have gaps. A running node must be able to
 /// free their space meanwhile.
 pub(crate) fn salvage_directories(
     paths: &[PathBuf],
     wanted: SlotSet,
-    until: Option<Timestamp>,
+    end: &RecoveryEnd,
 ) -> Result<Salvage, SalvageError> {
-    let since = Timestamp(until.unwrap_or_else(Timestamp::wall_now).as_ms() - CLOCK_MARGIN_MS);
-    let recent = salvage_since(paths, since, wanted, until);
+    let since = Timestamp(end.time.unwrap_or_else(Timestamp::wall_now).as_ms() - CLOCK_MARGIN_MS);
+    let recent = salvage_since(paths, since, wanted, end);
     if recent.as_ref().is_ok_and(|found| !found.has_gaps) || !paths.iter().any(|path| has_history_before(path, since)) {
         return recent;
     }
     drop(recent);
-    salvage_since(paths, Timestamp(0), wanted, until)
+    salvage_since(paths, Timestamp(0), wanted, end)
 }
 
 fn salvage_since(
     paths: &[PathBuf],
     since: Timestamp,
     wanted: SlotSet,
-    until: Option<Timestamp>,
+    end: &RecoveryEnd,
 ) -> Result<Salvage, SalvageError> {
-    let directories = paths.iter().map(|path| Directory::read(path, since, until)).collect::<io::Result<Vec<_>>>()?;
+    let until = end.time;
+    let directories = paths.iter().map(|path| Directory::read(path, since, end)).collect::<io::Result<Vec<_>>>()?;
     let mut warnings: Vec<String> = directories.iter().flat_map(|directory| directory.damage.clone()).collect();
     let mut topology = newest_topology(&directories)?;
     match until.map(|until| replay_topology(&directories, Some(until))) {
@@ -99,7 +101,7 @@ fn salvage_since(
     }
     let groups: BTreeSet<_> = directories.iter().flat_map(Directory::groups).collect();
     let groups: Vec<_> = groups.into_iter().filter(|group| may_supply(*group, wanted, &topology)).collect();
-    let choices = replay_groups(&groups, &directories, HashSecret(topology.hash_secret()), until)?;
+    let choices = replay_groups(&groups, &directories, HashSecret(topology.hash_secret()), end)?;
     let copies = take_images(&choices, wanted, &topology, until);
 
     let obstacle_of = |group| choices.iter().find(|choice| choice.group == group)?.obstacle.as_ref();
@@ -111,6 +113,7 @@ fn salvage_since(
         missing.entry(topology.group_of(slot)).or_default().insert(slot);
     }
     let has_gaps = !warnings.is_empty() || missing.keys().any(|group| obstacle_of(*group).is_some());
+    warnings.extend(doubts_of_end(&choices, &copies, end));
     for (group, slots) in &missing {
         let reason = obstacle_of(*group).map_or("these directories have no copy of them".into(), Obstacle::to_string);
         warnings.push(format!("no data for slots {slots} of group {group}: {reason}"));
@@ -127,6 +130,24 @@ fn salvage_since(
     } else {
         Ok(Salvage { topology, copies, warnings, has_gaps })
     }
+}
+
+/// § Only a later entry proves that a copy has all writes up to the requested end. Without one, an idle group cannot be
+/// told from a node that was down, cut off or behind, however short the time in between.
+fn doubts_of_end(choices: &[Choice<'_>], copies: &[GroupCopy], end: &RecoveryEnd) -> Vec<String> {
+    let is_unproven = |group: GroupId| {
+        let choice = choices.iter().find(|choice| choice.group == group && choice.obstacle.is_none());
+        end.limits(group) && choice.and_then(|choice| choice.replay.as_ref()).is_some_and(|copy| !copy.passes_time())
+    };
+    let unproven = copies.iter().filter(|copy| is_unproven(copy.group)).map(|GroupCopy { group, reached, .. }| {
+        format!(
+            "group {group} ends at {}, which is not past --until. If its node was down or cut off from then on, \
+             writes are missing; name other nodes' directories too",
+            reached.to_rfc3339()
+        )
+    });
+    let unknown = end.entries.keys().filter(|group| choices.iter().all(|choice| choice.group != **group));
+    unproven.chain(unknown.map(|group| format!("--until names group {group}, of which nothing is saved"))).collect()
 }
 
 /// § Different clusters use the same group and log ids, so their directories must never be mixed.
@@ -157,12 +178,13 @@ fn replay_groups<'a>(
     groups: &[GroupId],
     directories: &'a [Directory],
     secret: HashSecret,
-    until: Option<Timestamp>,
+    end: &RecoveryEnd,
 ) -> io::Result<Vec<Choice<'a>>> {
+    let until = end.time;
     let is_outdated =
         |replay: &Replay<'_>| !replay.passes_time() && Some(replay.state.stamp().saturating_add(SILENCE_MAX)) < until;
     let replay_share = |share: &[GroupId]| -> io::Result<Vec<Choice<'a>>> {
-        let mut choices: Vec<_> = share.iter().map(|group| choose(*group, directories, secret, until)).collect();
+        let mut choices: Vec<_> = share.iter().map(|group| choose(*group, directories, secret, end)).collect();
         directories.iter().try_for_each(|directory| finish_replays(directory, &mut choices))?;
         for choice in &mut choices {
             if choice.replay.take_if(|replay| replay.state.lacks_snapshot.load(Ordering::Relaxed)).is_some() {
