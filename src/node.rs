@@ -38,6 +38,7 @@ mod bind_file;
 mod certificates;
 mod cluster_flags;
 mod error;
+mod fatal_entries;
 mod file_modes;
 mod first_load;
 mod following;
@@ -451,6 +452,7 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
     }
     let file = NodeFile::open(directory)?;
     tracing::info!(node = %file.record.node, directory = %directory.display(), "starting");
+    fatal_entries::report(&log, directory);
     Ok((log, file, recovered))
 }
 

@@ -63,11 +63,11 @@ pub use lease::{LeaseGuard, restart_vote_delay as promise};
 pub use level::{check_level, known_level};
 pub(crate) use level::{newer_format, version_in_magic};
 pub use log::{Disk, Fsync, GroupLog, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, watch_space};
-pub(crate) use log::{History, Room};
+pub(crate) use log::{History, Room, Suspect};
 #[cfg(test)]
 pub use log::{SimulatedLog, SimulatedWriter};
 pub use memory::MemoryAccounts;
-pub(crate) use offline::{GroupCopy, Salvage, SalvageError, salvage_directories};
+pub(crate) use offline::{GroupCopy, RecoveryEnd, Salvage, SalvageError, salvage_directories};
 pub(crate) use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, TICKET_LEVEL};
 pub use proposal::{BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation};
 pub(crate) use proposal::{FollowFence, Reach};

@@ -6,6 +6,8 @@ mod cluster_backup;
 mod copies;
 mod cut_over;
 mod directories;
+#[cfg(target_os = "linux")]
+mod fatal_entries;
 mod first_load;
 mod following;
 mod following_faults;

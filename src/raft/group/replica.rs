@@ -164,6 +164,8 @@ impl Replica {
         state.found_term = if planted::leadership_goes_on() { 0 } else { term_of(&log) };
         state.level = seed.level.clone();
         state.reporter = Reporter::new(seed.observer.clone());
+        let marks = seed.log.apply_marks().filter(|_| seed.storage == Storage::Disk);
+        state.marks = marks.map(|marks| marks.of_replica((group, replica), log.last_log_id().map(|last| last.index)));
         let state = Arc::new(state);
         let machine = seed.open_machine(state.clone(), log.clone()).await?;
         seed.wait_out_lost_leases(log.vote().is_some()).await;

@@ -22,8 +22,10 @@
 //! | `disk` | the file operations of the log and of snapshots, which tests replace (`memory_disk`) |
 //! | `node_log` | opening and closing the log, and the replicas' handles |
 //! | `failed_sync` | the marker file for a sync that failed after its writes were acknowledged |
+//! | `apply_marks` | the file that tells the next start which entries the process died in |
 //! | `error` | the log's errors |
 
+mod apply_marks;
 mod background_sync;
 mod direct;
 mod disk;
@@ -59,6 +61,7 @@ mod tests_faults;
 mod tests_moved;
 mod writer;
 
+pub(crate) use apply_marks::{ReplicaMarks, Suspect};
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use durable_lsn::read as read_durable_lsn;
 pub use error::LogError;

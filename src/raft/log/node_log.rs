@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::cluster::{GroupId, ReplicaId};
 use crate::planted::{self, Bug};
 use crate::raft::disk::{create_directory, private_file, sync_directory};
+use crate::raft::log::apply_marks::ApplyMarks;
 use crate::raft::log::disk::{Disk, RealDisk};
 use crate::raft::log::error::LogError;
 use crate::raft::log::format::{LogKey, Record, StartMark};
@@ -80,6 +81,8 @@ pub struct Recovered {
     /// entries before syncing them, and either a sync failed or the machine rebooted without a clean stop. The flag
     /// stays set at every later start until the loss is accepted.
     pub power_loss_suspected: bool,
+    /// The last process closed the log before it ended.
+    pub stopped_cleanly: bool,
 }
 
 struct Closer {
@@ -103,6 +106,7 @@ pub struct NodeLog {
     queue: Arc<Queue>,
     failed: watch::Receiver<Option<Arc<LogError>>>,
     closer: Arc<Closer>,
+    apply_marks: Option<Arc<ApplyMarks>>,
 }
 
 impl NodeLog {
@@ -133,7 +137,9 @@ impl NodeLog {
     /// Creates the directory if needed, takes its lock, recovers, starts the writer. Blocks.
     pub fn open(directory: &Path, options: LogOptions) -> Result<(Self, Recovered), LogError> {
         let lock = Self::lock(directory)?;
-        Self::open_on(Arc::new(RealDisk), directory, options, boot_id(), Some(lock))
+        let (mut log, recovered) = Self::open_on(Arc::new(RealDisk), directory, options, boot_id(), Some(lock))?;
+        log.apply_marks = ApplyMarks::open(directory, &recovered).map(Arc::new);
+        Ok((log, recovered))
     }
 
     /// Like `open`, with the disk and the boot id as parameters so that tests can choose them.
@@ -171,6 +177,7 @@ impl NodeLog {
             replicas: tails.iter().map(|(key, tail)| (*key, tail.last().max(tail.snapshot))).collect(),
             dropped_tail: dropped,
             power_loss_suspected,
+            stopped_cleanly: clean,
         };
         if planted::is(Bug::RestartForgetsVote) {
             tails.values_mut().for_each(|tail| tail.vote = None);
@@ -200,6 +207,7 @@ impl NodeLog {
             queue,
             failed: failure,
             closer: Arc::new(closer),
+            apply_marks: None,
         };
         Ok((log, recovered, writer))
     }
@@ -221,6 +229,11 @@ impl NodeLog {
             backing: Backing::Memory { grown: Arc::default(), on_append: None },
             lease: Arc::default(),
         }
+    }
+
+    /// `None` on a simulated disk, or if their file cannot be opened.
+    pub(crate) fn apply_marks(&self) -> Option<&Arc<ApplyMarks>> {
+        self.apply_marks.as_ref()
     }
 
     pub fn count_in_memory(&self) -> usize {

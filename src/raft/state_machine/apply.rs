@@ -18,7 +18,7 @@ use crate::keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_
 use crate::planted::{self, Bug};
 use crate::protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Reply};
 use crate::raft::batch::{self, BatchKind};
-use crate::raft::log::READ_BYTES_MAX;
+use crate::raft::log::{READ_BYTES_MAX, ReplicaMarks};
 use crate::raft::outcomes::{Awaited, CallOutcome, Marker};
 use crate::raft::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
 use crate::raft::state_machine::group_state::GroupState;
@@ -76,7 +76,13 @@ pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
             state.apply_membership(stored);
         }
         EntryPayload::Normal(batch) => {
-            ops = apply_batch(state, entry.log_id, batch)? as usize + batch.0.len() / BYTES_PER_OP;
+            let count = match &state.marks {
+                Some(marks) if marks.wants(entry.log_id.index, batch.0.len()) => {
+                    apply_under_mark(state, marks, entry.log_id, batch)?
+                }
+                Some(_) | None => apply_batch(state, entry.log_id, batch)?,
+            };
+            ops = count as usize + batch.0.len() / BYTES_PER_OP;
         }
     }
     #[cfg(test)]
@@ -104,6 +110,17 @@ fn witness(state: &GroupState, entry: &Entry) {
         crc32,
         stamp,
     });
+}
+
+/// Like [`apply_batch`], and leaves a mark for the next start if the process dies meanwhile.
+#[cold]
+fn apply_under_mark(state: &GroupState, marks: &ReplicaMarks, log_id: LogId, batch: &Batch) -> io::Result<u32> {
+    let (header, _) = batch::decode(batch).map_err(|error| corrupt(log_id, &error))?;
+    let marked = marks.begin(log_id.index, header.stamp);
+    let count = apply_batch(state, log_id, batch)?;
+    let committed_index = state.heard_commit.lock().map_or(0, |committed| committed.index);
+    marked.end(committed_index);
+    Ok(count)
 }
 
 /// Applies a batch, and returns the number of its ops.
@@ -271,8 +288,13 @@ impl<'a> EntryRun<'a> {
         Ok(())
     }
 
-    /// Prefetches the memory that the next ops need, if there are several of them.
+    /// Prefetches the memory that the next ops need, if there are several of them. In an entry that the node has died
+    /// in, marks each op instead; doing that here saves all other ops a branch.
     fn warm(&mut self) {
+        if let Some(marks) = self.state.marks.as_ref().filter(|marks| marks.is_tracing()) {
+            self.warm_at = self.next_op + 1;
+            return marks.note_op(Outline::all(&self.ops).next().map(Outline::shown).unwrap_or_default());
+        }
         self.warm_at = self.next_op + WARMED_AT_ONCE as u32;
         let keys = op::first_keys(&self.ops);
         if keys.len() > 1 {

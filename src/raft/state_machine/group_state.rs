@@ -17,6 +17,7 @@ use crate::metrics::GroupMetrics;
 use crate::planted::{self, Bug};
 use crate::raft::batch::Origin;
 use crate::raft::lease::{LeaseCell, Progress};
+use crate::raft::log::ReplicaMarks;
 use crate::raft::outcomes::{Fences, OutcomeTable};
 use crate::raft::proposal::{Pending, Waiters, Watches};
 use crate::raft::state_machine::following::FollowState;
@@ -46,6 +47,8 @@ pub struct GroupState {
     pub entries_applied: Notify,
     pub metrics: GroupMetrics,
     pub reporter: Reporter,
+    /// Tells the next start which entry the process died in. `None` if the log does not outlast the process.
+    pub(crate) marks: Option<ReplicaMarks>,
     /// The last entry that a leader has reported as committed, even if this replica does not have it yet.
     pub heard_commit: Arc<Mutex<Option<LogId>>>,
     stamp: AtomicI64,
@@ -135,6 +138,7 @@ impl GroupState {
             entries_applied: Notify::new(),
             metrics: GroupMetrics::new(id.0),
             reporter: Reporter::default(),
+            marks: None,
             heard_commit: Arc::default(),
             stamp: AtomicI64::new(i64::MIN),
             stamp_seen: AtomicU64::new(0),

@@ -11,7 +11,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use crate::planted::{self, Bug};
 use crate::raft::blocking::blocking;
 use crate::raft::failpoints;
-use crate::raft::log::GroupLog;
+use crate::raft::log::{GroupLog, ReplicaMarks};
 use crate::raft::snapshot::{EntriesBehind, GroupSnapshot, InMemory, SnapshotFile};
 use crate::raft::state_machine::apply::{APPLIED_AT_ONCE, apply_entry, extra_ops_max};
 use crate::raft::state_machine::catch_up::GrowthGate;
@@ -127,6 +127,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             applied += if extra_ops > APPLIED_AT_ONCE {
                 // § This thread answers heartbeats: seconds of work here would cause an election.
                 let state = self.state.clone();
+                state.marks.iter().for_each(ReplicaMarks::expect_long_entry);
                 blocking(move || apply_entry(&state, &entry)).await??
             } else {
                 apply_entry(&self.state, &entry)? + extra_ops
