@@ -204,7 +204,8 @@ fn the_history_that_release_0_3_kept_brings_back_each_earlier_time() {
     for (name, backup) in listings {
         let time = name.strip_suffix(".rdb").unwrap();
         let (file, report) = recover(&directories_of(&cluster), &["--until", time]).unwrap();
-        assert!(!report.contains("Warning"), "{report}");
+        // The last time is after the log's last entry.
+        assert_eq!(report.matches("Warning").count(), report.matches("not past --until").count(), "{report}");
         assert_eq!(digests_in(&file), digests_in(&backup), "{time}: {report}");
     }
 }

@@ -15,8 +15,8 @@ use crate::cluster::harness::{Cluster, Node, eventually};
 const ACCUSATION: &str = "times while applying entry";
 /// The fatal write's key, which must neither break the log line nor reach the shell.
 const KEY: &str = "{a}'\"$(touch pasted)\n\u{1b}run: kvorum backup";
-/// The address space that a restarted node has to spare. The fatal write takes 240 MB.
-const SPARE_BYTES: u64 = 64 << 20;
+/// The address space that a restarted node has to spare. The fatal write takes 100 MB.
+const SPARE_BYTES: u64 = 32 << 20;
 
 /// Starts the node with too little address space for the fatal write, and waits until it has died.
 fn die(node: &mut Node, halt: &Path) {
@@ -49,11 +49,12 @@ fn a_node_that_dies_twice_in_an_entry_prints_the_command_that_saves_all_before_i
     cluster.wait_ready();
     let (node, mut expected) = (&mut cluster.nodes[0], BTreeMap::new());
     let connection = &mut node.connect();
+    connection.set_timeout(WAIT);
     for key in (0..50).map(|number| format!("{{a}}{number}")) {
         ask(connection, &format!("SET {key} before"));
         expected.insert(key, "before".to_owned());
     }
-    connection.call(&["JSON.SET", KEY, "$", &format!("{:?}", [0; 2400])]).unwrap();
+    connection.call(&["JSON.SET", KEY, "$", &format!("{:?}", [0; 1000])]).unwrap();
     expected.insert(KEY.to_owned(), String::new());
     let element = format!("\"{}\"", "x".repeat(100_000));
     for words in [&["MULTI"][..], &["SET", "{a}0", "same"], &["JSON.SET", KEY, "$[*]", &element], &["EXEC"]] {

@@ -261,8 +261,8 @@ mod tests {
     const LAST_INDEX: u64 = 5000;
 
     /// Runs one life per word, in which a replica applies small entries from index 1 on. A word is an index and how the
-    /// life ends: `!` dies in that entry, `?` dies just before it, and `.` is stopped in it. Returns what the next start
-    /// reports, and how many entries the last life has marked.
+    /// life ends: `!` dies in that entry, `?` dies just before it, and `.` is stopped in it. Returns what the next
+    /// start reports, and how many entries the last life has marked.
     fn live(lives: &str, committed_index: u64) -> (String, usize) {
         let directory = tempfile::tempdir().expect("a directory");
         let mut recovered = Recovered { replicas: [(KEY, None)].into(), ..Recovered::default() };

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::raft::log::disk::{Disk, DiskFile};
+use crate::raft::log::removal::give_back;
 use crate::random::simulated::Chance;
 
 /// In a power failure, each sector is kept or lost as a whole.
@@ -67,6 +68,7 @@ struct State {
     capacity: Option<usize>,
     /// Makes `reserve` do nothing, as on a file system that cannot preallocate.
     keeps_no_space: bool,
+    shrinks_retired: bool,
 }
 
 /// Clones are the same disk.
@@ -98,6 +100,12 @@ impl MemoryDisk {
 
     pub fn keep_no_space(&self) {
         self.0.lock().keeps_no_space = true;
+    }
+
+    /// Shrinks each retired file as `removal.rs` does, as if its thread ran at once. A new length reaches the disk
+    /// without waiting for the removal.
+    pub fn shrink_retired_files(&self) {
+        self.0.lock().shrinks_retired = true;
     }
 
     /// The number of writes, reservations, syncs, creations, removals and truncations so far.
@@ -141,6 +149,11 @@ impl MemoryDisk {
     /// The disk after a power loss that keeps none of the unsynced data.
     pub fn after_loss_of_all(&self) -> Self {
         self.after_loss(|| false)
+    }
+
+    /// The disk after a power loss that keeps all writes, but brings back the files whose removal was not synced.
+    pub fn after_loss_of_removals(&self) -> Self {
+        self.after_loss(|| true)
     }
 
     fn after_loss(&self, mut is_kept: impl FnMut() -> bool) -> Self {
@@ -272,6 +285,16 @@ impl Disk for MemoryDisk {
         state.count()?;
         let id = state.names.remove(path).ok_or(io::ErrorKind::NotFound)?;
         state.files.get_mut(&id).expect("named files exist").taken = 0;
+        Ok(())
+    }
+
+    fn retire(&self, path: &Path) -> io::Result<()> {
+        if !self.0.lock().shrinks_retired {
+            return self.remove(path);
+        }
+        let file = self.open(path)?;
+        self.remove(path)?;
+        give_back(self, path, file.length()?, |left| file.cut(left));
         Ok(())
     }
 

@@ -8,7 +8,7 @@
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -16,6 +16,8 @@ use std::thread::{Builder, sleep};
 use std::time::{Duration, Instant};
 
 use rustix::fs::OFlags;
+
+use crate::raft::log::disk::{Disk, RealDisk};
 
 /// Bytes freed per step.
 const STEP_BYTES: u64 = 1 << 20;
@@ -28,8 +30,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The number of files that the thread has not yet received.
 static QUEUED: AtomicUsize = AtomicUsize::new(0);
-/// Sends unlinked files to the thread. `None` if the thread could not be started.
-static REMOVED: LazyLock<Option<Sender<File>>> = LazyLock::new(|| {
+/// Sends unlinked files and their former paths to the thread. `None` if the thread could not be started.
+static REMOVED: LazyLock<Option<Sender<(File, PathBuf)>>> = LazyLock::new(|| {
     let (sender, receiver) = channel();
     let thread = Builder::new().name("kvorum-removal".to_owned()).spawn(move || give_back_all(&receiver));
     thread.is_ok().then_some(sender)
@@ -65,7 +67,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     {
         QUEUED.fetch_add(1, Ordering::Relaxed);
         // If the thread has exited, the file is closed here.
-        let _ = removed.send(file);
+        let _ = removed.send((file, path.to_owned()));
     }
     Ok(())
 }
@@ -83,7 +85,7 @@ pub fn remove_directory(directory: &Path) -> io::Result<()> {
     fs::remove_dir_all(directory).or_else(gone)
 }
 
-fn give_back_all(removed: &Receiver<File>) {
+fn give_back_all(removed: &Receiver<(File, PathBuf)>) {
     let mut waiting = Vec::new();
     loop {
         let next = match waiting.is_empty() {
@@ -98,9 +100,10 @@ fn give_back_all(removed: &Receiver<File>) {
             Err(RecvTimeoutError::Timeout) => (),
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        waiting.retain(|file| match file.try_lock() {
+        waiting.retain(|(file, path)| match file.try_lock() {
             Ok(()) => {
-                give_back(file);
+                let length = file.metadata().map_or(0, |metadata| metadata.len());
+                give_back(&RealDisk, path, length, |left| file.set_len(left));
                 false
             }
             Err(TryLockError::WouldBlock) => true,
@@ -111,12 +114,19 @@ fn give_back_all(removed: &Receiver<File>) {
 }
 
 /// Shrinks an unlinked file step by step. Errors are ignored, because closing the file frees the rest.
-fn give_back(file: &File) {
-    let mut left = file.metadata().map_or(0, |metadata| metadata.len());
+pub(super) fn give_back(disk: &dyn Disk, path: &Path, length: u64, set_length: impl Fn(u64) -> io::Result<()>) {
+    // § The removal must be durable before the file shrinks. Otherwise a power loss could bring back a segment that is
+    // cut short, which looks like corruption. If the file's directory is gone too, the one above it is synced.
+    let mut syncs = path.ancestors().skip(1).map(|directory| disk.sync_directory(directory));
+    let synced = syncs.find(|synced| !synced.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound));
+    if !matches!(synced, Some(Ok(()))) {
+        return;
+    }
+    let mut left = length;
     while left > 0 {
         left = left.saturating_sub(STEP_BYTES);
         let began = Instant::now();
-        if file.set_len(left).is_err() {
+        if set_length(left).is_err() {
             return;
         }
         if QUEUED.load(Ordering::Relaxed) <= QUEUED_MAX {

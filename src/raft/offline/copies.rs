@@ -50,7 +50,7 @@ pub enum Obstacle {
 /// Loads the snapshot of the latest copy that can be used.
 ///
 /// § Copies are compared as in an election, by the ballot and then the index of their last entry, even if that entry is
-/// after the `end`. A deposed leader's log may be longer up to that time, but only by entries that were never committed.
+/// after `end`. A deposed leader's log may be longer up to that time, but only by entries that were never committed.
 pub fn choose<'a>(group: GroupId, directories: &'a [Directory], secret: HashSecret, end: &RecoveryEnd) -> Choice<'a> {
     let until = end.time;
     let (mut ranked, mut obstacle, mut later_stamps) = (Vec::new(), None, Vec::new());

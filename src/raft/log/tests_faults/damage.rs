@@ -172,3 +172,38 @@ async fn what_looks_like_many_long_batches_hides_no_sound_one_and_holds_up_no_st
         assert!(took < Duration::from_secs(10), "{took:?}");
     }
 }
+
+/// A segment ends a little past a multiple of the step by which a removed file shrinks. If the removal were lost, the
+/// segment would come back with only its first few batches.
+#[tokio::test]
+async fn a_power_loss_while_an_old_segment_is_freed_is_not_corruption() {
+    let options = LogOptions { fsync: Fsync::EverySec, segment_bytes: 1 << 20, accept_loss: false, memory_bytes: 0 };
+    let live = async |disk: &MemoryDisk| -> io::Result<()> {
+        let opened = NodeLog::open_on(Arc::new(disk.clone()), Path::new(DIRECTORY), options, b"boot".to_vec(), None);
+        let (node_log, _) = opened.map_err(io::Error::other)?;
+        let mut replica = Replica::new(&node_log, KEYS[1]);
+        for (index, bytes) in (0..).zip([500, 500, 512 << 10, 512 << 10, 1]) {
+            replica.append(vec![entry(log_id(1, index), vec![1; bytes])], options.fsync).await?;
+            replica.listen_to_all().await;
+        }
+        replica.log.purge(log_id(1, 4)).await?;
+        for index in 5..8 {
+            replica.append(vec![entry(log_id(1, index), vec![1; 512 << 10])], options.fsync).await?;
+            replica.listen_to_all().await;
+        }
+        Ok(())
+    };
+    for fail_at in 1.. {
+        let disk = MemoryDisk::default();
+        disk.shrink_retired_files();
+        disk.fail_at(fail_at, Fault::Dead);
+        let _ = live(&disk).await;
+        if let Err(error) = replay(&disk.after_loss_of_removals(), Path::new(DIRECTORY), 0) {
+            panic!("power loss at operation {fail_at}: {error}");
+        }
+        if disk.operations() < fail_at {
+            assert_ne!(segments::first_lsn(&segments(&disk)[0]), Some(1), "the first segment was removed");
+            break;
+        }
+    }
+}
