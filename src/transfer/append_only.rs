@@ -85,7 +85,7 @@ pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -
     let mut replay = Replay {
         keyspace,
         libraries: Sources::new(),
-        dialect: JsonDialect::Redis,
+        dialect: JsonDialect::default(),
         op_count: 0,
         now: Timestamp::wall_now(),
     };
@@ -151,8 +151,8 @@ impl Replay {
                     return Err(ReplayError::ForeignKey { key: name, type_name });
                 }
                 Record::Library(source) => LibraryStep::Put(source).apply(&mut self.libraries)?,
-                Record::Field { name, .. } if name == b"valkey-ver" => self.dialect = JsonDialect::Valkey,
-                Record::ModuleState(_) | Record::Field { .. } => (),
+                Record::Field { name, value } => self.dialect.note_field(&name, &value),
+                Record::ModuleState(_) => (),
             }
         }
         self.apply(&mut writes).map(|()| reader.offset())

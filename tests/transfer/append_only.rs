@@ -56,9 +56,12 @@ fn the_writes_of_modules_have_the_effect_that_they_had_at_the_source() {
          JSON.SET d $ [true,\"s\",3];JSON.CLEAR d $[*];JSON.ARRTRIM d $ -1 1;\
          BF.RESERVE f 0.001 1 NONSCALING;BF.ADD f x;BF.ADD f y",
     );
-    for (field, expected) in
-        [(&b""[..], "(nil);(nil);(nil);[];1"), (b"\xfa\x0avalkey-ver\x019", "2;{};[];[false,\"\"];1")]
-    {
+    for (field, expected) in [
+        (&b"\xfa\x09redis-ver\x058.0.0"[..], "(nil);(nil);(nil);[];1"),
+        (b"\xfa\x09redis-ver\x057.4.2", "(nil);{};[];[];1"),
+        (b"", "(nil);{};[];[];1"),
+        (b"\xfa\x0avalkey-ver\x019", "2;{};[];[false,\"\"];1"),
+    ] {
         fs::write(cluster.directory().join("a.aof"), [&rdb(field)[..], &writes].concat()).unwrap();
         succeed(&cluster, &["import", "a.aof", "--replace"]);
         assert_eq!(

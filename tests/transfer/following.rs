@@ -20,6 +20,10 @@ struct Link {
 impl Link {
     /// Answers the handshake up to the PSYNC, which must have these arguments.
     fn accept(listener: &TcpListener, psync: &str, offset: usize) -> Self {
+        Self::accept_with_hello(listener, b"-ERR no\r\n", psync, offset)
+    }
+
+    fn accept_with_hello(listener: &TcpListener, hello: &[u8], psync: &str, offset: usize) -> Self {
         let mut socket = None;
         listener.set_nonblocking(true).expect("an open socket");
         eventually(
@@ -34,20 +38,26 @@ impl Link {
         socket.set_nonblocking(false).and_then(|()| socket.set_read_timeout(Some(WAIT))).expect("an open socket");
         let mut link = Self { socket: BufReader::new(socket), offset };
         loop {
-            match read_reply(&mut link.socket).expect("a request").text().strip_prefix("PSYNC ") {
+            let request = read_reply(&mut link.socket).expect("a request").text();
+            match request.strip_prefix("PSYNC ") {
                 Some(arguments) => {
                     assert_eq!(arguments, psync);
                     return link;
                 }
+                None if request == "HELLO 2" => link.write(hello),
                 None => link.write(b"-ERR no\r\n"),
             }
         }
     }
 
     fn with_snapshot(listener: &TcpListener, records: &[u8]) -> Self {
-        let (mut link, file) = (Self::accept(listener, "? -1", 100), rdb(records));
-        link.write(&[format!("\n+FULLRESYNC {ID} 100\r\n\n${}\r\n", file.len()).as_bytes(), &file].concat());
-        link
+        Self::accept(listener, "? -1", 100).send_snapshot(records)
+    }
+
+    fn send_snapshot(mut self, records: &[u8]) -> Self {
+        let file = rdb(records);
+        self.write(&[format!("\n+FULLRESYNC {ID} 100\r\n\n${}\r\n", file.len()).as_bytes(), &file].concat());
+        self
     }
 
     fn write(&mut self, bytes: &[u8]) {
@@ -109,6 +119,19 @@ fn the_forms_that_only_a_primary_sends_and_the_writes_of_modules_are_applied() {
         say(&mut cluster.nodes[0].connect(), "XRANGE s - +;JSON.GET j;BF.EXISTS b x"),
         "1-1 f v 2-1 limit 9;[1,2];1"
     );
+}
+
+#[test]
+fn an_emptied_document_stays_unless_the_sources_module_is_that_of_redis_8() {
+    for (version, expected) in [(20_809, "{}"), (80_000, "(nil)")] {
+        let cluster = Cluster::start(1, &[]);
+        let hello =
+            format!("*2\r\n$7\r\nmodules\r\n*1\r\n*4\r\n$4\r\nname\r\n$6\r\nReJSON\r\n$3\r\nver\r\n:{version}\r\n");
+        let listener = follow_scripted(&cluster.nodes[0]);
+        let mut link = Link::accept_with_hello(&listener, hello.as_bytes(), "? -1", 100).send_snapshot(b"");
+        link.commit(r#"JSON.SET cart $ {"tea":1};JSON.DEL cart $.tea"#);
+        assert_eq!(say(&mut cluster.nodes[0].connect(), "JSON.GET cart"), expected);
+    }
 }
 
 #[test]

@@ -73,16 +73,19 @@ pub fn shake_hands(link: &Link, point: Option<&ResumePoint>) -> Result<(Connecti
     Ok((connection, start, dialect))
 }
 
-/// HELLO lists the modules, and no ACL rule forbids it. RedisJSON is called `ReJSON`.
+/// HELLO lists the modules, and no ACL rule forbids it.
 fn json_dialect(connection: &mut Connection) -> Result<JsonDialect, ClientError> {
     fn field<'a>(map: &'a Frame, name: &str) -> Option<&'a Frame> {
         let Frame::Array(words) = map else { return None };
         words.chunks_exact(2).find(|pair| pair[0] == Frame::Bulk(name.into())).map(|pair| &pair[1])
     }
     let hello = connection.try_call(&[b"HELLO", b"2"])?.unwrap_or(Frame::Null);
-    let is_valkeys = |module| field(module, "name") == Some(&Frame::Bulk("json".into()));
-    let has_valkeys = matches!(field(&hello, "modules"), Some(Frame::Array(modules)) if modules.iter().any(is_valkeys));
-    Ok(if has_valkeys { JsonDialect::Valkey } else { JsonDialect::Redis })
+    let Some(Frame::Array(modules)) = field(&hello, "modules") else { return Ok(JsonDialect::default()) };
+    let dialect_of = |module| match (field(module, "name")?, field(module, "ver")?) {
+        (Frame::Bulk(name), Frame::Integer(version)) => JsonDialect::of_module(name, *version),
+        _ => None,
+    };
+    Ok(modules.iter().find_map(dialect_of).unwrap_or_default())
 }
 
 fn parse_start(line: &str, point: Option<&ResumePoint>) -> Option<Start> {

@@ -1,7 +1,7 @@
 //! Replays the commands that Redis writes for its replicas and into its append-only file, which have the same form.
 //!
 //! `reader` cuts the bytes into commands and transactions, `writes` turns those into ops, and `libraries` follows
-//! FUNCTION. `json` translates the writes of Valkey's JSON module. § The ops are right only for a keyspace whose expiry
+//! FUNCTION. `json` translates the writes of other JSON modules. § The ops are right only for a keyspace whose expiry
 //! is suspended, and a command is never skipped for being unknown.
 
 mod error;

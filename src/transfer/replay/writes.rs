@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 
 use super::error::ReplayError;
-use super::json::{JsonDialect, from_valkey};
+use super::json::JsonDialect;
 use super::libraries::LibraryStep;
 use crate::clock::Timestamp;
 use crate::command::op::{self, BODY_BYTES_MAX, OpWriter};
@@ -97,9 +97,7 @@ impl Writes {
     }
 
     fn add_translated(&mut self, args: &Args<'_>, now: Timestamp) -> Result<(), ReplayError> {
-        if self.dialect == JsonDialect::Valkey
-            && let Some(commands) = from_valkey(args)
-        {
+        if let Some(commands) = self.dialect.translate(args) {
             self.has_transaction |= commands.len() > 1;
             return commands.iter().try_for_each(|command| self.add(&command.args(), now));
         }
