@@ -311,6 +311,27 @@ fn commands_with_keys_of_several_groups_are_split_and_merged() {
 }
 
 #[test]
+fn json_mget_is_split_like_mget() {
+    let cluster = start(3, 3, &["--replicas", "1"]);
+    let [a, b, c] = &key_of_each_group(&cluster, 3)[..] else { panic!("three groups") };
+    // A part with this document is too long to be answered under the lock.
+    let long = "x".repeat(300_000);
+    let lines = format!(r#"JSON.SET {a} $ [1] ; JSON.SET {b} $ [2,"{long}"] ; SET {c} 3"#);
+    check(&mut cluster.nodes[0].connect(), &lines, &["OK", "OK", "OK"]);
+    for (node, protocol) in cluster.nodes.iter().zip([2, 3, 2]) {
+        let client = &mut node.connect();
+        send(client, &format!("HELLO {protocol}"));
+        next(client);
+        check(client, &format!("JSON.MGET {b} none {a} {c} {b} $[0]"), &["[2] (nil) [1] (nil) [2]"]);
+        assert!(call(client, &format!("JSON.MGET {a} {b} $[")).text().contains("position 3 of the path"));
+        // A key that is due sends its part through the log.
+        check(client, &format!("SET {{{b}}}due 1 PX 1"), &["OK"]);
+        let read = format!("JSON.MGET {a} {{{b}}}due {b} [1]");
+        check(client, &format!("{read} ; {read}"), &[&format!("(nil) (nil) \"{long}\"")[..]; 2]);
+    }
+}
+
+#[test]
 fn other_requests_across_slots_are_refused_with_advice_that_cluster_mode_does_not_give() {
     const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
     const ADVICE: &str = "; to allow this, use one group: kvorum cluster set-groups 1";

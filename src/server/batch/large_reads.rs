@@ -1,11 +1,9 @@
 //! Reads whose replies are large copies, and so need room under `maxmemory-clients` (`server/state/budget/`).
 
 use crate::command::{self, WireError};
-use crate::protocol::{REPLY_BYTES_MAX, Reply};
-use crate::raft;
+use crate::protocol::REPLY_BYTES_MAX;
 use crate::server::batch::request_batch::{Job, Pass, RequestBatch, Task};
-use crate::server::client::{ReplyLocation, Session};
-use crate::server::state::{Buffer, Shared};
+use crate::server::client::{ReplyLocation, compute_reply};
 
 /// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
 const COMPUTED_BYTES: usize = 1 << 20;
@@ -66,29 +64,4 @@ impl RequestBatch {
             };
         }
     }
-}
-
-/// Builds a reply on another thread, once the node has room for replies.
-///
-/// § The reply is counted before the permit is given back, so only the permits' worth of replies can pass the limit.
-pub async fn compute_reply(
-    write: impl FnOnce(&mut Reply) + Send + 'static,
-    shared: &Shared,
-    session: &Session,
-) -> Option<Reply> {
-    let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
-    let permit = loop {
-        client.account.wait_for_room().await;
-        let permit = shared.computing.clone().acquire_owned().await.ok()?;
-        if client.account.has_room() {
-            break permit;
-        }
-    };
-    let work = move || {
-        write(&mut reply);
-        client.account.add(Buffer::Replies, reply.total_len());
-        drop(permit);
-        reply
-    };
-    raft::blocking(work).await.ok()
 }

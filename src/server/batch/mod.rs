@@ -19,6 +19,5 @@ mod request_batch;
 
 pub use completion::compute;
 pub use forwarding::CALLS_PER_NODE_MAX;
-pub use large_reads::compute_reply;
 pub use remote_batch::BatchReplies;
 pub use request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};

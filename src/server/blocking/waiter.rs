@@ -8,8 +8,7 @@ use crate::cluster::{GroupId, NodeId};
 use crate::command::WireError;
 use crate::protocol::{OwnedArgs, Reply, Requests};
 use crate::raft::{BlockingRequest, ChunkOutcome, Group, Route, Waiting};
-use crate::server::batch::compute_reply;
-use crate::server::client::{Output, Session};
+use crate::server::client::{Output, Session, compute_reply};
 use crate::server::leader::{
     Attempt, Call, CallWriter, Exchange, Purpose, Received, Response, Subject, read_commands, refusal_at,
 };

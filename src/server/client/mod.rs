@@ -3,8 +3,10 @@
 //! `session` holds the connection's settings, `reply_locations` puts replies in request order, `output` buffers them
 //! until they are written, and `notifications` sends pushes about slots that move. `transaction` holds what
 //! MULTI has `queued` and WATCH has registered. `stream` is the socket. `audit` logs flushes and swaps.
+//! `computing` builds long replies on another thread.
 
 mod audit;
+mod computing;
 mod notifications;
 mod output;
 mod queued;
@@ -14,6 +16,7 @@ mod stream;
 mod tracking;
 mod transaction;
 
+pub use computing::compute_reply;
 pub use notifications::notify_clients;
 pub use output::{Output, whole_reply_bytes_max};
 pub use queued::{Queued, QueuedList, offload_if_long};

@@ -1,4 +1,4 @@
-//! One group's part of MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
+//! One group's part of MGET, JSON.MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
 //!
 //! The part is the same command with only this group's keys. It runs as one joint op or one joint read, so it is
 //! atomic.
@@ -9,11 +9,11 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use crate::command::op::OpWriter;
-use crate::command::{self, OpCode, ReadOutcome, Row, Run, Target, WireError};
+use crate::command::{self, Job, OpCode, ReadOutcome, Row, Run, Target, WireError};
 use crate::keyspace::{Marking, Time};
 use crate::protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Reply};
 use crate::raft::{Chunk, ChunkOutcome, Group, NoLeader};
-use crate::server::client::Session;
+use crate::server::client::{Session, compute_reply};
 use crate::server::leader::refusal_at;
 use crate::server::per_group::question::{Covered, check_reply, owned_among};
 use crate::server::per_group::reads::{ReadAllError, read_leading};
@@ -25,6 +25,8 @@ use crate::slot::{KeySlot, SlotSet};
 pub enum Merge {
     /// An array with one value for each key.
     Values,
+    /// The same, for a command whose last word is a path, which every part gets.
+    ValuesAtPath,
     Sum,
     Ok,
 }
@@ -63,6 +65,7 @@ impl Merge {
     pub fn of(row: &Row) -> Option<Self> {
         match row.name {
             "mget" => Some(Self::Values),
+            "json.mget" => Some(Self::ValuesAtPath),
             "del" | "unlink" | "exists" | "touch" => Some(Self::Sum),
             "mset" => Some(Self::Ok),
             _ => None,
@@ -72,16 +75,25 @@ impl Merge {
     /// The number of words that belong to each key, the key included.
     pub fn words_per_key(self) -> usize {
         match self {
-            Self::Values | Self::Sum => 1,
+            Self::Values | Self::ValuesAtPath | Self::Sum => 1,
             Self::Ok => 2,
+        }
+    }
+
+    /// The lowest feature level at which every leader knows how to answer a part.
+    pub(crate) fn level(self) -> u16 {
+        match self {
+            Self::Values | Self::Sum | Self::Ok => 1,
+            Self::ValuesAtPath => 4,
         }
     }
 
     /// The words of the same command with only the keys of these slots.
     pub fn part<'a>(self, args: &Args<'a>, slots: &SlotSet) -> Vec<&'a [u8]> {
         let words: Vec<&[u8]> = args.iter().collect();
-        let kept = words[1..].chunks(self.words_per_key()).filter(|words| slots.contains_key(words[0]));
-        words[..1].iter().chain(kept.flatten()).copied().collect()
+        let (keyed, path) = words[1..].split_at(words.len() - 1 - usize::from(self == Self::ValuesAtPath));
+        let kept = keyed.chunks(self.words_per_key()).filter(|words| slots.contains_key(words[0]));
+        words[..1].iter().chain(kept.flatten()).chain(path).copied().collect()
     }
 }
 
@@ -98,6 +110,10 @@ pub(super) async fn run_command(
     let slots = owned_among(wanted, group);
     let part = OwnedArgs::from_words(&Merge::of(row).ok_or(WireError::Misunderstood)?.part(args, &slots));
     let args = part.args();
+    if !row.accepts(args.len()) {
+        // The group owns none of the keys any more.
+        return Err(Failure::NotDone);
+    }
     let key_slots = command::key_slots_of(row, &args)?;
     let key_slot = *key_slots.first().ok_or(Failure::NotDone)?;
     // The rule against joint ops in a cluster of several groups does not hold for a part.
@@ -168,7 +184,7 @@ async fn read(
             session.client.account.admit(reply.total_len()).await;
             return Ok(reply.take());
         }
-        (Some(ReadOutcome::Compute(_)), _) => unreachable!("no command that is split computes"),
+        (Some(ReadOutcome::Compute(job)), _) => return compute(shared, session, job).await,
         (Some(ReadOutcome::Due), _) if group.refuses_expiry() => return Err(WireError::DiskFull.into()),
         // § The clock alone expires no key. The log deletes the keys that are due, and the read is answered after the
         // deletion.
@@ -183,7 +199,19 @@ async fn read(
     }
     chunk.push_targeted_read(target, OwnedArgs::copy(args), marking);
     // A read has no effect, so it may be repeated whatever became of it.
-    submit(session, group, chunk).await.map_err(|_| Failure::NotDone)
+    match submit(session, group, chunk).await.map_err(|_| Failure::NotDone)? {
+        (_, Some(job)) => compute(shared, session, job).await,
+        (reply, None) => Ok(reply),
+    }
+}
+
+/// Finishes a long read where it blocks nobody.
+async fn compute(shared: &Shared, session: &Session, job: Box<Job>) -> Result<BytesMut, Failure> {
+    let write = |reply: &mut Reply| {
+        job.run(reply);
+        reply.fill_in();
+    };
+    compute_reply(write, shared, session).await.map(|mut reply| reply.take()).ok_or(Failure::NotDone)
 }
 
 /// Like [`submit`], for a write that covers `slots`.
@@ -194,20 +222,24 @@ pub(super) async fn submit_write(
     slots: &SlotSet,
 ) -> Result<BytesMut, Failure> {
     chunk.mark(session.ticket, || postcard::to_stdvec(slots).expect("plain data encodes").into());
-    submit(session, group, chunk).await
+    submit(session, group, chunk).await.map(|(reply, _)| reply)
 }
 
-/// Proposes a chunk that has one answered item, and returns that item's reply.
-async fn submit(session: &mut Session, group: &Group, mut chunk: Chunk) -> Result<BytesMut, Failure> {
+/// Proposes a chunk that has one answered item, and returns that item's reply, or the job that will write it.
+async fn submit(
+    session: &mut Session,
+    group: &Group,
+    mut chunk: Chunk,
+) -> Result<(BytesMut, Option<Box<Job>>), Failure> {
     chunk.follows = session.answered_by(group.id());
     match group.submit(chunk).await {
         // An empty reply means that a slot had left the group, and nothing happened.
-        ChunkOutcome::Replied { replies, .. } if replies.is_empty() => Err(Failure::NotDone),
-        ChunkOutcome::Replied { entry, replies, .. } => {
+        ChunkOutcome::Replied { replies, jobs, .. } if replies.is_empty() && jobs.is_empty() => Err(Failure::NotDone),
+        ChunkOutcome::Replied { entry, replies, mut jobs, .. } => {
             session.note_answer(group.id(), entry);
             let mut reply = BytesMut::new();
             replies.append_to(&mut reply, 0..replies.bytes().len());
-            Ok(reply)
+            Ok((reply, jobs.pop().map(|job| job.job)))
         }
         ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => {
             Err(Failure::NotDone)

@@ -1,5 +1,5 @@
-//! MGET, MSET, DEL, UNLINK, EXISTS and TOUCH with keys in several groups: one part for each group, and one merged
-//! reply.
+//! MGET, JSON.MGET, MSET, DEL, UNLINK, EXISTS and TOUCH with keys in several groups: one part for each group, and one
+//! merged reply.
 
 use bytes::Bytes;
 
@@ -30,6 +30,10 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
     if !(args.len() - 1).is_multiple_of(merge.words_per_key()) {
         return Err(WriteError::Refused(WireError::WrongArity(row.name)));
     }
+    let (needed, current) = (merge.level(), context.shared.replication.topology().level());
+    if needed > current.max(1) {
+        return Err(WriteError::Refused(WireError::FeatureLevel { needed, current }));
+    }
     let slots = command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();
     let words = |slots: SlotSet| Question::Slots(slots, Task::Command).words(&merge.part(args, &slots));
     let parts: Vec<Covered<Bytes>> = if matches!(row.run, Run::Read(_)) {
@@ -41,7 +45,10 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
         Merge::Ok => context.reply.ok(),
         // The parts have happened, so an error would be untrue.
         Merge::Sum => context.reply.integer(sum(&parts).ok_or(WriteError::Unknown)?),
-        Merge::Values => merge_values(&args.behind(1), &parts, context.reply).map_err(WriteError::Refused)?,
+        Merge::Values | Merge::ValuesAtPath => {
+            let keys: Vec<_> = command::keys_of(row, args).collect();
+            merge_values(&keys, &parts, context.reply).map_err(WriteError::Refused)?;
+        }
     }
     Ok(())
 }
@@ -51,14 +58,14 @@ fn sum(parts: &[Covered<Bytes>]) -> Option<i64> {
 }
 
 /// Each part is an array with the values of its own keys, in their order. They are put back into the order of `keys`.
-fn merge_values(keys: &Args<'_>, parts: &[Covered<Bytes>], reply: &mut Reply) -> Result<(), WireError> {
+fn merge_values(keys: &[&[u8]], parts: &[Covered<Bytes>], reply: &mut Reply) -> Result<(), WireError> {
     if parts.iter().map(|part| part.value.len()).sum::<usize>() > REPLY_BYTES_MAX {
         return Err(WireError::ReplyTooLarge);
     }
     let behind_header = |array: &[u8]| line_length(array).ok_or(WireError::Misunderstood);
     let mut offsets = parts.iter().map(|part| behind_header(&part.value)).collect::<Result<Vec<_>, _>>()?;
     reply.array(keys.len());
-    for key in keys.iter() {
+    for key in keys {
         let slot = KeySlot::of_key(key).slot();
         let part = parts.iter().position(|part| part.slots.contains(slot)).expect("every slot was covered");
         let value = first_value(&parts[part].value[offsets[part]..]).ok_or(WireError::Misunderstood)?;
@@ -87,15 +94,15 @@ fn line_length(bytes: &[u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::{OwnedArgs, Protocol};
+    use crate::protocol::Protocol;
 
     fn merged(of_foo: &'static str, of_bar: &'static str) -> Result<String, WireError> {
         let part = |key: &str, value: &'static str| Covered {
             slots: [KeySlot::of_key(key.as_bytes()).slot()].into_iter().collect(),
             value: Bytes::from(value),
         };
-        let (keys, mut reply) = (OwnedArgs::from_words(&["bar", "foo", "{bar}2"]), Reply::new(Protocol::Resp2));
-        merge_values(&keys.args(), &[part("foo", of_foo), part("bar", of_bar)], &mut reply)?;
+        let (keys, mut reply) = (["bar", "foo", "{bar}2"].map(str::as_bytes), Reply::new(Protocol::Resp2));
+        merge_values(&keys, &[part("foo", of_foo), part("bar", of_bar)], &mut reply)?;
         Ok(String::from_utf8_lossy(&reply.take()).into_owned())
     }
 
