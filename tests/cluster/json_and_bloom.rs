@@ -34,7 +34,7 @@ fn input_beyond_a_limit_is_refused_and_changes_nothing() {
         (&format!("JSON.DEL k $[?@=~'{}']", "x".repeat(1025)), "limit of 1024 bytes"),
         (&format!("JSON.DEL k $.wide[{}*]", "*,".repeat(1000)), "limit of 1048576 matches"),
         ("JSON.DEL k $.wide[?$.long>@]", "too much work"),
-        ("JSON.GET k $[?@=~'x{900}y']", "too much work"),
+        (&format!("JSON.GET k $[?@=~'(?i){}']", "[y]".repeat(200)), "too much work"),
         ("JSON.GET k", &document),
     ];
     check(&mut cluster.nodes[0].connect(), steps);

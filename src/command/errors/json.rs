@@ -47,6 +47,9 @@ pub enum JsonError {
     /// Our own: a limit and its unit.
     #[error("ERR the path exceeds the limit of {0} {1}")]
     PathLimit(usize, &'static str),
+    /// Our own: what is wrong with the pattern.
+    #[error("ERR invalid regular expression: {0}")]
+    Pattern(String),
     /// Our own.
     #[error("ERR the command would take too much work on this JSON document; use a narrower path")]
     TooMuchWork,

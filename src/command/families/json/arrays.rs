@@ -21,11 +21,11 @@ commands! { [Json]
 const NO_ARRAY: &str = "not an array";
 
 fn json_arrappend(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    insert((args.word()?, &Path::parse(args.word()?)?), None, args, db, reply)
+    insert((args.word()?, &Path::of_write(args.word()?, db)?), None, args, db, reply)
 }
 
 fn json_arrinsert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    insert((args.word()?, &Path::parse(args.word()?)?), Some(args.integer()?), args, db, reply)
+    insert((args.word()?, &Path::of_write(args.word()?, db)?), Some(args.integer()?), args, db, reply)
 }
 
 /// § Redis refuses FORMAT in RESP2. Here it is taken, because only one replica knows the client's protocol.
@@ -33,7 +33,7 @@ fn json_arrpop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) ->
     let key = args.word()?;
     let has_format = args.len() > 1 && args.clone().word()?.eq_ignore_ascii_case(b"format");
     let format = if has_format { Format::parse(args.nth(1).unwrap_or_default())? } else { Format::Strings };
-    let path = Path::parse(args.next().unwrap_or(if has_format { b"$" } else { LEGACY_ROOT }))?;
+    let path = Path::of_write(args.next().unwrap_or(if has_format { b"$" } else { LEGACY_ROOT }), db)?;
     if format == Format::String || (has_format && path.is_legacy) {
         return Err(JsonError::ReplyFormat.into());
     }
@@ -53,7 +53,7 @@ fn json_arrpop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) ->
 }
 
 fn json_arrtrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path, bounds) = (args.word()?, Path::parse(args.word()?)?, [args.integer()?, args.integer()?]);
+    let (key, path, bounds) = (args.word()?, Path::of_write(args.word()?, db)?, [args.integer()?, args.integer()?]);
     let results = change_each(db, (key, &path), Event::JsonArrtrim, |array, plan| {
         let Some(len) = len_of(array) else { return Ok(None) };
         // Unlike in LTRIM, a stop before the start of the array keeps the first element.

@@ -19,7 +19,7 @@ commands! { [Json]
 }
 
 fn json_merge(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path, patch) = (args.word()?, Path::parse(args.word()?)?, parse_value(db, args.word()?)?);
+    let (key, path, patch) = (args.word()?, Path::of_write(args.word()?, db)?, parse_value(db, args.word()?)?);
     let Some(document) = stored(db, key)? else {
         return Ok(store_root(db, (key, &path), &patch, Event::JsonMerge).map(|()| reply.ok())?);
     };

@@ -3,12 +3,15 @@
 //! | files | hold |
 //! |---|---|
 //! | `path`, `parser`, `select`, `compare` | JSONPath: its parts, its syntax, and what it matches |
+//! | `patterns`, `automaton`, `ascii_patterns` | regular expressions |
 //! | `work` | the limit on a command's work, and moving long work out of the lock |
 //! | `plan` | checking all of a write's changes before the first is made |
 //! | `render` | values as replies |
 //! | `get`, `inspect`, `set`, `merge`, `remove`, `scalars`, `arrays` | the commands |
 
 mod arrays;
+mod ascii_patterns;
+mod automaton;
 mod compare;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
@@ -17,12 +20,15 @@ mod inspect;
 mod merge;
 mod parser;
 mod path;
+mod patterns;
 mod plan;
 mod remove;
 mod render;
 mod scalars;
 mod select;
 mod set;
+#[cfg(test)]
+mod tests;
 mod work;
 
 use crate::command::spec::Family;

@@ -12,17 +12,17 @@
 
 use std::cmp::Ordering;
 
-use super::path::{Filter, Operand, Operator, Path, Selector, Step};
+use super::path::{Dialect, Filter, Operand, Operator, Path, Selector, Step};
 use crate::command::errors::JsonError;
+use crate::command::spec::DbMut;
 use crate::keyspace::types::json::{Text, TextError, quote};
 
 pub const PATH_BYTES_MAX: usize = 16 << 10;
 /// How deeply filters, parentheses and negations may nest.
 const NESTING_MAX: usize = 32;
 
-const OPERATORS: [(&str, Operator); 6] = [
+const OPERATORS: [(&str, Operator); 5] = [
     ("==", Operator::Equal),
-    ("=~", Operator::Matches),
     ("<=", Operator::Order(Ordering::is_le)),
     (">=", Operator::Order(Ordering::is_ge)),
     ("<", Operator::Order(Ordering::is_lt)),
@@ -33,15 +33,32 @@ struct Parser<'a> {
     rest: &'a str,
     path_bytes: usize,
     nesting: usize,
+    dialect: Dialect,
+}
+
+/// What a quoted string is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Quoted {
+    Text,
+    Pattern,
 }
 
 impl Path {
+    /// The path of a read.
     pub fn parse(word: &[u8]) -> Result<Self, JsonError> {
+        Self::parse_in(Dialect::Current, word)
+    }
+
+    pub(super) fn of_write(word: &[u8], db: &DbMut<'_, '_>) -> Result<Self, JsonError> {
+        Self::parse_in(Dialect::of(db), word)
+    }
+
+    pub(super) fn parse_in(dialect: Dialect, word: &[u8]) -> Result<Self, JsonError> {
         if word.len() > PATH_BYTES_MAX {
             return Err(JsonError::PathLimit(PATH_BYTES_MAX, "bytes"));
         }
         let rest = str::from_utf8(word).map_err(|_| TextError::Encoding)?;
-        let (mut parser, mut steps) = (Parser { rest, path_bytes: word.len(), nesting: 0 }, Vec::new());
+        let (mut parser, mut steps) = (Parser { rest, path_bytes: word.len(), nesting: 0, dialect }, Vec::new());
         let is_legacy = !matches!(word, [b'$'] | [b'$', b'.' | b'[', ..]);
         if !is_legacy || word == b"." {
             parser.rest = &rest[1..];
@@ -49,7 +66,7 @@ impl Path {
             steps.push(Step { is_recursive: false, selectors: parser.selectors()? });
         }
         let steps = parser.steps(steps)?;
-        if parser.rest.is_empty() { Ok(Self { steps, is_legacy }) } else { Err(parser.expected("'.', '['")) }
+        if parser.rest.is_empty() { Ok(Self { steps, is_legacy, dialect }) } else { Err(parser.expected("'.', '['")) }
     }
 }
 
@@ -73,10 +90,12 @@ impl<'a> Parser<'a> {
             let selectors = self.list(",", Self::selector)?;
             return if self.take("]") { Ok(selectors) } else { Err(self.expected("',', ']'")) };
         }
-        let is_in_filter = self.nesting > 0;
+        let (is_in_filter, dialect) = (self.nesting > 0, self.dialect);
         let name = self.take_while(|letter| match letter {
             ..=' ' | '.' | '[' | ']' | '(' | ')' | '*' | ',' | '"' | '\'' => false,
             '<' | '>' | '=' | '!' | '&' | '|' => !is_in_filter,
+            // Escapes need quotes.
+            '\\' => dialect == Dialect::Level3,
             _ => true,
         });
         if name.is_empty() { Err(self.expected("a name, '*', '['")) } else { Ok(vec![member(name)]) }
@@ -89,7 +108,7 @@ impl<'a> Parser<'a> {
         if self.take("?") {
             return Ok(Selector::Filter(Box::new(self.nested(Self::filter)?)));
         }
-        if let Some(name) = self.string()? {
+        if let Some(name) = self.string(Quoted::Text)? {
             return Ok(member(&name));
         }
         let start = self.integer()?;
@@ -120,6 +139,15 @@ impl<'a> Parser<'a> {
         if self.take("!=") {
             return Ok(Filter::Not(Box::new(Filter::Compare(left, Operator::Equal, self.operand()?))));
         }
+        if self.take("=~") {
+            let pattern =
+                self.string(Quoted::Pattern)?.map(|pattern| Operand::Literal(Text::of_scalar(quote(&pattern))));
+            return Ok(Filter::Compare(
+                left,
+                Operator::Matches(self.dialect),
+                pattern.map_or_else(|| self.operand(), Ok)?,
+            ));
+        }
         Ok(match OPERATORS.into_iter().find(|(token, _)| self.take(token)) {
             Some((_, operator)) => Filter::Compare(left, operator, self.operand()?),
             None => Filter::Exists(left),
@@ -133,7 +161,7 @@ impl<'a> Parser<'a> {
         if self.take("$") {
             return self.steps(Vec::new()).map(Operand::Absolute);
         }
-        if let Some(string) = self.string()? {
+        if let Some(string) = self.string(Quoted::Text)? {
             return Ok(Operand::Literal(Text::of_scalar(quote(&string))));
         }
         let word = self.take_while(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '+' | '-' | '.'));
@@ -141,14 +169,25 @@ impl<'a> Parser<'a> {
         literal.map(Operand::Literal).map_err(|_| self.expected("'@', '$', a string, a number, true, false, null"))
     }
 
-    /// A backslash escapes only quotes and itself, so that regular expressions keep theirs.
-    fn string(&mut self) -> Result<Option<String>, JsonError> {
+    /// Decodes the escapes of JSON, and `\'`. A pattern keeps any other backslash, and its `\b` is a word boundary.
+    fn string(&mut self, quoted: Quoted) -> Result<Option<String>, JsonError> {
         let mut letters = self.rest.trim_ascii_start().chars();
         let Some(mark @ ('"' | '\'')) = letters.next() else { return Ok(None) };
         let mut string = String::new();
         loop {
             match letters.next().ok_or_else(|| self.expected("a string with a closing quote"))? {
                 '\\' if letters.as_str().starts_with(['\\', '"', '\'']) => string.extend(letters.next()),
+                '\\' if self.dialect == Dialect::Current => match unescape(letters.as_str()) {
+                    Some((letter, rest)) if quoted == Quoted::Text || !letters.as_str().starts_with('b') => {
+                        string.push(letter);
+                        letters = rest.chars();
+                    }
+                    Some(_) | None if quoted == Quoted::Pattern => string.push('\\'),
+                    Some(_) | None => {
+                        self.rest = letters.as_str();
+                        return Err(self.expected("an escape sequence of JSON"));
+                    }
+                },
                 letter if letter == mark => break,
                 letter => string.push(letter),
             }
@@ -195,6 +234,14 @@ impl<'a> Parser<'a> {
     fn expected(&self, expected: &'static str) -> JsonError {
         JsonError::PathSyntax { position: self.path_bytes - self.rest.len() + 1, expected }
     }
+}
+
+/// Reads what follows a backslash, and returns the character and the rest. A surrogate pair is two escapes.
+fn unescape(text: &str) -> Option<(char, &str)> {
+    ["n".len(), "u0041".len(), r"ud83d\ude00".len()].into_iter().find_map(|length| {
+        let (escape, rest) = text.split_at_checked(length)?;
+        Some((serde_json::from_str(&format!("\"\\{escape}\"")).ok()?, rest))
+    })
 }
 
 fn member(name: &str) -> Selector {

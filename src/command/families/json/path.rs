@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use crate::command::spec::DbMut;
 use crate::keyspace::types::json::Text;
 
 /// The path of a command that was given none.
@@ -12,6 +13,17 @@ pub struct Path {
     pub steps: Vec<Step>,
     /// The path does not start with `$`. Commands then answer for one match instead of listing all.
     pub is_legacy: bool,
+    pub(super) dialect: Dialect,
+}
+
+/// § What a path means. A write has the dialect of its entry's feature level, so that old logs replay as they first
+/// ran. A read always has the current one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dialect {
+    /// Strings have no escapes but those of quotes and the backslash, and regular expressions know only ASCII.
+    /// JSON.MSET resolves each path after the changes of the paths before it.
+    Level3,
+    Current,
 }
 
 #[derive(Debug)]
@@ -60,7 +72,13 @@ pub enum Operator {
     Equal,
     Order(fn(Ordering) -> bool),
     /// The right operand is a regular expression.
-    Matches,
+    Matches(Dialect),
+}
+
+impl Dialect {
+    pub(super) fn of(db: &DbMut<'_, '_>) -> Self {
+        if db.require_level(4).is_ok() { Self::Current } else { Self::Level3 }
+    }
 }
 
 impl Step {

@@ -41,7 +41,7 @@ fn json_numpowby(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> R
 }
 
 fn json_toggle(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path) = (args.word()?, Path::parse(args.word()?)?);
+    let (key, path) = (args.word()?, Path::of_write(args.word()?, db)?);
     let results = change_each(db, (key, &path), Event::JsonToggle, |target, plan| {
         if target.node.kind() != Kind::Boolean {
             return Ok(None);
@@ -57,8 +57,8 @@ fn json_toggle(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) ->
 fn json_strappend(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let key = args.word()?;
     let path = match args.len() {
-        1 => Path::parse(LEGACY_ROOT)?,
-        2 => Path::parse(args.word()?)?,
+        1 => Path::of_write(LEGACY_ROOT, db)?,
+        2 => Path::of_write(args.word()?, db)?,
         _ => return Err(WireError::WrongArity("json.strappend")),
     };
     let value = parse_value(db, args.word()?)?;
@@ -73,7 +73,7 @@ fn json_strappend(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply)
 
 impl Arithmetic {
     fn run(&self, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-        let (key, path) = (args.word()?, Path::parse(args.word()?)?);
+        let (key, path) = (args.word()?, Path::of_write(args.word()?, db)?);
         let operand = parse_value(db, args.word()?)?.node().number().ok_or(JsonError::Operand)?;
         let results = change_each(db, (key, &path), self.event, |target, plan| {
             let Some(number) = target.node.number() else { return Ok(None) };

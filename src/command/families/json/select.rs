@@ -2,8 +2,10 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use super::compare::{Patterns, are_equal, order};
-use super::path::{Filter, Operand, Operator, Selector, Step};
+use super::ascii_patterns::AsciiPatterns;
+use super::compare::{are_equal, order};
+use super::path::{Dialect, Filter, Operand, Operator, Selector, Step};
+use super::patterns::Patterns;
 use super::work::{VISIT_BYTES, Work};
 use crate::command::errors::JsonError;
 use crate::command::parse::rank_of;
@@ -26,10 +28,11 @@ struct Search<'a, 'w> {
     root: Node<'a>,
     work: &'w mut Work,
     patterns: Patterns,
+    ascii_patterns: AsciiPatterns,
 }
 
 pub fn select<'a>(steps: &[Step], root: Node<'a>, work: &mut Work) -> Result<Matches<'a>, JsonError> {
-    Search { root, work, patterns: Patterns::default() }.follow(steps, root)
+    Search { root, work, patterns: Patterns::default(), ascii_patterns: AsciiPatterns::default() }.follow(steps, root)
 }
 
 impl<'a> Match<'a> {
@@ -151,9 +154,12 @@ impl<'a> Search<'a, '_> {
                 order(left, right).map_or_else(|| are_equal(left, right, self.work), |it| Ok(it.is_eq()))
             }
             Operator::Order(holds) => Ok(order(left, right).is_some_and(holds)),
-            Operator::Matches => match left.string().zip(right.string()) {
-                Some((string, pattern)) => self.patterns.is_match(&pattern, &string, self.work),
-                None => Ok(false),
+            Operator::Matches(dialect) => match (left.string().zip(right.string()), dialect) {
+                (Some((string, pattern)), Dialect::Current) => self.patterns.is_match(&pattern, &string, self.work),
+                (Some((string, pattern)), Dialect::Level3) => {
+                    self.ascii_patterns.is_match(&pattern, &string, self.work)
+                }
+                (None, _) => Ok(false),
             },
         }
     }

@@ -1,10 +1,10 @@
 //! JSON.SET and JSON.MSET. Hot path.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::path::{Path, Selector};
+use super::path::{Dialect, Path, Selector};
 use super::plan::{Plan, change, commit, parse_value, stored};
-use super::select::select;
+use super::select::{Location, Match, select};
 use super::work::{VISIT_BYTES, Work, prepare};
 use crate::command::errors::{JsonError, WireError};
 use crate::command::parse::{Argv, Keyword};
@@ -26,8 +26,15 @@ struct Options {
     float_max: Option<f64>,
 }
 
+/// The roots of a document before a JSON.MSET, and after the changes that the command has made so far.
+#[derive(Clone, Copy)]
+struct Versions<'a> {
+    original: Node<'a>,
+    draft: Node<'a>,
+}
+
 fn json_set(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path, json) = (args.word()?, Path::parse(args.word()?)?, args.word()?);
+    let (key, path, json) = (args.word()?, Path::of_write(args.word()?, db)?, args.word()?);
     let (options, value) = (Options::parse(args)?, parse_value(db, json)?);
     if let Some(float_max) = options.float_max {
         prepare(db, |work| check_floats(value.node(), float_max, work))?;
@@ -51,6 +58,7 @@ fn json_set(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
     Ok(())
 }
 
+/// § As in Redis, all paths are resolved in the documents as they were before the command.
 fn json_mset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     if !args.len().is_multiple_of(3) {
         return Err(WireError::WrongArity("json.mset"));
@@ -60,10 +68,11 @@ fn json_mset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> R
         documents.extend(stored(db, key)?.map(|document| (key, document)));
         writes.push((key, args.word()?, parse_value(db, args.word()?)?));
     }
+    let dialect = Dialect::of(db);
     let ((mut drafts, changed_keys), work_bytes) = prepare(db, move |work| {
-        let (mut drafts, mut changed_keys) = (documents.clone(), Vec::new());
+        let (mut drafts, mut changed_keys, mut seen_keys) = (documents.clone(), Vec::new(), BTreeSet::new());
         for (key, word, value) in &writes {
-            let path = Path::parse(word)?;
+            let (path, is_first) = (Path::parse_in(dialect, word)?, seen_keys.insert(*key));
             work.spend(VISIT_BYTES * word.len())?;
             if path.steps.is_empty() {
                 work.spend(value.bytes.len())?;
@@ -73,7 +82,13 @@ fn json_mset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> R
             }
             let draft = drafts.get_mut(key).ok_or(JsonError::NotRoot)?;
             let mut plan = Plan::new(draft, work);
-            changed_keys.extend(plan_set(&path, value, &Options::default(), draft.root(), &mut plan)?.then_some(*key));
+            let is_set = if is_first || dialect == Dialect::Level3 {
+                plan_set(&path, value, &Options::default(), draft.root(), &mut plan)?
+            } else {
+                let original = documents.get(key).ok_or(JsonError::NotRoot)?.root();
+                Versions { original, draft: draft.root() }.plan_set(&path, value, &mut plan)?
+            };
+            changed_keys.extend(is_set.then_some(*key));
             plan.changes.make(draft);
         }
         Ok((drafts, changed_keys))
@@ -107,15 +122,32 @@ pub fn store_root(
 
 /// Adds the member that a path without a match names. False if there is no object to add it to.
 pub fn plan_new_member(path: &Path, value: &Text, root: Node<'_>, plan: &mut Plan<'_>) -> Result<bool, JsonError> {
+    let Some((parent, label)) = place_of_new_member(path, root, plan.work)? else { return Ok(false) };
+    plan_append(&parent, label, value, plan)
+}
+
+/// The parent and the label of the member that a path without a match names; `None` if the parent is missing too.
+fn place_of_new_member<'a, 'p>(
+    path: &'p Path,
+    root: Node<'a>,
+    work: &mut Work,
+) -> Result<Option<(Match<'a>, &'p [u8])>, JsonError> {
     let is_definite = path.steps.iter().all(|step| step.definite().is_some());
     let (last, steps) = path.steps.split_last().filter(|_| is_definite).ok_or(JsonError::NotDefinite)?;
-    let Some(parent) = select(steps, root, plan.work)?.pop() else { return Ok(false) };
-    let Some(Selector::Member(label)) = last.definite() else { return Err(JsonError::SetIndex) };
+    match (select(steps, root, work)?.pop(), last.definite()) {
+        (parent, Some(Selector::Member(label))) => Ok(parent.map(|parent| (parent, &label[..]))),
+        (None, _) if path.dialect == Dialect::Level3 => Ok(None),
+        (_, _) => Err(JsonError::SetIndex),
+    }
+}
+
+/// False unless `parent` is an object. It must not have the member yet.
+fn plan_append(parent: &Match<'_>, label: &[u8], value: &Text, plan: &mut Plan<'_>) -> Result<bool, JsonError> {
     if parent.node.kind() != Kind::Object {
         return Ok(false);
     }
-    let member = Text { bytes: [&label[..], &value.bytes].concat(), depth: value.depth };
-    plan.insert(&parent, parent.node.child_count(), &member).map(|()| true)
+    let member = Text { bytes: [label, &value.bytes].concat(), depth: value.depth };
+    plan.insert(parent, parent.node.child_count(), &member).map(|()| true)
 }
 
 /// Says whether anything is set.
@@ -145,6 +177,49 @@ fn check_floats(node: Node<'_>, float_max: f64, work: &mut Work) -> Result<(), J
         Some(largest) if node.kind() == Kind::Array && largest > float_max => Err(JsonError::FloatRange),
         Some(_) => Ok(()),
         None => node.children().try_for_each(|child| check_floats(child.node, float_max, work)),
+    }
+}
+
+impl<'a> Versions<'a> {
+    /// Resolves the path in the original, and plans the changes to the draft. As in Redis, a match that the draft has
+    /// lost is skipped, and so is a new member that the draft has gained. Says whether anything is set.
+    fn plan_set(self, path: &Path, value: &Text, plan: &mut Plan<'_>) -> Result<bool, JsonError> {
+        let (found, mut is_set) = (select(&path.steps, self.original, plan.work)?, false);
+        if found.is_empty()
+            && let Some((parent, label)) = place_of_new_member(path, self.original, plan.work)?
+            && let Some(parent) = self.find_in_draft(&parent, plan.work)?
+        {
+            plan.work.visit(parent.node)?;
+            return Ok(parent.node.member(label).is_none() && plan_append(&parent, label, value, plan)?);
+        }
+        for target in &found {
+            if let Some(target) = self.find_in_draft(target, plan.work)? {
+                plan.replace(&target, value)?;
+                is_set = true;
+            }
+        }
+        Ok(is_set)
+    }
+
+    /// Follows the names and indexes of a match in the original. As in Redis, an index and a name of the same digits
+    /// stand for each other.
+    fn find_in_draft(self, target: &Match<'_>, work: &mut Work) -> Result<Option<Match<'a>>, JsonError> {
+        let (mut original, mut found) = (self.original, Match { location: Location::new(), node: self.draft });
+        for index in target.location.iter().map(|index| *index as usize) {
+            let child = original.children().nth(index).expect("the match is in the original");
+            work.spend(child.label.len()).and_then(|()| work.visit(original)).and_then(|()| work.visit(found.node))?;
+            let element = |index| Some((index, found.node.children().nth(index)?.node));
+            let next = match (original.kind(), found.node.kind()) {
+                (Kind::Object, Kind::Object) => found.node.member(child.label),
+                (Kind::Array, Kind::Array) => element(index),
+                (Kind::Object, Kind::Array) => child.name().parse().ok().and_then(element),
+                (Kind::Array, Kind::Object) => found.node.member(format!("\"{index}\":").as_bytes()),
+                (_, _) => None,
+            };
+            let Some((index, node)) = next else { return Ok(None) };
+            (original, found) = (child.node, found.child(index, node));
+        }
+        Ok(Some(found))
     }
 }
 
