@@ -18,6 +18,7 @@ pub mod disks;
 mod early_clients;
 mod eviction;
 // Only builds with debug assertions have failpoints.
+mod bloom_model;
 #[cfg(debug_assertions)]
 mod exact_outcomes;
 mod failing_start;
@@ -36,6 +37,7 @@ mod idempotent_producers;
 mod introspection;
 mod json_and_bloom;
 mod json_model;
+mod json_paths;
 mod level_3_writes;
 mod long_work;
 mod low_disk;
