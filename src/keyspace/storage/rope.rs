@@ -117,6 +117,10 @@ impl SharedValue {
         })
     }
 
+    pub(in crate::keyspace) fn is_zero(&self, range: Range<usize>) -> bool {
+        self.slices(range).all(|slice| ZEROS.starts_with(slice))
+    }
+
     /// All bytes in one run. Copies those in several pieces: not under a bucket's lock.
     pub fn to_bytes(&self) -> Bytes {
         match (&self.0, self.as_slice()) {

@@ -8,11 +8,16 @@
 //! Integers are little-endian. A bucket is one piece or several. The value of a collection is splices (`splice.rs`),
 //! and a large one goes on in further records that are flagged as parts. Hashes of keys are not stored, since they
 //! differ between builds. Below feature level 2 all databases and shapes are 0, and there are no parts.
+//!
+//! From feature level 4 on a long string is cut into parts too, so that writing or loading a snapshot never holds a
+//! second copy of it. Such a record has `offset u32` behind its mark, and parts of zeros are left out.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::keyspace::collection::MemberHasher;
-use crate::keyspace::storage::{Bucket, Record, SubTable};
+use crate::keyspace::shape::Shape;
+use crate::keyspace::storage::{self, Bucket, Record, SharedValue, SubTable};
 use crate::keyspace::store::Keyspace;
 use crate::keyspace::terms::{Position, SlotState, Value};
 use crate::keyspace::transfer::capture::Origin;
@@ -21,6 +26,9 @@ use crate::slot::KeySlot;
 
 /// A piece ends with the record that reaches this.
 const PIECE_BYTES: usize = 192 * 1024;
+/// A longer string may be cut into parts.
+const WHOLE_STRING_BYTES_MAX: usize = 1 << 20;
+const STRING_PARTS_LEVEL: u16 = 4;
 /// The record goes on with the value that an earlier one began.
 pub const FLAG_PART: u8 = 8;
 
@@ -39,6 +47,8 @@ pub struct BucketExport {
     record: usize,
     /// The rest of that record, if it is a collection of which a part has been encoded.
     splices: Option<Splices>,
+    /// Where the next part of that record's string begins; `None` if strings are encoded whole.
+    string_offset: Option<usize>,
 }
 
 impl Keyspace {
@@ -60,6 +70,7 @@ impl BucketExport {
             table: 0,
             record: 0,
             splices: None,
+            string_offset: None,
         }
     }
 
@@ -67,7 +78,23 @@ impl BucketExport {
     pub(in crate::keyspace) fn of_part(origin: Origin, hasher: MemberHasher, table: Option<Arc<SubTable>>) -> Self {
         let Origin { key_slot, database, position, state } = origin;
         let databases = vec![(database, table.into_iter().collect())];
-        Self { key_slot, position, state, hasher, databases, database: 0, table: 0, record: 0, splices: None }
+        Self {
+            key_slot,
+            position,
+            state,
+            hasher,
+            databases,
+            database: 0,
+            table: 0,
+            record: 0,
+            splices: None,
+            string_offset: None,
+        }
+    }
+
+    /// Encodes in the format of this feature level, instead of one that every release reads.
+    pub(crate) fn at_level(self, level: u16) -> Self {
+        Self { string_offset: (level >= STRING_PARTS_LEVEL).then_some(0), ..self }
     }
 
     pub fn key_slot(&self) -> KeySlot {
@@ -107,7 +134,7 @@ impl BucketExport {
         self.hasher
     }
 
-    /// Appends the next piece, at most 256 KiB unless one large string is more; false when there is none left. A bucket
+    /// Appends the next piece, at most 256 KiB unless one whole string is more; false when there is none left. A bucket
     /// that was never written makes no piece. An emptied one makes a piece without records, which keeps its position.
     pub fn encode_into(&mut self, out: &mut Vec<u8>) -> bool {
         let is_untouched = self.position == Position::default() && self.state == SlotState::Absent;
@@ -119,6 +146,10 @@ impl BucketExport {
         while let Some(table) = tables.get(self.table) {
             match table.records().get(self.record) {
                 Some(record) if !piece.has_room_for(record) => return true,
+                Some(record) if let Some((offset, string)) = self.string_offset.as_mut().zip(long_string(record)) => {
+                    *offset = piece.push_part(record, &string, *offset) % string.len();
+                    self.record += usize::from(*offset == 0);
+                }
                 Some(record) => self.record += usize::from(piece.push(record, self.hasher, &mut self.splices)),
                 None => (self.table, self.record) = (self.table + 1, 0),
             }
@@ -126,6 +157,11 @@ impl BucketExport {
         (self.database, self.table) = (self.database + 1, 0);
         true
     }
+}
+
+fn long_string(record: &Record) -> Option<SharedValue> {
+    let is_long = record.shape() == Shape::STRING && record.value_len() > WHOLE_STRING_BYTES_MAX;
+    is_long.then(|| record.value().into_shared())
 }
 
 /// A piece that is being written.
@@ -154,20 +190,9 @@ impl<'a> Piece<'a> {
 
     /// Appends the record, or the next part of its collection, whose rest `splices` keeps. True if it is complete.
     pub fn push(&mut self, record: &Record, hasher: MemberHasher, splices: &mut Option<Splices>) -> bool {
-        let (traits, key) = (record.traits(), record.key());
-        let length_field = |length: usize| u32::try_from(length).expect("strings are limited to 512 MB").to_le_bytes();
         // Every part repeats the key, so a long key takes as much of its value along.
-        let budget = PIECE_BYTES.saturating_sub(self.out.len() - self.start).max(key.len()).max(1);
-        self.out.push(traits.flags() | if splices.is_some() { FLAG_PART } else { 0 });
-        self.out.extend_from_slice(&length_field(key.len()));
-        let length_at = self.out.len();
-        self.out.extend_from_slice(&[0; 4]);
-        self.out.extend_from_slice(&record.mark.bits().to_le_bytes());
-        if let Some(at) = traits.expire_at {
-            self.out.extend_from_slice(&at.0.to_le_bytes());
-        }
-        self.out.extend_from_slice(key);
-        let value_at = self.out.len();
+        let budget = PIECE_BYTES.saturating_sub(self.out.len() - self.start).max(record.key().len()).max(1);
+        let places = self.begin_record(record, if splices.is_some() { FLAG_PART } else { 0 }, &[]);
         let rest = splices.take().or_else(|| Some(Splices::new(None, record.collection(hasher)?)));
         match (rest, record.value()) {
             (None, Value::Slice(bytes)) => self.out.extend_from_slice(bytes),
@@ -177,10 +202,46 @@ impl<'a> Piece<'a> {
                 *splices = (!rest.is_done()).then_some(rest);
             }
         }
+        self.end_record(places);
+        splices.is_none()
+    }
+
+    /// Appends the first part of the string from `offset` on that is not all zeros, or else the last. Returns its end.
+    fn push_part(&mut self, record: &Record, string: &SharedValue, offset: usize) -> usize {
+        let part_bytes = record.key().len().max(1).next_multiple_of(storage::PIECE_BYTES);
+        let parts = (offset..string.len()).step_by(part_bytes).map(|start| start..string.len().min(start + part_bytes));
+        let has_content = |part: &Range<usize>| part.end == string.len() || !string.is_zero(part.clone());
+        let part = { parts }.find(has_content).expect("the last part counts");
+        let places = self.begin_record(record, FLAG_PART, &length_field(part.start));
+        string.slices(part.clone()).for_each(|slice| self.out.extend(slice));
+        self.end_record(places);
+        part.end
+    }
+
+    /// Appends a record up to its value. Returns where the value's length belongs, and where the value begins.
+    fn begin_record(&mut self, record: &Record, flags: u8, offset: &[u8]) -> (usize, usize) {
+        let (traits, key) = (record.traits(), record.key());
+        self.out.push(traits.flags() | flags);
+        self.out.extend_from_slice(&length_field(key.len()));
+        let length_at = self.out.len();
+        self.out.extend_from_slice(&[0; 4]);
+        self.out.extend_from_slice(&record.mark.bits().to_le_bytes());
+        self.out.extend_from_slice(offset);
+        if let Some(at) = traits.expire_at {
+            self.out.extend_from_slice(&at.0.to_le_bytes());
+        }
+        self.out.extend_from_slice(key);
+        (length_at, self.out.len())
+    }
+
+    fn end_record(&mut self, (length_at, value_at): (usize, usize)) {
         let value_bytes = length_field(self.out.len() - value_at);
         self.out[length_at..][..4].copy_from_slice(&value_bytes);
         self.count += 1;
         self.out[self.start - 4..self.start].copy_from_slice(&self.count.to_le_bytes());
-        splices.is_none()
     }
+}
+
+fn length_field(length: usize) -> [u8; 4] {
+    u32::try_from(length).expect("strings are limited to 512 MB").to_le_bytes()
 }

@@ -10,6 +10,9 @@ use crate::keyspace::transfer::reader::{Cursor, ImportError};
 use crate::keyspace::transfer::restore::{Fields, Restored};
 use crate::slot::KeySlot;
 
+/// No command makes a longer string.
+const STRING_BYTES_MAX: u64 = 512 << 20;
+
 impl Keyspace {
     /// Adds one piece to its bucket and sets the bucket's position. § Ownership is the group's, and the importer sets
     /// it at the end. Until then the bucket stays absent, and refuses reads of its incomplete data.
@@ -38,11 +41,17 @@ impl Keyspace {
 
     fn read_record<'a>(&self, bytes: &mut Cursor<'a>, key_slot: KeySlot) -> Result<Restored<'a>, ImportError> {
         let [flags] = bytes.array()?;
-        if flags & FLAG_REMOVED != 0 || (flags & FLAG_PART != 0 && Shape::of_flags(flags) == Shape::STRING) {
+        if flags & FLAG_REMOVED != 0 {
             return Err(ImportError::Flags(flags));
         }
         let (key_bytes, value_bytes) = (bytes.u32()? as usize, bytes.u32()? as usize);
-        let fields = Fields { flags, mark: AccessMark::from_bits(bytes.u32()?), key_bytes, value_bytes, offset: 0 };
+        let mut fields = Fields { flags, mark: AccessMark::from_bits(bytes.u32()?), key_bytes, value_bytes, offset: 0 };
+        if flags & FLAG_PART != 0 && Shape::of_flags(flags) == Shape::STRING {
+            fields.offset = bytes.u32()? as usize;
+            if (fields.offset + value_bytes) as u64 > STRING_BYTES_MAX {
+                return Err(ImportError::Flags(flags));
+            }
+        }
         let record = Restored::read(fields, bytes, &self.context)?;
         if KeySlot::of_key(record.key()) == key_slot { Ok(record) } else { Err(ImportError::WrongKeySlot(key_slot)) }
     }

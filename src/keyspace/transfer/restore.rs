@@ -73,10 +73,14 @@ impl<'a> Restored<'a> {
                 bucket.change(index, |old| Some(std::mem::replace(old, record).discard()));
             }
             (Err(index), Self::Whole(record)) => bucket.insert_at(index, record),
-            (Ok(index), Self::StringPart { mark, traits, patch, .. }) => bucket.change(index, |record| {
-                record.mark = mark;
-                Some(record.write_part(patch, traits))
-            }),
+            (Ok(index), Self::StringPart { mark, traits, patch, .. })
+                if bucket.record(index).shape() == Shape::STRING =>
+            {
+                bucket.change(index, |record| {
+                    record.mark = mark;
+                    Some(record.write_part(patch, traits))
+                });
+            }
             (Err(index), Self::StringPart { key, mark, traits, patch }) => {
                 bucket.insert_at(index, Record::new(hash, mark, key, patch.into_value(), traits));
             }
@@ -97,7 +101,7 @@ impl<'a> Restored<'a> {
                 });
             }
             (Ok(index), Self::Removed(_)) => bucket.remove_at(index),
-            (_, Self::CollectionPart { .. } | Self::Removed(_)) => (),
+            (_, Self::StringPart { .. } | Self::CollectionPart { .. } | Self::Removed(_)) => (),
         }
     }
 }

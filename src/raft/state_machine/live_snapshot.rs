@@ -52,10 +52,12 @@ async fn write(state: Arc<GroupState>, output: LiveOutput) -> io::Result<()> {
     let closed = || io::Error::from(io::ErrorKind::BrokenPipe);
     output.meta.send(head.meta()).map_err(|_| closed())?;
     let mut encoder = Encoder::default();
-    put_magic(&mut encoder.out, state.level.load(Ordering::Relaxed));
+    let level = state.level.load(Ordering::Relaxed);
+    put_magic(&mut encoder.out, level);
     encoder.put(&head.encode()?);
     loop {
-        encoder.exports.extend(capture.by_ref().take(EXPORTS_AT_ONCE - encoder.exports.len()));
+        let exports = capture.by_ref().take(EXPORTS_AT_ONCE - encoder.exports.len());
+        encoder.exports.extend(exports.map(|export| export.at_level(level)));
         if encoder.exports.is_empty() {
             break;
         }

@@ -394,7 +394,8 @@ async fn write(
     writer.block(&head.encode()?)?;
     let (mut piece, mut began) = (Vec::new(), Instant::now());
     let mut capture = state.keyspace.begin_snapshot();
-    while let Some(mut export) = capture.next() {
+    while let Some(export) = capture.next() {
+        let mut export = export.at_level(state.level.load(Ordering::Relaxed));
         if !wanted() {
             return Ok(());
         }
